@@ -209,6 +209,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     if let Some(network) = &network {
         network.trust(&options.trusted_networks);
         host.capabilities.extend([TASK_ENI, VPC_CAPABILITY, SHARED].map(str::to_owned));
+        host.capabilities.push(berth_model::ecs::host_port::CAPABILITY.to_owned());
     }
     if host.capabilities.iter().any(|one| one == SANDBOX) {
         let tried = if network.is_some() {

@@ -37,10 +37,12 @@ use crate::pause::PauseContainers;
 
 mod aliases;
 mod attach;
+mod dial;
 mod filter;
 mod firewall;
 mod firewalld;
 mod fleet;
+mod host_ports;
 mod kernel;
 mod link;
 mod lock;
@@ -57,6 +59,7 @@ mod virtual_ip;
 mod vpc;
 
 pub use attach::Attached;
+pub(crate) use dial::dial;
 pub(crate) use kernel::{OVERLAY_PORT, TASK_INTERFACE};
 pub use simulated::{SimulatedNetwork, WatchedName};
 pub(crate) use tunnel::PORT as TUNNEL_PORT;
@@ -93,6 +96,7 @@ pub struct Network {
 struct State {
     members: BTreeMap<String, Member>,
     pool: Pool,
+    host_ports: host_ports::HostPorts,
     reserved: Reserved,
     /// The networks outside the cluster that may reach tasks.
     trusted: Vec<Block>,
@@ -291,6 +295,9 @@ impl Network {
                     .push(Failure { link: Some(step.link().to_owned()), text: format!("{step:?}: {error}") });
             }
         }
+        if failures.iter().all(|failure| failure.link.is_some()) {
+            self.state.lock().host_ports.route_loopback();
+        }
         Ok(failures)
     }
 
@@ -313,6 +320,7 @@ impl Network {
                 groups: member.groups.clone(),
                 is_host_isolated: member.is_host_isolated,
                 interface: member.interface.clone(),
+                host_ports: state.host_ports.of(id),
             };
             (link::name(id), said)
         };
@@ -358,6 +366,7 @@ impl Network {
             member.groups.clone_from(&desired.security_groups);
             member.is_host_isolated = desired.is_host_isolated;
             member.interface.clone_from(&desired.interface);
+            state.host_ports.restore(desired);
         }
         state.announce();
     }

@@ -11,6 +11,7 @@ mod docker;
 mod limits;
 pub(crate) mod name;
 mod platform;
+pub(crate) mod ports;
 mod push;
 mod repository;
 mod source;

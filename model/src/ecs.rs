@@ -11,6 +11,7 @@ pub mod daemon;
 pub mod domain;
 pub mod environment_file;
 pub mod gateway;
+pub mod host_port;
 pub mod instance_health;
 pub mod interruption;
 pub mod isolation;

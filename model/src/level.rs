@@ -146,6 +146,9 @@ impl Command {
             Self::EndAgent(_) => 1,
             Self::ResetTime(_) => 18,
             Self::Archive(_) => crate::archive::LEVEL,
+            Self::RegisterTaskDefinition(new) if crate::ecs::host_port::is_used(&new.definition) => {
+                crate::ecs::host_port::LEVEL
+            }
             Self::RegisterTaskDefinition(new)
                 if crate::archive::named_by(&new.definition).next().is_some() =>
             {

@@ -3,3 +3,8 @@
 
 pub mod update;
 pub mod view;
+
+/// A synthetic security group whose members differ for each agent: the addresses from which its host connects to tasks.
+pub const OWN_HOST_GROUP: &str = "sg-ownhost";
+/// Likewise, the agent's tasks whose inbound rules do not yet apply to their own host, because they predate that check.
+pub const EXEMPT_GROUP: &str = "sg-exempt";

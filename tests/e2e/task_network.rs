@@ -11,6 +11,7 @@ use super::{LATER, SOON};
 
 mod encryption;
 mod fargate;
+mod own_host;
 mod perimeter;
 mod sandbox;
 mod scripts;

@@ -52,6 +52,11 @@ fn of_container(container: &ecs::ContainerDefinition, mode: ecs::NetworkMode) ->
             ecs::TransportProtocol::Tcp | ecs::TransportProtocol::Unspecified => needs.tcp_ports.insert(port),
         };
     }
+    for port in berth_model::ecs::host_port::of(container) {
+        let is_udp = port.protocol == ecs::TransportProtocol::Udp;
+        let ports = if is_udp { &mut needs.udp_ports } else { &mut needs.tcp_ports };
+        ports.insert(port.host);
+    }
     needs
 }
 

@@ -60,7 +60,7 @@ async fn connect(runtime: &dyn Runtime, runtime_id: &str, port: u16) -> Result<T
         }
     }
     for address in addresses(runtime, runtime_id).await? {
-        match tokio::time::timeout(limits::DIAL_TIMEOUT, TcpStream::connect((address, port))).await {
+        match tokio::time::timeout(limits::DIAL_TIMEOUT, crate::network::dial((address, port).into())).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => rejection = format!("Connecting to port {port} of the container: {error}."),
             Err(_) => rejection = format!("Port {port} of the container is not responding."),

@@ -14,6 +14,8 @@ use crate::manifest::DesiredTask;
 
 /// Interval between attempts to find a free address.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a task waits for a host port, which the proxy may be about to close.
+const HOST_PORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// ECS's error message for a network interface that was not provisioned in time.
 const TIMEOUT: &str = "Timeout waiting for network interface provisioning to complete.";
 
@@ -31,6 +33,7 @@ impl Network {
     /// Gives a task its IP address and network namespace. Idempotent.
     pub(crate) async fn attach(&self, task: &DesiredTask) -> Result<Attached, String> {
         let address = self.reserve(task).await?;
+        self.claim_host_ports(task).await?;
         let is_attached = || self.state.lock().members.get(&task.id).is_some_and(|member| member.is_attached);
         // The firewall rules need no namespace, so they are written while the pause container starts.
         let write_rules = async {
@@ -70,11 +73,23 @@ impl Network {
     /// Releases the address of a task whose network namespace has been removed.
     pub(crate) fn detach(&self, task_id: &str) {
         let mut state = self.state.lock();
+        state.host_ports.release(task_id);
         let Some(member) = state.members.remove(task_id) else { return };
         state.pool.release(member.address, Instant::now());
         state.announce();
         drop(state);
         self.wanted.notify_one();
+    }
+
+    async fn claim_host_ports(&self, task: &DesiredTask) -> Result<(), String> {
+        let deadline = Instant::now() + HOST_PORT_TIMEOUT;
+        loop {
+            let claimed = self.state.lock().host_ports.claim(task);
+            if claimed.is_ok() || Instant::now() >= deadline {
+                return claimed;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
     }
 
     /// Allocates an address for the task, waiting up to a timeout for one to become available.

@@ -4,12 +4,14 @@
 //! A forwarded packet passes three checks: its source address must be that of the sending task, the sender's security
 //! groups must allow it (`egress`), and the receiver's must allow it (`ingress`). Packets of established connections
 //! always pass. A task with no user-created security group skips the group checks.
+//! Packets from this host get the last check too ([`own_host`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
 use berth_model::ec2::network::Block;
+use berth_model::ecs::host_port::HostPort;
 use berth_model::servicediscovery::connect_network;
 use berth_proto::agent::v1 as wire;
 
@@ -22,6 +24,8 @@ use super::vpc::Reserved;
 use crate::endpoint::ADDRESS as ENDPOINT;
 
 mod isolation;
+mod own_host;
+mod published;
 
 /// The name of the nftables table, which only the agent writes to.
 pub(super) const TABLE: &str = "berth";
@@ -48,6 +52,7 @@ struct Entry {
     /// The ids of the task's security groups that exist. Empty if the task's traffic is not filtered.
     groups: BTreeSet<String>,
     is_host_isolated: bool,
+    host_ports: Vec<HostPort>,
 }
 
 /// A task's network settings from the manifest.
@@ -59,6 +64,7 @@ pub(super) struct TaskSettings {
     /// that the host provides to tasks stay reachable.
     pub(super) is_host_isolated: bool,
     pub(super) interface: Option<wire::TaskInterface>,
+    pub(super) host_ports: Vec<HostPort>,
 }
 
 /// The nftables chain and match keywords for one traffic direction. Also holds the accessor for a security group's
@@ -123,6 +129,7 @@ impl Filter {
                 address: task.address,
                 groups: made.into_iter().flatten().map(|id| localize(id, vpc_id)).collect(),
                 is_host_isolated: said.is_some_and(|said| said.is_host_isolated),
+                host_ports: said.map(|said| said.host_ports.clone()).unwrap_or_default(),
             }
         };
         let tasks = tasks.iter().map(entry).collect();
@@ -178,6 +185,8 @@ impl Filter {
         for direction in [EGRESS, INGRESS] {
             self.write_direction(text, &direction)?;
         }
+        self.write_own_host(text)?;
+        published::write(text, &self.tasks)?;
         self.virtual_ips.write(text)?;
         // Fit TCP segments to the MTU of both directions, which may have shrunk since the task started.
         writeln!(text, "\tchain mss {{")?;
@@ -211,6 +220,9 @@ impl Filter {
         }
         for task in &requested {
             writeln!(text, "\tchain {chain}_{} {{", task.link)?;
+            if *chain == INGRESS.chain && !task.host_ports.is_empty() {
+                writeln!(text, "\t\t{} accept", published::TRANSLATED)?;
+            }
             for id in &task.groups {
                 writeln!(text, "\t\tjump {chain}_{}", to_identifier(id))?;
             }
@@ -284,6 +296,11 @@ fn conditions(rule: &Rule, address: &str) -> String {
         Remote::Group(id) => format!("ip {address} @{} ", set_name(id)),
         Remote::Set(name) => format!("ip {address} @{name} "),
     };
+    end + &traffic(rule)
+}
+
+/// Returns the part of [`conditions`] that matches the protocol and the ports.
+fn traffic(rule: &Rule) -> String {
     let kind = match (rule.protocol, rule.ports) {
         (None, _) => String::new(),
         (Some(protocol), None) => format!("meta l4proto {protocol} "),
@@ -295,7 +312,7 @@ fn conditions(rule: &Rule, address: &str) -> String {
         Some((kind, None)) => format!("icmp type {kind} "),
         Some((kind, Some(code))) => format!("icmp type {kind} icmp code {code} "),
     };
-    end + &kind + &icmp
+    kind + &icmp
 }
 
 fn named_group(rule: &Rule) -> Option<&String> {
@@ -393,6 +410,28 @@ mod tests {
     #[test]
     fn a_group_can_be_referenced_by_name_or_id() {
         assert_eq!(filter(&["web"]), filter(&["sg-1"]));
+    }
+
+    #[test]
+    fn the_own_host_is_admitted_by_the_rules_that_include_it_unless_the_task_is_exempt() {
+        let rules = |host: &str, exempt: &str| {
+            let mut filter = filter(&["web"]);
+            for (id, member) in [("sg-ownhost", host), ("sg-exempt", exempt)] {
+                let group = Group { members: vec![member.parse().unwrap()], ..Group::default() };
+                filter.groups.insert(id.to_owned(), group);
+            }
+            let script = filter.script();
+            let chain = script.split_once("chain own_host_berthaaaaaaaaaa {")?.1.split_once('}')?.0;
+            Some(chain.trim().replace("\n\t\t", "; "))
+        };
+        for (host, admitted) in [
+            ("192.168.0.1", ""),
+            ("10.0.0.1", "udp dport 5000-5010 accept; "),
+            ("100.64.9.1", "meta l4proto icmp accept; "),
+        ] {
+            assert_eq!(rules(host, "100.64.0.2"), Some(format!("tcp dport 80 accept; {admitted}drop")));
+        }
+        assert_eq!(rules("10.0.0.1", "100.64.0.1"), None);
     }
 
     #[test]

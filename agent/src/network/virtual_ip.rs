@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use berth_proto::agent::v1 as wire;
 
 /// The modulus for conntrack zone ids: the largest prime that fits their 16 bits.
-const ZONES: u64 = 65_521;
+pub(super) const ZONES: u64 = 65_521;
 
 /// Virtual IP addresses and their targets.
 #[derive(Clone, Debug, Default, PartialEq)]

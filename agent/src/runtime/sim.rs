@@ -90,6 +90,7 @@ impl Default for Options {
             SHARED,
             SECRET_FILES,
             berth_model::archive::CAPABILITY,
+            berth_model::ecs::host_port::CAPABILITY,
         ];
         let host = Host {
             cpus: 4,

@@ -108,6 +108,9 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
         let family = &task.definition.family;
         message.family = Some(family.daemon().unwrap_or_else(|| family.as_str()).to_owned());
         message.revision = i32::try_from(task.definition.revision).ok();
+        if task.service().is_none() {
+            berth_model::ecs::host_port::remove(&mut message);
+        }
         if let Some(images) = &task.images {
             for container in &mut message.container_definitions {
                 let digest = images.get(container.name());

@@ -23,6 +23,7 @@ mod copilot;
 mod deployed;
 mod domain;
 mod execute;
+mod expose;
 mod fingerprint;
 mod manifest;
 mod namespace;
@@ -175,6 +176,7 @@ impl Apply {
             one_off.convert(&mut wanted);
         }
         archive::pack(&session, &mut wanted)?;
+        Box::pin(expose::add(&session, &mut wanted, &target.storage)).await?;
         self.apply(context, &session, &wanted, images, &target.storage).await
     }
 

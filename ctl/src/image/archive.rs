@@ -261,7 +261,7 @@ fn compression(file: &mut (impl Read + Seek), extent: Extent) -> io::Result<Comp
     })
 }
 
-fn ports(exposed: &Value) -> Vec<u16> {
+pub(super) fn ports(exposed: &Value) -> Vec<u16> {
     let names = exposed.as_object().into_iter().flat_map(|ports| ports.keys());
     let numbers = names.filter_map(|name| name.strip_suffix("/tcp").unwrap_or(name).parse().ok());
     numbers.filter(|port| *port != 0).collect::<BTreeSet<u16>>().into_iter().collect()

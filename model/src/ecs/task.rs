@@ -354,8 +354,11 @@ impl Task {
                 (facts.requirements(), facts.requirements_of(|container| !stopped(&container.name)));
             held.cpu_units = held.cpu_units.saturating_sub(all.cpu_units.saturating_sub(rest.cpu_units));
             held.memory_mib = held.memory_mib.saturating_sub(all.memory_mib.saturating_sub(rest.memory_mib));
-            held.tcp_ports = rest.tcp_ports;
-            held.udp_ports = rest.udp_ports;
+            // Translated ports belong to the whole task.
+            if !facts.translates_ports() {
+                held.tcp_ports = rest.tcp_ports;
+                held.udp_ports = rest.udp_ports;
+            }
         }
         let running = observed.containers.iter().filter(|seen| seen.last_status != ContainerStatus::Stopped);
         for binding in running.flat_map(|seen| &seen.bindings) {

@@ -140,6 +140,19 @@ impl Facts {
         self.requirements_of(|_| true)
     }
 
+    /// Returns the requirements of a task that belongs to no service, and so gets no [`super::host_port`].
+    pub fn one_off_requirements(&self) -> Requirements {
+        let mut needs = self.requirements();
+        if self.translates_ports() {
+            (needs.tcp_ports, needs.udp_ports) = Default::default();
+        }
+        needs
+    }
+
+    pub(crate) fn translates_ports(&self) -> bool {
+        self.required_attributes.iter().any(|name| name == super::host_port::CAPABILITY)
+    }
+
     /// Returns the resources required by the containers for which `holds` returns true. Task-level CPU, memory and
     /// storage, if set, count in full as long as any container matches.
     pub fn requirements_of(&self, mut holds: impl FnMut(&ContainerFacts) -> bool) -> Requirements {

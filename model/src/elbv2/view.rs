@@ -3,6 +3,7 @@
 use crate::elbv2::Tables;
 use crate::state::State;
 
+pub mod admission;
 mod domains;
 pub mod handover;
 pub mod hosts;

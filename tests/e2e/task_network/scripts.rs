@@ -8,6 +8,15 @@ server.settimeout(20)
 connection, peer = server.accept()
 connection.sendall(peer[0].encode())
 ";
+/// Like [`LISTEN`], for one datagram.
+pub(super) const LISTEN_UDP: &str = "
+import socket
+server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+server.bind(('0.0.0.0', 9999))
+server.settimeout(20)
+peer = server.recvfrom(1)[1]
+server.sendto(peer[0].encode(), peer)
+";
 /// A Python script that connects to port 9999 of the given address and prints what the server sends.
 pub(super) const CONNECT: &str = "
 import socket, sys, time

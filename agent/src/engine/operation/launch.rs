@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_model::ecs::host_port::{self, HostPort};
 use berth_model::ecs::task::step::Action;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
@@ -96,7 +97,10 @@ pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBi
             Some(mappings.iter().map(binding).collect())
         }
         ecs::NetworkMode::Bridge => None,
-        ecs::NetworkMode::None | ecs::NetworkMode::Awsvpc | ecs::NetworkMode::Unspecified => Some(Vec::new()),
+        ecs::NetworkMode::Awsvpc => {
+            Some(host_port::of(definition.containers.get(at)?).map(HostPort::binding).collect())
+        }
+        ecs::NetworkMode::None | ecs::NetworkMode::Unspecified => Some(Vec::new()),
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use berth_process::backoff::exponential;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Operator, Outcome};
@@ -74,7 +73,7 @@ impl Operator {
 /// may run in a sandbox whose sockets the host cannot see.
 async fn all_accept_connections(address: Ipv4Addr, ports: &[u16]) -> bool {
     for port in ports {
-        let connected = timeout(MAX_POLL_INTERVAL, TcpStream::connect((address, *port))).await;
+        let connected = timeout(MAX_POLL_INTERVAL, crate::network::dial((address, *port).into())).await;
         if !matches!(connected, Ok(Ok(_))) {
             return false;
         }

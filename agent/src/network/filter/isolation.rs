@@ -20,7 +20,7 @@ use crate::network::vpc::{Listener, Reserved, Subnet};
 /// The name of an nftables set: the addresses of VPC tasks to which this host has routes.
 pub(super) const ROUTED: &str = "routed";
 /// The name of an nftables set: the source addresses from which hosts connect.
-const HOSTS: &str = "hosts";
+pub(super) const HOSTS: &str = "hosts";
 
 /// The inputs of the VPC isolation rules for this host.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -232,7 +232,7 @@ fn braced(elements: impl Iterator<Item = String>) -> Option<String> {
     (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))
 }
 
-fn write_chain(text: &mut String, name: &str, rules: &[String]) -> std::fmt::Result {
+pub(super) fn write_chain(text: &mut String, name: &str, rules: &[String]) -> std::fmt::Result {
     writeln!(text, "\tchain {name} {{\n\t\t{}\n\t}}", rules.join("\n\t\t"))
 }
 

@@ -147,7 +147,8 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
     let mode = networks::attach(scope, &mut wanted.request, &mut manifest.networks);
     definition.network_mode = Some(mode.into());
     let mut container = definition.container_definitions.pop().unwrap_or_default();
-    (container.port_mappings, wanted.exposed) = ports::map(scope, mode, &manifest.services);
+    (container.port_mappings, wanted.exposed, wanted.host_ports) =
+        ports::map(scope, mode, &manifest.services);
     domain::map(scope, &mut container, &mut wanted, &manifest.services);
     host_ports::map(scope, &mut container, &mut wanted);
     definition.volumes.extend(volumes::mount(scope, binds, &mut container));

@@ -29,6 +29,8 @@ pub(super) struct Manifest {
     pub(super) builds: Vec<ImageBuild>,
     /// The paths that each built image declares with `VOLUME`, by the image's URI.
     pub(super) built_volumes: BTreeMap<String, Vec<String>>,
+    /// Likewise, the TCP ports of `EXPOSE`.
+    pub(super) built_ports: BTreeMap<String, Vec<u16>>,
     pub(super) unkept: Vec<Unkept>,
     /// The local content of the task definitions' volumes, by volume name.
     pub(super) trees: BTreeMap<String, Tree>,
@@ -59,6 +61,8 @@ pub(super) struct ImageBuild {
 pub(super) struct DesiredService {
     pub(super) request: CreateServiceRequest,
     pub(super) exposed: Vec<ExposedPort>,
+    /// The ports that the agent of each task's host translates, without a load balancer.
+    pub(super) host_ports: Vec<ExposedPort>,
     /// The names at which it is served over HTTPS, in lower case.
     pub(super) domains: Vec<String>,
     pub(super) has_dns_validation: bool,
@@ -66,8 +70,8 @@ pub(super) struct DesiredService {
     pub(super) depends_on: Vec<Dependency>,
     /// Whether the service is expected to exit, and is not run again once it has completed.
     pub(super) is_one_shot: bool,
-    /// Whether another service depends on it, and so probably connects to it.
-    pub(super) is_depended_on: bool,
+    /// Whether the project has other services, which may connect to it by name.
+    pub(super) may_be_called: bool,
     /// Whether it gets a new deployment even if nothing has changed.
     pub(super) is_forced: bool,
     /// Whether one task is run with these settings, and the service itself is left alone.

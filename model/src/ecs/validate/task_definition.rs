@@ -267,6 +267,7 @@ fn normalize(
     dependency::check(&definition.container_definitions)?;
     log::check(&definition)?;
     docker::check(&definition)?;
+    crate::ecs::host_port::check(&definition).map_err(ApiError::client)?;
     if definition.requires_compatibilities().any(|one| one == pb::Compatibility::Fargate) {
         fargate::check(&definition, view)?;
     }

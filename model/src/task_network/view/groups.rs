@@ -15,9 +15,11 @@ use crate::core::id::{InstanceId, TaskId};
 use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup, render};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::elbv2::LoadBalancer;
+use crate::elbv2::view::admission::source_groups;
 use crate::servicediscovery::connect_network;
 use crate::servicediscovery::view::connect;
 use crate::state::State;
+use crate::task_network::{EXEMPT_GROUP, OWN_HOST_GROUP};
 
 /// The security groups of one region and the addresses of their members, maintained incrementally.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -56,14 +58,16 @@ struct Membership {
     /// The ids of the task's existing security groups, plus the synthetic groups that open its ports to proxies.
     groups: BTreeSet<String>,
     address: Option<Ipv4Addr>,
+    /// Whether its own host may still connect to it, whatever its rules say.
+    is_exempt: bool,
 }
 
 /// A security group that must be sent to an agent.
 #[derive(Debug, PartialEq)]
 struct RelevantGroup<'a> {
     group: &'a SecurityGroup,
-    /// Whether a rule refers to this group as a peer, in which case the agent also needs the group's members.
-    is_referenced: bool,
+    /// The key in `Groups::members`, if the agent needs the group's members, as when a rule refers to the group.
+    members: Option<String>,
 }
 
 // === impl Membership ===
@@ -79,7 +83,7 @@ impl Membership {
         }
         let ports = connect::proxy_groups(region, task);
         let groups = groups.into_iter().chain(ports).collect();
-        Some(Self { instance: task.instance, groups, address: task.observed.address })
+        Some(Self { instance: task.instance, groups, address: task.observed.address, is_exempt: false })
     }
 }
 
@@ -90,6 +94,9 @@ impl Groups {
     pub(super) fn of(region: &State) -> Self {
         let stored = region.security_groups.clone();
         let mut groups = Self { groups: stored.clone(), stored, ..Self::default() };
+        for id in [OWN_HOST_GROUP, EXEMPT_GROUP] {
+            groups.groups.insert(id.to_owned(), Arc::new(synthetic_group(id)));
+        }
         groups.update_balancers(region);
         for task in region.tasks() {
             groups.update_task(region, task.id);
@@ -130,7 +137,7 @@ impl Groups {
 
     fn update_balancers(&mut self, region: &State) -> bool {
         self.balancers = region.elb.balancers.clone();
-        let named = region.elb().balancers().flat_map(|balancer| &balancer.spec.security_groups).cloned();
+        let named = region.elb().balancers().flat_map(|balancer| source_groups(region, balancer));
         let now = Arc::new(named.chain([PROXIES.to_owned()]).collect::<BTreeSet<String>>());
         let before = std::mem::replace(&mut self.balancer_groups, Arc::clone(&now));
         let hosts = self.hosts.clone();
@@ -166,7 +173,7 @@ impl Groups {
         if before == now {
             return false;
         }
-        for group in Arc::clone(&self.balancer_groups).iter() {
+        for group in Arc::clone(&self.balancer_groups).iter().chain([&local_key(OWN_HOST_GROUP, id)]) {
             for (addresses, comes) in [(&before, false), (&now, true)] {
                 for address in addresses {
                     self.count_member(group, *address, comes);
@@ -204,6 +211,9 @@ impl Groups {
     }
 
     fn count(&mut self, membership: &Membership, comes: bool) {
+        if let Some(address) = membership.address.filter(|_| membership.is_exempt) {
+            self.count_member(&local_key(EXEMPT_GROUP, membership.instance), address, comes);
+        }
         for group in &membership.groups {
             count(&mut self.used, membership.instance, group.clone(), comes);
             if let Some(address) = membership.address {
@@ -230,9 +240,9 @@ impl Groups {
     /// Returns the id and digest of each security group that the agent of `instance` needs and whose id matches
     /// `is_wanted`.
     pub(super) fn digests(&self, instance: InstanceId, is_wanted: impl Fn(&str) -> bool) -> Vec<(&str, u64)> {
-        let digest = |RelevantGroup { group, is_referenced }| {
-            let rules = checksum::hash(&self.rules(&RelevantGroup { group, is_referenced: false }).written());
-            rules.wrapping_add(self.checksums.get(&group.id).copied().filter(|_| is_referenced).unwrap_or(0))
+        let digest = |RelevantGroup { group, members }| {
+            let rules = checksum::hash(&self.rules(&RelevantGroup { group, members: None }).written());
+            rules.wrapping_add(members.and_then(|key| self.checksums.get(&key).copied()).unwrap_or(0))
         };
         let shown = self.relevant_to(instance).into_iter().filter(|(id, _)| is_wanted(id));
         shown.map(|(id, shown)| (id, digest(shown))).collect()
@@ -249,9 +259,13 @@ impl Groups {
             .collect();
         let named: BTreeSet<&str> = used.iter().flat_map(|group| group.referenced_groups()).collect();
         let beside = named.iter().filter_map(|id| self.group(id));
-        let shown = |group: &'_ SecurityGroup| named.contains(group.id.as_str());
-        let all = used.iter().copied().chain(beside);
-        all.map(|group| (group.id.as_str(), RelevantGroup { group, is_referenced: shown(group) })).collect()
+        let shown = |group: &'_ SecurityGroup| named.contains(group.id.as_str()).then(|| group.id.clone());
+        let all = used.iter().copied().chain(beside).map(|group| (group, shown(group)));
+        let local = [OWN_HOST_GROUP, EXEMPT_GROUP].into_iter().filter(|_| !used.is_empty());
+        let local = local.filter_map(|id| Some((self.group(id)?, Some(local_key(id, instance)))));
+        all.chain(local)
+            .map(|(group, members)| (group.id.as_str(), RelevantGroup { group, members }))
+            .collect()
     }
 
     fn group(&self, id: &str) -> Option<&SecurityGroup> {
@@ -259,8 +273,8 @@ impl Groups {
     }
 
     fn rules(&self, relevant_group: &RelevantGroup<'_>) -> pb::SecurityGroupRules {
-        let RelevantGroup { group, is_referenced } = relevant_group;
-        let members = self.members.get(&group.id).filter(|_| *is_referenced);
+        let RelevantGroup { group, members } = relevant_group;
+        let members = members.as_ref().and_then(|key| self.members.get(key));
         // Omit rules that cannot match, such as IPv6 rules: tasks have no IPv6 addresses.
         let rules = |all: &[Rule]| all.iter().filter(|rule| !rule.is_inert()).map(render).collect();
         pb::SecurityGroupRules {
@@ -283,8 +297,8 @@ impl Groups {
     ) {
         if self.groups.ptr_eq(&reported.groups) && self.used.get(&instance) == reported.used.get(&instance) {
             if !self.members.ptr_eq(&reported.members) {
-                let named = self.relevant_to(instance).into_iter().filter(|(_, shown)| shown.is_referenced);
-                delta.members.extend(named.filter_map(|(id, _)| self.member_changes(reported, id)));
+                let named = self.relevant_to(instance).into_values();
+                delta.members.extend(named.filter_map(|shown| self.member_changes(reported, &shown)));
             }
             return;
         }
@@ -292,8 +306,8 @@ impl Groups {
         for (id, shown) in &now {
             if before.get(id) != Some(shown) {
                 delta.security_groups.push(self.rules(shown));
-            } else if shown.is_referenced {
-                delta.members.extend(self.member_changes(reported, id));
+            } else {
+                delta.members.extend(self.member_changes(reported, shown));
             }
         }
         let gone = before.keys().filter(|id| !now.contains_key(*id));
@@ -302,7 +316,8 @@ impl Groups {
 
     /// Returns the addresses that joined or left the security group since the earlier version `reported`, or `None` if
     /// there are none.
-    fn member_changes(&self, reported: &Self, group: &str) -> Option<pb::SecurityGroupMembers> {
+    fn member_changes(&self, reported: &Self, shown: &RelevantGroup<'_>) -> Option<pb::SecurityGroupMembers> {
+        let group = shown.members.as_ref()?;
         let nobody = OrdMap::new();
         let (before, now) =
             (reported.members.get(group).unwrap_or(&nobody), self.members.get(group).unwrap_or(&nobody));
@@ -317,7 +332,7 @@ impl Groups {
         }
         let is_same = left.is_empty() && joined.is_empty();
         (!is_same).then(|| pb::SecurityGroupMembers {
-            group_id: group.to_owned(),
+            group_id: shown.group.id.clone(),
             left: address_strings(left),
             joined: address_strings(joined),
         })
@@ -330,6 +345,11 @@ fn port_group(id: &str) -> SecurityGroup {
     let protocol = if id.starts_with(connect::UDP_PORT_GROUP) { Protocol::Udp } else { Protocol::Tcp };
     let rule = Rule::new(protocol, port.map(|port| (port, port)), Peer::Group(PROXIES.to_owned()));
     SecurityGroup { ingress: vec![rule], ..synthetic_group(id) }
+}
+
+/// Returns the key in `Groups::members` of a group whose members differ for each container instance.
+fn local_key(group: &str, instance: InstanceId) -> String {
+    format!("{group}/{instance}")
 }
 
 fn synthetic_group(id: &str) -> SecurityGroup {

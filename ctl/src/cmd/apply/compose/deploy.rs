@@ -41,8 +41,7 @@ pub(super) fn map(scope: &mut Scope<'_>, desired_service: &mut DesiredService) {
     desired_service.is_one_shot = request.restart_policy.is_some()
         && (is_job(scope.services(), scope.key) || !is_server(scope.services(), scope.key));
     // The result must not change with the active profiles.
-    desired_service.is_depended_on = entries(scope.services())
-        .any(|(_, other)| other["profiles"].is_null() && other["depends_on"].get(scope.key).is_some());
+    desired_service.may_be_called = entries(scope.services()).count() + scope.project.disabled.len() > 1;
     request.placement_constraints = placement(scope);
     request.deployment_configuration = update(scope, desired_service.is_one_shot);
 }

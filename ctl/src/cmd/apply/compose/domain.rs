@@ -70,7 +70,8 @@ fn check_conflicts(scope: &mut Scope<'_>, wanted: &DesiredService, others: &[Des
         scope.error(format!("another service also has the domain {name}"));
     }
     let blocks = |one: &DesiredService, other: &DesiredService| {
-        !other.domains.is_empty() && one.exposed.iter().any(|port| PORTS.contains(&i32::from(port.at)))
+        !other.domains.is_empty()
+            && one.exposed.iter().chain(&one.host_ports).any(|port| PORTS.contains(&i32::from(port.at)))
     };
     if others.iter().chain([wanted]).any(|other| blocks(wanted, other) || blocks(other, wanted)) {
         scope.error(

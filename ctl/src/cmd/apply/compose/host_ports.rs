@@ -1,10 +1,12 @@
-//! Maps ports with `mode: host`, which Docker publishes on the task's own host, so that the task sees its clients' addresses.
+//! Maps ports with `mode: host`, which are published on the task's own host, so that the task sees its clients' addresses.
 //!
-//! That needs the network mode `bridge`, in which a task cannot join the project's networks.
+//! The agent translates them to the task's address. A service that needs no network runs in the network mode `bridge`
+//! instead, where Docker publishes them, which every agent supports.
 
+use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as ecs;
 
-use super::super::manifest::{DesiredService, Transport};
+use super::super::manifest::{DesiredService, ExposedPort, Transport};
 use super::{Scope, entries, items, text};
 
 /// Returns whether all ports of a service ask for the host, and the service loses nothing by leaving its networks.
@@ -28,7 +30,24 @@ pub(super) fn applies(scope: &Scope<'_>) -> bool {
         && entries(&scope.value["networks"]).all(|(key, _)| is_unused(key))
 }
 
-/// Replaces a service's load balancers with host ports where [`applies`] holds. Otherwise notes what the service will see.
+/// Returns whether the agent can translate a port with `mode: host`. Adds a note if the mode has no effect.
+pub(super) fn can_translate(scope: &mut Scope<'_>, mode: ecs::NetworkMode, port: &ExposedPort) -> bool {
+    let obstacle = if applies(scope) {
+        return false;
+    } else if mode != ecs::NetworkMode::Awsvpc {
+        "without agents that run as root and have nftables"
+    } else if !port.host_addresses.is_empty() {
+        "with `host_ip`"
+    } else if !scope.value["x-berth"]["idle"].is_null() {
+        "with `x-berth.idle`, because only a proxy wakes a service"
+    } else {
+        return true;
+    };
+    scope.note(format!("`ports.mode: host` has no effect {obstacle}"));
+    false
+}
+
+/// Puts a service's host ports into its container, and notes what its other ports will see.
 pub(super) fn map(
     scope: &mut Scope<'_>,
     container: &mut ecs::ContainerDefinition,
@@ -37,23 +56,35 @@ pub(super) fn map(
     if applies(scope) {
         container.port_mappings.clear();
         for port in std::mem::take(&mut wanted.exposed) {
-            let protocols = [
-                (Transport::Tcp, ecs::TransportProtocol::Tcp),
-                (Transport::Udp, ecs::TransportProtocol::Udp),
-            ];
-            let used =
-                protocols.into_iter().filter(|(it, _)| [*it, Transport::Both].contains(&port.transport));
-            container.port_mappings.extend(used.map(|(_, protocol)| ecs::PortMapping {
+            container.port_mappings.extend(protocols(port.transport).map(|protocol| ecs::PortMapping {
                 container_port: Some(port.port.into()),
                 host_port: Some(port.at.into()),
                 protocol: Some(protocol.into()),
                 ..Default::default()
             }));
         }
-    } else if items(&scope.value["ports"]).iter().any(|port| port["mode"] == "host") {
-        scope.note("`ports.mode: host` has no effect unless all ports have it, none has `host_ip`, and no other service shares a network");
+    }
+    for port in &wanted.host_ports {
+        container.docker_labels.extend(protocols(port.transport).map(|protocol| {
+            (format!("berth.host-port.{}.{}", protocol.aws_name(), port.at), port.port.to_string())
+        }));
+    }
+    if !wanted.host_ports.is_empty() {
+        // The old task must give up the port first. Of several replicas, half keep serving meanwhile.
+        let has_several = wanted.request.desired_count > Some(1);
+        let configuration = wanted.request.deployment_configuration.get_or_insert_default();
+        configuration.minimum_healthy_percent.get_or_insert(if has_several { 50 } else { 0 });
+        configuration.maximum_percent = Some(100);
+        if has_several {
+            scope.note("each replica needs a host of its own, because of `ports.mode: host`");
+        }
     }
     if wanted.exposed.iter().any(|port| port.is_plain) {
-        scope.note("published ports see the proxy's address, not the client's; with `app_protocol: http` that is in X-Forwarded-For");
+        scope.note("published ports see the proxy's address, not the client's; with `app_protocol: http` that is in X-Forwarded-For, and `mode: host` keeps it");
     }
+}
+
+fn protocols(transport: Transport) -> impl Iterator<Item = ecs::TransportProtocol> {
+    let all = [(Transport::Tcp, ecs::TransportProtocol::Tcp), (Transport::Udp, ecs::TransportProtocol::Udp)];
+    all.into_iter().filter(move |(it, _)| [*it, Transport::Both].contains(&transport)).map(|(_, it)| it)
 }

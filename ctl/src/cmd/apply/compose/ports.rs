@@ -15,13 +15,13 @@ const MAX_PUBLISHED_PORTS: usize = 250;
 /// The range from which a published port is chosen when the file specifies none. It is below Linux's ephemeral ports.
 const AUTO_PORT_RANGE: std::ops::Range<u16> = 20_000..32_000;
 
-/// Maps a service's `ports` and `expose` to port mappings and published ports. `others` are the services converted so
-/// far.
+/// Maps a service's `ports` and `expose` to port mappings, ports of load balancers and translated host ports. `others`
+/// are the services converted so far.
 pub(super) fn map(
     scope: &mut Scope<'_>,
     mode: ecs::NetworkMode,
     others: &[DesiredService],
-) -> (Vec<ecs::PortMapping>, Vec<ExposedPort>) {
+) -> (Vec<ecs::PortMapping>, Vec<ExposedPort>, Vec<ExposedPort>) {
     let given = items(&scope.value["ports"]);
     if matches!(mode, ecs::NetworkMode::Host | ecs::NetworkMode::None) {
         if !given.is_empty() {
@@ -30,7 +30,9 @@ pub(super) fn map(
         return Default::default();
     }
     let (mut mapped, mut published) = (BTreeSet::new(), Vec::<ExposedPort>::new());
-    let others: Vec<&ExposedPort> = others.iter().flat_map(|other| &other.exposed).collect();
+    let others: Vec<&ExposedPort> =
+        others.iter().flat_map(|other| other.exposed.iter().chain(&other.host_ports)).collect();
+    let mut on_host = BTreeSet::new();
     // Stop as soon as there are too many published ports, because each search for a free port scans all the others.
     for one in given {
         if published.len() > MAX_PUBLISHED_PORTS {
@@ -54,6 +56,7 @@ pub(super) fn map(
                 );
             }
             mapped.insert((port.port, port.transport == Transport::Udp));
+            on_host.extend((one["mode"] == "host").then_some(port.at));
             merge(&mut published, port)
         });
         added.unwrap_or_else(|error| scope.error(error));
@@ -75,7 +78,10 @@ pub(super) fn map(
         name: Some(format!("{}-{port}", if is_udp { "udp" } else { "port" })),
         ..Default::default()
     };
-    (mapped.into_iter().map(mapping).collect(), published)
+    let (translated, published) = published
+        .into_iter()
+        .partition(|port| on_host.contains(&port.at) && super::host_ports::can_translate(scope, mode, port));
+    (mapped.into_iter().map(mapping).collect(), published, translated)
 }
 
 fn number(text: &str) -> Result<u16, String> {

@@ -65,6 +65,23 @@ fn ports_are_published_but_expose_is_not() {
 }
 
 #[test]
+fn a_service_on_a_shared_network_mixes_host_ports_and_load_balancers() {
+    let yaml = "
+services:
+  a: {image: a, ports: ['81:91', {target: 53, published: 5353, protocol: udp, mode: host}]}
+  b: {image: a, ports: [{target: 80, published: 8080, host_ip: 127.0.0.1, mode: host}]}";
+    let manifest = mapped(yaml);
+    assert_eq!(
+        manifest.definitions[0].container_definitions[0].docker_labels["berth.host-port.udp.5353"],
+        "53"
+    );
+    let balanced: Vec<u16> = manifest.services.iter().flat_map(|it| &it.exposed).map(|it| it.at).collect();
+    assert_eq!(balanced, [81, 8080]);
+    assert!(manifest.notes.iter().any(|note| note.ends_with("has no effect with `host_ip`")));
+    assert!(read_for(&yaml.replace("8080", "5353"), &Target::new("shop")).is_err());
+}
+
+#[test]
 fn data_on_a_host_is_persistent_for_every_service_that_mounts_it() {
     let manifest = mapped("
 services:

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use crate::core::id::TaskId;
 use crate::ecs::service::{NewEvent, Service};
 use crate::ecs::task::{Health, Task};
+use crate::elbv2::view::admission;
 use crate::elbv2::view::target::target_endpoints;
 use crate::state::State;
 
@@ -50,7 +51,14 @@ pub(super) fn unhealthy_events(view: &State, service: &Service, tasks: &[TaskId]
             "(service {name}) (task {id}){port} is unhealthy in ({place}) due to (reason {error})."
         )))
     };
-    tasks.iter().filter_map(event).take(EVENTS_PER_ROUND).collect()
+    let blocked = tasks.first().and_then(|id| blocked_event(view, service, view.task(*id)?));
+    tasks.iter().filter_map(event).take(EVENTS_PER_ROUND).chain(blocked).collect()
+}
+
+/// Returns an event that names the security groups which keep a task's load balancer out.
+pub(super) fn blocked_event(view: &State, service: &Service, task: &Task) -> Option<NewEvent> {
+    let cause = admission::of_service_task(view, task)?;
+    Some(format!("(service {}) {cause}", service.key.name).into())
 }
 
 /// Returns the load balancer check that an unhealthy task fails. `None` if its container health check fails, which is

@@ -190,7 +190,7 @@ impl Planner<'_, '_> {
         });
         let mut task = Task { id, ..self.hook_task(hook, &definition, self.target, &group) };
         launch::assign(view, &mut task, pool);
-        match placer.decide(&definition.facts.requirements()) {
+        match placer.decide(&definition.facts.one_off_requirements()) {
             Ok((instance, decision)) => {
                 (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
             }
@@ -222,6 +222,8 @@ impl Planner<'_, '_> {
         task.owner = Owner::Hook { service: self.service.key.name.clone() };
         task.group = Arc::from(group);
         task.scheduling.is_fenced = false;
+        task.needs = definition.facts.one_off_requirements();
+        task.held = task.needs.clone();
         task.definition = definition.key.clone();
         if definition.key != target.task_definition {
             task.images = None;

@@ -123,6 +123,9 @@ impl<'a> Planner<'a, '_> {
             }
         }
         texts.extend(placed.first().and_then(|task| self.missing_security_groups(task)));
+        texts.extend(
+            placed.first().and_then(|task| super::causes::blocked_event(self.view, self.service, task)),
+        );
         gpu::assign(self.view, &mut placed);
         let (waited, new): (Vec<Task>, Vec<Task>) =
             placed.into_iter().partition(|task| task.scheduling.queue.is_some());

@@ -105,7 +105,7 @@ impl TaskParams<'_> {
         let overridden = overridden.filter(|overrides| *overrides != pb::TaskOverride::default());
         Ok(Template {
             cluster,
-            needs: facts.requirements(),
+            needs: facts.one_off_requirements(),
             facts,
             group: group.into(),
             definition,

@@ -10,6 +10,7 @@ use berth_proto::AwsName;
 use berth_proto::ecs::v1 as pb;
 
 use super::fargate;
+use crate::ecs::host_port;
 use crate::ecs::placement::Constraint;
 use crate::ecs::resource::PortSet;
 use crate::ecs::task_definition::{ContainerFacts, DOCKER_OPTIONS, Facts, SECRET_FILES, is_secret_file};
@@ -81,8 +82,8 @@ fn container_facts(mode: pb::NetworkMode, container: &pb::ContainerDefinition) -
     }
 }
 
-/// Returns the fixed host ports that a container requires. In the network modes `awsvpc` and `none`, it uses no host
-/// ports.
+/// Returns the fixed host ports that a container requires. In the network modes `awsvpc` and `none`, its port
+/// mappings use none.
 fn static_ports(
     mode: pb::NetworkMode,
     container: &pb::ContainerDefinition,
@@ -95,6 +96,7 @@ fn static_ports(
         .filter(|mapping| on_host && mapping.protocol() == protocol)
         .filter_map(|mapping| u16::try_from(mapping.host_port()).ok())
         .filter(|port| *port != 0)
+        .chain(host_port::of(container).filter(|port| port.protocol == protocol).map(|port| port.host))
         .collect()
 }
 
@@ -158,6 +160,7 @@ impl RequiredAttributes {
         if definition.network_mode() == pb::NetworkMode::Awsvpc {
             self.docker_api(18);
             self.capability("task-eni");
+            self.0.extend(host_port::is_used(definition).then(|| host_port::CAPABILITY.to_owned()));
         }
         if definition.pid_mode.is_some() || definition.ipc_mode.is_some() {
             self.capability("pid-ipc-namespace-sharing");

@@ -83,6 +83,9 @@ fn check_container(
     if container.docker_options.is_some() {
         return Err(ApiError::client("Fargate does not support dockerOptions."));
     }
+    if crate::ecs::host_port::of(container).next().is_some() {
+        return Err(ApiError::client("Fargate does not support host ports."));
+    }
     if container.privileged() {
         return Err(ApiError::client("Fargate requires that the 'privileged' setting be 'false'."));
     }

@@ -6,6 +6,34 @@ use super::{check, container, ec2};
 use crate::validate::tests::world::with;
 
 #[test]
+fn host_port_labels_are_checked() {
+    let labels = |mode: &str, labels: Json| {
+        with(&container(json!({"dockerLabels": labels})), json!({"networkMode": mode}))
+    };
+    check(vec![
+        (labels("awsvpc", json!({"berth.host-port.tcp.53": "1", "berth.host-port.udp.53": "1"})), "ok"),
+        (
+            labels("bridge", json!({"berth.host-port.tcp.53": "1"})),
+            "The label \"berth.host-port.tcp.53\" requires networkMode=awsvpc. Use a port mapping instead.",
+        ),
+        (
+            labels("awsvpc", json!({"berth.host-port.tcp.53": "1", "berth.host-port.tcp.053": "2"})),
+            "Host port 53 is used multiple times in task.",
+        ),
+    ]);
+    for (end, value) in
+        [("sctp.53", "1"), ("tcp.0", "1"), ("tcp.65536", "1"), ("tcp", "1"), ("tcp.53", "1; drop")]
+    {
+        let label = format!("berth.host-port.{end}");
+        let expected = format!(
+            "The label {label:?} must be berth.host-port.tcp.PORT or berth.host-port.udp.PORT, with the container \
+             port as its value. Ports are between 1 and 65535."
+        );
+        check(vec![(labels("awsvpc", json!({label: value})), expected.as_str())]);
+    }
+}
+
+#[test]
 fn ports_and_network_settings_must_match_the_network_mode() {
     let ports = |mode: &str, mappings: Json| {
         with(&container(json!({"portMappings": mappings})), json!({"networkMode": mode}))
