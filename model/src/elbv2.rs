@@ -14,13 +14,12 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use self::address::Holder;
-use self::attribute::{ACCESS_LOGS, Attributes, Kind};
+use self::attribute::{Attributes, Kind};
 use self::classic::Classic;
 use self::health::{GroupHealth, HealthUpdate};
-pub use self::task_status::{TaskTargetStatus, TaskTargetStatusUpdate};
 use crate::core::arn::Scope;
 use crate::core::error::{ApiError, Exception};
-use crate::core::id::Generation;
+use crate::core::id::{Generation, TaskId};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
@@ -33,7 +32,7 @@ pub mod health;
 pub mod limits;
 pub mod login;
 pub mod plan;
-mod task_status;
+mod required_level;
 pub mod tls_policy;
 pub mod trust_store;
 pub mod validate;
@@ -193,6 +192,18 @@ pub enum Command {
     DeleteTrustStore(String),
     /// Stores the sealed login key, unless there is one.
     CreateLoginKey(Vec<u8>),
+}
+
+/// Whether a task is healthy and receives traffic from its service's load balancers. Derived from the health check
+/// results of the task's targets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TaskTargetStatus {
+    /// The task passes the health checks and receives requests.
+    Healthy,
+    /// The task fails the load balancers' health checks.
+    Unhealthy,
+    /// The task is due to stop, and receives no more traffic.
+    Released,
 }
 
 /// Returns the ARN and weight of each target group that `actions` forward to.
@@ -455,37 +466,16 @@ impl Settings {
     }
 }
 
-// === impl Command ===
-
-impl Command {
-    /// Returns the feature level that the command requires. See [`crate::level`].
-    pub(crate) fn level(&self) -> u32 {
-        match self {
-            Self::PutTrustStore(_) | Self::DeleteTrustStore(_) => trust_store::LEVEL,
-            Self::PutBalancer(balancer) if balancer.has_mutual_tls() => trust_store::LEVEL,
-            Self::CreateLoginKey(_) => login::LEVEL,
-            Self::PutBalancer(balancer) if balancer.logins().next().is_some() => login::LEVEL,
-            Self::NoteHealth(_) => health::LEVEL,
-            Self::PutBalancer(balancer) if balancer.has_fields_of_level_16() => 16,
-            Self::PutBalancer(balancer) if !balancer.spec.host_addresses.is_empty() => 12,
-            Self::PutBalancer(balancer) if balancer.jwks_endpoints().next().is_some() => 6,
-            Self::HoldAddresses(_) => 5,
-            Self::PutBalancer(balancer)
-                if balancer.address.is_some() || balancer.settings.attributes.contains_key(ACCESS_LOGS) =>
-            {
-                5
-            }
-            Self::CreateGroup(group) | Self::PutGroup(group) if group.is_secure() => 5,
-            Self::PutBalancer(balancer) if balancer.needs_level_4() => 4,
-            Self::CreateGroup(group) if group.needs_level_4() => 4,
-            Self::PutGroup(_) => 4,
-            Self::PutBalancer(_) | Self::CreateGroup(_) | Self::DeleteBalancer(_) | Self::DeleteGroup(_) => 3,
-        }
-    }
-}
-
 /// Returns the error for deleting a target group that a listener or a rule still uses.
 pub(crate) fn in_use(arn: &str) -> ApiError {
     let text = format!("Target group '{arn}' is currently in use by a listener or a rule");
     ApiError::new(Exception::ResourceInUse, text)
+}
+
+/// An update of a task's load balancer status, such as becoming healthy or being cleared to stop.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskTargetStatusUpdate {
+    pub task: TaskId,
+    /// The task's new load balancer status.
+    pub standing: TaskTargetStatus,
 }

@@ -19,6 +19,8 @@ FORGED = [f"-H{name}: forged" for name in (HEADER, f"{HEADER}-Subject", "X_Amzn_
 
 
 class Echo(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
     def do_GET(self) -> None:
         self.rfile.read(int(self.headers.get("content-length", 0)))
         names = [name.lower() for name in self.headers if "mtls" in name.lower() or "who" in name.lower()]

@@ -48,7 +48,7 @@ assert "512 over" in berth("cluster quota --tasks none --cpu 256")
 reply = ecs.start_task(taskDefinition="web", containerInstances=[tasks[0]["containerInstanceArn"]])
 assert [it["reason"] for it in reply["failures"]] == ["QUOTA:CPU"], reply
 assert "berth cluster quota" in berth("run web --detach", succeeds=False)
-queued = berth("run web --detach --queue").strip()
+queued = json.loads(berth("run web --detach --queue -o json"))["tasks"][0]["taskArn"]
 ecs.create_service(serviceName="web", taskDefinition="web", desiredCount=1)
 until("an event names the quota", lambda: any("quota of 256 CPU units" in it["message"] for it in service()["events"]))
 for subject in ("service explain web", f"task explain {queued}"):

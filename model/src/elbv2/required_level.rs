@@ -1,0 +1,33 @@
+//! The feature level that each load balancing command requires.
+
+use super::attribute::ACCESS_LOGS;
+use super::{Command, health, login, trust_store};
+
+// === impl Command ===
+
+impl Command {
+    /// Returns the feature level that the command requires. See [`crate::level`].
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Self::PutTrustStore(_) | Self::DeleteTrustStore(_) => trust_store::LEVEL,
+            Self::PutBalancer(balancer) if balancer.has_mutual_tls() => trust_store::LEVEL,
+            Self::CreateLoginKey(_) => login::LEVEL,
+            Self::PutBalancer(balancer) if balancer.logins().next().is_some() => login::LEVEL,
+            Self::NoteHealth(_) => health::LEVEL,
+            Self::PutBalancer(balancer) if balancer.has_fields_of_level_16() => 16,
+            Self::PutBalancer(balancer) if !balancer.spec.host_addresses.is_empty() => 12,
+            Self::PutBalancer(balancer) if balancer.jwks_endpoints().next().is_some() => 6,
+            Self::HoldAddresses(_) => 5,
+            Self::PutBalancer(balancer)
+                if balancer.address.is_some() || balancer.settings.attributes.contains_key(ACCESS_LOGS) =>
+            {
+                5
+            }
+            Self::CreateGroup(group) | Self::PutGroup(group) if group.is_secure() => 5,
+            Self::PutBalancer(balancer) if balancer.needs_level_4() => 4,
+            Self::CreateGroup(group) if group.needs_level_4() => 4,
+            Self::PutGroup(_) => 4,
+            Self::PutBalancer(_) | Self::CreateGroup(_) | Self::DeleteBalancer(_) | Self::DeleteGroup(_) => 3,
+        }
+    }
+}
