@@ -1,7 +1,9 @@
 //! Single sign-on with a real OpenID Connect provider, Chromium and the AWS CLI.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use anyhow::{Context as _, ensure};
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::identity_provider::IdentityProvider;
 use berth_tests::harness::wait::until;
@@ -9,7 +11,7 @@ use berth_tests::harness::{binary, port, require_aws_clients, require_browser, r
 use serde_json::json;
 use tokio::process::Command;
 
-use crate::SOON;
+use crate::{LATER, SOON, rotation};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/login.py");
 
@@ -20,7 +22,7 @@ async fn people_log_in_until_their_provider_refuses_them() {
     let Some(modules) = require_identity_provider() else { return };
     let provider = IdentityProvider::start(&modules, Ipv4Addr::LOCALHOST).await.unwrap();
     let ca = format!("--webhook-ca {}", provider.ca_file().display());
-    let fleet = Fleet::builder().controllers(3).agents(0).simulated().controller_flag(&ca).start().await;
+    let mut fleet = Fleet::builder().controllers(3).agents(0).simulated().controller_flag(&ca).start().await;
     until("the feature level is raised", SOON, async || fleet.join_token(&[]).await).await;
     let settings = json!({
         "berth": binary::path("berth").unwrap(),
@@ -37,5 +39,25 @@ async fn people_log_in_until_their_provider_refuses_them() {
     });
     let status = Command::new(python).arg(SCRIPT).arg(settings.to_string()).kill_on_drop(true).status().await;
     assert!(status.unwrap().success(), "see the script's output above");
+
+    // A restart in the middle of a refresh would lose a rotated refresh token.
+    provider.control(json!({ "rotatesRefreshTokens": false })).await.unwrap();
+    await_refresh(&fleet).await;
+    fleet.allow_disturbance();
+    rotation::prepare_and_start(&mut fleet, &["sealing-key"]).await;
+    rotation::finish(&mut fleet).await;
+    await_refresh(&fleet).await;
     fleet.finish().await;
+}
+
+/// Waits for a refresh of the session that the script leaves behind.
+async fn await_refresh(fleet: &Fleet) {
+    let mut times = BTreeSet::new();
+    until("the session is refreshed", LATER, async || {
+        let listed = fleet.berth_json(&["sso", "sessions"]).await?;
+        times.insert(listed["sessions"][0]["refreshedAt"].as_str().context("no session")?.to_owned());
+        ensure!(times.len() > 1, "{listed}");
+        Ok(())
+    })
+    .await;
 }

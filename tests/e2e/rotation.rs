@@ -37,7 +37,7 @@ async fn status(fleet: &Fleet) -> String {
         .to_owned()
 }
 
-async fn prepare_and_start(fleet: &mut Fleet, keys: &[&str]) {
+pub(crate) async fn prepare_and_start(fleet: &mut Fleet, keys: &[&str]) {
     fleet.berth(&[&["rotate", "prepare"], keys].concat()).await.expect("the request succeeds");
     let early =
         fleet.berth(&["rotate", "start"]).await.expect_err("the rotation cannot start yet").to_string();
@@ -47,7 +47,7 @@ async fn prepare_and_start(fleet: &mut Fleet, keys: &[&str]) {
     until("the rotation starts", SOON, async || fleet.berth(&["rotate", "start"]).await).await;
 }
 
-async fn finish(fleet: &mut Fleet) {
+pub(crate) async fn finish(fleet: &mut Fleet) {
     until("nothing needs the old keys", SOON, async || {
         fleet.berth(&["rotate", "finish", "--end-sessions"]).await
     })

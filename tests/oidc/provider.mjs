@@ -23,6 +23,7 @@ const settings = {
   idTokenClaims: null,
   accessTokenSeconds: 3600,
   issuesRefreshTokens: true,
+  rotatesRefreshTokens: true,
   // Whether every request gets status 503.
   down: false,
   // The number of successful token requests by grant type, and the last ID token with `idTokenClaims`.
@@ -45,7 +46,7 @@ const provider = new Provider(`https://${ip}:${port}`, {
   cookies: { keys: [randomUUID()] },
   claims: { email: ['email', 'email_verified'], profile: ['name'], groups: ['groups'] },
   pkce: { required: () => true },
-  rotateRefreshToken: true,
+  rotateRefreshToken: () => settings.rotatesRefreshTokens,
   issueRefreshToken: (_, client, code) => settings.issuesRefreshTokens && code.scopes.has('offline_access'),
   ttl: { AccessToken: () => settings.accessTokenSeconds },
   findAccount: (_, name) => settings.users[name] && {
