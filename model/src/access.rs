@@ -7,7 +7,10 @@
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use crate::core::time::Timestamp;
+
 pub(crate) mod apply;
+pub mod grace;
 pub mod validate;
 mod view;
 
@@ -24,6 +27,19 @@ pub struct Tables {
     /// and recreated gets a different id, so it is no longer in audit mode.
     #[serde(default)]
     pub(crate) audited: OrdMap<String, Option<String>>,
+    /// The roles that give tasks no default rights, even outside strict mode. An entry outlives its role for as long as
+    /// a task definition or a task refers to the role.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) restricted: OrdMap<String, Restriction>,
+}
+
+/// Why a role without a policy gives tasks no default rights.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Restriction {
+    /// The role of a stack, rule or schedule first passed it at this time. Earlier deployments keep their rights.
+    Passed(Timestamp),
+    /// Its last policy was removed, which must not add to its rights.
+    PolicyRemoved,
 }
 
 /// A command that changes how strictly IAM policies are enforced.
@@ -31,12 +47,14 @@ pub struct Tables {
 pub enum Command {
     /// Ends audit mode for these roles.
     Enforce(Vec<String>),
-    /// Ends audit mode for all roles.
+    /// Ends audit mode for all roles, and the grace period.
     EnforceAll,
     /// Puts these roles into audit mode.
     Audit(Vec<String>),
     /// Switches strict mode on or off. Switching it on ends audit mode for all roles.
     SetStrict(bool),
+    /// Records that a service role passes these roles to tasks. See [`Restriction::Passed`].
+    Restrict(Vec<String>),
 }
 
 /// How the calls of a role are authorised.
@@ -59,8 +77,8 @@ pub fn role_name(reference: &str) -> &str {
 // === impl Tables ===
 
 impl Tables {
-    /// Returns true if strict mode is off and no role is in audit mode, so there is nothing to store.
+    /// Returns true if there is nothing to store.
     pub fn is_empty(&self) -> bool {
-        !self.is_strict && self.audited.is_empty()
+        !self.is_strict && self.audited.is_empty() && self.restricted.is_empty()
     }
 }

@@ -231,6 +231,7 @@ impl Context<'_, Installation> {
             return UNCHANGED;
         }
         crate::access::apply::begin_audit(self, level);
+        crate::access::apply::begin_grace(self, level);
         self.state.level = level;
         APPLIED
     }

@@ -19,6 +19,7 @@ pub mod entity;
 pub mod federation;
 pub mod limits;
 pub mod login;
+pub mod owner;
 pub mod policy;
 pub mod preset;
 pub mod trust;

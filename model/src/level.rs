@@ -165,6 +165,7 @@ impl Command {
             Self::Gateway(command) if command.has_login() => crate::elbv2::login::LEVEL,
             Self::Gateway(command) if command.is_for_domain() => acm::settings::LEVEL,
             Self::Acm(command) if command.needs_private_ca_level() => crate::route53::LEVEL,
+            Self::Access(crate::access::Command::Restrict(_)) => crate::access::grace::LEVEL,
             Self::Access(_) => crate::access::LEVEL,
             Self::RecordAvailability(_) => crate::ecs::service::availability::LEVEL,
             Self::UpdateQuota(_) => crate::ecs::quota::LEVEL,

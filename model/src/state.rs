@@ -10,6 +10,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 
+use crate::access::grace::Grace;
 use crate::acm::Certificate;
 use crate::core::arn::Scope;
 use crate::core::id::{
@@ -65,6 +66,9 @@ pub struct State {
     /// When the installation was last restored from a backup or recovered from one controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) restored_at: Option<crate::core::time::Timestamp>,
+    /// Which workloads keep the access rules from before an upgrade.
+    #[serde(default, skip_serializing_if = "Grace::is_pending")]
+    pub(crate) grace: Grace,
     /// The partition, region and account that appear in ARNs.
     pub(crate) scope: Scope,
     pub(crate) clusters: OrdMap<ClusterName, Cluster>,
@@ -208,6 +212,7 @@ impl State {
             // These fields are metadata, and hold no resources.
             revision: _,
             restored_at: _,
+            grace: _,
             scope: _,
             region: _,
             index: _,

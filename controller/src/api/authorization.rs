@@ -33,11 +33,14 @@ use tonic::{Code, Status};
 mod context;
 mod evaluate;
 pub(crate) mod execution;
+pub(crate) mod grace;
+pub(crate) mod host_access;
 #[cfg(test)]
 mod inspect;
 mod launch;
 mod needs;
 mod operations;
+mod passed_roles;
 pub(crate) mod probe;
 pub(crate) mod pull;
 pub(crate) mod resources;
@@ -58,7 +61,7 @@ use super::state_budget::{StateBudget, adds_to_state};
 use crate::limits::{AUTHORIZATION_CHECKS, STREAM_RECHECK};
 use crate::region::SelectedRegion;
 
-/// The gRPC path of AssumeRole. In strict IAM mode a role's trust policy also applies to administrators, so even their
+/// The gRPC path of AssumeRole. A role's trust policy can also apply to administrators, so even their
 /// calls must be checked against up-to-date state.
 const ASSUME_ROLE: &str = "/berth.sts.v1.SecurityTokens/AssumeRole";
 
@@ -141,6 +144,11 @@ pub(super) async fn authorize(
             return unavailable.into_status().into_http();
         }
         request.extensions_mut().insert(Linearized);
+    }
+    if guard.principal.assumed().is_some_and(|session| session.is_service)
+        && let Err(error) = Box::pin(guard.restrict_passed_roles(request.body_mut())).await
+    {
+        return error.into_status().into_http();
     }
     request.extensions_mut().insert::<Arc<dyn Authorize>>(guard.clone());
     request.extensions_mut().insert(probe::Probe::of(&guard));

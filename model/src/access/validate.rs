@@ -2,6 +2,7 @@
 
 use berth_proto::admin::v1 as pb;
 
+use crate::access::grace::Grace;
 use crate::access::{self, Mode, role_name};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
@@ -11,7 +12,8 @@ use crate::validate::Accepted;
 /// Returns the access mode without the lists of role names.
 pub fn summary(view: &Installation) -> pb::AccessMode {
     let audited_role_count = u32::try_from(view.audited_roles().len()).unwrap_or(u32::MAX);
-    pb::AccessMode { strict: view.is_strict(), audited_role_count, ..pb::AccessMode::default() }
+    let grace_period = matches!(view.grace(), Grace::Since(_));
+    pb::AccessMode { strict: view.is_strict(), audited_role_count, grace_period, ..pb::AccessMode::default() }
 }
 
 /// Returns the access mode, including the lists of role names.
@@ -21,6 +23,7 @@ pub fn describe(view: &Installation) -> pb::AccessMode {
     pb::AccessMode {
         audited_roles: view.audited_roles().into_iter().map(str::to_owned).collect(),
         unrestricted_roles: unrestricted.map(str::to_owned).collect(),
+        policy_warnings: [view.policy_warnings(), crate::iam::owner::warnings(view)].concat(),
         ..summary(view)
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::access::{LEVEL, Mode, role_name};
+use crate::access::{LEVEL, Mode, Restriction, grace, role_name};
+use crate::ecs::task::Task;
 use crate::iam::Role;
 use crate::state::{Installation, State};
 
@@ -23,6 +24,14 @@ impl Installation {
     pub fn enforced_mode(&self, name: &str) -> Mode {
         let has_policies = self.role(name).is_some_and(Role::has_policies);
         if has_policies || self.access.is_strict { Mode::Enforced } else { Mode::Unrestricted }
+    }
+
+    /// Returns why the named role gives a task no default rights. Without a task, it answers for a new deployment.
+    pub fn restriction(&self, name: &str, task: Option<&Task>, home: &State) -> Option<Restriction> {
+        self.access.restricted.get(name).copied().filter(|restriction| match restriction {
+            Restriction::Passed(at) => task.is_none_or(|task| grace::deployed_at(task, home) >= *at),
+            Restriction::PolicyRemoved => true,
+        })
     }
 
     /// The names of all roles: those in IAM, and those that task definitions and running tasks refer to.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::access::apply::{note_policy_removed, prune_restrictions};
 use crate::apply::{APPLIED, Context, gone};
 use crate::command::{Rejection, Reply};
 use crate::iam::{IdentityProvider, Role};
@@ -18,12 +19,18 @@ pub(crate) fn put_role(context: &mut Context<'_, Installation>, role: &Role) -> 
     if role.generation != current + 1 {
         return Err(Rejection::Stale { seen: role.generation.saturating_sub(1), current });
     }
-    context.state.roles.insert(role.name.clone(), Arc::new(role.clone()));
+    let before = context.state.roles.insert(role.name.clone(), Arc::new(role.clone()));
+    if before.is_some_and(|before| before.has_policies()) && !role.has_policies() {
+        note_policy_removed(context.state, &role.name);
+    }
     APPLIED
 }
 
 pub(crate) fn delete_role(context: &mut Context<'_, Installation>, name: &str) -> Reply {
-    context.state.roles.remove(name).map(|_| ()).ok_or_else(|| gone("role", name))?;
+    if context.state.roles.remove(name).ok_or_else(|| gone("role", name))?.has_policies() {
+        note_policy_removed(context.state, name);
+    }
+    prune_restrictions(context.state);
     APPLIED
 }
 

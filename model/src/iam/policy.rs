@@ -113,6 +113,15 @@ impl Document {
         self.0.statements.iter().flatten().any(|one| one.effect == Effect::Allow && one.is_public())
     }
 
+    /// Whether a trust policy allows nobody but services, such as `ecs-tasks.amazonaws.com`.
+    pub fn allows_only_services(&self) -> bool {
+        let is_service = |one: &principal::Principal| matches!(one, principal::Principal::Service(_));
+        let mut allows = self.0.statements.iter().flatten().filter(|one| one.effect == Effect::Allow);
+        allows.all(|one| {
+            one.principals.as_ref().is_some_and(|it| !it.is_negated && it.items.iter().all(is_service))
+        })
+    }
+
     fn statements(&self, kind: Kind) -> Result<&[Statement], &ParseError> {
         match &self.0.kind_errors[kind as usize] {
             Some(error) => Err(error),

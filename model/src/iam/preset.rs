@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::core::arn::Scope;
 use crate::iam::entity::User;
+use crate::iam::owner;
 
 /// The IAM path of users that are created and deleted together with an access key.
 pub const PATH: &str = "/berth/keys/";
@@ -115,7 +116,17 @@ pub(super) fn statements() -> impl Iterator<Item = (String, Value)> {
 /// Returns the statements that give a single-cluster deployer access to its resources outside the cluster, such as
 /// secrets and repositories.
 fn owned_resources() -> [Value; 5] {
-    let tagged = |key: &str| Some(json!({"StringEquals": {format!("{key}/{CLUSTER_TAG}"): CLUSTER}}));
+    // No request may tag a resource for another cluster, not even with a second tag that differs only in case.
+    let exclusive = json!({"ForAllValues:StringEquals": {
+        format!("aws:RequestTag/{CLUSTER_TAG}"): CLUSTER,
+        (owner::KEY): CLUSTER,
+    }});
+    let tagged = |key: &str| {
+        let (mut condition, key) = (exclusive.clone(), format!("{key}/{CLUSTER_TAG}"));
+        condition["ForAllValues:StringEquals"][&key] = json!(CLUSTER);
+        condition["StringEquals"] = json!({key: CLUSTER});
+        Some(condition)
+    };
     let regional = format!("arn:*:*:{REGION}:*");
     let secrets = format!("arn:*:secretsmanager:{REGION}:*:secret:{CLUSTER}/*");
     let parameters = format!("arn:*:ssm:{REGION}:*:parameter/{CLUSTER}/*");
@@ -124,7 +135,7 @@ fn owned_resources() -> [Value; 5] {
     [
         allow("CreateTagged", &[CREATE_OWNED], &[&regional], tagged("aws:RequestTag")),
         allow("ChangeTagged", &[NETWORK, SECRETS], &[&regional], tagged("aws:ResourceTag")),
-        allow("NamedSecrets", &[SECRETS], &[&secrets, &parameters], None),
+        allow("NamedSecrets", &[SECRETS], &[&secrets, &parameters], Some(exclusive.clone())),
         allow("NamedRepositories", &[IMAGES], &[&repositories], None),
         allow("TagNewTaskDefinitions", &["ecs:TagResource"], &["*"], Some(registering)),
     ]

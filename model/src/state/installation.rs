@@ -114,7 +114,7 @@ impl Installation {
     }
 
     /// Applies `change` to every region, including the home region.
-    pub(super) fn change_regions(&mut self, change: impl Fn(&mut State)) {
+    pub(crate) fn change_regions(&mut self, change: impl Fn(&mut State)) {
         change(self);
         for name in self.regions.clone().keys() {
             self.regions.get_mut(name).map(Arc::make_mut).into_iter().for_each(&change);

@@ -75,6 +75,7 @@ impl State {
             revision: self.revision,
             scope: Scope { region: region.to_string(), ..self.scope.clone() },
             region: Some(region.clone()),
+            grace: self.grace,
             ..Self::default()
         }
     }

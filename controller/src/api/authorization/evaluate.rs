@@ -4,25 +4,26 @@
 //! |---|---|
 //! | a key without a user | all |
 //! | a user, or a role with a policy | those that the policies allow |
-//! | a role without a policy | the default rights; none in strict mode |
+//! | a role without a policy | the default rights; none in strict mode, or for tasks if the role is restricted |
 //! | a role in audit mode | as above, plus the default rights |
 
 use std::sync::LazyLock;
 
-use berth_model::access::Mode;
+use berth_model::access::{Mode, Restriction};
 use berth_model::core::id::{ClusterName, Region};
 use berth_model::core::time::Timestamp;
+use berth_model::ecs::task::Task;
 use berth_model::iam;
 use berth_model::iam::access_key::Role;
 use berth_model::iam::policy::{
     self, AttachedPolicy, Caller, Context, Decision, Document, Policies, Request,
 };
-use berth_model::state::{Installation, View};
+use berth_model::state::{Installation, State, View};
 
-use super::context;
 use super::needs::{Need, Needs, Rule};
 use super::resources::{self, CLUSTER};
 use super::workload::TASKS;
+use super::{context, grace, host_access};
 use crate::api::audit::record::{ActionCheck, Verdict};
 use crate::api::auth::Principal;
 
@@ -61,24 +62,31 @@ pub(super) struct Identity<'a> {
     pub(super) is_unrestricted: bool,
     pub(super) is_audited: bool,
     /// Whether this is the service role of a stack, rule or schedule. CDK and Terraform create task roles that have no
-    /// policies, and a service role may pass those to tasks.
+    /// policies, and a service role may pass those to tasks. They then lose their default rights.
     pub(super) is_service: bool,
     /// The ARN of the task's cluster, if the identity is a task.
     pub(super) home: Option<String>,
     /// If set, every request is denied with this reason.
     pub(super) disabled: Option<String>,
+    /// Why the role gives this task no default rights, although it has no policy.
+    pub(super) restriction: Option<Restriction>,
+    /// Whether the grace period of an upgrade covers the caller: what only the new rules deny is allowed and recorded.
+    pub(super) in_grace: bool,
 }
 
 /// Evaluates every permission in `needs`, and returns the verdicts.
 pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<ActionCheck> {
     let (principal, deployment, list) = (needs.principal, needs.deployment, needs.take());
+    let in_grace = grace::covers(principal, &list, deployment);
     let is_assumed = |need: &Need| matches!(need.rule, Rule::Assume(_));
     if principal.role == Role::Admin && !(deployment.is_strict() && list.iter().any(is_assumed)) {
-        return list.into_iter().map(|need| checked(need, Verdict::Allowed, String::new())).collect();
+        return list.into_iter().map(|need| check_administrator(need, in_grace, deployment)).collect();
     }
     let inline = principal.assumed().and_then(|assumed| assumed.policy.as_deref()).map(Document::stored);
     let mut identity = Identity::of(principal, inline.as_ref(), deployment, now);
     context::set_request(&mut identity.context, &needs, now);
+    identity.in_grace |= in_grace;
+    let list: Vec<Need> = list.into_iter().map(|need| identity.with_host_access(need, deployment)).collect();
     let sized = needs.with_implied_sizes(&list);
     let mut checks: Vec<ActionCheck> = list.into_iter().filter_map(|need| identity.check(need)).collect();
     for check in sized.into_iter().filter_map(|need| identity.check(need)) {
@@ -125,12 +133,32 @@ pub(crate) fn trusts_service(
         ..Policies::default()
     };
     policy::evaluate(&request, &policies).is_allowed()
+        || (deployment.grace().covers_time(role.created_at)
+            && policy::evaluate(&Request { context: &context.without_added(), ..request }, &policies)
+                .is_allowed())
 }
 
 /// Formats an access-denied message in AWS's wording.
 pub(super) fn denial(caller: &str, check: &ActionCheck) -> String {
     let ActionCheck { action, resource, reason, .. } = check;
     format!("User: {caller} is not authorized to perform: {action} on resource: {resource} {reason}")
+}
+
+/// An administrator may do everything but assume a role that is meant for services. Tools such as ecspresso try that,
+/// and rely on AWS's refusal.
+fn check_administrator(need: Need, in_grace: bool, deployment: &Installation) -> ActionCheck {
+    if let Rule::Assume(name) = &need.rule
+        && deployment.role(name).is_some_and(|role| role.trust.allows_only_services())
+    {
+        let is_excused = in_grace || deployment.role_mode(name) == Mode::Audit;
+        let verdict = if is_excused { Verdict::WouldDeny } else { Verdict::Denied };
+        return checked(
+            need,
+            verdict,
+            "because the trust policy of the role allows only services".to_owned(),
+        );
+    }
+    checked(need, Verdict::Allowed, String::new())
 }
 
 fn checked(need: Need, verdict: Verdict, reason: String) -> ActionCheck {
@@ -177,6 +205,8 @@ impl<'a> Identity<'a> {
             let home = deployment.in_region(task.region.as_deref().map(Region::new).as_ref());
             let cluster = ClusterName::new(&task.cluster);
             identity.home = Some(home.scope().cluster(&cluster));
+            let found = task.task_id.parse().ok().and_then(|id| home.task(id));
+            identity.act_for(role, found.map(AsRef::as_ref), &home);
             identity.require_trust(
                 role,
                 &resources::arn("ecs", format_args!("task/{cluster}/{}", task.task_id), &home),
@@ -229,7 +259,32 @@ impl<'a> Identity<'a> {
             is_service: false,
             home: None,
             disabled: None,
+            restriction: None,
+            in_grace: false,
         }
+    }
+
+    /// Applies the rules that depend on when a task of the role `name` was deployed. `None` is a new deployment.
+    pub(super) fn act_for(&mut self, name: &str, task: Option<&Task>, home: &State) {
+        self.in_grace = task.is_some_and(|task| home.grace().covers(task, home));
+        if self.is_unrestricted {
+            self.restriction = self.deployment.restriction(name, task, home);
+            self.is_unrestricted = self.restriction.is_none();
+        }
+    }
+
+    /// Adds `berth:host-access` to a write whose content a workload with host access reads. That takes a search of all
+    /// workloads, so it is skipped unless the key changes the verdict.
+    fn with_host_access(&self, need: Need, deployment: &View) -> Need {
+        if !host_access::WRITES.contains(&need.action.as_str()) {
+            return need;
+        }
+        let mut marked = need.clone();
+        marked.resource = marked.resource.add_key(host_access::KEY, Some(true));
+        let verdict = |need: &Need| self.check(need.clone()).map(|check| check.verdict);
+        let applies =
+            verdict(&marked) != verdict(&need) && host_access::is_input(&need.resource.arn, deployment);
+        if applies { marked } else { need }
     }
 
     /// Denies everything to a task if the trust policy of its role does not let ECS assume the role. This applies only
@@ -245,25 +300,38 @@ impl<'a> Identity<'a> {
     /// Evaluates one required permission. Returns `None` if it does not apply to this identity.
     pub(super) fn check(&self, need: Need) -> Option<ActionCheck> {
         let context = context::of_need(&self.context, &need);
+        let had_defaults = self.is_unrestricted
+            || (self.in_grace && matches!(self.restriction, Some(Restriction::Passed(_))));
         let enforced = match &need.rule {
-            Rule::Foreign(what) if self.is_unrestricted => {
-                Err(format!("because a task whose role has no policy cannot {what}"))
-            }
-            Rule::Foreign(_) => return None,
-            _ if self.is_unrestricted => {
-                // If the default permissions deny the action, a resource policy may still allow it.
-                self.by_default(&need, &context)
-                    .or_else(|reason| self.by_policies(&need, &context).map_err(|_| reason))
-            }
-            _ => self.by_policies(&need, &context),
+            Rule::Foreign(_) if !had_defaults => return None,
+            _ => self.decide(&need, &context, self.is_unrestricted),
         };
-        Some(match enforced {
-            Ok(()) => checked(need, Verdict::Allowed, String::new()),
-            Err(reason) if self.is_audited && self.by_default(&need, &context).is_ok() => {
-                checked(need, Verdict::WouldDeny, reason)
-            }
-            Err(reason) => checked(need, Verdict::Denied, reason),
-        })
+        let Err(reason) = enforced else { return Some(checked(need, Verdict::Allowed, String::new())) };
+        let is_excused = (self.is_audited && self.by_default(&need, &context).is_ok())
+            || (self.in_grace && self.decide(&need, &context.without_added(), had_defaults).is_ok());
+        let verdict = if is_excused { Verdict::WouldDeny } else { Verdict::Denied };
+        Some(checked(need, verdict, self.explain(reason)))
+    }
+
+    fn decide(&self, need: &Need, context: &Context, has_defaults: bool) -> Result<(), String> {
+        match &need.rule {
+            Rule::Foreign(what) => Err(format!("because a task whose role has no policy cannot {what}")),
+            // If the default permissions deny the action, a resource policy may still allow it.
+            _ if has_defaults => self
+                .by_default(need, context)
+                .or_else(|reason| self.by_policies(need, context).map_err(|_| reason)),
+            _ => self.by_policies(need, context),
+        }
+    }
+
+    fn explain(&self, reason: String) -> String {
+        let cause = match self.restriction {
+            None => return reason,
+            Some(Restriction::Passed(_)) => "a stack, rule or schedule has passed it",
+            Some(Restriction::PolicyRemoved) => "its last policy was removed",
+        };
+        let role = berth_model::access::role_name(self.role_arn.as_deref().unwrap_or_default());
+        format!("{reason}. Attach a policy to the role {role}, which has no default rights since {cause}")
     }
 
     fn by_policies(&self, need: &Need, context: &Context) -> Result<(), String> {

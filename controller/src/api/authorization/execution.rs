@@ -44,17 +44,22 @@ impl<'a> ExecutionRole<'a> {
     ) -> Self {
         let name = role_name(role);
         let mut identity = Identity::of_role(name, &task.id.to_string(), deployment);
+        identity.act_for(name, Some(task), home);
         identity.require_trust(name, &home.scope().task(&task.cluster, task.id), now);
         let host = home.instance(task.instance).and_then(|instance| instance.address);
         set_internal(&mut identity.context, home.scope(), host, now);
         Self { name, identity, home, deployment, record }
     }
 
-    /// Checks that the role may read a secret or file. The error has the wording of AWS's ECS agent.
-    pub(crate) fn check(&self, source: &Source<'_>) -> Result<(), String> {
+    pub(super) fn evaluate(&self, source: &Source<'_>) -> ActionCheck {
         let (action, resource) = read_permission(source, self.home, self.deployment);
         let need = Need { action: action.to_owned(), resource, rule: Rule::Policies };
-        let check = self.identity.check(need).expect("only Rule::Foreign checks are skipped");
+        self.identity.check(need).expect("only Rule::Foreign checks are skipped")
+    }
+
+    /// Checks that the role may read a secret or file. The error has the wording of AWS's ECS agent.
+    pub(crate) fn check(&self, source: &Source<'_>) -> Result<(), String> {
+        let check = self.evaluate(source);
         let denied = (check.verdict == Verdict::Denied).then(|| denial(&self.identity.arn, &check));
         if let Some(record) = self.record {
             record.add_role_check(self.name, check);

@@ -47,7 +47,7 @@ pub(crate) struct Resource {
 }
 
 /// One required permission: an action on a resource.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Need {
     pub(super) action: String,
     pub(super) resource: Resource,

@@ -17,7 +17,7 @@ use super::context::set_internal;
 use super::evaluate::{Identity, denial};
 use super::needs::{Need, Rule};
 use super::resources;
-use crate::api::audit::record::{CallRecord, Verdict};
+use crate::api::audit::record::{ActionCheck, CallRecord, Verdict};
 
 const ACTIONS: [&str; 2] = ["ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"];
 
@@ -54,25 +54,12 @@ impl Puller<'_> {
         now: Timestamp,
         record: Option<&CallRecord>,
     ) -> Result<(), ApiError> {
-        let (role, scope) = (self.role.map(role_name), self.home.scope());
-        let mut identity = match role {
-            Some(role) => {
-                let mut identity = Identity::of_role(role, self.session, self.deployment);
-                let task = format_args!("task/{}/{}", self.cluster, self.session);
-                identity.require_trust(role, &resources::arn("ecs", task, self.home), now);
-                identity
-            }
-            None => self.host(),
-        };
-        set_internal(&mut identity.context, scope, self.instance.address, now);
-        let resource = resources::repository(repository, self.home);
-        for action in ACTIONS {
-            let need = Need { action: action.to_owned(), resource: resource.clone(), rule: Rule::Policies };
-            let check = identity.check(need).expect("only Rule::Foreign checks are skipped");
-            let denied = (check.verdict == Verdict::Denied).then(|| denial(&identity.arn, &check));
-            match (record, role) {
+        let (caller, checks) = self.evaluate(repository, now);
+        for check in checks {
+            let denied = (check.verdict == Verdict::Denied).then(|| denial(&caller, &check));
+            match (record, self.role.map(role_name)) {
                 (Some(record), Some(role)) => record.add_role_check(role, check),
-                (Some(record), None) if denied.is_some() => record.add_check(check),
+                (Some(record), None) if check.verdict != Verdict::Allowed => record.add_check(check),
                 _ => {}
             }
             if let Some(denied) = denied {
@@ -80,6 +67,26 @@ impl Puller<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the ARN of the identity that pulls, and its verdicts.
+    pub(super) fn evaluate(&self, repository: &str, now: Timestamp) -> (String, [ActionCheck; 2]) {
+        let (role, scope) = (self.role.map(role_name), self.home.scope());
+        let mut identity =
+            role.map_or_else(|| self.host(), |role| Identity::of_role(role, self.session, self.deployment));
+        let task = self.session.parse().ok().and_then(|id| self.home.task(id));
+        identity.act_for(role.unwrap_or(HOST_ROLE), task.map(AsRef::as_ref), self.home);
+        if let Some(role) = role {
+            let task = format_args!("task/{}/{}", self.cluster, self.session);
+            identity.require_trust(role, &resources::arn("ecs", task, self.home), now);
+        }
+        set_internal(&mut identity.context, scope, self.instance.address, now);
+        let resource = resources::repository(repository, self.home);
+        let checks = ACTIONS.map(|action| {
+            let need = Need { action: action.to_owned(), resource: resource.clone(), rule: Rule::Policies };
+            identity.check(need).expect("only Rule::Foreign checks are skipped")
+        });
+        (identity.arn, checks)
     }
 
     fn host(&self) -> Identity<'_> {
@@ -102,6 +109,8 @@ impl Puller<'_> {
             is_service: false,
             home: None,
             disabled: None,
+            restriction: None,
+            in_grace: false,
         }
     }
 }

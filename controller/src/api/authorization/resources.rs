@@ -11,6 +11,8 @@ use berth_model::ec2::security_group::SecurityGroup;
 use berth_model::ec2::view::vpc::default_vpc_id;
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_model::ecs::view::name;
+use berth_model::iam::owner;
+use berth_model::iam::preset::CLUSTER_TAG;
 use berth_model::s3::view as s3;
 use berth_model::secretsmanager::validate as secrets;
 use berth_model::ssm::validate::parameter as parameters;
@@ -153,7 +155,7 @@ pub(crate) fn secret(reference: &str, view: &State) -> Resource {
     match secrets::find(reference, view) {
         Ok(found) => {
             let arn = secrets::arn(found, view.scope());
-            Resource::new(&arn)
+            owned(&arn, &found.name, found.tags.get(CLUSTER_TAG), view)
                 .tags(&found.tags)
                 .policy(found.policy.as_ref())
                 .add_key("secretsmanager:SecretId", Some(arn))
@@ -176,21 +178,32 @@ pub(crate) fn repository(name: &str, view: &State) -> Resource {
 
 /// Returns the IAM resource for a new secret, whose ARN's random suffix is not known yet.
 pub(crate) fn new_secret(name: &str, view: &State) -> Resource {
-    Resource::new(arn("secretsmanager", format_args!("secret:{name}-??????"), view))
+    owned(&arn("secretsmanager", format_args!("secret:{name}-??????"), view), name, None, view)
+}
+
+/// Returns the IAM resource for a secret or parameter, with the cluster that owns it.
+fn owned(arn: &str, name: &str, tag: Option<&String>, view: &State) -> Resource {
+    match owner::of(name, tag.map(String::as_str), view) {
+        Some(cluster) => Resource::new(arn).key(owner::KEY, cluster),
+        None => Resource::new(arn),
+    }
 }
 
 /// Returns the IAM resource for an SSM parameter, given as a name or an ARN with an optional version or label.
 pub(crate) fn parameter(reference: &str, view: &State) -> Resource {
     let selected = || parameters::find(reference.rsplit_once(':')?.0, view);
     match parameters::find(reference, view).or_else(selected) {
-        Some(found) => Resource::new(view.scope().parameter(&found.name)).tags(&found.tags),
+        Some(found) => {
+            owned(&view.scope().parameter(&found.name), &found.name, found.tags.get(CLUSTER_TAG), view)
+                .tags(&found.tags)
+        }
         None => {
             if let Some(name) = berth_model::ec2::image::public_name(reference) {
                 return Resource::new(public_parameter(name, view));
             }
             let in_arn = reference.split_once(":parameter/").filter(|(start, _)| start.starts_with("arn:"));
             let name = in_arn.map_or(reference, |(_, name)| name);
-            Resource::new(view.scope().parameter(name.split(':').next().unwrap_or(name)))
+            owned(&view.scope().parameter(name.split(':').next().unwrap_or(name)), name, None, view)
         }
     }
 }

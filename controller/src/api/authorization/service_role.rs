@@ -22,6 +22,8 @@ pub(crate) fn check(
 ) -> Result<(), String> {
     let mut identity = Identity::of_role(role_name(role_arn), "delivery", deployment);
     (identity.is_unrestricted, identity.is_audited) = (false, false);
+    identity.in_grace =
+        deployment.role(role_name(role_arn)).is_some_and(|it| home.grace().covers_time(it.created_at));
     set_internal(&mut identity.context, home.scope(), None, now);
     let check = identity.check(Need { action: action.to_owned(), resource, rule: Rule::Policies });
     check

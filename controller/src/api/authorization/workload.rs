@@ -13,6 +13,7 @@ use berth_model::secretsmanager::validate::reference::Source;
 use berth_model::state::{RegionView, View};
 use berth_proto::ecs::v1 as ecs;
 
+use super::host_access::{self, borrows_volume};
 use super::needs::Rule;
 use super::{Needs, Resource, resources};
 use crate::limits::AUTHORIZATION_CHECKS;
@@ -50,7 +51,7 @@ impl<'a> Workload<'a> {
     }
 
     /// Returns the secrets, parameters and environment files that are fetched when the workload's containers start.
-    fn sources(self) -> impl Iterator<Item = Source<'a>> {
+    pub(super) fn sources(self) -> impl Iterator<Item = Source<'a>> {
         let own = self.definition.container_definitions.iter().flat_map(|container| {
             let options = container.log_configuration.iter().flat_map(|log| &log.secret_options);
             let values = container.secrets.iter().chain(options).map(|it| Source::of_value(it.value_from()));
@@ -74,7 +75,7 @@ impl<'a> Workload<'a> {
     }
 
     /// Returns whether the workload's containers are less isolated from the host than with Docker's defaults.
-    fn has_host_access(self) -> bool {
+    pub(super) fn has_host_access(self) -> bool {
         let definition = self.definition;
         definition.network_mode() == ecs::NetworkMode::Host
             || definition.pid_mode() == ecs::PidMode::Host
@@ -156,7 +157,8 @@ impl Needs<'_> {
     pub(crate) fn run(&mut self, workload: Workload<'_>) {
         self.key("ecs:privileged", workload.is_privileged());
         self.size_keys(workload);
-        self.key("berth:host-access", workload.has_host_access());
+        self.key(host_access::KEY, workload.has_host_access());
+        self.host_access_if(borrows_volume(workload.definition, self.view));
         let shared = workload.definition.volumes.iter().filter(|volume| {
             let docker = volume.docker_volume_configuration.as_ref();
             docker.is_some_and(|docker| docker.scope() == ecs::Scope::Shared)
@@ -181,10 +183,11 @@ impl Needs<'_> {
         let own = (self.added.clone(), self.implied.clone());
         self.run(workload);
         (self.added, self.implied) = own;
+        self.host_access_if(borrows_volume(workload.definition, self.view));
         let keys = self.keys.split_off(own_keys);
         let resource = resource.with_size_of(workload);
         let resource = resource.key("ecs:privileged", workload.is_privileged().to_string());
-        let resource = resource.key("berth:host-access", workload.has_host_access().to_string());
+        let resource = resource.key(host_access::KEY, workload.has_host_access().to_string());
         for (_, volumes) in keys.iter().filter(|(name, _)| name == "berth:shared-volumes") {
             self.on_each(volumes, |volume| resource.clone().key("berth:shared-volumes", volume.as_str()));
         }

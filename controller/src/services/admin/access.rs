@@ -6,7 +6,7 @@ use berth_proto::admin::v1::access_server::Access;
 use tonic::Request;
 
 use crate::api::auth::Principal;
-use crate::api::authorization::has_administrator_rights;
+use crate::api::authorization::{grace, has_administrator_rights};
 use crate::api::handlers::{Handlers, RpcResult};
 
 impl Access for Handlers {
@@ -17,7 +17,11 @@ impl Access for Handlers {
         let principal = request.extensions().get::<Principal>().cloned();
         self.read(request, |_, view| {
             let sees_roles = principal.is_some_and(|principal| has_administrator_rights(&principal, view));
-            Ok(if sees_roles { validate::describe(view) } else { validate::summary(view) })
+            Ok(if sees_roles {
+                self.with_warnings(validate::describe(view))
+            } else {
+                validate::summary(view)
+            })
         })
         .await
     }
@@ -27,6 +31,16 @@ impl Access for Handlers {
         request: Request<pb::UpdateAccessModeRequest>,
     ) -> RpcResult<pb::AccessMode> {
         let update = |request: &_, view: &_, _: &mut _| validate::update(request, view);
-        self.change(request, update, |(), view| Ok(validate::describe(view))).await
+        self.change(request, update, |(), view| Ok(self.with_warnings(validate::describe(view)))).await
+    }
+}
+
+// === impl Handlers ===
+
+impl Handlers {
+    fn with_warnings(&self, mut mode: pb::AccessMode) -> pb::AccessMode {
+        let shared = self.shared();
+        mode.upgrade_warnings.extend(grace::warnings(&shared.parts.consensus.view(), shared.now()));
+        mode
     }
 }

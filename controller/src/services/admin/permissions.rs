@@ -54,6 +54,7 @@ fn domains(operations: &mut Operations) {
     operations.administrator(&["UpdateAcmeSettings"]);
     declare!(operations, AddDomainsRequest | RemoveDomainsRequest, |request, needs| {
         needs.in_cluster(&request.cluster);
+        needs.enter_service(resources::service_key(&request.cluster, &request.service, needs.view).as_ref());
         needs.keys("acm:DomainNames", request.names.iter().map(|name| name.to_lowercase()));
         let service = resources::service(&request.cluster, &request.service, needs.view);
         with_equivalent("ecs:UpdateService", service, needs);
@@ -164,6 +165,7 @@ fn open_exec_stream(start: &pb::ConduitStart, needs: &mut Needs<'_>) {
     let container = execute_command::container(&start.cluster, &start.task, &start.container, needs.view);
     let mut task = resources::task(&start.cluster, &start.task, needs.view);
     needs.in_cluster(&start.cluster);
+    needs.enter_task(&start.cluster, &start.task);
     needs.key("ecs:task", &task.arn);
     if let Some(container) = container {
         task = task.key("ecs:container-name", container);

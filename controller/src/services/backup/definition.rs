@@ -8,7 +8,7 @@ use crate::api::scope::request_scope;
 use crate::job;
 use crate::limits::AUTHORIZATION_CHECKS;
 use crate::services::definition::{Definition, routes};
-use crate::services::volume::permissions::volume;
+use crate::services::volume::permissions::{content, volume};
 
 pub(crate) static SERVICE: Definition = Definition {
     package: "berth.backup.v1",
@@ -47,9 +47,9 @@ fn permissions(operations: &mut Operations) {
         }
     });
     declare!(operations, StartRestoreJobRequest, |request, needs| {
-        volume(&request.cluster, &request.volume, needs);
+        content(&request.cluster, &request.volume, needs);
         if !request.target_volume.is_empty() {
-            volume(&request.cluster, &request.target_volume, needs);
+            content(&request.cluster, &request.target_volume, needs);
         }
     });
 }

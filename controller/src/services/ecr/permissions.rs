@@ -27,7 +27,6 @@ pub(super) fn declare(operations: &mut Operations) {
             | UploadLayerPartRequest
             | CompleteLayerUploadRequest
             | GetDownloadUrlForLayerRequest
-            | PutImageRequest
             | ListImagesRequest
             | DescribeImagesRequest
             | BatchDeleteImageRequest
@@ -41,6 +40,10 @@ pub(super) fn declare(operations: &mut Operations) {
             | DescribeImageScanFindingsRequest,
         |request, needs| on(request.repository_name(), needs)
     );
+    declare!(operations, PutImageRequest, |request, needs| {
+        needs.move_tag(request.repository_name(), request.image_tag());
+        on(request.repository_name(), needs);
+    });
     declare!(operations, CreateRepositoryRequest, |request, needs| {
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
         on(request.repository_name(), needs);

@@ -19,6 +19,9 @@ pub(super) fn declare(operations: &mut Operations) {
         DescribeJobRequest | UpdateJobRequest | RunJobRequest | DeleteJobRequest,
         |request, needs| {
             let key = view::key_of(&request.name, needs.view);
+            if needs.operation() == "RunJob" {
+                needs.start_job(&key);
+            }
             if !on_existing(&key, needs) {
                 needs.on(Resource::new(key.arn(needs.view.scope())));
             }

@@ -13,6 +13,7 @@ pub(super) fn declare(operations: &mut Operations) {
     parameters(operations);
     declare!(operations, StartSessionRequest, |request, needs| {
         let Some((_, task, cluster)) = session::target(request.target()) else { return };
+        needs.enter_task(cluster, task);
         let mut task = resources::task(cluster, task, needs.view);
         if let Ok((_, place, _)) = session::start(request, needs.view) {
             task = task.key("ecs:container-name", place.container);

@@ -23,7 +23,7 @@ pub(super) fn declare(operations: &mut Operations) {
             | CancelVolumeOperationRequest
             | BackupVolumeRequest
             | RestoreVolumeRequest,
-        |request, needs| volume(&request.cluster, &request.name, needs)
+        |request, needs| content(&request.cluster, &request.name, needs)
     );
     // An archive is part of its secret.
     declare!(operations, DescribeArchiveRequest, |request, needs| {
@@ -60,6 +60,14 @@ pub(super) fn declare(operations: &mut Operations) {
             needs.also("ecr:BatchImportUpstreamImage", resources::repository(&image.repository, needs.view));
         }
     });
+}
+
+/// Like [`volume`], for an operation that reads, replaces or moves the volume's content.
+pub(crate) fn content(cluster: &str, name: &str, needs: &mut Needs<'_>) {
+    if let Ok(cluster) = name::cluster(Some(cluster), needs.view) {
+        needs.enter_volume(&cluster, name);
+    }
+    volume(cluster, name, needs);
 }
 
 pub(crate) fn volume(cluster: &str, volume: &str, needs: &mut Needs<'_>) {

@@ -1,4 +1,4 @@
-//! `berth iam enforce`: ends audit mode, and switches strict mode on and off.
+//! `berth iam enforce`: ends audit mode and the grace period of an upgrade, and switches strict mode on and off.
 
 use berth_proto::admin::v1::{
     AccessMode, AccessModeChange, DescribeAccessModeRequest, UpdateAccessModeRequest,
@@ -9,13 +9,16 @@ use crate::client::Client;
 use crate::cmd::audit::activity;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::json;
+use crate::{json, terminal};
+
+pub(crate) const GRACE_PERIOD: &str = "Workloads from before the upgrade keep the earlier access rules until their next deployment, or `berth iam enforce`.";
 
 /// List what the policies of roles would deny, and enforce them
 #[derive(Debug, Args)]
 #[command(after_help = "\
 After an upgrade, existing roles are in audit mode: they keep their rights, and what their policies would deny is recorded.
 This command lists those calls. If there are none, or with --force, it ends audit mode.
+Without a role, it also ends the grace period, in which workloads from before an upgrade keep the earlier access rules.
 
 Examples:
   berth iam enforce --dry-run
@@ -78,16 +81,21 @@ impl Enforce {
         };
         let mut mode = client.call(DescribeAccessModeRequest {}).await?;
         let mut denials = Vec::new();
-        if !self.audit && !self.no_strict && !mode.audited_roles.is_empty() {
+        let ends_grace = mode.grace_period && self.roles.is_empty() && !self.no_strict;
+        if ends_grace || (!self.audit && !self.no_strict && !mode.audited_roles.is_empty()) {
             let recorded = activity::would_deny(&client, None).await?;
             if recorded.is_truncated {
                 context.output.note("The audit trail has more calls than are listed.");
             }
             denials = recorded.activities;
-            denials.retain(|denial| self.covers(&denial.principal, &mode));
+            denials.retain(|denial| ends_grace || self.covers(&denial.principal, &mode));
         }
         let obstacle = if !denials.is_empty() {
-            Some("the listed calls were made in audit mode, and their policies did not allow them")
+            Some(
+                "the listed calls were made in audit mode or in the grace period, and their policies did not allow them",
+            )
+        } else if ends_grace && !mode.upgrade_warnings.is_empty() {
+            Some("the listed workloads depend on the earlier access rules")
         } else if self.strict && !mode.unrestricted_roles.is_empty() {
             Some("the roles without a policy would lose their rights")
         } else {
@@ -113,6 +121,11 @@ impl Enforce {
                         lines.push(format!("{title}: {}", roles.join(", ").escape_debug()));
                     }
                 }
+                lines.extend(mode.grace_period.then(|| GRACE_PERIOD.to_owned()));
+                lines.extend(mode.upgrade_warnings.iter().map(|it| format!("  {}", terminal::one_line(it))));
+                lines.extend(
+                    mode.policy_warnings.iter().map(|it| format!("Warning: {}", terminal::one_line(it))),
+                );
                 if !denials.is_empty() {
                     lines.push(format!(
                         "\n{}",

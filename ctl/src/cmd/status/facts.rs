@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::acm::v1::{CertificateSummary, DescribeCertificateRequest, ListCertificatesRequest};
-use berth_proto::admin::v1::{Controller, ListControllersRequest};
+use berth_proto::admin::v1::{AccessMode, Controller, DescribeAccessModeRequest, ListControllersRequest};
 use berth_proto::backup::v1::{BackupStatus, DescribeBackupsRequest};
 use berth_proto::ecs::v1::{DeploymentRolloutState, ListClustersRequest, ListTasksRequest, Service};
 use berth_proto::host::v1::HostStatus;
@@ -30,6 +30,7 @@ pub(super) struct Facts {
     pub(super) certificates: Listed<Certificate>,
     pub(super) ca_expires_at: Option<Timestamp>,
     pub(super) backups: Listed<BackupStatus>,
+    pub(super) access: Listed<AccessMode>,
 }
 
 /// The items of one kind that could be read, and why the others could not.
@@ -77,6 +78,8 @@ pub(super) async fn gather(context: &Context) -> Result<Facts, Failure> {
         Ok(described) => facts.backups.items = described.backups,
         Err(failure) => facts.backups.errors.push(with_hint(&failure)),
     }
+    // Older controllers do not know this call, and have nothing to report.
+    facts.access.items.extend(client.call(DescribeAccessModeRequest {}).await.ok());
     let mut regions = vec![connection.region.clone()];
     match api::host_status(&client, "").await {
         Ok(listed) => {

@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use berth_process::version::with_commit;
-use berth_proto::admin::v1::Controller;
+use berth_proto::admin::v1::{AccessMode, Controller};
 use berth_proto::backup::v1::BackupStatus;
 use berth_proto::host::v1::{DiskSpace, HostStatus};
 use serde::Serialize;
 
 use super::facts::{Certificate, Facts, Listed, ServiceCounts};
+use crate::cmd::iam::enforce::GRACE_PERIOD;
 use crate::names::short_id;
 use crate::time::{span_ms, unix_ms};
 use crate::view::admin::controller_problems;
@@ -64,7 +65,7 @@ pub(super) enum Level {
 }
 
 pub(super) fn report(facts: &Facts, now_unix_ms: i64) -> Report {
-    let sections = vec![
+    let mut sections = vec![
         controllers(&facts.controllers),
         hosts(&facts.hosts),
         services(&facts.services),
@@ -73,6 +74,7 @@ pub(super) fn report(facts: &Facts, now_unix_ms: i64) -> Report {
         versions(facts),
         backups(&facts.backups, now_unix_ms),
     ];
+    sections.extend(access(&facts.access));
     // Figures that are only missing, as they are for some seconds after an election, do not fail the check. Nor do unread
     // backups, because older controllers and policies do not know that call.
     let errors =
@@ -119,6 +121,16 @@ fn section<T>(
     let is_unread = listed.items.is_empty() && !listed.errors.is_empty();
     let summary = if is_unread { "could not be read".to_owned() } else { summary };
     Section { name, status: findings.first().map_or(Level::Ok, |worst| worst.status), summary, findings }
+}
+
+/// Returns a section only if the operator has something to do.
+fn access(listed: &Listed<AccessMode>) -> Option<Section> {
+    let mode = listed.items.first()?;
+    let warnings = mode.upgrade_warnings.iter().chain(&mode.policy_warnings).map(String::as_str);
+    let messages = mode.grace_period.then_some(GRACE_PERIOD).into_iter().chain(warnings);
+    let findings: Vec<Finding> = messages.map(|message| finding(Level::Warning, message)).collect();
+    let summary = "`berth iam enforce --dry-run` lists what to change".to_owned();
+    (!findings.is_empty()).then(|| section("access", listed, summary, findings))
 }
 
 fn backups(listed: &Listed<BackupStatus>, now_unix_ms: i64) -> Section {

@@ -63,6 +63,7 @@ fn healthy() -> Facts {
         }),
         certificates: listed(Certificate { summary, failure_reason: String::new() }),
         ca_expires_at: in_days(900),
+        access: Listed::default(),
         backups: listed(BackupStatus {
             cluster: "default".into(),
             volume: "db".into(),

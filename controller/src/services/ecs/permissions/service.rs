@@ -96,6 +96,9 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     }
     let key = resources::service_key(request.cluster(), request.service(), view);
     run_hooks(hooks(request.deployment_configuration.as_ref()), key.as_ref(), needs);
+    if opens_service(request) {
+        needs.enter_service(key.as_ref());
+    }
     if request.task_definition.is_none() {
         return;
     }
@@ -105,6 +108,22 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     if let Some(current) = key.and_then(|key| current(&key, view)) {
         needs.prevent_escalation(Workload::of(&current.definition));
     }
+}
+
+/// Returns whether an update can open a way into the service's tasks, or choose their hosts or volumes. Scaling and
+/// restarting cannot.
+fn opens_service(request: &pb::UpdateServiceRequest) -> bool {
+    request.enable_execute_command()
+        || !hooks(request.deployment_configuration.as_ref()).is_empty()
+        || request.capacity_provider_strategy.is_some()
+        || request.placement_constraints.is_some()
+        || request.placement_strategy.is_some()
+        || request.network_configuration.is_some()
+        || request.load_balancers.is_some()
+        || request.service_registries.is_some()
+        || request.service_connect_configuration.is_some()
+        || request.volume_configurations.is_some()
+        || !request.replace_volumes.is_empty()
 }
 
 fn hooks(configuration: Option<&pb::DeploymentConfiguration>) -> &[pb::DeploymentLifecycleHook] {
@@ -191,6 +210,7 @@ fn express(operations: &mut Operations) {
     });
     declare!(operations, UpdateExpressGatewayServiceRequest, |request, needs| {
         let (view, key) = (needs.view, express_service(request.service_arn(), needs));
+        needs.enter_service(key.as_ref());
         if let Some(key) = key.as_ref().filter(|_| request.expires_in_seconds() > 0) {
             needs.also("ecs:DeleteExpressGatewayService", resources::service_of(key, view));
         }

@@ -56,6 +56,7 @@ pub(super) fn declare(operations: &mut Operations) {
         let container =
             execute_command::container(request.cluster(), request.task(), request.container(), needs.view);
         needs.in_cluster(request.cluster());
+        needs.enter_task(request.cluster(), request.task());
         needs.key("ecs:task", &task.arn);
         needs.optional_key("ecs:container-name", container);
         needs.on(task.clone());

@@ -1,0 +1,116 @@
+//! Decides which callers the grace period of an upgrade covers, and lists what its end would break.
+
+use std::collections::BTreeSet;
+
+use berth_model::access::grace::Grace;
+use berth_model::core::id::Region;
+use berth_model::core::time::Timestamp;
+use berth_model::ecr::view::resolve;
+use berth_model::ecs::task::Task;
+use berth_model::iam::policy::Context;
+use berth_model::iam::preset;
+use berth_model::state::{RegionView, View};
+
+use super::execution::ExecutionRole;
+use super::needs::Need;
+use super::pull::Puller;
+use super::workload::{TASKS, Workload};
+use crate::api::audit::record::{ActionCheck, Verdict};
+use crate::api::auth::Principal;
+
+/// The number of warnings that are listed.
+const LISTED: usize = 200;
+
+/// Returns whether a caller that is not a task may be part of a workload from before the upgrade.
+pub(super) fn covers(principal: &Principal, list: &[Need], deployment: &View) -> bool {
+    let grace = deployment.grace();
+    if grace == Grace::Ended || principal.called_via.is_some() {
+        return false;
+    }
+    if let Some(session) = principal.assumed() {
+        if !deployment.role(&session.role).is_some_and(|role| grace.covers_time(role.created_at)) {
+            return false;
+        }
+        if session.is_service {
+            // Rules and schedules run unattended, but a stack operation is a deployment.
+            return !session.session.starts_with("cloudformation.");
+        }
+        if let Some(caller) = principal.temporary.as_ref().and_then(|claims| claims.task.as_ref()) {
+            let home = deployment.in_region(caller.region.as_deref().map(Region::new).as_ref());
+            let task = caller.task_id.parse().ok().and_then(|id| home.task(id));
+            return task.is_some_and(|task| grace.covers(task, &home));
+        }
+    }
+    // An application may hold an access key. Deploying and operating are not covered, nor are the preset roles for that.
+    let operates = |need: &Need| {
+        ["ecs:", "berth:", "codedeploy:", "ssm:StartSession"].iter().any(|it| need.action.starts_with(it))
+    };
+    !list.iter().any(operates)
+        && !principal.user.as_ref().is_some_and(|arn| arn.contains(preset::PATH))
+        && deployment
+            .access_key(&principal.access_key_id)
+            .is_some_and(|key| grace.covers_time(key.created_at))
+}
+
+/// Lists what would keep tasks from starting after the grace period. Denials of API calls cannot be predicted, so they
+/// are in the audit trail instead.
+pub(crate) fn warnings(deployment: &View, now: Timestamp) -> Vec<String> {
+    if !matches!(deployment.grace(), Grace::Since(_)) {
+        return Vec::new();
+    }
+    let mut all = trust_warnings(deployment, now);
+    for region in deployment.every_region() {
+        let home = deployment.in_region(Some(&Region::new(&region.scope().region)));
+        let mut seen = BTreeSet::new();
+        let covered = home.tasks().filter(|task| !task.is_stopped() && home.grace().covers(task, &home));
+        for task in covered
+            .filter(|task| seen.insert((task.cluster.clone(), task.group.clone(), task.definition.clone())))
+        {
+            let checks = start_checks(task, &home, deployment, now).into_iter();
+            all.extend(checks.filter(|check| check.verdict == Verdict::WouldDeny).map(|check| {
+                let ActionCheck { action, resource, reason, .. } = check;
+                format!(
+                    "Tasks of {} in the cluster {} would not start: {action} on {resource} would be denied {reason}.",
+                    task.group, task.cluster
+                )
+            }));
+        }
+    }
+    let unlisted = all.len().saturating_sub(LISTED);
+    all.into_iter()
+        .take(LISTED)
+        .chain((unlisted > 0).then(|| format!("{unlisted} more are not listed.")))
+        .collect()
+}
+
+fn start_checks(task: &Task, home: &RegionView, deployment: &View, now: Timestamp) -> Vec<ActionCheck> {
+    let Some(found) = home.task_definition(&task.definition) else { return Vec::new() };
+    let workload = Workload { definition: &found.definition, overrides: task.overrides.as_deref() };
+    let (role, mut checks) = (workload.execution_role(), Vec::new());
+    if let Some(role) = role {
+        let role = ExecutionRole::new(role, task, (home, deployment), now, None);
+        checks.extend(workload.sources().map(|source| role.evaluate(&source)));
+    }
+    if let Some(instance) = home.instance(task.instance) {
+        let session = task.id.to_string();
+        let puller = Puller { role, cluster: &task.cluster, session: &session, instance, home, deployment };
+        let images =
+            workload.definition.container_definitions.iter().filter_map(|it| resolve(it.image(), home));
+        checks.extend(images.flat_map(|image| puller.evaluate(&image.repository, now).1));
+    }
+    checks
+}
+
+fn trust_warnings(deployment: &View, now: Timestamp) -> BTreeSet<String> {
+    let current = Context::of_service(TASKS, "", deployment.scope(), now);
+    let earlier = current.without_added();
+    let covered = deployment.roles().filter(|role| deployment.grace().covers_time(role.created_at));
+    let warnings = covered.filter_map(|role| {
+        let key = role.trust.context_keys().find(|key| current.get(key) != earlier.get(key))?;
+        Some(format!(
+            "Check the trust policy of the role {}: it tests {key}, which services did not have.",
+            role.name
+        ))
+    });
+    warnings.collect()
+}
