@@ -141,7 +141,7 @@ fn follow(fleet: &mut Fleet, feed: &Feed, flags: &AddressingFlags, event: Event)
     // A controller starts before it has the state that records the installation's settings.
     let view = feed.view();
     let addressing = flags.resolve(&view);
-    if addressing != fleet.addressing() {
+    if addressing != fleet.addressing() || view.grace() != fleet.grace() {
         *fleet = Fleet::of(&view, addressing);
         return true;
     }

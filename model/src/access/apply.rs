@@ -36,6 +36,8 @@ pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) 
     if matches!(command, Command::EnforceAll | Command::SetStrict(true)) && !context.state.grace.is_pending()
     {
         context.state.change_regions(|region| region.grace = Grace::Ended);
+        // Agents must learn that no task is exempt from its inbound rules any more.
+        context.changed(crate::change::Change::Vpc);
     }
     APPLIED
 }

@@ -67,19 +67,16 @@ pub(crate) fn check(definition: &pb::TaskDefinition) -> Result<(), String> {
     Ok(())
 }
 
-// === impl HostPort ===
-
-impl HostPort {
-    /// Returns the network binding that reports this port.
-    pub fn binding(self) -> pb::NetworkBinding {
-        pb::NetworkBinding {
-            bind_ip: Some("0.0.0.0".to_owned()),
-            container_port: Some(self.container.into()),
-            host_port: Some(self.host.into()),
-            protocol: Some(self.protocol.into()),
-            ..Default::default()
-        }
-    }
+/// Returns the network bindings that report a container's host ports.
+pub fn bindings(container: &pb::ContainerDefinition) -> Vec<pb::NetworkBinding> {
+    let binding = |port: HostPort| pb::NetworkBinding {
+        bind_ip: Some("0.0.0.0".to_owned()),
+        container_port: Some(port.container.into()),
+        host_port: Some(port.host.into()),
+        protocol: Some(port.protocol.into()),
+        ..Default::default()
+    };
+    of(container).map(binding).collect()
 }
 
 fn read(label: &str, value: &str) -> Option<HostPort> {

@@ -14,6 +14,7 @@ use imbl::ordmap::DiffItem;
 
 use self::groups::Groups;
 use self::vpcs::Vpcs;
+use crate::access::grace::Grace;
 use crate::change::Change;
 use crate::core::id::{InstanceId, Region, Revision};
 use crate::ec2::network::{Addressing, BEHIND_NAT, InstanceNetwork};
@@ -33,6 +34,7 @@ mod vpcs;
 pub struct Fleet {
     /// The state revision up to which all changes are included.
     revision: Revision,
+    grace: Grace,
     addressing: Addressing,
     places: OrdMap<InstanceId, Place>,
     /// The checksum of `places`, the network settings of all container instances.
@@ -64,6 +66,7 @@ impl Fleet {
     pub fn new(addressing: Addressing) -> Self {
         Self {
             revision: 0,
+            grace: Grace::default(),
             addressing,
             places: OrdMap::new(),
             places_checksum: 0,
@@ -77,9 +80,14 @@ impl Fleet {
         self.addressing
     }
 
+    /// Returns the state of the grace period from which this view was computed. It must be recomputed when that changes.
+    pub fn grace(&self) -> Grace {
+        self.grace
+    }
+
     /// Computes the task network's addresses and security groups from scratch, for all regions of `state`.
     pub fn of(state: &Installation, addressing: Addressing) -> Self {
-        let mut fleet = Self { revision: state.revision(), ..Self::new(addressing) };
+        let mut fleet = Self { revision: state.revision(), grace: state.grace(), ..Self::new(addressing) };
         for region in state.every_region() {
             for instance in region.instances() {
                 fleet.update_instance(region, instance.id);

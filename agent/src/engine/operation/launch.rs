@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ecs::host_port::{self, HostPort};
+use berth_model::ecs::host_port;
 use berth_model::ecs::task::step::Action;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
@@ -81,12 +81,10 @@ pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBi
         bind_ip: Some("0.0.0.0".to_owned()),
         container_port: mapping.container_port,
         host_port: mapping.host_port.filter(|port| *port != 0).or(mapping.container_port),
-        protocol: Some(match mapping.protocol() {
-            ecs::TransportProtocol::Udp => ecs::TransportProtocol::Udp.into(),
-            ecs::TransportProtocol::Tcp | ecs::TransportProtocol::Unspecified => {
-                ecs::TransportProtocol::Tcp.into()
-            }
-        }),
+        protocol: Some(i32::from(match mapping.protocol() {
+            ecs::TransportProtocol::Udp => ecs::TransportProtocol::Udp,
+            ecs::TransportProtocol::Tcp | ecs::TransportProtocol::Unspecified => ecs::TransportProtocol::Tcp,
+        })),
         ..Default::default()
     };
     let is_fixed = |mapping: &ecs::PortMapping| mapping.host_port.is_some_and(|port| port != 0);
@@ -97,9 +95,7 @@ pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBi
             Some(mappings.iter().map(binding).collect())
         }
         ecs::NetworkMode::Bridge => None,
-        ecs::NetworkMode::Awsvpc => {
-            Some(host_port::of(definition.containers.get(at)?).map(HostPort::binding).collect())
-        }
+        ecs::NetworkMode::Awsvpc => Some(host_port::bindings(definition.containers.get(at)?)),
         ecs::NetworkMode::None | ecs::NetworkMode::Unspecified => Some(Vec::new()),
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::access::grace::Grace;
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
 use crate::ec2::view::network::vpc_block;
@@ -14,10 +15,16 @@ use crate::elbv2::{LoadBalancer, TargetGroup};
 use crate::servicediscovery::view::connect;
 use crate::state::State;
 
-/// Returns what to change for each service or registered task that its load balancer reaches only because it `is_exempt`.
-pub fn warnings(view: &State, is_exempt: impl Fn(&Task) -> bool) -> BTreeSet<String> {
+/// Returns what to change for each service or registered task that its load balancer reaches only in the grace period.
+pub fn warnings(view: &State) -> BTreeSet<String> {
+    if !matches!(view.grace(), Grace::Since(_)) {
+        return BTreeSet::new();
+    }
     let (mut found, mut deployments, mut by_address) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
-    for task in view.tasks().filter(|task| !task.is_stopped() && task.network.is_some() && is_exempt(task)) {
+    for task in view
+        .tasks()
+        .filter(|task| !task.is_stopped() && task.network.is_some() && view.grace().covers(task, view))
+    {
         by_address.extend(task.observed.address.map(|address| (address.to_string(), task)));
         if let Some(key) = task.service()
             && deployments.insert((key.clone(), task.deployment()))

@@ -83,7 +83,12 @@ impl Membership {
         }
         let ports = connect::proxy_groups(region, task);
         let groups = groups.into_iter().chain(ports).collect();
-        Some(Self { instance: task.instance, groups, address: task.observed.address, is_exempt: false })
+        Some(Self {
+            instance: task.instance,
+            groups,
+            address: task.observed.address,
+            is_exempt: region.grace().covers(task, region),
+        })
     }
 }
 

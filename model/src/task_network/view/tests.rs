@@ -373,6 +373,32 @@ fn load_balancer_security_group_contains_all_hosts() {
 }
 
 #[test]
+fn a_task_from_before_the_upgrade_is_exempt_and_reported_until_the_grace_period_ends() {
+    let mut world = World::new();
+    world.register_instance(1, 1, 0);
+    world.put_group(1, 0);
+    world.put_group(2, 1);
+    world.start(1, &[2]);
+    let task = world.tasks[0];
+    world.machine.observe(task, |observed| observed.address = Some(Ipv4Addr::new(100, 64, 1, 7)));
+    let target = crate::elbv2::Target { id: "100.64.1.7".to_owned(), port: 80, zone: String::new() };
+    let group = crate::elbv2::TargetGroup { targets: [target].into(), ..Default::default() };
+    world.machine.state.elb.groups.insert(String::new(), Arc::new(group));
+    let created_at = world.machine.state.task(task).expect("it was started").created_at;
+    for (grace, count) in [(Grace::Since(created_at), 1), (Grace::Ended, 0)] {
+        world.machine.state.change_regions(|region| region.grace = grace);
+        let sent = Fleet::of(&world.machine.state, Addressing::ORIGINAL)
+            .snapshot(None, id(1))
+            .expect("it has a block");
+        let members =
+            |id: &str| sent.security_groups.iter().find(|it| it.group_id == id).map(|it| it.members.len());
+        assert_eq!((members("sg-ownhost"), members("sg-exempt")), (Some(2), Some(count)));
+        let warnings = crate::access::validate::describe(&world.machine.state).upgrade_warnings;
+        assert_eq!(warnings.iter().filter(|it| it.contains("authorize sg-2 --ingress")).count(), count);
+    }
+}
+
+#[test]
 fn agents_learn_which_hosts_are_behind_nat() {
     let mut world = World::new();
     world.register_instance(1, 1, 1);
