@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::message::Message;
 use super::{Command as Change, Subscription, Tables, Topic};
+use crate::access::grace::Grace;
 use crate::command::Command;
 use crate::core::time::Timestamp;
 use crate::events::pattern::{Fields, Pattern};
@@ -28,26 +29,49 @@ pub fn check_service(
     view: &State,
     now: Timestamp,
 ) -> Result<(), String> {
-    let (arn, account) = (super::topic_arn(view.scope(), &topic.name), view.scope().account.as_str());
-    let mut context = Context::of_service(service, source_arn, view.scope(), now);
-    context.set_tags("aws:ResourceTag", &topic.tags);
-    if service == ALARMS {
-        context.set("aws:SourceOwner", account);
-    }
-    let request = Request {
-        caller: Caller::Service(service),
-        action: "sns:Publish",
-        resource: &arn,
-        context: &context,
-    };
+    let arn = super::topic_arn(view.scope(), &topic.name);
+    let context = service_context(topic, service, source_arn, view, now);
     let policies = Policies {
         resource: Some(AttachedPolicy { name: &arn, document: &topic.policy }),
         ..Policies::default()
     };
-    if policy::evaluate(&request, &policies).is_allowed() {
+    let allows = |context: &Context| {
+        let request =
+            Request { caller: Caller::Service(service), action: "sns:Publish", resource: &arn, context };
+        policy::evaluate(&request, &policies).is_allowed()
+    };
+    if allows(&context) || (view.grace() != Grace::Ended && allows(&context.without_added())) {
         return Ok(());
     }
     Err(format!("The policy of the topic {} does not allow sns:Publish for {service}.", topic.name))
+}
+
+/// Names the topics whose policies may treat alarms and rules differently once an upgrade's grace period ends.
+pub fn upgrade_warnings(view: &State, now: Timestamp) -> impl Iterator<Item = String> {
+    view.sns().topics.values().filter_map(move |topic| {
+        let current = service_context(topic, ALARMS, "", view, now);
+        let earlier = current.without_added();
+        let key = topic.policy.context_keys().find(|key| current.get(key) != earlier.get(key))?;
+        Some(format!(
+            "Check the policy of the topic {}: it tests {key}, which services did not have.",
+            topic.name
+        ))
+    })
+}
+
+fn service_context(topic: &Topic, service: &str, source_arn: &str, view: &State, now: Timestamp) -> Context {
+    let mut context = Context::of_service(service, source_arn, view.scope(), now);
+    // Topic policies have always seen these three, so the grace period must not remove them.
+    context.set("aws:SecureTransport", "true");
+    context.set("aws:PrincipalIsAWSService", "true");
+    context.set("aws:PrincipalServiceName", service);
+    for (name, value) in &topic.tags {
+        context.add(&format!("aws:ResourceTag/{name}"), [value]);
+    }
+    if service == ALARMS {
+        context.set("aws:SourceOwner", view.scope().account.as_str());
+    }
+    context
 }
 
 /// Returns the command that sends a message to the topic's subscribers, or `None` if nobody would receive it. A

@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use berth_model::access::grace::Grace;
 use berth_model::core::arn::Scope;
 use berth_model::core::time::Timestamp;
 use berth_model::iam::policy::Context;
@@ -14,6 +15,10 @@ pub(super) fn set_request(context: &mut Context, needs: &Needs<'_>, now: Timesta
     set_common(context, needs.view.scope(), principal.origin.is_secure, now);
     context.set_all("aws:SourceIp", principal.origin.ip.map(|ip| ip.to_canonical().to_string()));
     if let Some(issued) = principal.temporary.as_ref().and_then(|claims| claims.issued_unix_ms) {
+        if let Grace::Since(upgraded_at) = needs.view.grace() {
+            // The grace period excuses only revocations that are dated before the upgrade.
+            context.set("aws:TokenIssueTime", (issued.max(upgraded_at.unix_ms()) / 1_000).to_string());
+        }
         context.add_session(Timestamp::from_unix_ms(issued));
     }
     if let Some(service) = principal.called_via {

@@ -61,6 +61,7 @@ pub(crate) fn warnings(deployment: &View, now: Timestamp) -> Vec<String> {
     let mut all = trust_warnings(deployment, now);
     for region in deployment.every_region() {
         let home = deployment.in_region(Some(&Region::new(&region.scope().region)));
+        all.extend(berth_model::sns::view::upgrade_warnings(region, now));
         let mut seen = BTreeSet::new();
         let covered = home.tasks().filter(|task| !task.is_stopped() && home.grace().covers(task, &home));
         for task in covered

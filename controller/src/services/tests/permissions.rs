@@ -123,6 +123,33 @@ async fn a_stream_ends_when_its_key_is_disabled() {
     assert_eq!(tokio::time::timeout(Duration::from_secs(60), end).await, Ok(Code::Unauthenticated));
 }
 
+#[tokio::test]
+async fn an_upgrade_excuses_a_deny_on_a_new_key_but_not_a_later_revocation() {
+    let controller = Controller::start().await;
+    controller.consensus.apply(Command::RaiseLevel(21)).unwrap();
+    deny_all_role(&controller, "app").await;
+    let mut session = RolesClient::new(assume(&controller, "app").await);
+    let mut is_allowed = async |operator: &str, key: &str, value: &str| {
+        let document = serde_json::json!({"Statement": [
+            {"Effect": "Allow", "Action": "*", "Resource": "*"},
+            {"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": {operator: {key: value}}},
+        ]});
+        let request = iam::PutRolePolicyRequest {
+            role_name: Some("app".to_owned()),
+            policy_name: Some("none".to_owned()),
+            policy_document: Some(document.to_string()),
+        };
+        RolesClient::new(controller.signed()).put_role_policy(request).await.unwrap();
+        session.list_roles(iam::ListRolesRequest::default()).await.is_ok()
+    };
+    controller.consensus.apply(Command::RaiseLevel(22)).unwrap();
+    assert!(is_allowed("Bool", "aws:ViaAWSService", "false").await);
+    assert!(!is_allowed("DateLessThan", "aws:TokenIssueTime", "2200-01-01").await);
+    let enforce = change(admin::AccessModeChange::Enforce, &[]);
+    AccessClient::new(controller.signed()).update_access_mode(enforce).await.unwrap();
+    assert!(!is_allowed("Bool", "aws:ViaAWSService", "false").await);
+}
+
 cases!(
     "admin",
     (
