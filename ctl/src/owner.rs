@@ -18,6 +18,16 @@ pub(crate) fn secret(session: &Session) -> Vec<secretsmanager::Tag> {
     vec![secretsmanager::Tag { key: Some(KEY.to_owned()), value: cluster(session) }]
 }
 
+/// Returns the cluster in a secret's tag, unless the tag or the name gives the secret to the session's cluster.
+pub(crate) fn other_of_secret<'a>(
+    session: &Session,
+    name: &str,
+    tags: &'a [secretsmanager::Tag],
+) -> Option<&'a str> {
+    let (own, tagged) = (cluster(session)?, tags.iter().find(|tag| tag.key() == KEY)?.value());
+    (tagged != own && !name.starts_with(&format!("{own}/"))).then_some(tagged)
+}
+
 pub(crate) fn security_group(session: &Session) -> Vec<ec2::TagSpecification> {
     let tags = vec![ec2::GivenTag { key: Some(KEY.to_owned()), value: cluster(session) }];
     vec![ec2::TagSpecification { resource_type: Some("security-group".to_owned()), tags }]

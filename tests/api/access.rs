@@ -46,6 +46,14 @@ async fn sessions_get_what_their_policies_say_on_every_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn limited_keys_reach_neither_other_clusters_nor_the_host() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = super::fleet().await;
+    clients(&python, &fleet).run("access_limits.py").await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn two_teams_share_a_cluster() {
     let Some(python) = require_aws_clients().filter(|_| require_hosts() && require_shell_image()) else {
         return;

@@ -7,13 +7,16 @@ use crate::state::{Installation, State};
 /// The condition key with the result of [`of`].
 pub const KEY: &str = "berth:owner-cluster";
 
+/// The prefix under which all clusters store the files of Compose projects.
+const COMPOSE: &str = "compose";
+
 /// The number of conflicts that [`warnings`] lists.
 const LISTED: usize = 50;
 
 /// Returns the one owner: the cluster that the name begins with if it exists, or else the one in the tag.
 pub fn of<'a>(name: &'a str, tag: Option<&'a str>, view: &State) -> Option<&'a str> {
     let prefix = name.trim_start_matches('/').split_once('/').map(|(prefix, _)| prefix);
-    prefix.filter(|prefix| view.cluster(&ClusterName::new(prefix)).is_some()).or(tag)
+    prefix.filter(|prefix| *prefix != COMPOSE && view.cluster(&ClusterName::new(prefix)).is_some()).or(tag)
 }
 
 /// Lists the secrets and parameters whose tag is overruled by their name.

@@ -55,6 +55,8 @@ class Team:
             name,
             allow(["ecs:*", "berth:*"], [services, arn("ecs", f"task-definition/{name}-*"), arn("ecs", f"service-*/default/{name}-*")]),
             allow(["ecs:*", "berth:ReadLogs", "berth:OpenConduit", "ssm:StartSession"], ArnLike={"ecs:service": services}),
+            allow(["ecs:DescribeTasks", "ecs:StopTask", "ecs:ExecuteCommand", "berth:ReadLogs", "berth:OpenConduit", "ssm:StartSession"],
+                  ArnLike={"ecs:task-definition": arn("ecs", f"task-definition/{name}-*")}),
             allow(["ecs:ListClusters", "ecs:DescribeClusters", "ecs:ListServices", "ecs:ListTasks"]),
             allow("iam:PassRole", arn("iam", f"role/{name}-*")),
             allow("secretsmanager:*", secrets),
@@ -124,6 +126,42 @@ settings = a.user("secretsmanager").create_secret(Name="a/settings", SecretStrin
 a.user("ecs").register_task_definition(**box("a-job", "exit $CODE", container=file_of(settings)))
 denied("no execution role", a.user("ecs").run_task, taskDefinition="a-job", overrides={"containerOverrides": [{"name": "main"} | file_of(b.secret)]})
 assert stopped(a.user, "a-job")["containers"][0]["exitCode"] == 42
+
+# A team manages its own one-off tasks.
+a.user("ecs").register_task_definition(**box("a-once", "echo finished"))
+assert "finished" in a.user.berth("run", "a-once")
+once = a.user("ecs").run_task(taskDefinition=a.service)["tasks"][0]["taskArn"]
+denied("ecs:StopTask", b.user("ecs").stop_task, task=once)
+a.user("ecs").stop_task(task=once)
+
+# A role without a policy gets no default rights through a stack, a rule or a schedule, or by losing its policy.
+services = {"Service": [f"{name}.amazonaws.com" for name in ("cloudformation", "events", "scheduler")]}
+starter, cluster = role("starter", services, allow(["ecs:*", "iam:PassRole"])), arn("ecs", "cluster/default")
+empty = {name: role(name, TASKS) for name in ("by-stack", "by-rule", "by-schedule", "by-administrator")}
+reader = ecs.register_task_definition(**box("reader", "true", secret=b.secret, executionRoleArn=empty["by-administrator"]))
+target = {"Arn": cluster, "RoleArn": starter, "EcsParameters": {"TaskDefinitionArn": reader["taskDefinition"]["taskDefinitionArn"]}}
+container = {"Name": "main", "Image": "berth-shell:1", "Memory": 16, "StopTimeout": 2, "Command": ["sleep", "600"]}
+properties = {"Family": "stacked", "TaskRoleArn": empty["by-stack"], "ContainerDefinitions": [container]}
+template = {"Resources": {"D": {"Type": "AWS::ECS::TaskDefinition", "Properties": properties}}}
+admin("cloudformation").create_stack(StackName="s", TemplateBody=json.dumps(template), RoleARN=starter)
+admin("events").put_rule(Name="r", EventPattern='{"source": ["test"]}')
+admin("events").put_targets(Rule="r", Targets=[target | {"Id": "t", "Input": json.dumps({"executionRoleArn": empty["by-rule"]})}])
+admin("events").put_events(Entries=[{"Source": "test", "DetailType": "t", "Detail": "{}"}])
+admin("scheduler").create_schedule(Name="s", ScheduleExpression="at(2099-01-01T00:00:00)", FlexibleTimeWindow={"Mode": "OFF"},
+                                   Target=target | {"Input": json.dumps({"executionRoleArn": empty["by-schedule"]})})
+admin.berth("schedule", "run", "s")
+assert stopped(admin, "reader")["containers"][0]["exitCode"] == 0
+for name in ("by-rule", "by-schedule"):
+    until(f"{name} is denied", lambda name=name: f"role {name}, which has no default rights" in str(
+        ecs.describe_tasks(tasks=ecs.list_tasks(family="reader", desiredStatus="STOPPED")["taskArns"])))
+until("the stack registers", lambda: ecs.list_task_definitions(familyPrefix="stacked")["taskDefinitionArns"])
+ecs.create_service(serviceName="stacked", taskDefinition="stacked", desiredCount=1)
+denied("no default rights", credentials(running("stacked"))("ecs").stop_task, task=b.task["taskArn"])
+ecs.delete_service(service="stacked", force=True)
+ecs.register_task_definition(**box("orphan", "true", secret=b.secret, executionRoleArn=role("gone", TASKS, allow("ecs:ListTasks"))))
+admin("iam").delete_role_policy(RoleName="gone", PolicyName="own")
+admin("iam").delete_role(RoleName="gone")
+assert "its last policy was removed" in stopped(admin, "orphan")["stoppedReason"]
 
 # An application can do what its task role allows, and nothing else.
 inside = credentials(a.task)

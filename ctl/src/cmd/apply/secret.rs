@@ -13,12 +13,19 @@ use crate::owner;
 pub(super) async fn compare(session: &Session, name: &str, value: &str) -> Result<Kind, Failure> {
     // Check that the secret exists first. A missing secret has no tags, so reading its value would be denied to an
     // access key that is limited to one cluster.
-    if deployed::find(session, DescribeSecretRequest { secret_id: Some(name.to_owned()) }).await?.is_none() {
-        return Ok(Kind::New);
-    }
+    let request = DescribeSecretRequest { secret_id: Some(name.to_owned()) };
+    let Some(found) = deployed::find(session, request).await? else { return Ok(Kind::New) };
     let request = GetSecretValueRequest { secret_id: Some(name.to_owned()), ..Default::default() };
     let Some(stored) = deployed::find(session, request).await? else { return Ok(Kind::New) };
-    Ok(if stored.secret_string() == value { Kind::Unchanged } else { Kind::Changed })
+    if stored.secret_string() == value {
+        return Ok(Kind::Unchanged);
+    }
+    // The other cluster's deployers could read the new value.
+    match owner::other_of_secret(session, name, &found.tags) {
+        Some(other) => Err(Failure::rejected(format!("secret {name} belongs to the cluster {other}"))
+            .hint("choose another name, or remove the secret's tag berth:cluster to share it")),
+        None => Ok(Kind::Changed),
+    }
 }
 
 pub(super) async fn put(session: &Session, name: &str, value: &str) -> Result<(), Failure> {
