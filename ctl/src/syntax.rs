@@ -1,4 +1,6 @@
-//! Parsers for flag values: `KEY=VALUE` pairs, ports, placement rules and capacity providers.
+//! Parsers for flag values: `KEY=VALUE` pairs, ports, volumes, placement rules and capacity providers.
+//!
+//! This module uses nothing else of the crate: the fuzz target compiles it on its own.
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{
@@ -12,6 +14,24 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err(format!("`{text}` is not KEY=VALUE")),
     }
+}
+
+/// Parses `NAME:PATH[:ro]` into the name, the path and whether the mount is read-only.
+pub(crate) fn volume(text: &str) -> Result<(&str, &str, bool), String> {
+    let (name, path, is_read_only) = match text.split(':').collect::<Vec<_>>()[..] {
+        [name, path] | [name, path, "rw"] => (name, path, false),
+        [name, path, "ro"] => (name, path, true),
+        _ => return Err("expected NAME:PATH or NAME:PATH:ro, such as data:/var/lib/app".to_owned()),
+    };
+    if name.is_empty() || !name.chars().all(|it| it.is_ascii_alphanumeric() || "_-".contains(it)) {
+        return Err("a volume's name has letters, digits, - and _; to mount local files, use a Compose file"
+            .to_owned());
+    }
+    let path = path.trim_end_matches('/');
+    if !path.starts_with('/') || path.split('/').any(|part| [".", ".."].contains(&part)) {
+        return Err("the path must be an absolute path below /, without . or ..".to_owned());
+    }
+    Ok((name, path, is_read_only))
 }
 
 /// Parses a tag from `KEY=VALUE`.

@@ -110,21 +110,7 @@ fn is_same_path(one: &str, other: &str) -> bool {
 
 impl Mount {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let (name, path, is_read_only) = match text.split(':').collect::<Vec<_>>()[..] {
-            [name, path] | [name, path, "rw"] => (name, path, false),
-            [name, path, "ro"] => (name, path, true),
-            _ => return Err("expected NAME:PATH or NAME:PATH:ro, such as data:/var/lib/app".to_owned()),
-        };
-        if name.is_empty() || !name.chars().all(|it| it.is_ascii_alphanumeric() || "_-".contains(it)) {
-            return Err(
-                "a volume's name has letters, digits, - and _; to mount local files, use a Compose file"
-                    .to_owned(),
-            );
-        }
-        let path = path.trim_end_matches('/');
-        if !path.starts_with('/') || path.split('/').any(|part| [".", ".."].contains(&part)) {
-            return Err("the path must be an absolute path below /, without . or ..".to_owned());
-        }
+        let (name, path, is_read_only) = crate::syntax::volume(text)?;
         Ok(Self { name: name.to_owned(), path: path.to_owned(), is_read_only })
     }
 
