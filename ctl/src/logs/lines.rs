@@ -56,7 +56,7 @@ struct Record<'a> {
 impl LinePrinter {
     pub(crate) fn new(output: &Output, prefix: Prefix, timestamps: bool) -> Self {
         Self {
-            output: output.clone(),
+            output: output.verbatim(),
             prefix,
             timestamps,
             partial: BTreeMap::new(),

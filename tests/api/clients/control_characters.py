@@ -2,6 +2,7 @@
 
 import json
 import os
+import pty
 import subprocess
 
 from berth import client, definition, until
@@ -34,3 +35,7 @@ for command in [*(it.split() for it in commands), ["stack", "describe", TEXT]]:
 assert "\x1b[1m" in berth("events", "--color", "always") and "\x1b[" in berth("service", "list", "--color", "always")
 assert json.loads(berth("secret", "list", "-o", "json"))["SecretList"][0]["Description"] == TEXT
 assert berth("secret", "get", "s") == berth("parameter", "get", "p", "-o", "name") == TEXT + "\n"
+
+screen, terminal = pty.openpty()
+subprocess.run([os.environ["BERTH"], "secret", "get", "s"], stdout=terminal, check=True)
+assert os.read(screen, 4096).decode().startswith("done\ufffd[2J")

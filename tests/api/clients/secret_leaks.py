@@ -189,7 +189,7 @@ def load_balancer() -> None:
 
 
 def backups() -> None:
-    store = {"url": f"s3:{URL}/backups", "ca": (INPUTS / "ca.pem").read_text(), "accessKeyId": "id", "secretAccessKey": mark("store")}
+    store = {"url": f"{URL}/backups", "ca": (INPUTS / "ca.pem").read_text(), "accessKeyId": "id", "secretAccessKey": mark("store")}
     spoil("backup.EnableBackups", store=store | {"passphrase": mark("passphrase")})
     call("backup.EnableBackups", store={"url": str(FLEET / "store"), "passphrase": mark("passphrase")})
     berth("backup", "save", str(FLEET / "saved"))

@@ -55,7 +55,7 @@ pub(crate) async fn follow_task(
         context,
         session,
         id: short(task.task_arn()).to_owned(),
-        lines: LinePrinter::new(&context.output.verbatim(), prefix, false),
+        lines: LinePrinter::new(&context.output, prefix, false),
         progress: Some(Progress::start(&context.output, &status_line(task))),
         machines: ScalingProgress::default(),
         stream: None,
