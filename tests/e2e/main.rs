@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod agents;
+mod application_login;
 mod audit;
 mod backups;
 mod blobs;
