@@ -3,12 +3,15 @@
 
 mod relay;
 
-use http::Request;
+use berth_process::oidc::Callback;
+use http::header::COOKIE;
+use http::{HeaderMap, HeaderValue, Request};
 
 use crate::balancing::rule::Matcher;
 use crate::http::escape::Escaper;
 use crate::http::path::{is_plain, lenient_forms, normalize};
 use crate::http::pattern::{Case, Patterns};
+use crate::http::session::{Cipher, read_cookies};
 use berth_proto::traffic::v1 as wire;
 pub use relay::relay;
 
@@ -69,6 +72,15 @@ pub fn request_stream(body: &[u8], read_size: u8) {
     assert_eq!(escaped, stream("%3C"));
 }
 
+/// Checks that no cookie or callback that a client makes up passes for a session or a login.
+pub fn login(text: &[u8]) {
+    let cipher = Cipher::new(b"key", &[]);
+    let headers: HeaderMap = HeaderValue::from_bytes(text).into_iter().map(|value| (COOKIE, value)).collect();
+    assert!(cipher.open::<wire::UserSession>(&read_cookies(&headers, "S")).is_none());
+    let state = Callback::parse(&String::from_utf8_lossy(text)).state.unwrap_or_default();
+    assert!(cipher.open::<wire::PendingLogin>(state.as_bytes()).is_none());
+}
+
 /// The reference wildcard matcher. For each pattern character, it tracks which prefixes of the text match so far.
 fn reference_match(pattern: &[u8], text: &[u8]) -> bool {
     let mut covered = vec![false; text.len() + 1];
@@ -116,6 +128,7 @@ mod tests {
         };
         for read_size in (0..=u8::MAX).cycle().take(2_000) {
             path(text(&["/", ".", "..", "%", "%2e", "%2F", "%32", "e", ";", "\\"]).as_bytes());
+            login(text(&["S-0=", "S-1=", ";", "state=", "&", "%", "ü", "AAAAAAAAAAAAAAAAAAAA"]).as_bytes());
             request_stream(
                 text(&["GET /< ", "\r\n", "0", "\"", "ü", "content-length:", "transfer-encoding:"])
                     .as_bytes(),

@@ -326,3 +326,39 @@ fn text_response(status: StatusCode, text: String) -> Box<Response<ResponseBody>
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Box::new(response)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use berth_process::shutdown::Shutdown;
+    use http::Request;
+    use http::header::COOKIE;
+
+    use super::*;
+    use crate::balancing::routes;
+
+    #[tokio::test]
+    async fn a_callback_is_refused_after_fifteen_minutes() {
+        let login = wire::Login { client: Some(wire::LoginClient::default()), ..Default::default() };
+        let rules = vec![wire::Rule { login: Some(login.clone()), ..Default::default() }];
+        let table = wire::Table {
+            listeners: vec![wire::Listener { rules, ..Default::default() }],
+            ..Default::default()
+        };
+        let routes = Routes::new(&routes::Parts::of(&table), BTreeMap::new(), &Routes::default());
+        let (traffic, settings) = (&Traffic::simulated(Shutdown::new()), &wire::LoginSettings::default());
+        let head = &Request::new(()).into_parts().0;
+        let visit = Visit { traffic, settings, head, authority: String::new(), now_s: 0 };
+        let Ok(Verdict::Respond(started)) = visit.start(&login) else { panic!("no redirect") };
+        let callback = Request::get(format!("/{}&code=a", started.headers()[LOCATION].to_str().unwrap()));
+        let head = &callback.header(COOKIE, &started.headers()[SET_COOKIE]).body(()).unwrap().into_parts().0;
+        for (now_s, expected) in [(900, "no controller"), (901, "took too long")] {
+            let visit = Visit { traffic, settings, head, authority: String::new(), now_s };
+            let Err(refusal) = visit.finish(routes.listeners().next().unwrap().1).await else {
+                panic!("accepted")
+            };
+            assert!(refusal.describe().2.contains(expected), "{expected}");
+        }
+    }
+}

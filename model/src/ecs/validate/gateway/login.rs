@@ -4,6 +4,7 @@ use berth_proto::ecs::v1 as pb;
 
 use crate::core::error::ApiError;
 use crate::core::id::ServiceKey;
+use crate::ecs::host_port;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::elbv2::limits::LOGIN_GROUPS;
 use crate::elbv2::validate::login::check_text;
@@ -23,9 +24,11 @@ pub(super) fn resolve(
         return Err(ApiError::invalid(format!("A login can admit at most {LOGIN_GROUPS} groups.")));
     }
     login.groups.iter().try_for_each(|group| check_text("A group", group))?;
-    if definition.definition.network_mode() != pb::NetworkMode::Awsvpc {
+    if definition.definition.network_mode() != pb::NetworkMode::Awsvpc
+        || host_port::is_used(&definition.definition)
+    {
         return Err(ApiError::invalid(
-            "A login needs the network mode awsvpc, because a host port would bypass it.",
+            "A login needs the network mode awsvpc and no host port, which would bypass it.",
         ));
     }
     if known.is_none() && admission.installation.application_provider().is_none() {
