@@ -143,8 +143,13 @@ impl TaskEndpoints for Handlers {
         let role = workload.execution_role().map(|role| {
             ExecutionRole::new(role, &task, (&view, &deployment), self.shared().now(), record.as_ref())
         });
-        let places =
-            ReferenceResolver { home: &view, deployment: &deployment, role, record: record.as_ref() };
+        let places = ReferenceResolver {
+            task: &task,
+            home: &view,
+            deployment: &deployment,
+            role,
+            record: record.as_ref(),
+        };
         let found =
             self.shared().container_secrets(&request.container, (&task, &definition), &places).await?;
         Ok(Response::new(found))

@@ -127,6 +127,19 @@ a.user("ecs").register_task_definition(**box("a-job", "exit $CODE", container=fi
 denied("no execution role", a.user("ecs").run_task, taskDefinition="a-job", overrides={"containerOverrides": [{"name": "main"} | file_of(b.secret)]})
 assert stopped(a.user, "a-job")["containers"][0]["exitCode"] == 42
 
+# Such a task loses a secret that has since become somebody else's.
+made = json.loads(admin.berth("key", "create", "--role", "deployer", "--cluster", "default", "-o", "json"))
+deployer = Caller({"AccessKeyId": made["accessKey"]["accessKeyId"], "SecretAccessKey": made["secretAccessKey"]})
+for family, name in (("claimed", "pay/db"), ("recreated", "token")):
+    deployer("secretsmanager").create_secret(Name=name, SecretString="A=b", Tags=[{"Key": "berth:cluster", "Value": "default"}])
+    deployer("ecs").register_task_definition(**box(family, "true", container=file_of(arn("secretsmanager", f"secret:{name}"))))
+assert stopped(deployer, "claimed")["containers"][0]["exitCode"] == 0
+ecs.create_cluster(clusterName="pay")
+deployer("secretsmanager").delete_secret(SecretId="token", ForceDeleteWithoutRecovery=True)
+admin("secretsmanager").create_secret(Name="token", SecretString="A=c")
+for family in ("claimed", "recreated"):
+    assert "no longer belongs" in stopped(admin, family)["stoppedReason"]
+
 # A team manages its own one-off tasks.
 a.user("ecs").register_task_definition(**box("a-once", "echo finished"))
 assert "finished" in a.user.berth("run", "a-once")

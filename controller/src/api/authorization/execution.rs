@@ -1,11 +1,14 @@
 //! Checks which secrets and files a task's execution role may fetch when the task's containers start.
 //!
-//! A task without an execution role is not checked here: the caller that registered or ran it needed permission to read
-//! its secrets (see `Needs::run`).
+//! Without an execution role, the caller that registered or ran the task needed permission to read its secrets (see
+//! `Needs::run`). Only a later change of their owner is checked here.
 
 use berth_model::access::role_name;
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::task::Task;
+use berth_model::iam::owner;
+use berth_model::iam::preset::{self, CLUSTER_TAG};
+use berth_model::secretsmanager::validate::find;
 use berth_model::secretsmanager::validate::reference::Source;
 use berth_model::state::{RegionView, View};
 
@@ -24,11 +27,66 @@ pub(crate) struct ExecutionRole<'a> {
     record: Option<&'a CallRecord>,
 }
 
-/// Records a secret or file in the audit event of a task that has no execution role, without a permission check.
-pub(crate) fn note_unchecked(source: &Source<'_>, home: &RegionView, deployment: &View, record: &CallRecord) {
+/// Checks a secret or file of a task that has no execution role, and records it in the audit event.
+pub(crate) fn check_without_role(
+    source: &Source<'_>,
+    task: &Task,
+    (home, deployment): (&RegionView, &View),
+    record: Option<&CallRecord>,
+) -> Result<(), String> {
+    let check = evaluate_without_role(source, task, home, deployment);
+    let denied = (check.verdict == Verdict::Denied).then(|| {
+        format!("AccessDeniedException: The task may not read {} {}.", check.resource, check.reason)
+    });
+    if let Some(record) = record {
+        record.add_check(check);
+    }
+    denied.map_or(Ok(()), Err)
+}
+
+pub(super) fn evaluate_without_role(
+    source: &Source<'_>,
+    task: &Task,
+    home: &RegionView,
+    deployment: &View,
+) -> ActionCheck {
     let (action, resource) = read_permission(source, home, deployment);
-    let (action, resource) = (action.to_owned(), resource.arn);
-    record.add_check(ActionCheck { action, resource, verdict: Verdict::Allowed, reason: String::new() });
+    let mut check = ActionCheck {
+        action: action.to_owned(),
+        resource: resource.arn,
+        verdict: Verdict::Allowed,
+        reason: String::new(),
+    };
+    if let Source::Secret(id) = source
+        && has_changed_owner(id, task, home, deployment)
+    {
+        check.verdict = if home.grace().covers(task, home) { Verdict::WouldDeny } else { Verdict::Denied };
+        check.reason = format!(
+            "because the secret no longer belongs to the cluster {}. Correct its name or its tag {CLUSTER_TAG}, and \
+             register the task definition again",
+            task.cluster
+        );
+    }
+    check
+}
+
+/// Returns whether a secret has become somebody else's since the task definition's author was allowed to read it: it was
+/// created again under the same name, or a new cluster has claimed the name.
+fn has_changed_owner(id: &str, task: &Task, home: &RegionView, deployment: &View) -> bool {
+    let region = deployment.region_of_reference(id, home);
+    let (Ok(secret), Some(definition)) = (find(id, &region), home.task_definition(&task.definition)) else {
+        return false;
+    };
+    let (own, tag) = (Some(task.cluster.as_str()), secret.tags.get(CLUSTER_TAG).map(String::as_str));
+    let owner = owner::of(&secret.name, tag, &region);
+    let author = definition.registered_by.as_str();
+    let key = author.split_once(preset::PATH).map(|(_, name)| deployment.user(name));
+    let is_limited = match key {
+        Some(Some(user)) => user.header.tags.contains_key(CLUSTER_TAG),
+        // The limits of a deleted key or of a session are unknown, so only another cluster's secrets count.
+        _ => owner.is_some() && (key.is_some() || author.contains(":assumed-role/")),
+    };
+    is_limited && owner != own && (tag == own || secret.created_at > definition.registered_at)
 }
 
 // === impl ExecutionRole ===

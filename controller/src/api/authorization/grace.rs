@@ -11,7 +11,7 @@ use berth_model::iam::policy::Context;
 use berth_model::iam::preset;
 use berth_model::state::{RegionView, View};
 
-use super::execution::ExecutionRole;
+use super::execution::{ExecutionRole, evaluate_without_role};
 use super::needs::Need;
 use super::pull::Puller;
 use super::workload::{TASKS, Workload};
@@ -91,6 +91,9 @@ fn start_checks(task: &Task, home: &RegionView, deployment: &View, now: Timestam
     if let Some(role) = role {
         let role = ExecutionRole::new(role, task, (home, deployment), now, None);
         checks.extend(workload.sources().map(|source| role.evaluate(&source)));
+    } else {
+        checks
+            .extend(workload.sources().map(|source| evaluate_without_role(&source, task, home, deployment)));
     }
     if let Some(instance) = home.instance(task.instance) {
         let session = task.id.to_string();

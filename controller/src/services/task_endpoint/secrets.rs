@@ -14,7 +14,7 @@ use berth_proto::ecs::v1 as ecs;
 use tonic::{Code, Status};
 
 use crate::api::audit::record::CallRecord;
-use crate::api::authorization::execution::{ExecutionRole, note_unchecked};
+use crate::api::authorization::execution::{ExecutionRole, check_without_role};
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 use crate::services::s3::limits::TASK_FILE_BYTES;
@@ -27,6 +27,7 @@ const ROUTER_FILE: &str = "unable to download firelens s3 config file";
 /// The context for resolving a task definition's references: the snapshots of the replicated state to search, and the
 /// role that reads the values.
 pub(super) struct ReferenceResolver<'a> {
+    pub(super) task: &'a Task,
     /// The region of the task.
     pub(super) home: &'a RegionView,
     /// The state of the whole installation, with all regions.
@@ -55,10 +56,9 @@ impl ReferenceResolver<'_> {
         reference: &str,
         source: &Source<'_>,
     ) -> Result<RegionView, String> {
-        match (&self.role, self.record) {
-            (Some(role), _) => role.check(source)?,
-            (None, Some(record)) => note_unchecked(source, self.home, self.deployment, record),
-            (None, None) => {}
+        match &self.role {
+            Some(role) => role.check(source)?,
+            None => check_without_role(source, self.task, (self.home, self.deployment), self.record)?,
         }
         Ok(self.deployment.region_of_reference(reference, self.home))
     }

@@ -33,7 +33,7 @@ pub(super) async fn get(
     let role = workload
         .execution_role()
         .map(|role| ExecutionRole::new(role, &task, (&view, &deployment), shared.now(), record));
-    let resolver = ReferenceResolver { home: &view, deployment: &deployment, role, record };
+    let resolver = ReferenceResolver { task: &task, home: &view, deployment: &deployment, role, record };
     let region = resolver
         .authorized_region(&secret_id, &Source::Secret(secret_id.clone()))
         .map_err(Status::failed_precondition)?;
