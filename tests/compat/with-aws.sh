@@ -54,6 +54,6 @@ diff <(berth federation trust-policy worker | jq -S .) <(on_aws iam get-role --r
 { berth federation check worker -o json || true; } | jq -e '.checks[2] | .name == "AWS role" and (.error // "") == ""'
 
 tofu destroy -auto-approve >/dev/null
-left=$(on_aws sqs list-queues --output text && on_aws rds describe-db-instances --output text && aws ecs list-services --output text)
-[ -z "$left" ]
+{ on_aws sqs list-queues && on_aws rds describe-db-instances && aws ecs list-services; } | tee left.json
+jq -se '[.[] | (.QueueUrls, .DBInstances, .serviceArns) // [] | .[]] == []' left.json
 echo "with-aws: passed"
