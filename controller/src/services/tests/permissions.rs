@@ -128,6 +128,9 @@ async fn an_upgrade_excuses_a_deny_on_a_new_key_but_not_a_later_revocation() {
     let controller = Controller::start().await;
     controller.consensus.apply(Command::RaiseLevel(21)).unwrap();
     deny_all_role(&controller, "app").await;
+    // Only an installation that is in use has a grace period.
+    let user = iam::CreateUserRequest { user_name: Some("ana".to_owned()), ..Default::default() };
+    iam::users_client::UsersClient::new(controller.signed()).create_user(user).await.unwrap();
     let mut session = RolesClient::new(assume(&controller, "app").await);
     let mut is_allowed = async |operator: &str, key: &str, value: &str| {
         let document = serde_json::json!({"Statement": [
