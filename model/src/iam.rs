@@ -19,12 +19,11 @@ pub mod entity;
 pub mod federation;
 pub mod limits;
 pub mod login;
-pub mod owner;
 pub mod policy;
 pub mod preset;
 pub mod trust;
 pub mod validate;
-mod view;
+pub mod view;
 
 /// The IAM users, groups, managed policies and instance profiles, each by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

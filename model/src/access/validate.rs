@@ -23,7 +23,7 @@ pub fn describe(view: &Installation) -> pb::AccessMode {
     pb::AccessMode {
         audited_roles: view.audited_roles().into_iter().map(str::to_owned).collect(),
         unrestricted_roles: unrestricted.map(str::to_owned).collect(),
-        policy_warnings: [view.policy_warnings(), crate::iam::owner::warnings(view)].concat(),
+        policy_warnings: [view.policy_warnings(), crate::iam::view::owner::warnings(view)].concat(),
         upgrade_warnings: view.every_region().flat_map(crate::elbv2::view::admission::warnings).collect(),
         ..summary(view)
     }

@@ -2,10 +2,47 @@
 
 use std::collections::BTreeSet;
 
-use crate::access::{LEVEL, Mode, Restriction, grace, role_name};
-use crate::ecs::task::Task;
+use crate::access::grace::Grace;
+use crate::access::{LEVEL, Mode, Restriction, role_name};
+use crate::core::time::Timestamp;
+use crate::ecs::task::{Owner, Task};
 use crate::iam::Role;
 use crate::state::{Installation, State};
+
+/// Returns when a task's service revision or task set was created, so that a replacement task and an automatic rollback
+/// count as old as the original. For other tasks, it is their own creation time.
+fn deployed_at(task: &Task, view: &State) -> Timestamp {
+    let service = task.service().and_then(|key| view.service(&key));
+    let Some((service, id)) = service.zip(task.deployment()) else { return task.created_at };
+    let live = service.deployments.iter().chain(service.task_sets.iter().map(|set| &set.deployment));
+    let recorded = service.records.revisions.get(&id).map(|it| it.created_at);
+    live.filter(|it| it.id == id).map(|it| it.created_at).chain(recorded).fold(task.created_at, Ord::min)
+}
+
+// === impl Grace ===
+
+impl Grace {
+    /// Returns whether a task keeps the earlier rules. For scheduled and other standalone tasks, the next deployment is
+    /// the next revision of their task definition.
+    pub fn covers(self, task: &Task, view: &State) -> bool {
+        if !matches!(self, Self::Since(_)) {
+            return self.is_pending();
+        }
+        let definition =
+            view.task_definition(&task.definition).filter(|_| matches!(task.owner, Owner::Standalone));
+        self.covers_time(deployed_at(task, view))
+            || definition.is_some_and(|it| self.covers_time(it.registered_at))
+    }
+}
+
+// === impl State ===
+
+impl State {
+    /// Returns the state of the grace period.
+    pub fn grace(&self) -> Grace {
+        self.grace
+    }
+}
 
 // === impl Installation ===
 
@@ -29,7 +66,7 @@ impl Installation {
     /// Returns why the named role gives a task no default rights. Without a task, it answers for a new deployment.
     pub fn restriction(&self, name: &str, task: Option<&Task>, home: &State) -> Option<Restriction> {
         self.access.restricted.get(name).copied().filter(|restriction| match restriction {
-            Restriction::Passed(at) => task.is_none_or(|task| grace::deployed_at(task, home) >= *at),
+            Restriction::Passed(at) => task.is_none_or(|task| deployed_at(task, home) >= *at),
             Restriction::PolicyRemoved => true,
         })
     }

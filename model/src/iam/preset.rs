@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 
 use crate::core::arn::Scope;
 use crate::iam::entity::User;
-use crate::iam::owner;
+
+/// The condition key that names the cluster which owns a secret or a parameter.
+pub const OWNER_KEY: &str = "berth:owner-cluster";
 
 /// The IAM path of users that are created and deleted together with an access key.
 pub const PATH: &str = "/berth/keys/";
@@ -119,7 +121,7 @@ fn owned_resources() -> [Value; 5] {
     // No request may tag a resource for another cluster, not even with a second tag that differs only in case.
     let exclusive = json!({"ForAllValues:StringEquals": {
         format!("aws:RequestTag/{CLUSTER_TAG}"): CLUSTER,
-        (owner::KEY): CLUSTER,
+        (OWNER_KEY): CLUSTER,
     }});
     let tagged = |key: &str| {
         let (mut condition, key) = (exclusive.clone(), format!("{key}/{CLUSTER_TAG}"));

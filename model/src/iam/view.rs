@@ -5,6 +5,7 @@ use crate::iam::entity::{Group, InstanceProfile, ManagedPolicy, User, split_arn}
 use crate::iam::{IdentityProvider, Role, built_in};
 use crate::state::Installation;
 
+pub mod owner;
 mod principal;
 mod warnings;
 

@@ -6,8 +6,8 @@
 use berth_model::access::role_name;
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::task::Task;
-use berth_model::iam::owner;
 use berth_model::iam::preset::{self, CLUSTER_TAG};
+use berth_model::iam::view::owner;
 use berth_model::secretsmanager::validate::find;
 use berth_model::secretsmanager::validate::reference::Source;
 use berth_model::state::{RegionView, View};

@@ -11,8 +11,8 @@ use berth_model::ec2::security_group::SecurityGroup;
 use berth_model::ec2::view::vpc::default_vpc_id;
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_model::ecs::view::name;
-use berth_model::iam::owner;
-use berth_model::iam::preset::CLUSTER_TAG;
+use berth_model::iam::preset::{CLUSTER_TAG, OWNER_KEY};
+use berth_model::iam::view::owner;
 use berth_model::s3::view as s3;
 use berth_model::secretsmanager::validate as secrets;
 use berth_model::ssm::validate::parameter as parameters;
@@ -184,7 +184,7 @@ pub(crate) fn new_secret(name: &str, view: &State) -> Resource {
 /// Returns the IAM resource for a secret or parameter, with the cluster that owns it.
 fn owned(arn: &str, name: &str, tag: Option<&String>, view: &State) -> Resource {
     match owner::of(name, tag.map(String::as_str), view) {
-        Some(cluster) => Resource::new(arn).key(owner::KEY, cluster),
+        Some(cluster) => Resource::new(arn).key(OWNER_KEY, cluster),
         None => Resource::new(arn),
     }
 }

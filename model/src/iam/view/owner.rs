@@ -4,9 +4,6 @@ use crate::core::id::ClusterName;
 use crate::iam::preset::CLUSTER_TAG;
 use crate::state::{Installation, State};
 
-/// The condition key with the result of [`of`].
-pub const KEY: &str = "berth:owner-cluster";
-
 /// The prefix under which all clusters store the files of Compose projects.
 const COMPOSE: &str = "compose";
 
