@@ -50,7 +50,7 @@ def stores() -> None:
     target, content = {"bucketName": "files", "key": "object"}, {"body": b64(mark("object"))}
     drive("s3.PutObject", **target, content=content)
     assert not view("s3.GetObject", **target)
-    drive("s3.UploadPart", **target, uploadId=call("s3.CreateMultipartUpload", **target)["uploadId"], partNumber=1, content=content)
+    drive("s3.UploadPart", upload=target | call("s3.CreateMultipartUpload", **target), partNumber=1, content=content)
     call("s3.GetObject", **target)
     call("secretsmanager.CreateSecret", Name="archive", SecretString="archive")
     drive("volume.PutArchivePart", secretId="archive", sizeBytes=len(mark("part")), data=b64(mark("part")))
@@ -125,6 +125,7 @@ def identities() -> None:
     trust = {"Effect": "Allow", "Action": "sts:AssumeRoleWithWebIdentity", "Principal": {"Federated": provider}}
     policy = json.dumps({"Statement": [trust | {"Condition": {"StringEquals": {f"{HOST}:sub": "ada"}}}]})
     role = call("iam.CreateRole", RoleName="ci", AssumeRolePolicyDocument=policy)["Role"]["Arn"]
+    call("iam.AttachRolePolicy", RoleName="ci", PolicyArn="arn:aws:iam::aws:policy/ReadOnlyAccess")
     request = {"RoleArn": role, "RoleSessionName": "ci", "WebIdentityToken": id_token()}
     spoil("sts.AssumeRoleWithWebIdentity", **request)
     call("sts.AssumeRoleWithWebIdentity", **request)
@@ -191,7 +192,9 @@ def load_balancer() -> None:
 def backups() -> None:
     store = {"url": f"{URL}/backups", "ca": (INPUTS / "ca.pem").read_text(), "accessKeyId": "id", "secretAccessKey": mark("store")}
     spoil("backup.EnableBackups", store=store | {"passphrase": mark("passphrase")})
+    (FLEET / "store").mkdir()
     call("backup.EnableBackups", store={"url": str(FLEET / "store"), "passphrase": mark("passphrase")})
+    berth("backup", "run")
     berth("backup", "save", str(FLEET / "saved"))
 
 

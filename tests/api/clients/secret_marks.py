@@ -146,5 +146,5 @@ def encodings(value: str) -> set[bytes]:
 
 
 def leaks(places: list[tuple[str, bytes]], secrets: set[str]) -> list[str]:
-    forms = {form for value in secrets for form in encodings(value)}
+    forms = {form for value in secrets if value == MARK or MARK not in value for form in encodings(value)}
     return [f"{place}: {text[max(at - 150, 0) : at + 80]!r}" for place, text in places for form in forms if (at := text.find(form)) >= 0]

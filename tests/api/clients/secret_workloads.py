@@ -44,7 +44,7 @@ def containers() -> None:
         return {"logDriver": "syslog", "secretOptions": named(option, value)}
 
     failing = [
-        run("create", "true", logConfiguration=syslog("syslog-facility", mark("facility"))),
+        run("create", "true", logConfiguration=syslog("syslog-address", mark("address") + "://%")),
         run("start", "true", secrets=named("KEY", mark("nul") + "\0")),
         run("pull", "true", image=f"{HOST}/private:1", repositoryCredentials={"credentialsParameter": login}),
     ]
@@ -67,7 +67,7 @@ def containers() -> None:
     ecs.stop_task(task=task)
     for arn, error in zip(failing, ("CannotCreateContainerError", "ContainerError", "CannotPullContainerError"), strict=True):
         assert error in (text := reaches(arn, "STOPPED")), text
-        print(text)
+        print(text[300:700])
     assert "cannot use **** **** **** ****@db" in (text := reaches(crash, "STOPPED")), text
 
 
