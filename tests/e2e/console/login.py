@@ -118,7 +118,6 @@ def configure() -> str:
     client = f"--issuer {given.issuer} --client-id berth --client-secret-file {given.secret_file}"
     shown = berth("key", f"sso configure {client} {mappings} --console-url {CONSOLE}", f"{CONSOLE}/console/")
     provider(redirectUris=[f"{CONSOLE}/console/", CALLBACK])
-    print(shown)
     return re.search(r"berth (login \S+ --ca-pin \S+)", shown)[1]
 
 
@@ -140,7 +139,9 @@ def console() -> None:
     cookie = "; ".join(f"{one['name']}={one['value']}" for one in browser.call("Network.getCookies")["cookies"])
     assert "bob@example.com" in fetch(f"{OTHER}/console/session", cookie=cookie)[1]
     assert "does not have that role" in fetch(f"{OTHER}/console/login", '{"role": "admin"}', cookie=cookie)[1]
+    browser.script("window.isOld = true")
     click(".who button")
+    until("!window.isOld")
     see("Log in with single sign-on")
     browser.retry("a copy of the cookie ends too", lambda: fetch(f"{OTHER}/console/session", cookie=cookie)[0] == 401)
     assert not browser.faults, browser.faults
@@ -237,7 +238,6 @@ def sessions() -> None:
     berth("alice", "logout", "Logged out alice@example.com")
     assert "alice" not in berth("key", "sso sessions")
     berth("carol", "logout", "Logged out")
-    print(berth("key", "audit"))
 
 
 scratch.mkdir()
