@@ -294,6 +294,7 @@ async fn over_tls_clients_trust_the_installations_own_ca() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(0).controller_flag("--aws-tls").start().await;
     Clients::over_tls(&python, &fleet).run("tls.py").await;
+    Clients::over_tls(&python, &fleet).run("s3_signature_keys.py").await;
     fleet.finish().await;
 }
 
