@@ -131,6 +131,7 @@ def console() -> None:
     sign_in("bob")
     see("bob@example.com")
     assert browser.script("location.href") == f"{CONSOLE}/console/#/services"
+    until("!/connecting|Loading/.test(document.body.innerText)")
     click(".who summary")
     see("sso-cluster-deployer/bob@example.com")
     browser.picture(scratch / "person.png")
