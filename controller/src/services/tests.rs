@@ -28,6 +28,7 @@ mod protection;
 mod pull;
 mod pull_through_cache;
 mod scheduler;
+mod sealed_urls;
 mod service;
 mod service_deployment;
 mod sessions;

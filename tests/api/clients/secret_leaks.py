@@ -52,7 +52,7 @@ def stores() -> None:
     assert not view("s3.GetObject", **target)
     drive("s3.UploadPart", upload=target | call("s3.CreateMultipartUpload", **target), partNumber=1, content=content)
     call("s3.GetObject", **target)
-    call("secretsmanager.CreateSecret", Name="archive", SecretString="archive")
+    call("secretsmanager.CreateSecret", Name="archive", SecretString=b64(mark("archive").ljust(32)))
     drive("volume.PutArchivePart", secretId="archive", sizeBytes=len(mark("part")), data=b64(mark("part")))
     repository, digest = {"repositoryName": "web"}, "sha256:" + hashlib.sha256(b"abc").hexdigest()
     call("ecr.CreateRepository", **repository)
@@ -211,8 +211,10 @@ def search() -> list[str]:
     for name in OPERATIONS:
         if re.search(r"\.(Describe|List)", name):
             view(name)
-    for command in ("events", "audit --limit 0", "notify list", "reconciler list", "sso sessions"):
+    for command in ("events", "notify list", "reconciler list", "sso sessions"):
         berth(*command.split(), "--output", "json")
+    until("the trail has the last call", lambda: "SaveBackup" in berth("audit", "--action", "SaveBackup"))
+    assert '"logGroupName": "HIDDEN_DUE_TO_SECURITY_REASONS !"' in berth("audit", "--limit", "0", "--output", "json")
     call("audit.ListAccessActivity")
     paths = [path for folder in ("controller-0", "agent-0", "proxy", "store") for path in (FLEET / folder).rglob("*") if path.is_file()]
     files = []
@@ -226,12 +228,7 @@ def search() -> list[str]:
     return leaks(outputs + logs, values) + leaks(files, values - {STORED_MARK, PRIVATE_KEY}) + leaks(keyless, {PRIVATE_KEY})
 
 
-import time,traceback
 for scenario in (stores, machines, webhooks, identities, load_balancer, containers, stacks, backups):
-    t=time.time()
-    try: scenario()
-    except Exception: print(traceback.format_exc()[-1300:])
-    print(scenario.__name__,time.time()-t)
+    scenario()
 problems = uncovered() + search()
-print(time.time()-t)
 assert not problems, "\n".join(problems)
