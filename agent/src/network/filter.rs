@@ -170,6 +170,8 @@ impl Filter {
         self.isolation.write(text, range, &self.virtual_ips.addresses())?;
         writeln!(text, "\tchain spoofed {{")?;
         writeln!(text, "\t\ttype filter hook prerouting priority raw; policy accept;")?;
+        // The kernel would accept these on the link of a task that has or had a host port.
+        writeln!(text, "\t\tiifname \"berth*\" ip daddr 127.0.0.0/8 drop")?;
         // Match the links of tasks, but not Berth's other links, whose names start with `berth-`.
         writeln!(
             text,

@@ -36,11 +36,10 @@ pub(super) fn write(text: &mut String, tasks: &[Entry]) -> std::fmt::Result {
     write_chain(text, "published", &targets)?;
     write_chain(text, "published_sources", &sources)?;
     for hook in ["prerouting", "output"] {
-        let mut raw = vec![format!("type filter hook {hook} priority raw; policy accept;")];
-        if hook == "prerouting" {
-            raw.push("iifname \"berth*\" ip daddr 127.0.0.0/8 drop".to_owned());
-        }
-        raw.push(format!("meta l4proto udp {TO_HOST} jump published_zones"));
+        let raw = [
+            format!("type filter hook {hook} priority raw; policy accept;"),
+            format!("meta l4proto udp {TO_HOST} jump published_zones"),
+        ];
         write_chain(text, &format!("published_raw_{hook}"), &raw)?;
         // This is `dstnat - 5`, a name that older versions of nft accept only for prerouting.
         let nat = [

@@ -38,7 +38,10 @@ pub fn warnings(view: &State) -> BTreeSet<String> {
     for group in view.elb().groups() {
         found.extend(group.targets.iter().filter_map(|target| {
             let task = by_address.get(&target.id)?;
-            Some((format!("task {}/{}", task.cluster, task.id), of_target(view, task, group, target.port)?))
+            Some((
+                format!("task {}/{}", task.cluster, task.id),
+                of_target(view, task, group, target.port, &connect::proxy_groups(view, task))?,
+            ))
         }));
     }
     let region = &view.scope().region;
@@ -53,22 +56,30 @@ pub fn warnings(view: &State) -> BTreeSet<String> {
 /// Returns which security groups block the health checks or the traffic of a service's task, and what to change.
 pub fn of_service_task(view: &State, task: &Task) -> Option<String> {
     let service = view.service(&task.service()?)?;
+    let implicit = connect::proxy_groups(view, task);
     service.balancers_of(task).find_map(|(given, arn)| {
         of_target(
             view,
             task,
             view.elb().group(arn, view.scope())?,
             u16::try_from(given.container_port()).ok()?,
+            &implicit,
         )
     })
 }
 
-/// Like [`of_service_task`], for a task that is a target of `target_group` at `port`.
-fn of_target(view: &State, task: &Task, target_group: &TargetGroup, port: u16) -> Option<String> {
+/// Like [`of_service_task`], for a task that is a target of `target_group` at `port`, and has the `implicit` groups.
+fn of_target(
+    view: &State,
+    task: &Task,
+    target_group: &TargetGroup,
+    port: u16,
+    implicit: &BTreeSet<String>,
+) -> Option<String> {
     let named = task.network.as_ref()?.security_groups.iter();
     let groups: Vec<&SecurityGroup> = named.filter_map(|name| view.security_group(name)).collect();
     let first = &groups.first()?.id;
-    let (spec, implicit) = (&target_group.spec, connect::proxy_groups(view, task));
+    let spec = &target_group.spec;
     let checked = spec.health_check_port().parse().unwrap_or(port);
     let needed = [
         (spec.protocol() != "UDP" || checked != port).then_some(("health checks", Protocol::Tcp, checked)),
