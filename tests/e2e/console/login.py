@@ -179,6 +179,7 @@ def cli() -> None:
     finish(process, "with the role deployer:shop")
     berth("bob", "whoami", "bob@example.com")
     berth("bob", "service list")
+    berth("bob", "iam simulate ecs:UpdateService", "allowed")
     berth("bob", "service list -C default", "not authorized", 1)
     berth("bob", "sso configure --map developers=admin", "only an administrator", 1)
     assert SECRET not in (scratch / "bob/.config/berth/config.toml").read_text()

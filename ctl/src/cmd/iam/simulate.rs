@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_proto::admin::v1::WhoAmIRequest;
+use berth_proto::admin::v1::{WhoAmIRequest, WhoAmIResponse};
 use berth_proto::ecs::v1::DescribeClustersRequest;
 use berth_proto::iam::v1::{
     ContextEntry, EvaluationResult, SimulatePolicyResponse, SimulatePrincipalPolicyRequest,
@@ -42,10 +42,10 @@ pub(crate) struct Simulate {
 impl Simulate {
     pub(super) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
-        let caller = session.client.call(WhoAmIRequest {}).await?.arn;
+        let caller = session.client.call(WhoAmIRequest {}).await?;
         let mut request = SimulatePrincipalPolicyRequest {
-            policy_source_arn: Some(source_arn(self.principal.as_deref(), &caller)),
-            context_entries: self.entries(&session).await,
+            policy_source_arn: Some(source_arn(self.principal.as_deref(), &caller.arn)),
+            context_entries: self.entries(&session, &caller).await,
             action_names: self.actions,
             resource_arns: self.resource,
             ..Default::default()
@@ -66,10 +66,17 @@ impl Simulate {
         Ok(if is_allowed { Exit::Success } else { Exit::Rejected })
     }
 
-    async fn entries(&self, session: &Session) -> Vec<ContextEntry> {
+    async fn entries(&self, session: &Session, caller: &WhoAmIResponse) -> Vec<ContextEntry> {
         let mut keys = BTreeMap::<String, Vec<String>>::new();
         for (key, value) in &self.context {
             keys.entry(key.to_lowercase()).or_default().push(value.clone());
+        }
+        // A login with the role `ROLE:CLUSTER[@REGION]` has its cluster in session tags, which the role itself lacks.
+        if let Some((_, place)) = caller.login_role().split_once(':').filter(|_| self.principal.is_none()) {
+            let (cluster, region) = place.split_once('@').unwrap_or((place, &caller.region));
+            for (tag, value) in [("cluster", cluster), ("region", region)] {
+                keys.entry(format!("aws:principaltag/berth:{tag}")).or_insert_with(|| vec![value.to_owned()]);
+            }
         }
         let is_in_cluster = |action: &String| action.starts_with("ecs:") || action.starts_with("berth:");
         if !keys.contains_key("ecs:cluster") && self.actions.iter().any(is_in_cluster) {
@@ -95,6 +102,9 @@ fn source_arn(principal: Option<&str>, caller: &str) -> String {
     let part = |index| caller.splitn(6, ':').nth(index).unwrap_or_default();
     let name = match principal.unwrap_or_else(|| part(5)) {
         arn if arn.starts_with("arn:") => return arn.to_owned(),
+        name if name.starts_with("assumed-role/") => {
+            format!("role/{}", name.split('/').nth(1).unwrap_or_default())
+        }
         name if name.contains('/') => name.to_owned(),
         name => format!("user/{name}"),
     };
