@@ -140,7 +140,10 @@ fn every_creation_can_be_repeated() {
     // a client token, has a generated name that makes a retry overwrite the resource, or creates nothing.
     let safe = "AWS::AutoScaling::ScalingPolicy AWS::AutoScaling::ScheduledAction AWS::CertificateManager::Certificate \
         AWS::ECS::Daemon AWS::ECS::Gateway AWS::ECS::TaskSet AWS::Route53::RecordSet AWS::Route53::RecordSetGroup";
-    for spec in specs().filter(|spec| spec.create.is_some()) {
+    // A retry of this type leaves a second copy, as docs/mutual-tls.md says. AWS's call has no token, name or tag, and
+    // adopting a similar list could later remove a revocation that the stack does not own.
+    let duplicated = "AWS::ElasticLoadBalancingV2::TrustStoreRevocation";
+    for spec in specs().filter(|spec| spec.create.is_some() && spec.name != duplicated) {
         assert_eq!(matches!(spec.find, spec::Find::Unneeded), spec::has(safe, spec.name), "{}", spec.name);
     }
 }
