@@ -111,6 +111,8 @@ def sizes() -> None:
         (unsized, {"containerOverrides": [{"name": "a", "cpu": 1024}]}),
     ]:
         denied("explicit deny", own.run_task, taskDefinition=definition, overrides=overrides)
+    denied("explicit deny", own.create_service, serviceName="large", taskDefinition=large)
+    denied("explicit deny", own.update_service, service="any", taskDefinition=large)
     hooks = {"lifecycleHooks": [{"hookTargetArn": large, "lifecycleStages": ["PRE_SCALE_UP"]}]}
     denied("explicit deny", own.create_service, serviceName="hooked", taskDefinition=small, deploymentConfiguration=hooks)
     passed = role("passed", TASKS, allow("logs:*"))
@@ -136,6 +138,11 @@ def defaults() -> None:
     has("ecs:capacity-provider", "*/FARGATE_SPOT", limited("ecs").create_service, cluster="spot", taskDefinition=fargate, serviceName="s")
     has("elasticloadbalancing:Scheme", "internet-facing", limited("elbv2").create_load_balancer, Name="public")
     has("secretsmanager:RecoveryWindowInDays", "30", limited("secretsmanager").delete_secret, SecretId="any")
+    data = {"ImageId": "ami-12345678", "InstanceType": "t3.large"}
+    admin("ec2").create_launch_template(LaunchTemplateName="hosts", LaunchTemplateData=data)
+    hosts = {"AutoScalingGroupName": "hosts", "LaunchTemplate": {"LaunchTemplateName": "hosts"}, "MinSize": 0, "MaxSize": 0}
+    has("autoscaling:ImageId", data["ImageId"], limited("autoscaling").create_auto_scaling_group, **hosts)
+    has("ec2:InstanceType", data["InstanceType"], limited("autoscaling").create_auto_scaling_group, **hosts)
     vpc = admin("ec2").create_vpc(CidrBlock="10.77.0.0/16")["Vpc"]["VpcId"]
     group = admin("ec2").create_security_group(GroupName="g", Description="g", VpcId=vpc)["GroupId"]
     has("ec2:Vpc", arn("ec2", f"vpc/{vpc}"), limited("ec2").delete_security_group, GroupId=group)
