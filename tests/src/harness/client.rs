@@ -154,7 +154,7 @@ pub fn exchange(
     let mut connection = match kept.take() {
         Some(connection) => connection,
         None => {
-            let stream = TcpStream::connect(at).context("connect")?;
+            let stream = TcpStream::connect_timeout(&at, Duration::from_secs(30)).context("connect")?;
             stream.set_read_timeout(Some(Duration::from_secs(30)))?;
             BufReader::new(stream)
         }

@@ -16,7 +16,7 @@ pub(super) const TRANSLATED: &str = "ct status dnat ct original ip daddr != 169.
 pub(super) fn write(text: &mut String, tasks: &[Entry]) -> std::fmt::Result {
     let (mut zones, mut targets) = (Vec::new(), Vec::new());
     let mut sources = vec!["type nat hook postrouting priority srcnat - 15; policy accept;".to_owned()];
-    for Entry { address, host_ports, .. } in tasks.iter().filter(|task| !task.host_ports.is_empty()) {
+    for Entry { link, address, host_ports, .. } in tasks.iter().filter(|task| !task.host_ports.is_empty()) {
         for port in host_ports {
             let matched = format!("{} dport {}", port.protocol.aws_name(), port.host);
             targets.push(format!("{matched} dnat to {address}:{}", port.container));
@@ -26,6 +26,9 @@ pub(super) fn write(text: &mut String, tasks: &[Entry]) -> std::fmt::Result {
                 zones.push(format!("{matched} ct original zone set {zone}"));
             }
         }
+        // The link is missing while the task starts and after it stops. A dropped packet leaves no translation behind,
+        // so the client's next attempt reaches the task that has the port then.
+        sources.push(format!("ip daddr {address} oifname != {link:?} drop"));
         // The task would not send its replies to these clients back through the host.
         sources.push(format!("ip daddr {address} ip saddr {{ 127.0.0.0/8, {address} }} snat to {GATEWAY}"));
     }
