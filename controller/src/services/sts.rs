@@ -14,6 +14,7 @@ use tonic::{Request, Response};
 use crate::api::audit::record::{ActionCheck, CallRecord, Verdict};
 use crate::api::auth::oidc::issuer;
 use crate::api::auth::{Claims, Origin, Principal, RoleSession};
+use crate::api::authorization::grace::refuses_web_identities;
 use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, RpcResult, Shared};
@@ -150,8 +151,10 @@ impl SecurityTokens for Handlers {
         context.set("aws:SecureTransport", origin.is_secure.to_string());
         context.set_all("aws:SourceIp", origin.ip.map(|ip| ip.to_canonical().to_string()));
         let current = shared.installation().await?;
-        let role =
-            current.role_by_arn(request.role_arn()).filter(|role| allows(&role.trust, &visitor, context));
+        let role = current.role_by_arn(request.role_arn()).filter(|role| {
+            allows(&role.trust, &visitor, context)
+                && !refuses_web_identities(current.grace(), &role.trust, role.created_at)
+        });
         let role =
             role.ok_or_else(|| denied(&format!("Not authorized to perform {WEB_IDENTITY}. {TRUST_RULE}")))?;
         check_web_role(&role.name, request.role_arn(), &current, record.as_ref())?;

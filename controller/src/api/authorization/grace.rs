@@ -7,7 +7,7 @@ use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::ecr::view::resolve;
 use berth_model::ecs::task::Task;
-use berth_model::iam::policy::Context;
+use berth_model::iam::policy::{Context, Document};
 use berth_model::iam::preset;
 use berth_model::state::{RegionView, View};
 
@@ -50,6 +50,14 @@ pub(super) fn covers(principal: &Principal, list: &[Need], deployment: &View) ->
         && deployment
             .access_key(&principal.access_key_id)
             .is_some_and(|key| grace.covers_time(key.created_at))
+}
+
+/// Returns whether a role must still refuse web identities. Earlier versions ignored a trust policy that does not test
+/// `sub`, and an upgrade must not open such a role before the operator has seen it.
+pub(crate) fn refuses_web_identities(grace: Grace, trust: &Document, created_at: Timestamp) -> bool {
+    grace.covers_time(created_at)
+        && trust.text().contains(":oidc-provider")
+        && !trust.context_keys().any(|key| key.to_ascii_lowercase().ends_with(":sub"))
 }
 
 /// Lists what would keep tasks from starting after the grace period. Denials of API calls cannot be predicted, so they
@@ -110,6 +118,12 @@ fn trust_warnings(deployment: &View, now: Timestamp) -> BTreeSet<String> {
     let earlier = current.without_added();
     let covered = deployment.roles().filter(|role| deployment.grace().covers_time(role.created_at));
     let warnings = covered.filter_map(|role| {
+        if refuses_web_identities(deployment.grace(), &role.trust, role.created_at) {
+            return Some(format!(
+                "Check the trust policy of the role {}: it does not test sub, and may begin to admit tokens.",
+                role.name
+            ));
+        }
         let key = role.trust.context_keys().find(|key| current.get(key) != earlier.get(key))?;
         Some(format!(
             "Check the trust policy of the role {}: it tests {key}, which services did not have.",
@@ -117,4 +131,31 @@ fn trust_warnings(deployment: &View, now: Timestamp) -> BTreeSet<String> {
         ))
     });
     warnings.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_upgrade_does_not_open_a_role_that_tests_no_subject() {
+        let since = Grace::Since(Timestamp::from_unix_ms(2));
+        for (grace, claim, created_ms, expected) in [
+            (since, "aud", 1, true),
+            (since, "sub", 1, false),
+            (since, "aud", 3, false),
+            (Grace::Ended, "aud", 1, false),
+        ] {
+            let trust = json!({"Statement": {
+                "Effect": "Allow", "Action": "sts:AssumeRoleWithWebIdentity",
+                "Principal": {"Federated": "arn:aws:iam::000000000000:oidc-provider/id.example.org"},
+                "Condition": {"StringEquals": {format!("id.example.org:{claim}"): "a"}},
+            }});
+            let (trust, created_at) =
+                (Document::stored(&trust.to_string()), Timestamp::from_unix_ms(created_ms));
+            assert_eq!(refuses_web_identities(grace, &trust, created_at), expected, "{grace:?} {claim}");
+        }
+    }
 }
