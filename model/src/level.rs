@@ -20,7 +20,7 @@ use crate::state::Installation;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 22;
+pub const SUPPORTED: u32 = 23;
 
 // === impl Installation ===
 
