@@ -306,6 +306,7 @@ async fn an_exec_request_runs_only_once_across_controllers() {
             task_id: task_id.to_owned(),
             container: "web".to_owned(),
             target: Some(wire::ConduitTarget { target: Some(target) }),
+            principal: String::new(),
         })
     };
     // The agent may connect to either controller first.

@@ -238,7 +238,7 @@ impl<'a> Stream<'a> {
             }
             // Ignore a repeated welcome. Also ignore an empty message, which means that the controller is newer than
             // this agent and sent an unknown message type.
-            Some(Down::Welcome(_)) | None => Ok(()),
+            Some(Down::Welcome(_) | Down::Monitoring(_) | Down::DetectionsAck(_)) | None => Ok(()),
         }
     }
 

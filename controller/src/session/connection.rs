@@ -252,7 +252,7 @@ impl Connection {
             }
             Some(Message::Hello(_)) => Err("the agent sent a second hello"),
             // Ignore unknown message types, which a newer agent may send.
-            None => Ok(()),
+            Some(Message::SensorStatus(_) | Message::Detections(_)) | None => Ok(()),
         }
     }
 

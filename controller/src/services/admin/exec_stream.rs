@@ -123,6 +123,7 @@ async fn resolve(
         task_id: place.task.to_string(),
         container: place.container.clone(),
         target: start.target,
+        principal: String::new(),
     };
     let group = transcript::group(shared, &place, &open, &view).map_err(IntoStatus::into_status)?;
     Ok((place, open, group))
