@@ -123,6 +123,9 @@ pub struct Args {
     /// Additional CA certificates (PEM) to trust for webhooks, identity providers and the ACME server.
     #[arg(long, value_name = "FILE")]
     webhook_ca: Option<PathBuf>,
+    /// Read time zones for schedules from this folder, such as /usr/share/zoneinfo, instead of using the built-in rules.
+    #[arg(long, env = "BERTH_TIME_ZONES", value_name = "DIR")]
+    time_zones: Option<PathBuf>,
     /// Send all metrics to this Prometheus remote write URL: http[s]://[USER:PASSWORD@]HOST:PORT/api/v1/write.
     #[arg(long, env = "BERTH_REMOTE_WRITE", value_name = "URL", hide_env_values = true)]
     remote_write: Option<String>,
@@ -261,6 +264,8 @@ pub struct Config {
     pub stopped_task_retention: NonZeroDuration,
     /// Additional CA certificates to trust for webhooks, identity providers and the ACME server.
     pub webhook_ca: Option<PathBuf>,
+    /// A folder of time zone files that override the built-in rules.
+    pub time_zones: Option<PathBuf>,
     /// The Prometheus remote write URL to which all metrics are sent.
     pub remote_write: Option<String>,
     /// The DNS domain for the names of load balancers.
@@ -362,6 +367,7 @@ impl Default for Config {
             rebalance_after: NonZeroDuration::from_secs(15),
             stopped_task_retention: NonZeroDuration::from_secs(7 * 24 * 3600),
             webhook_ca: None,
+            time_zones: None,
             remote_write: None,
             traffic_domain: "localhost".to_owned(),
             traffic_addresses: Vec::new(),
@@ -456,6 +462,7 @@ impl Args {
             rebalance_after: self.rebalance_after.unwrap_or(file.rebalance_after),
             stopped_task_retention: self.stopped_task_retention.unwrap_or(file.stopped_task_retention),
             webhook_ca: self.webhook_ca.or(file.webhook_ca),
+            time_zones: self.time_zones.or(file.time_zones),
             remote_write: self.remote_write.or(file.remote_write),
             traffic_domain: self.traffic_domain.unwrap_or(file.traffic_domain),
             traffic_addresses: if self.traffic_addresses.is_empty() {

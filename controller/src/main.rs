@@ -60,6 +60,9 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
     };
     let _guard = telemetry::init(&telemetry).context("cannot set up telemetry")?;
     let identity = ClusterIdentity::load(&config.identity)?;
+    if let Some(dir) = &config.time_zones {
+        load_time_zones(dir).with_context(|| format!("cannot read time zones from {}", dir.display()))?;
+    }
     let listen = net::bind(config.listen).with_context(|| format!("cannot listen on {}", config.listen))?;
     let ops_listen =
         net::bind(config.ops_listen).with_context(|| format!("cannot listen on {}", config.ops_listen))?;
@@ -85,6 +88,15 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
     };
     Box::pin(run(config, &identity, environment)).await?;
     Ok(if shutdown.failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+fn load_time_zones(dir: &std::path::Path) -> anyhow::Result<()> {
+    let database = jiff::tz::TimeZoneDatabase::from_dir(dir)?;
+    let zones = database.available().map(|name| Ok((name.to_string(), database.get(name.as_str())?)));
+    let zones: std::collections::BTreeMap<_, _> = zones.collect::<anyhow::Result<_>>()?;
+    anyhow::ensure!(!zones.is_empty(), "it has no time zone files");
+    berth_model::core::schedule::zone::override_rules(zones);
+    Ok(())
 }
 
 #[expect(clippy::print_stderr, reason = "logging starts only after the configuration is loaded")]

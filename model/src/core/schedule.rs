@@ -5,27 +5,30 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, NaiveDateTime, TimeZone as _, Utc};
-use chrono_tz::Tz;
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 
 use crate::core::time::Timestamp;
 
 mod dialect;
+pub mod zone;
 
 /// A parsed schedule expression with its time zone.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     recurrence: Recurrence,
-    zone: Tz,
+    zone: TimeZone,
 }
 
 #[derive(Clone, Debug)]
 enum Recurrence {
     Cron(Box<Cron>),
+    /// `L-3`: the times of the expression that are this many days before the last day of their month.
+    BeforeLastDay(Box<Cron>, i8),
     Rate(Duration),
-    At(NaiveDateTime),
+    At(DateTime),
 }
 
 /// An error in a schedule expression or its time zone.
@@ -72,16 +75,15 @@ pub enum ParseScheduleError {
 impl Schedule {
     /// Parses a schedule expression. An empty `zone` means UTC.
     pub fn parse(text: &str, zone: &str) -> Result<Self, ParseScheduleError> {
-        let known = if zone.is_empty() { Ok(Tz::UTC) } else { zone.parse() };
-        let zone = known.map_err(|_| ParseScheduleError::Zone(zone.to_owned()))?;
+        let zone = zone::find(zone).ok_or_else(|| ParseScheduleError::Zone(zone.to_owned()))?;
         let inside = |kind: &str| text.trim().strip_prefix(kind)?.strip_prefix('(')?.strip_suffix(')');
         let recurrence = if let Some(fields) = inside("cron") {
             cron(fields)?
         } else if let Some(rate) = inside("rate") {
             Recurrence::Rate(period(rate).ok_or_else(|| ParseScheduleError::Rate(rate.to_owned()))?)
         } else if let Some(time) = inside("at") {
-            let parsed = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M:%S");
-            Recurrence::At(parsed.map_err(|_| ParseScheduleError::At(time.to_owned()))?)
+            let parsed = local_time(time, "%Y-%m-%dT%H:%M:%S");
+            Recurrence::At(parsed.ok_or_else(|| ParseScheduleError::At(time.to_owned()))?)
         } else {
             return Err(ParseScheduleError::Kind(text.to_owned()));
         };
@@ -91,8 +93,7 @@ impl Schedule {
     /// Parses the schedule of an alarm mute rule, in which `cron(...)` has the five fields of `crontab`, and `at(...)`
     /// has no seconds.
     pub fn parse_mute(text: &str, zone: &str) -> Result<Self, ParseScheduleError> {
-        let known = if zone.is_empty() { Ok(Tz::UTC) } else { zone.parse() };
-        let zone = known.map_err(|_| ParseScheduleError::Zone(zone.to_owned()))?;
+        let zone = zone::find(zone).ok_or_else(|| ParseScheduleError::Zone(zone.to_owned()))?;
         let inside = |kind: &str| text.trim().strip_prefix(kind)?.strip_prefix('(')?.strip_suffix(')');
         let recurrence = if let Some(fields) = inside("cron") {
             let wrong = |cause: String| ParseScheduleError::Crontab { text: fields.to_owned(), cause };
@@ -103,8 +104,8 @@ impl Schedule {
                 .build();
             Recurrence::Cron(Box::new(dialect::parse(&parser, fields).map_err(wrong)?))
         } else if let Some(time) = inside("at") {
-            let parsed = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M");
-            Recurrence::At(parsed.map_err(|_| ParseScheduleError::At(time.to_owned()))?)
+            let parsed = local_time(time, "%Y-%m-%dT%H:%M");
+            Recurrence::At(parsed.ok_or_else(|| ParseScheduleError::At(time.to_owned()))?)
         } else {
             return Err(ParseScheduleError::Mute(text.to_owned()));
         };
@@ -114,29 +115,39 @@ impl Schedule {
     /// Returns the first occurrence after `after`, or `None` if there are no more. A rate counts from `origin`.
     pub fn next(&self, after: Timestamp, origin: Timestamp) -> Option<Timestamp> {
         match &self.recurrence {
-            Recurrence::Cron(cron) => {
-                let after =
-                    DateTime::<Utc>::from_timestamp_millis(after.unix_ms())?.with_timezone(&self.zone);
-                let next = cron.find_next_occurrence(&after, false).ok()?;
-                Some(Timestamp::from_unix_ms(next.timestamp_millis()))
-            }
+            Recurrence::Cron(cron) => self.next_of(cron, None, after),
+            Recurrence::BeforeLastDay(cron, days) => self.next_of(cron, Some(*days), after),
             Recurrence::Rate(period) => {
                 let passed = after.since(origin).as_millis() / period.as_millis().max(1);
                 let periods = u32::try_from(passed).ok()?.checked_add(1)?;
                 Some(origin.plus(period.checked_mul(periods)?))
             }
             Recurrence::At(time) => {
-                // A local time that a daylight saving change skips is moved one hour later.
-                let local = self.zone.from_local_datetime(time).earliest();
-                let local = local.or_else(|| {
-                    self.zone
-                        .from_local_datetime(&time.checked_add_signed(chrono::TimeDelta::hours(1))?)
-                        .earliest()
-                })?;
-                Some(Timestamp::from_unix_ms(local.timestamp_millis())).filter(|at| *at > after)
+                // A local time that a daylight saving change skips is moved later by the length of the gap.
+                let at = self.zone.to_timestamp(*time).ok()?;
+                Some(Timestamp::from_unix_ms(at.as_millisecond())).filter(|at| *at > after)
             }
         }
     }
+
+    fn next_of(&self, cron: &Cron, days_left: Option<i8>, after: Timestamp) -> Option<Timestamp> {
+        let mut after =
+            jiff::Timestamp::from_millisecond(after.unix_ms()).ok()?.to_zoned_datetime(self.zone.clone());
+        loop {
+            let next = cron.find_next_occurrence(&after, false).ok()?;
+            if days_left.is_none_or(|days| next.days_in_month() - next.day() == days) {
+                return Some(Timestamp::from_unix_ms(next.timestamp().as_millisecond()));
+            }
+            after = next.end_of_day().ok()?.max(next);
+        }
+    }
+}
+
+/// Parses a local time with chrono, whose syntax stored schedules may rely on. Years after 9999 are never reached.
+fn local_time(text: &str, format: &str) -> Option<DateTime> {
+    let seconds = chrono::NaiveDateTime::parse_from_str(text, format).ok()?.and_utc().timestamp();
+    let beyond = if seconds < 0 { DateTime::MIN } else { DateTime::MAX };
+    Some(jiff::Timestamp::from_second(seconds).map_or(beyond, |time| TimeZone::UTC.to_datetime(time)))
 }
 
 /// Parses a cron expression with six fields, or with seven fields that start with the seconds.
@@ -154,17 +165,20 @@ fn cron(fields: &str) -> Result<Recurrence, ParseScheduleError> {
         .sloppy_ranges(true)
         .fixed_time_rule(FixedTimeRule::NoWildcard)
         .build();
+    if let Some((text, days)) = dialect::before_last_day(&text) {
+        return Ok(Recurrence::BeforeLastDay(Box::new(dialect::parse(&parser, &text).map_err(wrong)?), days));
+    }
     dialect::parse(&parser, &text).map(|cron| Recurrence::Cron(Box::new(cron))).map_err(wrong)
 }
 
-/// Parses a rate such as `5 minutes`. The unit must be singular for 1, and plural otherwise.
+/// Parses a rate such as `5 minutes`. Only EventBridge rules require the unit to agree with the number.
 fn period(text: &str) -> Option<Duration> {
     let (number, unit) = text.trim().split_once(' ')?;
     let number = number.parse::<u32>().ok().filter(|number| *number > 0)?;
-    let seconds = match (unit.trim(), number) {
-        ("minute", 1) | ("minutes", 2..) => 60,
-        ("hour", 1) | ("hours", 2..) => 3_600,
-        ("day", 1) | ("days", 2..) => 86_400,
+    let seconds = match unit.trim() {
+        "minute" | "minutes" => 60,
+        "hour" | "hours" => 3_600,
+        "day" | "days" => 86_400,
         _ => return None,
     };
     Some(Duration::from_secs(u64::from(number) * seconds))
@@ -175,7 +189,7 @@ mod tests {
     use super::*;
 
     fn time(text: &str) -> Timestamp {
-        let parsed = DateTime::parse_from_rfc3339(text).unwrap();
+        let parsed = chrono::DateTime::parse_from_rfc3339(text).unwrap();
         Timestamp::from_unix_ms(parsed.timestamp_millis())
     }
 
@@ -208,6 +222,12 @@ mod tests {
             ("cron(0 1 ? * 6L *)", "", "2027-01-03T00:00:00Z", "2027-01-29T01:00:00Z"),
             ("cron(0 0 1 1 ? 2030/5)", "", "2030-01-03T00:00:00Z", "2035-01-01T00:00:00Z"),
             ("rate(1 minute)", "", "2027-01-05T00:00:30Z", "2027-01-05T00:01:00Z"),
+            ("rate(1 hours)", "", "2027-01-05T02:00:00Z", "2027-01-05T03:00:00Z"),
+            ("cron(0 12 L-3 * ? *)", "", "2027-01-01T00:00:00Z", "2027-01-28T12:00:00Z"),
+            ("cron(0 12 L-3 * ? *)", "", "2027-01-28T12:00:00Z", "2027-02-25T12:00:00Z"),
+            ("cron(0 0 L-30 * ? *)", "", "2027-01-02T00:00:00Z", "2027-03-01T00:00:00Z"),
+            // Vancouver has stayed on summer time since 2026.
+            ("cron(0 9 * * ? *)", "America/Vancouver", "2027-01-05T00:00:00Z", "2027-01-05T16:00:00Z"),
             ("rate(2 hours)", "", "2027-01-05T02:00:00Z", "2027-01-05T04:00:00Z"),
         ];
         for (text, zone, after, next) in rows {
@@ -227,8 +247,8 @@ mod tests {
             ("cron(99 6 * * ? *)", "", "is not a cron expression"),
             ("cron(0 25-3 * * ? *)", "", "is not a cron expression"),
             ("cron(0 22-3/0 * * ? *)", "", "is not a cron expression"),
-            ("rate(1 minutes)", "", "is not a valid rate"),
-            ("rate(5 minute)", "", "is not a valid rate"),
+            ("cron(0 12 L-31 * ? *)", "", "is not a cron expression"),
+            ("rate(1 minute)", "europe/berlin", "is not a valid time zone"),
             ("rate(0 minutes)", "", "is not a valid rate"),
             ("at(tomorrow)", "", "is not a valid time"),
             ("rate(1 minute)", "Berlin", "is not a valid time zone"),
@@ -248,7 +268,12 @@ mod tests {
 
     #[test]
     fn an_unreachable_date_has_no_next_occurrence() {
-        for text in ["cron(0 0 30 2 ? *)", "cron(0 0 1 1 ? 2200)", "at(+262142-12-31T23:59:59)"] {
+        for text in [
+            "cron(0 0 30 2 ? *)",
+            "cron(* * L-29 2 ? *)",
+            "cron(0 0 1 1 ? 2200)",
+            "at(+262142-12-31T23:59:59)",
+        ] {
             let schedule = Schedule::parse(text, "America/New_York").unwrap();
             assert_eq!(schedule.next(time("2027-01-01T00:00:00Z"), Timestamp::default()), None, "{text}");
         }

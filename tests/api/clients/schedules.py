@@ -61,7 +61,7 @@ def manage():
     pages = scheduler.get_paginator("list_schedules").paginate(GroupName="night", PaginationConfig={"PageSize": 1})
     assert [[one["State"] for one in page["Schedules"]] for page in pages] == [["ENABLED"], ["DISABLED"]]
     for changes, text in (
-        ({"ScheduleExpression": "rate(1 minutes)"}, "not a valid rate"),
+        ({"ScheduleExpression": "rate(1 week)"}, "not a valid rate"),
         ({"EndDate": start}, "EndDate must be after"),
         ({"Target": task(OK, Input="[]")}, "JSON object"),
         ({"Target": task(OK, DeadLetterConfig={"Arn": arn("sqs", "queue")})}, "no SQS"),

@@ -52,6 +52,16 @@ pub(super) fn parse(parser: &CronParser, text: &str) -> Result<Cron, String> {
     Ok(cron)
 }
 
+/// If the day of the month in a seven-field expression is `L-N`, returns N and the expression with every day that this
+/// can mean in some month.
+pub(super) fn before_last_day(text: &str) -> Option<(String, i8)> {
+    let mut parts: Vec<&str> = text.split_whitespace().collect();
+    let days = parts.get(3)?.strip_prefix("L-")?.parse::<i8>().ok().filter(|days| (0..=30).contains(days))?;
+    let candidates = format!("{}-{}", (28 - days).max(1), 31 - days);
+    parts[3] = &candidates;
+    Some((parts.join(" "), days))
+}
+
 // === impl Field ===
 
 impl Field {
