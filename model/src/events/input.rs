@@ -8,10 +8,13 @@ use std::collections::BTreeMap;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::limits::{BATCH_BYTES, INPUT_PATHS};
 use crate::core::time::Timestamp;
+
+mod json;
+
+pub use json::Json;
 
 /// Specifies how the input that a target receives is built from an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,9 +88,7 @@ impl Input {
         event: &'a str,
         predefined_variables: PredefinedVariables<'_>,
     ) -> Result<Cow<'a, str>, String> {
-        let parsed = || {
-            serde_json::from_str::<Value>(event).map_err(|error| format!("The event is not JSON: {error}"))
-        };
+        let parsed = || Json::parse(event).map_err(|error| format!("The event is not JSON: {error}"));
         match self {
             Self::Event => Ok(event.into()),
             Self::Constant(text) => Ok(text.as_str().into()),
@@ -110,15 +111,15 @@ impl Input {
 // === impl PredefinedVariables ===
 
 impl PredefinedVariables<'_> {
-    fn get(&self, name: &str, event: &Value) -> Option<Value> {
+    fn get<'a>(&self, name: &str, event: &Json<'a>) -> Option<Json<'a>> {
         Some(match name {
-            "aws.events.rule-arn" => self.rule_arn.into(),
-            "aws.events.rule-name" => self.rule_name.into(),
-            "aws.events.event.ingestion-time" => self.ingested_at.to_message().to_string().into(),
+            "aws.events.rule-arn" => Json::String(self.rule_arn.into()),
+            "aws.events.rule-name" => Json::String(self.rule_name.into()),
+            "aws.events.event.ingestion-time" => Json::String(self.ingested_at.to_message().to_string()),
             "aws.events.event.json" => event.clone(),
             "aws.events.event" => {
-                let fields = event.as_object().into_iter().flatten().filter(|(name, _)| *name != "detail");
-                fields.map(|(name, value)| (name.clone(), value.clone())).collect()
+                let fields = event.fields().into_iter().flatten().filter(|(name, _)| *name != "detail");
+                Json::Object(fields.map(|(name, value)| (name.clone(), value.clone())).collect())
             }
             _ => return None,
         })
@@ -127,7 +128,7 @@ impl PredefinedVariables<'_> {
 
 /// Returns the value of an HTTP parameter: the value that `text` selects from the event if it is a JSON path, and
 /// otherwise `text` itself.
-pub fn parameter(text: &str, event: &Value) -> String {
+pub fn parameter(text: &str, event: &Json<'_>) -> String {
     let selected = text.starts_with("$.").then(|| select(text, event).ok()).flatten();
     selected.map_or_else(|| text.to_owned(), |value| plain(&value))
 }
@@ -136,11 +137,11 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphanumeric() || matches!(it, b'_' | b'-'))
 }
 
-fn plain(value: &Value) -> String {
-    match value.as_str() {
-        Some(text) => text.to_owned(),
-        None if value.is_null() => String::new(),
-        None => value.to_string(),
+fn plain(value: &Json<'_>) -> String {
+    match value {
+        Json::String(text) => text.clone(),
+        Json::Null => String::new(),
+        Json::Literal(_) | Json::Array(_) | Json::Object(_) => value.to_string(),
     }
 }
 
@@ -166,30 +167,33 @@ fn steps(path: &str) -> Result<Vec<Step<'_>>, String> {
 }
 
 /// Returns the value at a JSON path in the event. A path with a wildcard selects an array.
-fn select(path: &str, event: &Value) -> Result<Value, String> {
+fn select<'a>(path: &str, event: &Json<'a>) -> Result<Json<'a>, String> {
     let steps = steps(path)?;
     let mut found = vec![event];
     for step in &steps {
         let above = found.into_iter();
         found = match step {
-            Step::Key(key) => above.filter_map(|it| it.get(*key)).collect(),
-            Step::Index(index) => above.filter_map(|it| it.get(*index)).collect(),
+            Step::Key(key) => above.filter_map(|it| it.fields()?.get(*key)).collect(),
+            Step::Index(index) => above.filter_map(|it| it.items().get(*index)).collect(),
             Step::All => above
                 .flat_map(|it| {
-                    let fields = it.as_object().into_iter().flat_map(|object| object.values());
-                    it.as_array().into_iter().flatten().chain(fields)
+                    let fields = it.fields().into_iter().flat_map(|object| object.values());
+                    it.items().iter().chain(fields)
                 })
                 .collect(),
         };
     }
     let mut found = found.into_iter().cloned();
     let is_list = steps.iter().any(|step| matches!(step, Step::All));
-    Ok(if is_list { found.collect() } else { found.next().unwrap_or_default() })
+    Ok(if is_list { Json::Array(found.collect()) } else { found.next().unwrap_or_default() })
 }
 
 /// Replaces the `<variable>` placeholders of a template. `lookup` returns `None` for text in angle brackets that is not
 /// a variable.
-fn fill(template: &str, lookup: impl Fn(&str) -> Result<Option<Value>, String>) -> Result<String, String> {
+fn fill<'a>(
+    template: &str,
+    lookup: impl Fn(&str) -> Result<Option<Json<'a>>, String>,
+) -> Result<String, String> {
     let (mut out, mut rest) = (String::new(), template);
     let (mut is_in_string, mut is_escaped) = (false, false);
     while let Some(letter) = rest.chars().next() {
@@ -199,7 +203,7 @@ fn fill(template: &str, lookup: impl Fn(&str) -> Result<Option<Value>, String>) 
             && let Some((name, after)) = rest.split_once('>')
             && let Some(value) = lookup(name)?
         {
-            let json = if is_in_string { Value::from(plain(&value)) } else { value }.to_string();
+            let json = if is_in_string { Json::String(plain(&value)) } else { value }.to_string();
             out.push_str(if is_in_string { &json[1..json.len() - 1] } else { &json });
             if out.len() > BATCH_BYTES {
                 return Err(format!("The transformed input exceeds {BATCH_BYTES} bytes"));
@@ -217,7 +221,7 @@ fn fill(template: &str, lookup: impl Fn(&str) -> Result<Option<Value>, String>) 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -261,6 +265,18 @@ mod tests {
         }
         let event = json!({"detail": {"a": "x".repeat(200_000)}}).to_string();
         assert!(template(&"<a>".repeat(2000)).render(&event, PredefinedVariables::default()).is_err());
+    }
+
+    #[test]
+    fn numbers_keep_their_digits() {
+        let event = r#"{"detail": {"a": [12345678901234567890123, 1.10]}}"#;
+        for input in [Input::Path("$.detail.a".into()), template("<a>")] {
+            assert_eq!(
+                input.render(event, PredefinedVariables::default()).unwrap(),
+                "[12345678901234567890123,1.10]"
+            );
+        }
+        assert_eq!(parameter("$.detail.a[1]", &Json::parse(event).unwrap()), "1.10");
     }
 
     proptest! {

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub const BUSES: usize = 100;
 /// The maximum number of rules across all buses of a region.
 ///
-/// It is low enough that all rule names fit into one log entry together with the largest event.
+/// It is low enough that all rule names fit into one log entry together with the largest of Berth's own events.
 pub const RULES: usize = 2_000;
 /// The maximum number of targets of a rule. Source: EventBridge quotas.
 pub const TARGETS: usize = 5;
@@ -19,7 +19,7 @@ pub const SETTINGS_BYTES: usize = 32 << 10;
 /// The maximum number of entries in a PutEvents request. Source: EventBridge API.
 pub const ENTRIES: usize = 10;
 /// The maximum size of one event as JSON. A larger PutEvents entry fails.
-pub const EVENT_BYTES: usize = 256 << 10;
+pub const EVENT_BYTES: usize = 1 << 20;
 /// The maximum total size of the events in a PutEvents request, and of the input that a transformer produces. Source:
 /// EventBridge API.
 pub const BATCH_BYTES: usize = 1 << 20;

@@ -42,6 +42,14 @@ enum Field {
     Object(Object),
 }
 
+/// How a part of a pattern matched. Below an array, a value can match in any element, but an absence must hold in all.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Match {
+    No,
+    ByAbsence,
+    ByValue,
+}
+
 /// The number of comparison steps that a pattern match may still take.
 struct Budget(usize);
 
@@ -62,7 +70,12 @@ impl Pattern {
 
     /// Returns whether an event matches the pattern, or `None` if deciding that exceeds the step limit.
     pub fn matches(&self, event: &Fields<'_>) -> Option<bool> {
-        self.0.matches(Some(event), &mut Budget(MATCH_STEPS))
+        self.0.matches(Some(event), &mut Budget(MATCH_STEPS)).map(|found| found != Match::No)
+    }
+
+    /// Returns whether the pattern has `anything-but` with an empty prefix or suffix, which AWS rejects.
+    pub(crate) fn excludes_every_string(&self) -> bool {
+        self.0.has(Matcher::excludes_every_string)
     }
 
     /// Returns a bit set of the kinds of event that Berth emits and the pattern could match. Only `source` and
@@ -108,16 +121,31 @@ impl Object {
         Ok(object)
     }
 
-    /// Returns whether this pattern object matches, or `None` if the budget runs out. `event` is `None` if the event
+    /// Returns how this pattern object matches, or `None` if the budget runs out. `event` is `None` if the event
     /// has no object at this position.
-    fn matches(&self, event: Option<&Fields<'_>>, budget: &mut Budget) -> Option<bool> {
+    fn matches(&self, event: Option<&Fields<'_>>, budget: &mut Budget) -> Option<Match> {
+        let mut all = Match::ByAbsence;
         for (name, field) in &self.fields {
             budget.spend(1)?;
-            if !field.matches(event.and_then(|event| event.get(name)), budget)? {
-                return Some(false);
+            match field.matches(event.and_then(|event| event.get(name)), budget)? {
+                Match::No => return Some(Match::No),
+                found => all = all.max(found),
             }
         }
-        if self.any_of.is_empty() { Some(true) } else { any(&self.any_of, |it| it.matches(event, budget)) }
+        let mut best = if self.any_of.is_empty() { all } else { Match::No };
+        any(&self.any_of, |branch| {
+            best = best.max(branch.matches(event, budget)?);
+            Some(best == Match::ByValue)
+        })?;
+        Some(if best == Match::No { best } else { best.max(all) })
+    }
+
+    fn has(&self, test: fn(&Matcher) -> bool) -> bool {
+        self.any_of.iter().any(|branch| branch.has(test))
+            || self.fields.iter().any(|(_, field)| match field {
+                Field::Values(matchers) => matchers.iter().any(test),
+                Field::Object(object) => object.has(test),
+            })
     }
 
     /// Returns whether an event with the `known` top-level string fields could match. A value of `None` stands for any
@@ -152,18 +180,32 @@ impl Field {
         matchers.map(Self::Values).map_err(|reason| PatternError(format!("\"{key}\": {reason}")))
     }
 
-    fn matches(&self, node: Option<&Node<'_>>, budget: &mut Budget) -> Option<bool> {
+    fn matches(&self, node: Option<&Node<'_>>, budget: &mut Budget) -> Option<Match> {
         match self {
-            Self::Object(object) => match node.filter(|node| !node.objects.is_empty()) {
-                None => object.matches(None, budget),
-                Some(node) => any(&node.objects, |it| object.matches(Some(it), budget)),
-            },
-            Self::Values(matchers) => match node.filter(|node| !node.leaves.is_empty()) {
-                None => budget.spend(matchers.len()).map(|()| matchers.iter().any(Matcher::matches_absence)),
-                Some(node) => any(&node.leaves, |leaf| {
+            Self::Object(object) => {
+                let Some(node) = node.filter(|node| !node.objects.is_empty()) else {
+                    return object.matches(None, budget);
+                };
+                let mut worst = Match::ByAbsence;
+                for element in &node.objects {
+                    match object.matches(Some(element), budget)? {
+                        Match::ByValue => return Some(Match::ByValue),
+                        found => worst = worst.min(found),
+                    }
+                }
+                Some(worst)
+            }
+            Self::Values(matchers) => {
+                let Some(node) = node.filter(|node| !node.leaves.is_empty()) else {
+                    budget.spend(matchers.len())?;
+                    let is_wanted = matchers.iter().any(Matcher::matches_absence);
+                    return Some(if is_wanted { Match::ByAbsence } else { Match::No });
+                };
+                let is_found = any(&node.leaves, |leaf| {
                     any(matchers, |it| budget.spend(it.cost(leaf)).map(|()| it.matches(leaf)))
-                }),
-            },
+                })?;
+                Some(if is_found { Match::ByValue } else { Match::No })
+            }
         }
     }
 }

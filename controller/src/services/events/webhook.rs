@@ -8,6 +8,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use berth_model::core::id::Generation;
+use berth_model::events::input::Json;
 use berth_model::events::outbox::Delivery;
 use berth_model::events::validate::connection;
 use berth_model::events::validate::destination::endpoint;
@@ -19,7 +20,7 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::attempt::{permanent, rejected, transient};
@@ -176,11 +177,8 @@ impl TokenCache {
 impl RequestBuilder {
     fn of(method: &str, endpoint: &str, request: &Request<'_>) -> Result<Self, Failure> {
         let is_plain = request.path.is_empty() && request.headers.is_empty() && request.query.is_empty();
-        let event = if is_plain {
-            Value::Null
-        } else {
-            serde_json::from_str(&request.delivery.event).unwrap_or_default()
-        };
+        let event =
+            if is_plain { Json::Null } else { Json::parse(&request.delivery.event).unwrap_or_default() };
         let mut url = endpoint.to_owned();
         for value in request.path.iter().map(|it| input::parameter(it, &event)) {
             if matches!(value.as_str(), "." | "..") {
@@ -221,14 +219,15 @@ impl RequestBuilder {
         if parameters.is_empty() {
             return Ok(());
         }
-        let mut fields: Map<String, Value> = serde_json::from_str(&self.body).map_err(|_| {
-            permanent(
+        let Ok(Json::Object(mut fields)) = Json::parse(&self.body) else {
+            return Err(permanent(
                 "InvalidInput",
                 "The connection has body parameters, but the input is not a JSON object.",
-            )
-        })?;
-        fields.extend(parameters.iter().map(|it| (it.key().to_owned(), it.value().into())));
-        self.body = Value::Object(fields).to_string();
+            ));
+        };
+        fields.extend(parameters.iter().map(|it| (it.key().to_owned(), Json::String(it.value().into()))));
+        let merged = Json::Object(fields).to_string();
+        self.body = merged;
         Ok(())
     }
 

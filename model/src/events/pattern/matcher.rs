@@ -68,6 +68,11 @@ impl Matcher {
         }
     }
 
+    pub(super) fn excludes_every_string(&self) -> bool {
+        let is_empty = |it: &Self| matches!(it, Self::Prefix(text) | Self::Suffix(text) if text.is_empty());
+        matches!(self, Self::AnythingBut(excluded) if excluded.iter().any(is_empty))
+    }
+
     pub(super) fn matches_absence(&self) -> bool {
         matches!(self, Self::Exists(false))
     }

@@ -175,3 +175,20 @@ proptest! {
         prop_assert_eq!(matches(&json!({"k": [{"wildcard": wildcard}]}), &json!({"k": text})), expected);
     }
 }
+
+#[test]
+fn a_field_is_absent_from_an_array_only_if_no_selected_element_has_it() {
+    let event = json!({"containers": [{"name": "init"}, {"name": "app", "exitCode": 1}]});
+    let rows = [
+        (json!({"exitCode": [{"exists": false}]}), false),
+        (json!({"reason": [{"exists": false}]}), true),
+        (json!({"exitCode": [{"exists": false}, 0]}), false),
+        (json!({"exitCode": [{"exists": false}, 1]}), true),
+        (json!({"exitCode": [{"exists": false}], "name": ["init"]}), true),
+        (json!({"exitCode": [{"exists": false}], "name": ["app"]}), false),
+    ];
+    for (fields, expected) in rows {
+        let pattern = Pattern::parse(&json!({"containers": fields}).to_string()).unwrap();
+        assert_eq!(pattern.matches(&Fields::of(&event)), Some(expected), "{fields}");
+    }
+}
