@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use berth_model::codedeploy::validate::{self, deployment, describe};
+use berth_model::codedeploy::validate::{self, deployment, describe, revision};
 use berth_model::core::error::{ApiError, Exception};
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::rpc::server::{Authorize, Decoded};
@@ -236,6 +236,32 @@ impl Deployments for Handlers {
             })
         });
         response.await
+    }
+
+    async fn get_application_revision(
+        &self,
+        mut request: Request<pb::GetApplicationRevisionRequest>,
+    ) -> RpcResult<pb::GetApplicationRevisionResponse> {
+        if let Some(text) =
+            request.get_mut().revision.as_mut().and_then(|it| it.app_spec_content.as_mut()?.content.as_mut())
+        {
+            as_json(text).map_err(Error::from)?;
+        }
+        self.read(request, |request, view| revision::get(request, view)).await
+    }
+
+    async fn batch_get_application_revisions(
+        &self,
+        request: Request<pb::BatchGetApplicationRevisionsRequest>,
+    ) -> RpcResult<pb::BatchGetApplicationRevisionsResponse> {
+        self.read(request, |request, view| revision::batch(request, view)).await
+    }
+
+    async fn list_application_revisions(
+        &self,
+        request: Request<pb::ListApplicationRevisionsRequest>,
+    ) -> RpcResult<pb::ListApplicationRevisionsResponse> {
+        self.read(request, |request, view| revision::list(request, view)).await
     }
 
     async fn stop_deployment(

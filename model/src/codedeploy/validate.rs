@@ -20,6 +20,8 @@ mod appspec;
 pub mod config;
 pub mod deployment;
 pub mod describe;
+pub mod revision;
+mod rollback;
 
 /// The only supported compute platform.
 const PLATFORM: &str = "ECS";

@@ -130,6 +130,15 @@ deploy.stop_deployment(deploymentId=id, autoRollbackEnabled=True)
 until("it is back", lambda: status() == "Stopped")
 assert weights() == {groups[0]: 0, groups[1]: 100}, weights()
 refused("DeploymentAlreadyCompletedException", deploy.stop_deployment, deploymentId=id)
+stopped = deploy.get_deployment(deploymentId=id)["deploymentInfo"]
+rollback = deploy.get_deployment(deploymentId=stopped["rollbackInfo"]["rollbackDeploymentId"])["deploymentInfo"]
+assert (rollback["status"], rollback["creator"], rollback["rollbackInfo"]["rollbackTriggeringDeploymentId"]) == ("Succeeded", "codeDeployRollback", id), rollback
+assert deploy.get_application_revision(applicationName=app, revision=stopped["revision"])["revision"] == revision
+refused("RevisionDoesNotExistException", deploy.get_application_revision, applicationName=app, revision=wrong)
+assert deploy.list_application_revisions(applicationName=app, deployed="exclude")["revisions"] == [revision]
+revisions = deploy.list_application_revisions(applicationName=app, sortBy="lastUsedTime", sortOrder="descending")["revisions"]
+revisions = deploy.batch_get_application_revisions(applicationName=app, revisions=revisions)["revisions"]
+assert [one["genericRevisionInfo"]["deploymentGroups"] for one in revisions] == [[], [group]], revisions
 
 # An AppSpec file in S3 is read as the caller, who also needs what the task definition in it needs.
 ecs.register_task_definition(**definition(3), taskRoleArn="powerful")

@@ -33,7 +33,12 @@ pub(super) fn declare(operations: &mut Operations) {
     });
     declare!(
         operations,
-        GetApplicationRequest | DeleteApplicationRequest | ListDeploymentGroupsRequest,
+        GetApplicationRequest
+            | DeleteApplicationRequest
+            | ListDeploymentGroupsRequest
+            | GetApplicationRevisionRequest
+            | BatchGetApplicationRevisionsRequest
+            | ListApplicationRevisionsRequest,
         |request, needs| {
             needs.on(application(request.application_name(), needs.view));
         }

@@ -3,7 +3,7 @@
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
 
-use super::{appspec, cluster, config, error, group};
+use super::{appspec, cluster, config, error, group, rollback};
 use crate::codedeploy::{Command as Change, Deployment};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
@@ -185,9 +185,12 @@ fn wait_times(given: pb::BlueGreenDeploymentConfiguration) -> (i32, Option<i32>)
     (end.termination_wait_time_in_minutes(), waits.then(|| ready.wait_time_in_minutes().max(1)))
 }
 
-/// Returns the deployment with this id, or a not-found error.
+/// Returns the deployment that has this id, or whose rollback has it.
 pub fn find<'a>(id: &str, view: &'a State) -> Result<&'a Deployment, ApiError> {
     let found = view.codedeploy().deployments().find(|deployment| deployment.id == id);
+    let is_rollback =
+        |it: &&Deployment| rollback::id(it) == id && rollback::status(record(it, view)).is_some();
+    let found = found.or_else(|| view.codedeploy().deployments().find(is_rollback));
     found.ok_or_else(|| {
         error(Exception::DeploymentNotFound, format!("The deployment {id} could not be found"))
     })
@@ -228,7 +231,7 @@ pub fn get(id: &str, view: &State) -> Result<pb::DeploymentInfo, ApiError> {
         message: reason,
     });
     let spec = deployment.spec.to_owned_message();
-    Ok(pb::DeploymentInfo {
+    let info = pb::DeploymentInfo {
         application_name: spec.application_name,
         deployment_group_name: spec.deployment_group_name,
         deployment_config_name: spec.deployment_config_name,
@@ -246,7 +249,9 @@ pub fn get(id: &str, view: &State) -> Result<pb::DeploymentInfo, ApiError> {
         instance_termination_wait_time_started: Some(
             record.is_some_and(|it| it.rollback.is_none() && it.stage >= Stage::BakeTime),
         ),
-    })
+        rollback_info: None,
+    };
+    Ok(rollback::describe(id, deployment, record, info))
 }
 
 /// Implements ListDeployments, which lists the newest deployment first.

@@ -100,13 +100,14 @@ pub fn target(deployment_id: &str, id: &str, view: &State) -> Result<pb::Deploym
         return Err(error(CodeDeployError::DeploymentTargetDoesNotExist.into(), text));
     }
     let record = record(deployment, view);
-    let status = match status(record) {
+    let of_rollback = super::rollback::status(record).filter(|_| deployment_id != deployment.id);
+    let status = match of_rollback.unwrap_or_else(|| status(record)) {
         "Created" => "Pending",
         "Stopped" => "Failed",
         other => other,
     };
     let target = pb::EcsTarget {
-        deployment_id: Some(deployment.id.clone()),
+        deployment_id: Some(deployment_id.to_owned()),
         target_id: Some(id.to_owned()),
         target_arn: Some(view.scope().service(&deployment.service)),
         last_updated_at: Some(record.map_or(deployment.created_at, |record| record.updated_at).to_message()),
@@ -121,13 +122,18 @@ pub fn target(deployment_id: &str, id: &str, view: &State) -> Result<pb::Deploym
 }
 
 fn batch(names: &[String]) -> Result<impl Iterator<Item = &str>, ApiError> {
-    if names.len() > BATCH {
+    check_batch(names.len())?;
+    Ok(names.iter().map(String::as_str))
+}
+
+pub(super) fn check_batch(size: usize) -> Result<(), ApiError> {
+    if size > BATCH {
         return Err(error(
             CodeDeployError::BatchLimitExceeded.into(),
             format!("A batch can have at most {BATCH} elements."),
         ));
     }
-    Ok(names.iter().map(String::as_str))
+    Ok(())
 }
 
 /// Renders a lifecycle event. Only the deployment's current stage is stored, so events have no timestamps, and their

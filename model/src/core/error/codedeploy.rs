@@ -16,6 +16,7 @@ pub enum CodeDeployError {
     InvalidDeploymentConfigName,
     InvalidOperation,
     InvalidTrafficRoutingConfiguration,
+    RevisionDoesNotExist,
 }
 
 // === impl CodeDeployError ===
@@ -38,6 +39,7 @@ impl CodeDeployError {
             Self::InvalidDeploymentConfigName => {
                 ("InvalidDeploymentConfigNameException", Kind::FailedPrecondition)
             }
+            Self::RevisionDoesNotExist => ("RevisionDoesNotExistException", Kind::FailedPrecondition),
             Self::InvalidOperation => ("InvalidOperationException", Kind::FailedPrecondition),
             Self::InvalidTrafficRoutingConfiguration => {
                 ("InvalidTrafficRoutingConfigurationException", Kind::FailedPrecondition)
