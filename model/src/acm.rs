@@ -73,8 +73,7 @@ pub struct Request {
     /// zone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_token_records: bool,
-    /// The key algorithm to report in responses, if the request specified AWS's default algorithm. This field does not
-    /// affect the generated key.
+    /// `RSA_2048` if the request specified it. Otherwise the key is ECDSA P-256.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_algorithm: Option<String>,
     /// True if the names must be validated with DNS-01.

@@ -15,6 +15,7 @@ use crate::api::handlers::{Handlers, RpcResult};
 pub mod acme;
 pub(super) mod definition;
 pub(crate) mod dns;
+mod key;
 pub(crate) mod parse;
 mod permissions;
 mod private_ca;

@@ -22,8 +22,7 @@ pub mod settings;
 
 /// The maximum number of domain names in a certificate. Source: ACM user guide, "Quotas".
 const MAX_DOMAIN_NAMES: usize = 10;
-/// The key algorithm of every requested certificate. Requests may also name AWS's default, `AWS_KEY_ALGORITHM`, but
-/// that value is only echoed in responses.
+/// The key algorithm of a requested certificate, unless the request names AWS's default, `AWS_KEY_ALGORITHM`.
 const KEY_ALGORITHM: &str = "EC_prime256v1";
 const AWS_KEY_ALGORITHM: &str = "RSA_2048";
 const NOT_EXPORTABLE: &str = "DISABLED";

@@ -20,7 +20,7 @@ use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use parking_lot::Mutex;
-use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName};
 use tokio::time::{sleep, timeout};
 
 use self::client::Client;
@@ -178,7 +178,7 @@ impl AcmeIssuer {
                 problem.trim_start_matches("API error: ")
             )));
         }
-        let key = KeyPair::generate()?;
+        let key = super::key::generate(&certificate).await?;
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name = DistinguishedName::new();
         order.finalize_csr(params.serialize_request(&key)?.der()).await?;

@@ -101,7 +101,8 @@ async fn issue(job: &Job, region: &State, certificate: &Certificate) -> Result<(
     };
     let ca_key = shared.authenticator.unseal(CA_SEAL_CONTEXT, &ca.sealed_key).ok_or(Error::Sealed)?;
     let names = certificate.request.iter().flat_map(|request| &request.names).cloned().collect();
-    let (body, key) = sign(names, (&ca.certificate_pem, &ca_key), now)?;
+    let key = super::key::generate(certificate).await?;
+    let (body, key) = sign(names, &key, (&ca.certificate_pem, &ca_key), now)?;
     let read =
         parse_pem(body, ca.certificate_pem.clone(), key).map_err(|error| Error::Unusable(error.message))?;
     let mut spec = read.spec;
@@ -129,20 +130,21 @@ fn create(deployment: &str, now: Timestamp) -> Result<(String, String), rcgen::E
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 
-/// Generates a server certificate that the CA signs, and its private key.
+/// Returns a server certificate that the CA signs, and its private key, as PEM.
 fn sign(
     names: Vec<String>,
+    key: &KeyPair,
     (ca, ca_key): (&str, &str),
     now: Timestamp,
 ) -> Result<(String, String), rcgen::Error> {
     let issuer = Issuer::from_ca_cert_pem(ca, KeyPair::from_pem(ca_key)?)?;
     let common = names.first().filter(|name| name.len() <= COMMON_NAME_BYTES).cloned();
-    let (key, mut params) = (KeyPair::generate()?, certificate_params(names, now, LIFETIME)?);
+    let mut params = certificate_params(names, now, LIFETIME)?;
     params.distinguished_name.push(DnType::CommonName, common.unwrap_or_else(|| "Berth".to_owned()));
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
-    Ok((params.signed_by(&key, &issuer)?.pem(), key.serialize_pem()))
+    Ok((params.signed_by(key, &issuer)?.pem(), key.serialize_pem()))
 }
 
 /// Returns certificate parameters whose validity starts a day before `now`, for clients whose clocks are behind.
@@ -167,7 +169,9 @@ mod tests {
     fn a_certificate_is_due_again_when_a_third_of_its_life_is_left() {
         let now = Timestamp::from_unix_ms(1_700_000_000_000);
         let (ca, ca_key) = create("0123456789", now).unwrap();
-        let (body, key) = sign(vec!["*.shop.example".to_owned()], (&ca, &ca_key), now).unwrap();
+        let (body, key) =
+            sign(vec!["*.shop.example".to_owned()], &KeyPair::generate().unwrap(), (&ca, &ca_key), now)
+                .unwrap();
         let read = parse_pem(body, ca, key).unwrap();
         assert_eq!(
             (read.spec.domain_name(), read.spec.issuer()),

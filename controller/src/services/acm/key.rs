@@ -1,0 +1,18 @@
+//! The private keys of requested certificates.
+
+use berth_model::acm::Certificate;
+use rcgen::{Error, KeyPair};
+use rsa::RsaPrivateKey;
+use rsa::pkcs8::EncodePrivateKey as _;
+use rsa::rand_core::OsRng;
+
+use crate::compute;
+
+/// Generates an RSA key if the certificate's request asked for one, and otherwise an ECDSA P-256 key.
+pub(super) async fn generate(certificate: &Certificate) -> Result<KeyPair, Error> {
+    if certificate.request.as_ref().and_then(|request| request.key_algorithm.as_deref()) != Some("RSA_2048") {
+        return KeyPair::generate();
+    }
+    let key = compute::run(|| RsaPrivateKey::new(&mut OsRng, 2048).ok()?.to_pkcs8_der().ok()).await;
+    KeyPair::try_from(key.ok_or(Error::KeyGenerationUnavailable)?.as_bytes())
+}
