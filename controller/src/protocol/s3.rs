@@ -43,6 +43,7 @@ mod convert;
 mod error;
 mod guard;
 mod host;
+mod lenient;
 mod list;
 mod object;
 mod operations;
@@ -74,6 +75,8 @@ struct RequestContext {
     body: MeteredBody,
     /// Whether the signature has been verified. Until then, `principal` is only a claim.
     is_verified: AtomicBool,
+    /// Whether the request has also passed the checks of `guard`.
+    is_admitted: AtomicBool,
     trailers: Mutex<Option<TrailingHeaders>>,
     /// Headers to add to the response, unless it already has them.
     response_headers: Mutex<HeaderMap>,
@@ -132,6 +135,8 @@ async fn respond(
         error
     };
     claim.prepare(&mut request, endpoint.clock.unix_ms()).map_err(failed)?;
+    lenient::join_lists(&mut request.headers);
+    let without_range = lenient::ignore_invalid_range(&mut request);
     let token = request.headers.get(super::SESSION_TOKEN).map(|token| token.to_str().unwrap_or_default());
     let held = || endpoint.authenticator.credentials(&claim.access_key_id, token, endpoint.clock.unix_ms());
     let held = endpoint.authenticator.retry_if_unknown(held).await;
@@ -150,16 +155,22 @@ async fn respond(
         headers: request.headers.clone(),
         body: body.clone(),
         is_verified: AtomicBool::new(false),
+        is_admitted: AtomicBool::new(false),
         trailers: Mutex::default(),
         response_headers: Mutex::default(),
     });
-    let mut service = S3ServiceBuilder::new(Service(Arc::clone(&exchange)));
-    service.set_config(Arc::clone(&CONFIG));
-    service.set_host(endpoint.s3.domain.clone());
+    let mut service = exchange.service();
     service.set_auth(SimpleAuth::from_single(claim.access_key_id.as_str(), held.secret.as_str()));
     service.set_access(Service(Arc::clone(&exchange)));
     let request = http::Request::from_parts(request, s3s::Body::http_body_unsync(body));
-    let response = service.build().call(request).await.map_err(|_| error::internal())?;
+    let mut response = service.build().call(request).await.map_err(|_| error::internal())?;
+    if let Some(request) = without_range
+        && response.status() == StatusCode::BAD_REQUEST
+        && exchange.is_admitted.load(Ordering::Acquire)
+    {
+        let request = http::Request::from_parts(request, s3s::Body::empty());
+        response = exchange.service().build().call(request).await.map_err(|_| error::internal())?;
+    }
     if response.status() == StatusCode::FORBIDDEN && !exchange.is_verified.load(Ordering::Acquire) {
         endpoint.trail.unauthenticated(None, Some(&claim.access_key_id), "SignatureDoesNotMatch", id);
     }
@@ -189,6 +200,13 @@ impl S3Context {
 // === impl RequestContext ===
 
 impl RequestContext {
+    fn service(self: &Arc<Self>) -> S3ServiceBuilder {
+        let mut service = S3ServiceBuilder::new(Service(Arc::clone(self)));
+        service.set_config(Arc::clone(&CONFIG));
+        service.set_host(self.endpoint.s3.domain.clone());
+        service
+    }
+
     /// Calls a method of `berth.s3.v1`, such as `Objects/HeadObject`.
     async fn call<Q: Portable, A: Portable>(&self, method: &str, request: &Q) -> S3Result<A> {
         self.transfer(method, request, Transfer::default()).await

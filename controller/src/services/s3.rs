@@ -179,12 +179,13 @@ impl Objects for Handlers {
     ) -> RpcResult<pb::Object> {
         let (shared, given) = (self.shared(), request.get_mut());
         let (view, named) = (shared.installation().await?, given.upload.clone().unwrap_or_default());
-        if let Some(checksum) =
-            given.checksum.clone().filter(|_| upload::completed_object(&named, &view).is_none())
-        {
+        if upload::completed_object(&named, &view).is_none() {
             let found = upload::find(&named, &view).map_err(Error::from)?;
             let parts = upload::listed_parts(given, found).map_err(Error::from)?;
-            given.checksum = Some(shared.verify_upload(&named, found, &parts, checksum).await?);
+            given.checksum = match given.checksum.take() {
+                Some(checksum) => Some(shared.verify_upload(&named, found, &parts, checksum).await?),
+                None => checksum::of_parts(&found.request.checksum_algorithm, &parts),
+            };
         }
         let etag = checksum::multipart_etag(&given.parts);
         let complete =

@@ -120,6 +120,9 @@ pub enum Error {
     /// Neither any controller nor the S3-compatible store has the blob.
     #[error("the content of {0} is missing from the blob store")]
     Missing(Digest),
+    /// The S3-compatible store rejects the request, and will do so until a setting is corrected.
+    #[error("the bucket of --blob-store rejects requests; check its name, region and credentials: {0}")]
+    Refused(String),
     /// A transient failure: the operation can be retried.
     #[error("the blob store is unavailable: {0}")]
     Unavailable(String),

@@ -26,7 +26,10 @@ pub const HEADERS: [&str; 6] = [
 ];
 
 /// The checksum algorithms that are verified.
-pub const ALGORITHMS: [&str; 5] = ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"];
+pub const ALGORITHMS: [&str; 10] =
+    ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256", "MD5", "SHA512", "XXHASH3", "XXHASH64", "XXHASH128"];
+/// The algorithms of multipart uploads. The s3s crate cannot read the others in a list of parts.
+const MULTIPART_ALGORITHMS: &[&str] = ALGORITHMS.split_at(5).0;
 
 /// Returns the error for an S3 feature that Berth does not support. `text` names the feature and what to use instead.
 pub fn not_implemented(text: &str) -> ApiError {

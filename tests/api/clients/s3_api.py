@@ -142,3 +142,40 @@ refused("BucketNotEmpty", s3.delete_bucket, **B)
 everything = [{"Key": one["Key"], "VersionId": one["VersionId"]} for one in s3.list_object_versions(**B)["Versions"]]
 assert s3.delete_objects(**B, Delete={"Objects": everything})["Deleted"] == everything
 s3.delete_bucket(**B)
+
+# Forms of requests that S3 accepts.
+B = {"Bucket": "lenient"}
+s3.create_bucket(**B)
+for algorithm, digest in {
+    "MD5": hashlib.md5(b"abc").hexdigest(),
+    "SHA512": hashlib.sha512(b"abc").hexdigest(),
+    "XXHASH64": "44bc2cf5ad770999",
+    "XXHASH3": "78af5f94892f3950",
+    "XXHASH128": "06b05ab6733a618578af5f94892f3950",
+}.items():
+    declared = {f"x-amz-checksum-{algorithm}": base64.b64encode(bytes.fromhex(digest)).decode()}
+    assert [raw("PUT", "/lenient/a", body, declared)[0] for body in [b"abc", b"abd"]] == [200, 400], algorithm
+s3.put_object(**B, Key="a", Body=b"abc", ChecksumAlgorithm="SHA512")
+assert read("a", Range="bytes=3-1") == read("a", Range="bytes=0-0,2-2") == b"abc"
+assert raw("GET", "/lenient/a", headers={"Range": "bytes=3-1", "x-amz-expected-bucket-owner": "111111111111"})[0] == 403
+
+request = botocore.awsrequest.AWSRequest("PUT", f"http://{ENDPOINT.netloc}/lenient/b")
+for coding in ["gzip", "br"]:
+    request.headers.add_header("Content-Encoding", coding)
+botocore.auth.S3SigV4Auth(KEYS, "s3", "us-east-1").add_auth(request)
+connection = http.client.HTTPConnection(ENDPOINT.netloc, timeout=60)
+connection.request("PUT", "/lenient/b", b"", request.headers)
+assert connection.getresponse().status == 200 and s3.head_object(**B, Key="b")["ContentEncoding"] == "gzip,br"
+
+for algorithm, kind in [("SHA256", "COMPOSITE"), ("CRC64NVME", "FULL_OBJECT")]:
+    upload = s3.create_multipart_upload(**B, Key="c", ChecksumAlgorithm=algorithm)["UploadId"]
+    parts = {1: b"x" * (5 << 20), 2: b"abc"}
+    assert all(raw("PUT", f"/lenient/c?partNumber={number}&uploadId={upload}", body)[0] == 200 for number, body in parts.items())
+    listed = [{"PartNumber": number, "ETag": hashlib.md5(body).hexdigest()} for number, body in parts.items()]
+    s3.complete_multipart_upload(**B, Key="c", UploadId=upload, MultipartUpload={"Parts": listed})
+    head = s3.head_object(**B, Key="c", ChecksumMode="ENABLED")
+    assert head["ChecksumType"] == kind and head[f"Checksum{algorithm}"], head
+assert raw("PUT", "/lenient/d", parts[1] + parts[2], {"x-amz-checksum-crc64nvme": head["ChecksumCRC64NVME"]})[0] == 200
+
+KEYS = botocore.credentials.Credentials(KEYS.access_key, "wrong")
+assert raw("GET", "/lenient/a", headers={"Range": "bytes=3-1"})[0] == 403

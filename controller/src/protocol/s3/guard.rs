@@ -63,7 +63,9 @@ impl S3Access for Service {
             self.0.body.record();
         }
         check_query(operation, context.uri().query().unwrap_or_default())?;
-        self.0.headers.keys().try_for_each(|name| self.0.check_header(name.as_str()))
+        self.0.headers.keys().try_for_each(|name| self.0.check_header(name.as_str()))?;
+        self.0.is_admitted.store(true, Ordering::Release);
+        Ok(())
     }
 }
 

@@ -77,6 +77,7 @@ pub(crate) fn blob_error(error: blobs::Error) -> Error {
             EcrError::LayersNotFound.into(),
             format!("The content of {digest} is missing from the blob store. Push the image again."),
         ),
+        refused @ blobs::Error::Refused(_) => return ApiError::client(refused.to_string()).into(),
         blobs::Error::Unavailable(reason) => return Unavailable(reason).into(),
     };
     ApiError::new(exception, message).into()

@@ -5,11 +5,23 @@ use base64::engine::general_purpose::STANDARD;
 use berth_model::core::error::{ApiError, S3Error};
 use berth_model::s3::UploadedPart;
 use berth_proto::s3::v1 as pb;
-use s3s::checksum::ChecksumHasher;
-use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5, Sha1, Sha256};
+use ring::digest;
+use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5};
+use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh64::Xxh64;
 
 /// Computes an S3 checksum. Computes nothing if the algorithm name is empty.
-pub(super) struct Hasher(ChecksumHasher);
+pub(super) enum Hasher {
+    None,
+    Crc32(Crc32),
+    Crc32c(Crc32c),
+    Crc64(Crc64Nvme),
+    Md5(Md5),
+    Sha(Box<digest::Context>),
+    Xxh3(Box<Xxh3>),
+    Xxh64(Xxh64),
+    Xxh128(Box<Xxh3>),
+}
 
 pub(super) fn mismatch(name: &str) -> ApiError {
     ApiError::new(
@@ -43,35 +55,66 @@ pub(super) fn composite(algorithm: &str, parts: &[&UploadedPart]) -> Option<Stri
     Some(format!("{}-{}", hasher.finish()?, parts.len()))
 }
 
+/// Returns the checksum of a multipart object whose client sent none. S3 has no composite form of CRC64NVME.
+pub(super) fn of_parts(algorithm: &str, parts: &[&UploadedPart]) -> Option<pb::Checksum> {
+    let value = if algorithm == "CRC64NVME" {
+        let whole = parts.iter().try_fold(0, |before, part| {
+            let own =
+                u64::from_be_bytes(STANDARD.decode(&part.checksum.as_ref()?.value).ok()?.try_into().ok()?);
+            Some(crc_fast::checksum_combine(crc_fast::CrcAlgorithm::Crc64Nvme, before, own, part.part.size))
+        })?;
+        STANDARD.encode(whole.to_be_bytes())
+    } else {
+        composite(algorithm, parts)?
+    };
+    Some(pb::Checksum { algorithm: algorithm.to_owned(), value })
+}
+
 // === impl Hasher ===
 
 impl Hasher {
     pub(super) fn new(algorithm: &str) -> Self {
-        Self(ChecksumHasher {
-            crc32: (algorithm == "CRC32").then(Crc32::new),
-            crc32c: (algorithm == "CRC32C").then(Crc32c::new),
-            crc64nvme: (algorithm == "CRC64NVME").then(Crc64Nvme::new),
-            sha1: (algorithm == "SHA1").then(Sha1::new),
-            sha256: (algorithm == "SHA256").then(Sha256::new),
-        })
+        let sha = |algorithm| Self::Sha(Box::new(digest::Context::new(algorithm)));
+        match algorithm {
+            "CRC32" => Self::Crc32(Crc32::new()),
+            "CRC32C" => Self::Crc32c(Crc32c::new()),
+            "CRC64NVME" => Self::Crc64(Crc64Nvme::new()),
+            "MD5" => Self::Md5(Md5::new()),
+            "SHA1" => sha(&digest::SHA1_FOR_LEGACY_USE_ONLY),
+            "SHA256" => sha(&digest::SHA256),
+            "SHA512" => sha(&digest::SHA512),
+            "XXHASH3" => Self::Xxh3(Box::default()),
+            "XXHASH64" => Self::Xxh64(Xxh64::new(0)),
+            "XXHASH128" => Self::Xxh128(Box::default()),
+            _ => Self::None,
+        }
     }
 
     pub(super) fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        match self {
+            Self::None => {}
+            Self::Crc32(state) => state.update(bytes),
+            Self::Crc32c(state) => state.update(bytes),
+            Self::Crc64(state) => state.update(bytes),
+            Self::Md5(state) => state.update(bytes),
+            Self::Sha(state) => state.update(bytes),
+            Self::Xxh64(state) => state.update(bytes),
+            Self::Xxh3(state) | Self::Xxh128(state) => state.update(bytes),
+        }
     }
 
     /// Returns the checksum in base64, or `None` if no algorithm was chosen.
     pub(super) fn finish(self) -> Option<String> {
-        let all = self.0.finalize();
-        [
-            all.checksum_crc32,
-            all.checksum_crc32c,
-            all.checksum_crc64nvme,
-            all.checksum_sha1,
-            all.checksum_sha256,
-        ]
-        .into_iter()
-        .flatten()
-        .next()
+        Some(match self {
+            Self::None => return None,
+            Self::Crc32(state) => STANDARD.encode(state.finalize()),
+            Self::Crc32c(state) => STANDARD.encode(state.finalize()),
+            Self::Crc64(state) => STANDARD.encode(state.finalize()),
+            Self::Md5(state) => STANDARD.encode(state.finalize()),
+            Self::Sha(state) => STANDARD.encode(state.finish()),
+            Self::Xxh3(state) => STANDARD.encode(state.digest().to_be_bytes()),
+            Self::Xxh64(state) => STANDARD.encode(state.digest().to_be_bytes()),
+            Self::Xxh128(state) => STANDARD.encode(state.digest128().to_be_bytes()),
+        })
     }
 }

@@ -116,6 +116,7 @@ fn not_stored(error: &blobs::Error) -> Error {
         blobs::Error::TooLarge { .. } => {
             ApiError::new(S3Error::EntityTooLarge.into(), error.to_string()).into()
         }
+        blobs::Error::Refused(_) => ApiError::client(error.to_string()).into(),
         blobs::Error::TooManyUploads => too_many().into(),
         other => Unavailable(format!("the object cannot be stored: {other}")).into(),
     }

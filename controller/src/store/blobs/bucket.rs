@@ -94,7 +94,7 @@ impl Bucket {
             match self.client.head(&key).await {
                 Ok(found) if found.size == blob.size => return Ok(true),
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(unavailable(error)),
+                Err(error) => return Err(store_error(error)),
             }
         }
         Ok(self.find(blob).await?.is_some())
@@ -126,7 +126,7 @@ impl Bucket {
 
     pub(super) async fn list(&self) -> Result<Listing, Error> {
         let (mut listing, mut objects) = (Listing::default(), self.client.list(Some(&self.root)));
-        while let Some(found) = objects.try_next().await.map_err(unavailable)? {
+        while let Some(found) = objects.try_next().await.map_err(store_error)? {
             berth_process::reconcile::progress();
             if let Some((digest, object)) = self.parse(&found) {
                 listing.blobs.entry(digest).or_default().push(object);
@@ -144,13 +144,13 @@ impl Bucket {
     /// bootstrap or last restore.
     pub(super) async fn mark_epoch(&self, epoch_ms: i64) -> Result<(), Error> {
         let key = self.root.clone().join(EPOCHS).join(epoch_ms.to_string());
-        self.client.put(&key, PutPayload::from_static(b"running\n")).await.map(drop).map_err(unavailable)
+        self.client.put(&key, PutPayload::from_static(b"running\n")).await.map(drop).map_err(store_error)
     }
 
     pub(super) async fn delete(&self, key: &Path) -> Result<(), Error> {
         match self.client.delete(key).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(unavailable(error)),
+            Err(error) => Err(store_error(error)),
         }
     }
 
@@ -176,13 +176,13 @@ impl Bucket {
             Ok(found) if found.meta.size != blob.size => Ok(None),
             Ok(found) => Ok(Some(found.into_stream().map_err(io::Error::other).boxed())),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(unavailable(error)),
+            Err(error) => Err(store_error(error)),
         }
     }
 
     async fn find(&self, blob: &BlobInfo) -> Result<Option<Path>, Error> {
         let found = self.client.list(Some(&self.directory(&blob.digest)));
-        let found: Vec<ObjectMeta> = found.try_collect().await.map_err(unavailable)?;
+        let found: Vec<ObjectMeta> = found.try_collect().await.map_err(store_error)?;
         let copies: Vec<Object> = found.iter().filter_map(|found| Some(self.parse(found)?.1)).collect();
         let key = newest(&copies, blob.size).map(|copy| copy.key.clone());
         self.cache_key(&blob.digest, key.clone());
@@ -226,6 +226,20 @@ impl Bucket {
     }
 }
 
-fn unavailable(error: object_store::Error) -> Error {
-    Error::Unavailable(error.to_string())
+fn store_error(error: object_store::Error) -> Error {
+    // object_store has no variants for these responses, which a wrong region or bucket name causes.
+    const WRONG_SETTING: [&str; 4] =
+        ["AuthorizationHeaderMalformed", "InvalidRegion", "NoSuchBucket", "redirect without LOCATION"];
+    let text = error.to_string();
+    let is_denied = matches!(
+        error,
+        object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. }
+    );
+    // A response to HEAD has no body that could name the cause.
+    let is_bad = text.trim_end_matches([' ', ':']).ends_with("400 Bad Request");
+    if is_denied || is_bad || WRONG_SETTING.iter().any(|code| text.contains(code)) {
+        Error::Refused(text)
+    } else {
+        Error::Unavailable(text)
+    }
 }

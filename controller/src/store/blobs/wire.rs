@@ -30,6 +30,7 @@ pub(super) fn to_outcome(result: Result<pb::Outcome, Error>) -> pb::Outcome {
         }
         Err(Error::TooLarge { limit }) => (Failure::TooLarge, sized(limit)),
         Err(Error::Body(error)) => (Failure::Body, pb::Outcome { message: error.to_string(), ..empty }),
+        Err(Error::Refused(message)) => (Failure::Refused, pb::Outcome { message, ..empty }),
         Err(Error::Full) => (Failure::Full, empty),
         Err(Error::TooManyUploads) => (Failure::TooManyUploads, empty),
         Err(Error::Missing(digest)) => {
@@ -48,6 +49,7 @@ pub(super) fn from_outcome(outcome: pb::Outcome) -> Result<pb::Outcome, Error> {
         Ok(Failure::DigestMismatch) => Error::DigestMismatch { actual: stored(&outcome)?.digest },
         Ok(Failure::TooLarge) => Error::TooLarge { limit: outcome.size },
         Ok(Failure::Body) => Error::Body(io::Error::other(outcome.message)),
+        Ok(Failure::Refused) => Error::Refused(outcome.message),
         Ok(Failure::Full) => Error::Full,
         Ok(Failure::TooManyUploads) => Error::TooManyUploads,
         Ok(Failure::Missing) => Error::Missing(stored(&outcome)?.digest),

@@ -3,7 +3,7 @@
 use berth_proto::s3::v1 as pb;
 
 use super::object::{check_content, describe, write};
-use super::{check_algorithm, check_new, command};
+use super::{MULTIPART_ALGORITHMS, check_new, command, not_implemented};
 use crate::core::error::{ApiError, S3Error};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
@@ -20,7 +20,12 @@ pub fn create(
     admission: &mut Admission,
 ) -> Accepted<pb::Upload> {
     check_new(&request.key, request.attributes.as_ref(), &request.server_side_encryption, &request.acl)?;
-    check_algorithm(&request.checksum_algorithm)?;
+    if !request.checksum_algorithm.is_empty()
+        && !MULTIPART_ALGORITHMS.contains(&request.checksum_algorithm.as_str())
+    {
+        let known = MULTIPART_ALGORITHMS.join(", ");
+        return Err(not_implemented(&format!("The checksum algorithms of multipart uploads are {known}.")));
+    }
     let id = format!("{:032x}", admission.ids.number());
     let upload = Upload {
         request: Wire::new(request.clone()),

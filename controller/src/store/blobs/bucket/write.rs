@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{Bucket, unavailable};
+use super::{Bucket, store_error};
 use crate::store::blobs::hash::{Hasher, damaged};
 use crate::store::blobs::limits::{PART_BYTES, PARTS_PER_UPLOAD, transfer_timeout};
 use crate::store::blobs::{BlobInfo, Error, Store};
@@ -74,9 +74,9 @@ impl Bucket {
         let write = async {
             if blob.size <= PART_BYTES {
                 let (_memory, content) = parts.next().await?;
-                return self.client.put(key, content).await.map(drop).map_err(unavailable);
+                return self.client.put(key, content).await.map(drop).map_err(store_error);
             }
-            let upload = multipart.insert(self.client.put_multipart(key).await.map_err(unavailable)?);
+            let upload = multipart.insert(self.client.put_multipart(key).await.map_err(store_error)?);
             parts.send(upload.as_mut()).await
         };
         let written = match cancelled.run_until_cancelled(timeout(transfer_timeout(blob.size), write)).await {
@@ -109,10 +109,10 @@ impl Parts<'_> {
                 let part = upload.put_part(self.read()?);
                 sending.push(async move { part.await.map(|()| drop(memory)) });
             } else {
-                sending.try_next().await.map_err(unavailable)?;
+                sending.try_next().await.map_err(store_error)?;
             }
         }
-        upload.complete().await.map(drop).map_err(unavailable)
+        upload.complete().await.map(drop).map_err(store_error)
     }
 
     async fn next(&mut self) -> Result<(OwnedSemaphorePermit, PutPayload), Error> {
