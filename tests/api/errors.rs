@@ -49,3 +49,8 @@ async fn a_controller_without_a_quorum_fails_every_request() {
     fleet.start(Member::Controller(1)).await;
     fleet.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edge_cases_get_the_answers_of_aws() {
+    crate::run("edge_cases.py").await;
+}

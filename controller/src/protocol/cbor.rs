@@ -124,7 +124,10 @@ fn value(shape: &Shape, document: &Value) -> Cbor {
 /// Encodes an error response body as CBOR.
 pub(super) fn fault(fault: &Fault) -> Vec<u8> {
     let member = |name: &str, value: &str| (Cbor::Text(name.to_owned()), Cbor::Text(value.to_owned()));
-    encode(&Cbor::Map(vec![member("__type", &fault.name), member("message", &fault.message)]))
+    encode(&Cbor::Map(vec![
+        member("__type", super::query::shape_name(fault)),
+        member("message", &fault.message),
+    ]))
 }
 
 /// Adds the `smithy-protocol` header that clients require.

@@ -164,7 +164,8 @@ impl Codec {
     pub(super) fn fault(self, fault: &Fault, id: &RequestId) -> Response {
         let mut response = match self {
             Self::Json => {
-                let mut document = serde_json::json!({ "__type": fault.name, "message": fault.message });
+                let mut document =
+                    serde_json::json!({ "__type": query::shape_name(fault), "message": fault.message });
                 if !fault.resource_ids.is_empty() {
                     document["resourceIds"] = fault.resource_ids.clone().into();
                 }

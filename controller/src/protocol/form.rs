@@ -12,8 +12,8 @@ use serde_json::{Map, Value};
 use super::schema::{Cardinality, FieldSchema, Index, Message, Schema, Shape};
 use crate::document::{Size, TooLarge};
 
-/// The maximum number of dot-separated parts in a parameter name. No supported parameter has more.
-const MAX_NAME_PARTS: usize = 10;
+/// The maximum number of dot-separated parts in a parameter name. A test checks that no supported parameter has more.
+const MAX_NAME_PARTS: usize = 32;
 /// The parameters that select the operation and request a dry run. They are not fields of the request message.
 const CONTROL_PARAMETERS: [&str; 3] = ["Action", "Version", "DryRun"];
 
@@ -152,6 +152,24 @@ mod tests {
 
     fn of(name: &str, form: &str) -> (Value, Option<String>) {
         document(Schema::get().message(name).expect("the message is in the schema"), form.as_bytes()).unwrap()
+    }
+
+    /// Returns the most parts that a parameter of the message can have. Recursive members are followed once.
+    fn parts(message: Index, above: &[Index]) -> usize {
+        let above = [above, &[message]].concat();
+        let of_field = |field: &FieldSchema| {
+            let own = if field.cardinality == Cardinality::One { 1 } else { 4 };
+            let (Shape::Message(inner) | Shape::BareList(inner)) = field.shape else { return own };
+            if above.contains(&inner) { own } else { own + parts(inner, &above) }
+        };
+        Schema::get().at(message).fields.iter().map(of_field).max().unwrap_or(0)
+    }
+
+    #[test]
+    fn the_deepest_member_of_every_request_can_be_read() {
+        for name in Schema::get().names().filter(|name| name.ends_with("Request")) {
+            assert!(parts(Schema::get().message(name).unwrap(), &[]) <= MAX_NAME_PARTS, "{name}");
+        }
     }
 
     #[test]

@@ -88,7 +88,14 @@ const RENAMED: [&str; 5] = [
 /// clients that use another protocol.
 pub(super) fn query_error_header(fault: &Fault) -> Option<String> {
     let side = if fault.is_client_error() { "Sender" } else { "Receiver" };
-    RENAMED.contains(&&*fault.name).then(|| format!("{};{side}", Dialect::Common.code(&fault.name)))
+    (RENAMED.contains(&&*fault.name) || shape_name(fault) != fault.name)
+        .then(|| format!("{};{side}", Dialect::Common.code(&fault.name)))
+}
+
+/// Returns the name by which JSON and CBOR clients know an exception. CloudWatch has two with the code `ResourceNotFound`.
+pub(super) fn shape_name(fault: &Fault) -> &str {
+    let is_dashboard = fault.name == "ResourceNotFound" && fault.message.starts_with("Dashboard ");
+    if is_dashboard { "DashboardNotFoundError" } else { &fault.name }
 }
 
 /// Returns the service and the operation name that a form's `Version` and `Action` select.

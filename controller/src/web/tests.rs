@@ -68,6 +68,7 @@ async fn trust_redirects_sizes_and_errors_over_a_real_connection() {
     let base = format!("https://{}", listen.local_addr().unwrap());
     let router = axum::Router::new()
         .route("/echo", any(|body: String| async { body }))
+        .route("/", get(|uri: http::Uri| async move { uri.to_string() }))
         .route("/moved", get(|| async { axum::response::Redirect::temporary("/echo") }))
         .route("/large", get(|| async { vec![0_u8; WEB_RESPONSE_BYTES + 1] }));
     let scope = shutdown.clone();
@@ -77,6 +78,7 @@ async fn trust_redirects_sizes_and_errors_over_a_real_connection() {
     let trusting = client(Some(&authority.certificate_pem), None);
     let request = post_json(&format!("{base}/echo?a=b"), "{}".into()).unwrap();
     assert_eq!(trusting.send(request, Body::Read, WEB_TIMEOUT).await.unwrap().body(), "{}");
+    assert_eq!(trusting.get(&format!("{base}?token=1")).await.unwrap().1, "/?token=1");
     assert_eq!(trusting.get(&format!("{base}/moved")).await.unwrap().0, 307);
     assert!(matches!(trusting.get(&format!("{base}/large")).await, Err(Error::TooLarge)));
     assert!(matches!(trusting.get("ftp://127.0.0.1/").await, Err(Error::Url)));

@@ -228,7 +228,12 @@ impl Shared {
             return Ok(parameter);
         }
         let (known, version, selector) = validate::select(reference, view)?;
-        self.render(known, version, selector, decrypted, view)
+        let mut parameter = self.render(known, version, selector, decrypted, view)?;
+        // `a` and `/a` are the same parameter. Clients look for the spelling that they sent.
+        if !reference.starts_with("arn:") {
+            parameter.name = reference.split(':').next().map(str::to_owned);
+        }
+        Ok(parameter)
     }
 
     fn value(

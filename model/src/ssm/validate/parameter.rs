@@ -65,6 +65,10 @@ pub fn select<'a>(
     if let Some(parameter) = find(reference, view) {
         return Ok((parameter, parameter.latest(), None));
     }
+    if reference.contains("/aws/reference/secretsmanager/") {
+        let text = "Secrets cannot be read through /aws/reference/secretsmanager/. Use GetSecretValue, or the secret's ARN.";
+        return Err(ApiError::new(Exception::ParameterNotFound, text));
+    }
     let missing = || ApiError::new(Exception::ParameterNotFound, "");
     let (name, selector) = reference.rsplit_once(':').ok_or_else(missing)?;
     let parameter = find(name, view).ok_or_else(missing)?;
