@@ -30,7 +30,7 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 13] = [
     ),
     ("agent", &["berth-backup", "berth-model", "berth-process", "berth-proto"]),
     ("proxy", &["berth-process", "berth-proto"]),
-    ("ctl", &["berth-driver", "berth-process", "berth-proto", "berth-yaml"]),
+    ("ctl", &["berth-driver", "berth-process", "berth-proto", "berth-stack", "berth-yaml"]),
     (
         "tests",
         &["berth-driver", "berth-model", "berth-process", "berth-proto", "berth-controller", "berth-agent"],
