@@ -33,6 +33,7 @@ pub(crate) mod authorization;
 pub(crate) mod chain;
 pub(crate) mod concurrency;
 pub mod dependencies;
+#[cfg(test)]
 pub(crate) mod descriptors;
 pub mod edge;
 pub(crate) mod error;

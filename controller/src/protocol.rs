@@ -103,7 +103,6 @@ impl Endpoint {
         transport: Transport,
         shutdown: Shutdown,
     ) -> Self {
-        codec::warm_up();
         let (authenticator, regions) = (api.authenticator(), api.regions());
         let channels = Channels::new(channel::Parts {
             routes: routes.clone(),

@@ -2,6 +2,7 @@
 //! the `Debug` impls of messages.
 
 mod printed;
+mod schema;
 mod services;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("aws_names.rs"), aws_names(&pool)?)?;
     std::fs::write(out.join("printed.rs"), printed::impls(&pool)?)?;
     std::fs::write(out.join("portable.rs"), portable(&pool)?)?;
+    std::fs::write(out.join("schema.rs"), schema::tables(&pool)?)?;
     prost_build::Config::new()
         .btree_map(["."])
         .skip_debug(["."])

@@ -20,6 +20,7 @@ pub mod latency;
 mod printed;
 pub mod routes;
 pub mod rpc;
+pub mod schema;
 
 // One module for each package of the schema: `berth.ecs.v1` is `ecs::v1`.
 include!(concat!(env!("OUT_DIR"), "/packages.rs"));

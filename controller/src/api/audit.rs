@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tonic::{Code, Status};
 
 mod activity;
+mod decoded;
 mod event;
 mod limits;
 pub(crate) mod operation;
@@ -99,7 +100,7 @@ pub(crate) async fn record(
     let is_peer = principal.is_some_and(|principal| principal.role == Role::Peer);
     let operation = operation::by_path(request.uri().path());
     let is_internal = |package: &str| is_peer && ["peer", "blob"].contains(&package);
-    let Some(operation) = operation.filter(|operation| !is_internal(&operation.package)) else {
+    let Some(operation) = operation.filter(|operation| !is_internal(operation.package)) else {
         return next.run(request).await;
     };
     let call = Call {

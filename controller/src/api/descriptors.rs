@@ -1,4 +1,4 @@
-//! The descriptors of the API's schema. They take several MiB, so they are decoded once.
+//! The descriptors of the API's schema, for tests. The controller itself uses `berth_proto::schema`.
 
 use std::sync::LazyLock;
 

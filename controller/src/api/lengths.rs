@@ -35,6 +35,7 @@ pub(super) fn layer() -> MapRequestLayer<fn(Request) -> Request> {
 #[cfg(any(test, fuzzing))]
 pub fn fuzz(place: u16, message: &[u8]) -> bool {
     let operation = TABLE.operations.values().nth(usize::from(place) % TABLE.operations.len());
+    let operation = operation.inspect(|operation| super::audit::redact::fuzz(operation.input, message));
     operation.is_some_and(|operation| operation.check(message).is_ok())
 }
 
@@ -57,7 +58,7 @@ impl Check for Operation {
 
 /// Returns the exception that the service's own validation uses for the field at `path`.
 fn exception(operation: &Operation, path: &str) -> Exception {
-    match (operation.package.as_str(), path) {
+    match (operation.package, path) {
         ("iam", "AssumeRolePolicyDocument" | "PolicyDocument") => Exception::LimitExceeded,
         ("ssm", "Labels") if operation.name == "LabelParameterVersion" => {
             Exception::ParameterVersionLabelLimitExceeded

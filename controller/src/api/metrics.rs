@@ -1,9 +1,8 @@
 //! Prometheus metrics of API calls: counts by method and status code, and durations.
 
-use std::collections::BTreeSet;
-use std::sync::LazyLock;
 use std::time::Duration;
 
+use berth_proto::schema::METHODS;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -11,8 +10,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 use tonic::Code;
-
-use super::descriptors::POOL;
 
 /// The metrics of API calls. Clones update the same metrics.
 #[derive(Clone, Debug)]
@@ -43,14 +40,11 @@ const BUCKETS: [f64; 8] = [0.001, 0.004, 0.016, 0.064, 0.256, 1.024, 4.096, 16.3
 /// The `method` label for paths that are not in the schema, so that callers cannot create arbitrary label values.
 const OTHER: &str = "other";
 
-static METHODS: LazyLock<BTreeSet<String>> = LazyLock::new(methods);
-
 // === impl Metrics ===
 
 impl Metrics {
     /// Creates the API metrics and registers them in `registry`.
     pub(crate) fn register(registry: &mut Registry) -> Self {
-        LazyLock::force(&METHODS);
         let metrics = Self {
             calls: Family::default(),
             seconds: Family::new_with_constructor(|| Histogram::new(BUCKETS)),
@@ -76,7 +70,9 @@ impl Metrics {
 
     /// Records the status code and the duration of a completed call.
     pub(crate) fn record_response(&self, path: &str, code: Code, took: Duration) {
-        let method = METHODS.get(path).map_or(OTHER, String::as_str);
+        let method = METHODS
+            .binary_search_by_key(&path, |method| method.path)
+            .map_or(OTHER, |index| METHODS[index].path);
         let call = Call { method, code: format!("{code:?}") };
         self.calls.get_or_create(&call).inc();
         self.seconds.get_or_create(&Method { method }).observe(took.as_secs_f64());
@@ -89,15 +85,6 @@ impl Drop for InFlight {
     fn drop(&mut self) {
         self.0.dec();
     }
-}
-
-/// Returns the gRPC path of every method in the schema.
-fn methods() -> BTreeSet<String> {
-    let mut paths = BTreeSet::new();
-    for service in POOL.services() {
-        paths.extend(service.methods().map(|method| format!("/{}/{}", service.full_name(), method.name())));
-    }
-    paths
 }
 
 #[cfg(test)]

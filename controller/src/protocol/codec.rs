@@ -10,11 +10,9 @@ use tonic::body::Body;
 use super::fault::Fault;
 use super::json::TimeFormat;
 use super::query::Dialect;
-use super::schema::Schema;
 use super::target::{self, Operation};
 use super::{cbor, event_stream, json, query, rest, rest_json, rest_xml};
 use crate::api::edge::RequestId;
-use crate::services;
 use crate::services::definition::AwsService;
 
 /// One of AWS's wire protocols.
@@ -215,12 +213,4 @@ fn response_with_headers(status: StatusCode, kind: HeaderValue, body: Body, id: 
         response.headers_mut().insert(REQUEST_ID, id);
     }
     response
-}
-
-/// Builds the schema and the operation tables at startup, so that the first call is not slower than the others.
-pub(super) fn warm_up() {
-    let _ = Schema::get();
-    for service in services::aws() {
-        let _ = service.operations().count();
-    }
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use berth_proto::schema::METHODS;
 use bytes::Bytes;
 use futures::stream::{BoxStream, SelectAll, StreamExt as _};
 use http::HeaderMap;
@@ -20,7 +21,6 @@ use crate::api::Api;
 use crate::api::auth::Principal;
 use crate::api::auth::grant::WebSocketBaseUrl;
 use crate::api::authorization::Authorizer;
-use crate::api::descriptors::POOL;
 use crate::api::edge::RequestId;
 use crate::region::SelectedRegion;
 
@@ -118,20 +118,17 @@ fn response_json(operation: &Operation, message: &Bytes) -> Result<Vec<u8>, Faul
 /// Builds the table of operations by gRPC path. It has every method of the full schema, including Berth's extensions,
 /// that is not client-streaming.
 fn operations() -> BTreeMap<String, Operation> {
-    let pool = POOL.clone();
-    let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
-    let asked_once = methods.filter(|method| !method.is_client_streaming());
+    let asked_once = METHODS.iter().filter(|method| !method.is_client_streaming);
     let operations = asked_once.filter_map(|method| {
-        let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let operation = Operation {
-            name: method.name().into(),
-            path: path.as_str().into(),
-            input: Schema::full_message(method.input().full_name())?,
-            output: Schema::full_message(method.output().full_name())?,
-            is_stream: method.is_server_streaming(),
+            name: method.name.into(),
+            path: method.path.into(),
+            input: Schema::full_message(method.input.full_name)?,
+            output: Schema::full_message(method.output.full_name)?,
+            is_stream: method.is_server_streaming,
             is_strict: false,
         };
-        Some((path, operation))
+        Some((method.path.to_owned(), operation))
     });
     operations.collect()
 }

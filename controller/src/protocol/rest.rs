@@ -6,16 +6,15 @@
 
 use std::sync::LazyLock;
 
+use berth_proto::schema::{self, METHODS};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode_str;
-use prost_reflect::MessageDescriptor;
 use serde_json::{Map, Value};
 
 use super::schema::{Cardinality, Schema, Shape};
 use super::sigv4::Authorization;
 use super::target::Operation;
-use crate::api::descriptors::POOL;
 use crate::services;
 use crate::services::definition::AwsService;
 
@@ -105,36 +104,27 @@ fn label(segment: &str) -> Option<&str> {
 }
 
 fn routes() -> Vec<Route> {
-    let pool = POOL.clone();
-    let option = |name: &str| {
-        pool.get_extension_by_name(&format!("berth.options.v1.{name}"))
-            .expect("the schema declares the option")
+    let bindings = |message: &schema::Message, option: &str| -> Vec<(String, String)> {
+        let binding =
+            |field: &schema::Field| Some((field.options.get(option)?.to_owned(), field.json_name.to_owned()));
+        message.fields.iter().filter_map(binding).collect()
     };
-    let bindings = |message: MessageDescriptor, name: &str| -> Vec<(String, String)> {
-        let option = option(name);
-        let binding = |field: prost_reflect::FieldDescriptor| {
-            let name = field.options().get_extension(&option).as_str()?.to_owned();
-            (!name.is_empty()).then(|| (name, field.json_name().to_owned()))
-        };
-        message.fields().filter_map(binding).collect()
-    };
-    let http = option("http");
-    let route = |method: prost_reflect::MethodDescriptor| {
-        let text = method.options().get_extension(&http).as_str()?.to_owned();
+    let route = |method: &schema::Method| {
+        let text = method.options.get("http")?;
         let mut words = text.split_whitespace();
         let (verb, path) = (words.next()?, words.next()?);
-        let service = services::of_package(method.parent_service().package_name())?.aws.as_ref()?;
+        let service = services::of_package(method.package)?.aws.as_ref()?;
         Some(Route {
             service,
-            operation: service.operation(method.name())?,
+            operation: service.operation(method.name)?,
             status: words.next().and_then(|status| status.parse().ok()).unwrap_or(StatusCode::OK),
-            headers: bindings(method.output(), "http_header"),
+            headers: bindings(method.output, "http_header"),
             method: verb.to_owned(),
             segments: segments(path).into_iter().map(str::to_owned).collect(),
-            parameters: bindings(method.input(), "http_query"),
+            parameters: bindings(method.input, "http_query"),
         })
     };
-    pool.services().flat_map(|service| service.methods().collect::<Vec<_>>()).filter_map(route).collect()
+    METHODS.iter().filter_map(route).collect()
 }
 
 #[cfg(test)]

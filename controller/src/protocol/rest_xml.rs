@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
+use berth_proto::schema::MESSAGES;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use quick_xml::Reader;
 use quick_xml::escape::{escape, resolve_xml_entity};
@@ -16,7 +17,6 @@ use super::fault::Fault;
 use super::schema::{Cardinality, Index, Schema, Shape};
 use super::target::Operation;
 use super::{json, rest};
-use crate::api::descriptors::POOL;
 use crate::api::edge::RequestId;
 use crate::document::Size;
 
@@ -178,17 +178,11 @@ fn write_element(name: &str, value: &Value, (shape, item): (&Shape, &str), xml: 
 }
 
 fn items() -> BTreeMap<(Index, u32), String> {
-    let pool = POOL.clone();
-    let option =
-        pool.get_extension_by_name("berth.options.v1.xml_item").expect("the schema declares the option");
     let mut items = BTreeMap::new();
-    for message in pool.all_messages() {
-        let Some(index) = Schema::get().message(message.full_name()) else { continue };
-        for field in message.fields().filter(prost_reflect::FieldDescriptor::is_list) {
-            let name = field.options().get_extension(&option).as_str().unwrap_or_default().to_owned();
-            if !name.is_empty() {
-                items.insert((index, field.number()), name);
-            }
+    for message in MESSAGES {
+        let Some(index) = Schema::get().message(message.full_name) else { continue };
+        for field in message.fields {
+            items.extend(field.options.get("xml_item").map(|name| ((index, field.number), name.to_owned())));
         }
     }
     items

@@ -1,5 +1,4 @@
-//! The protobuf schema in the form that the AWS codecs use. It is built once from the descriptors, so that no request
-//! needs reflection.
+//! The protobuf schema in the form that the AWS codecs use. It is built from `berth_proto::schema` at its first use.
 //!
 //! A new message or operation needs no code here. Types that AWS JSON cannot express (unsigned numbers) do not occur in
 //! the packages that AWS clients can reach, which a test checks. Berth-specific fields are omitted, because a client
@@ -9,13 +8,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
-use prost_reflect::{
-    DescriptorPool, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor,
-};
+use berth_proto::schema::{self as proto, Kind, MESSAGES};
 
 use super::json::empty;
 use super::unimplemented_fields::{self, UnimplementedField};
-use crate::api::descriptors::POOL;
 use crate::services;
 
 /// The messages of every package that an AWS client can reach.
@@ -134,22 +130,15 @@ impl Schema {
     /// Builds the schema, with or without Berth-specific fields as `extent` selects. Its messages are numbered starting
     /// at `first`.
     fn build(extent: Extent, first: Index) -> Self {
-        let pool = POOL.clone();
         let is_known = |package: &str| {
             is_served(package) || (extent == Extent::Full && services::of_package(package).is_some())
         };
-        let known = |message: &MessageDescriptor| {
-            is_known(message.parent_file().package_name()) && !message.is_map_entry()
-        };
-        let descriptors: Vec<_> = pool.all_messages().filter(known).collect();
+        let descriptors: Vec<_> =
+            MESSAGES.iter().filter(|message| is_known(message.package) && !message.is_map_entry).collect();
         let names = (first..).zip(&descriptors);
-        let by_name = names.map(|(index, message)| (message.full_name().to_owned(), index)).collect();
-        let builder = Builder {
-            options: Options::of(&pool),
-            by_name: &by_name,
-            extent,
-            unimplemented: unimplemented_fields::by_message(&pool),
-        };
+        let by_name = names.map(|(index, message)| (message.full_name.to_owned(), index)).collect();
+        let builder =
+            Builder { by_name: &by_name, extent, unimplemented: unimplemented_fields::by_message() };
         let messages = descriptors.iter().map(|message| builder.message(message)).collect();
         Self { messages, by_name }
     }
@@ -160,11 +149,8 @@ fn is_served(package: &str) -> bool {
 }
 
 /// Returns whether a field holds digests (`fixed64`). Only servers exchange digests, so they have no JSON form.
-fn is_digest(field: &FieldDescriptor) -> bool {
-    match field.kind() {
-        Kind::Message(entry) if field.is_map() => entry.map_entry_value_field().kind() == Kind::Fixed64,
-        kind => kind == Kind::Fixed64,
-    }
+fn is_digest(field: &proto::Field) -> bool {
+    matches!(field.value_kind(), Kind::Fixed64)
 }
 
 // === impl Message ===
@@ -217,16 +203,7 @@ impl EnumNames {
     }
 }
 
-/// The custom protobuf options that describe how messages appear in the AWS protocols.
-struct Options {
-    aws_name: ExtensionDescriptor,
-    bare_list: ExtensionDescriptor,
-    shown_empty: ExtensionDescriptor,
-    request_name: ExtensionDescriptor,
-}
-
 struct Builder<'a> {
-    options: Options,
     by_name: &'a BTreeMap<String, Index>,
     extent: Extent,
     unimplemented: BTreeMap<String, Vec<UnimplementedField>>,
@@ -241,62 +218,44 @@ enum Extent {
     Full,
 }
 
-// === impl Options ===
-
-impl Options {
-    fn of(pool: &DescriptorPool) -> Self {
-        let extension = |name| pool.get_extension_by_name(name).expect("the schema declares its options");
-        Self {
-            aws_name: extension("berth.options.v1.aws_name"),
-            bare_list: extension("berth.options.v1.bare_list"),
-            shown_empty: extension("berth.options.v1.shown_empty"),
-            request_name: extension("berth.options.v1.request_name"),
-        }
-    }
-}
-
 // === impl Builder ===
 
 impl Builder<'_> {
-    fn message(&self, message: &MessageDescriptor) -> Message {
+    fn message(&self, message: &proto::Message) -> Message {
         // The top-level lists of a response are always written, even when empty.
-        let is_answer = message.name().ends_with("Response");
+        let is_answer = message.name.ends_with("Response");
         let is_known =
-            |field: &FieldDescriptor| self.extent == Extent::Full || field.number() < FIRST_BERTH_FIELD;
-        let known = message.fields().filter(is_known).filter(|field| field.name() != EMPTY_FIELDS);
+            |field: &&proto::Field| self.extent == Extent::Full || field.number < FIRST_BERTH_FIELD;
+        let known = message.fields.iter().filter(is_known).filter(|field| field.name != EMPTY_FIELDS);
         let known = known.filter(|field| self.extent == Extent::Aws || !is_digest(field));
-        let mut fields: Vec<_> = known.map(|field| self.field(&field, is_answer)).collect();
+        let mut fields: Vec<_> = known.map(|field| self.field(field, is_answer)).collect();
         fields.sort_by_key(|member| member.number);
         let places = || fields.iter().enumerate();
         let request_names = places().filter_map(|(index, member)| {
-            let field = message.get_field(member.number)?;
-            let name: Box<str> = field.options().get_extension(&self.options.request_name).as_str()?.into();
-            (!name.is_empty()).then_some((name, index))
+            Some((Box::<str>::from(message.field(member.number)?.options.get("request_name")?), index))
         });
         let json_names = places().map(|(index, member)| (member.json_name.clone(), index));
         let by_json_name = json_names.chain(request_names).collect();
         let last = fields.last().map_or(0, |member| member.number);
         let by_number = (0..=last).map(|number| fields.iter().position(|member| member.number == number));
-        let unimplemented = self.unimplemented.get(message.full_name()).cloned().unwrap_or_default();
-        let records_empty = message.get_field(empty::FIELD).is_some_and(|field| field.name() == EMPTY_FIELDS);
+        let unimplemented = self.unimplemented.get(message.full_name).cloned().unwrap_or_default();
+        let records_empty = message.field(empty::FIELD).is_some_and(|field| field.name == EMPTY_FIELDS);
         Message { by_number: by_number.collect(), records_empty, by_json_name, fields, unimplemented }
     }
 
-    fn field(&self, field: &FieldDescriptor, is_answer: bool) -> FieldSchema {
-        let shown =
-            is_answer || field.options().get_extension(&self.options.shown_empty).as_bool() == Some(true);
-        let (cardinality, kind) = match field.kind() {
-            Kind::Message(entry) if field.is_map() => {
-                (Cardinality::Map, entry.map_entry_value_field().kind())
-            }
-            kind if field.is_list() => (if shown { Cardinality::ShownList } else { Cardinality::List }, kind),
-            kind => (Cardinality::One, kind),
+    fn field(&self, field: &proto::Field, is_answer: bool) -> FieldSchema {
+        let shown = is_answer || field.options.get("shown_empty").is_some();
+        let cardinality = match field.cardinality {
+            proto::Cardinality::One => Cardinality::One,
+            proto::Cardinality::List if shown => Cardinality::ShownList,
+            proto::Cardinality::List => Cardinality::List,
+            proto::Cardinality::Map => Cardinality::Map,
         };
-        let shape = self.shape(kind);
+        let shape = self.shape(field.value_kind());
         FieldSchema {
-            number: field.number(),
-            json_name: field.json_name().into(),
-            plain_name: field.name().replace('_', "").into(),
+            number: field.number,
+            json_name: field.json_name.into(),
+            plain_name: field.name.replace('_', "").into(),
             cardinality,
             shape: shape.expect("the served packages use only types that AWS JSON supports"),
         }
@@ -311,15 +270,13 @@ impl Builder<'_> {
             Kind::Double => Shape::Double,
             Kind::Uint32 | Kind::Uint64 if self.extent == Extent::Full => Shape::Unsigned,
             Kind::Bytes => Shape::Bytes,
-            Kind::Enum(kind) => Shape::Enum(self.enum_names(&kind)),
-            Kind::Message(message) => match message.full_name() {
+            Kind::Enum(kind) => Shape::Enum(self.enum_names(kind)),
+            Kind::Message(message) => match message.full_name {
                 "google.protobuf.Timestamp" => Shape::Time,
                 "google.protobuf.Value" => Shape::Document,
                 name => {
                     let index = *self.by_name.get(name)?;
-                    let bare =
-                        message.options().get_extension(&self.options.bare_list).as_bool() == Some(true);
-                    if bare { Shape::BareList(index) } else { Shape::Message(index) }
+                    if message.is_bare_list { Shape::BareList(index) } else { Shape::Message(index) }
                 }
             },
             _ => return None,
@@ -327,17 +284,15 @@ impl Builder<'_> {
     }
 
     /// Collects the AWS names of an enum's values, except the unspecified (zero) value, which AWS does not have.
-    fn enum_names(&self, kind: &EnumDescriptor) -> EnumNames {
-        let values = kind.values().filter(|value| value.number() != 0);
+    fn enum_names(&self, kind: &proto::Enum) -> EnumNames {
+        let values = kind.values.iter().filter(|value| value.number != 0);
         let named = values.map(|value| {
-            let options = value.options();
-            let spelling = options.get_extension(&self.options.aws_name);
-            let spelling = spelling.as_str().unwrap_or_default();
+            let spelling = value.options.get("aws_name").unwrap_or_default();
             // Enums of Berth's own packages have no AWS name, so they use the protobuf name.
             let is_own = spelling.is_empty() && self.extent == Extent::Full;
-            (value.number(), if is_own { value.name() } else { spelling }.into())
+            (value.number, if is_own { value.name } else { spelling }.into())
         });
-        EnumNames { named: named.collect(), in_any_case: kind.name() == "TransportProtocol" }
+        EnumNames { named: named.collect(), in_any_case: kind.name == "TransportProtocol" }
     }
 }
 

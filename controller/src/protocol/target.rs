@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use berth_proto::schema::{METHODS, Message};
+
 use super::schema::{Index, Schema};
-use crate::api::descriptors::POOL;
 use crate::services;
 use crate::services::definition::AwsService;
 
@@ -62,31 +63,23 @@ impl AwsService {
 }
 
 fn operations() -> BTreeMap<(ServiceKey, String), Operation> {
-    let pool = POOL.clone();
     let mut operations = BTreeMap::new();
-    for service in pool.services() {
-        let Some(served) =
-            services::of_package(service.package_name()).and_then(|served| served.aws.as_ref())
-        else {
+    for method in METHODS {
+        let Some(served) = services::of_package(method.package).and_then(|served| served.aws.as_ref()) else {
             continue;
         };
-        for method in service.methods() {
-            let index = |message: prost_reflect::MessageDescriptor| {
-                Schema::get()
-                    .message(message.full_name())
-                    .expect("a service's messages are in its own package")
-            };
-            let operation = Operation {
-                name: method.name().into(),
-                path: format!("/{}/{}", service.full_name(), method.name()).into(),
-                input: index(method.input()),
-                output: index(method.output()),
-                is_stream: method.is_server_streaming(),
-                is_strict: served.is_strict,
-            };
-            operations
-                .insert(((served.signing_name, served.query_version), method.name().to_owned()), operation);
-        }
+        let index = |message: &Message| {
+            Schema::get().message(message.full_name).expect("a service's messages are in its own package")
+        };
+        let operation = Operation {
+            name: method.name.into(),
+            path: method.path.into(),
+            input: index(method.input),
+            output: index(method.output),
+            is_stream: method.is_server_streaming,
+            is_strict: served.is_strict,
+        };
+        operations.insert(((served.signing_name, served.query_version), method.name.to_owned()), operation);
     }
     operations
 }

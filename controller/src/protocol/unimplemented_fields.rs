@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use prost_reflect::DescriptorPool;
+use berth_proto::schema::METHODS;
 use serde_json::Value;
 
 const TABLE: &str = include_str!("members.txt");
@@ -18,15 +18,16 @@ pub(super) struct UnimplementedField {
 
 /// Returns the unimplemented fields of each request message, by the message's full name. Operations that share a
 /// message share these fields.
-pub(super) fn by_message(pool: &DescriptorPool) -> BTreeMap<String, Vec<UnimplementedField>> {
+pub(super) fn by_message() -> BTreeMap<String, Vec<UnimplementedField>> {
     let rows: Vec<_> = TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(row).collect();
     let mut absent = BTreeMap::<String, Vec<UnimplementedField>>::new();
-    for service in pool.services() {
-        let package = service.package_name().split('.').nth(1);
-        for (_, operations, member) in rows.iter().filter(|(listed, ..)| Some(*listed) == package) {
-            for method in service.methods().filter(|method| operations.contains(&method.name())) {
-                absent.entry(method.input().full_name().to_owned()).or_default().push(member.clone());
-            }
+    for method in METHODS {
+        let package = method.short_package();
+        for (.., member) in rows
+            .iter()
+            .filter(|(listed, operations, _)| *listed == package && operations.contains(&method.name))
+        {
+            absent.entry(method.input.full_name.to_owned()).or_default().push(member.clone());
         }
     }
     absent

@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use berth_model::core::arn::Scope;
 use berth_model::iam::access_key::Role;
+use berth_proto::schema::Message;
 use bytes::Bytes;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use super::super::auth::Principal;
 use super::super::edge::RequestId;
 use super::super::error::aws_exception_of;
+use super::decoded::Decoded;
 use super::limits::{
     CALL_BYTES, FAILED_PARAMETERS_BYTES, FAILED_RESOURCES, PARAMETERS_BYTES, RESOURCES, TEXT_BYTES,
 };
@@ -105,8 +106,8 @@ fn session(arn: &str) -> Option<(&str, &str)> {
     arn.split_once(":assumed-role/")?.1.split_once('/')
 }
 
-fn decode(descriptor: &MessageDescriptor, message: Option<&Bytes>) -> Option<DynamicMessage> {
-    DynamicMessage::decode(descriptor.clone(), message?.clone()).ok()
+fn decode<'a>(kind: &'static Message, message: Option<&'a Bytes>) -> Option<Decoded<'a>> {
+    Decoded::of(kind, message?)
 }
 
 // === impl Failure ===
@@ -204,13 +205,13 @@ impl Call {
     /// Builds the call's CloudTrail record, or returns `None` if its request shows that it is not an audit event.
     pub(super) fn record(&self, scope: &Scope, event_id: &str) -> Option<Value> {
         let operation = self.operation();
-        let request = operation.and_then(|operation| decode(&operation.input, self.request.as_ref()));
+        let request = operation.and_then(|operation| decode(operation.input, self.request.as_ref()));
         if !self.is_denial() && operation.zip(request.as_ref()).is_some_and(is_exempt) {
             return None;
         }
-        let response = operation.and_then(|operation| decode(&operation.output, self.response.as_ref()));
+        let response = operation.and_then(|operation| decode(operation.output, self.response.as_ref()));
         let (source, name, kind) = match &self.subject {
-            Subject::Operation(it) => (event_source(&it.package), it.name.as_str(), "AwsApiCall"),
+            Subject::Operation(it) => (event_source(it.package), it.name, "AwsApiCall"),
             Subject::Unknown => (event_source(""), "Authenticate", "AwsApiCall"),
             Subject::Login => (event_source(""), "Login", "AwsApiCall"),
             Subject::ConsoleLogin => ("signin.amazonaws.com".to_owned(), "ConsoleLogin", "AwsConsoleSignIn"),
@@ -250,7 +251,7 @@ impl Call {
 
     /// Adds the request parameters and the error to a record. The error message is hidden if it could quote a redacted
     /// parameter.
-    fn add_request(&self, request: Option<&DynamicMessage>, record: &mut Value) {
+    fn add_request(&self, request: Option<&Decoded<'_>>, record: &mut Value) {
         let redacted = request.map(redact::request);
         let may_quote_secret = redacted.as_ref().is_none_or(|redacted| redacted.hides);
         if let Some(failure) = &self.failure {
@@ -329,7 +330,7 @@ impl Call {
         identity
     }
 
-    fn resources(&self, request: Option<&DynamicMessage>, response: Option<&DynamicMessage>) -> Vec<Value> {
+    fn resources(&self, request: Option<&Decoded<'_>>, response: Option<&Decoded<'_>>) -> Vec<Value> {
         let checked = self.checks.iter().map(|(_, check)| check.resource.clone());
         let returned = response.map(resource::returned).unwrap_or_default();
         let all = returned.into_iter().chain(checked).chain(request.and_then(resource::access_key));
@@ -349,12 +350,12 @@ impl Call {
 
 /// Returns whether a request is exempt from auditing: its operation is audited only when it decrypts or changes data,
 /// and this request does neither.
-fn is_exempt((operation, request): (&Operation, &DynamicMessage)) -> bool {
+fn is_exempt((operation, request): (&Operation, &Decoded<'_>)) -> bool {
     match operation.kind {
         Kind::ParameterRead => {
-            request.get_field_by_name("with_decryption").is_some_and(|value| value.as_bool() == Some(false))
+            request.get("with_decryption").is_none_or(|value| value.as_scalar() == Some(&Value::Bool(false)))
         }
-        Kind::ChangeWith(field) => !request.has_field_by_name(field),
+        Kind::ChangeWith(field) => request.get(field).is_none(),
         Kind::Change | Kind::SecretRead | Kind::Read | Kind::Routine => false,
     }
 }

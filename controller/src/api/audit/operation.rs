@@ -3,20 +3,16 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use prost_reflect::{
-    ExtensionDescriptor, FieldDescriptor, Kind as FieldKind, MessageDescriptor, MethodDescriptor,
-};
-
-use crate::api::descriptors::POOL;
+use berth_proto::schema::{Kind as FieldKind, METHODS, Message, Method};
 
 /// An API operation from the protobuf schema.
 #[derive(Debug)]
 pub(super) struct Operation {
     /// The short name of the operation's protobuf package, such as `ecs`.
-    pub(super) package: String,
-    pub(super) name: String,
-    pub(super) input: MessageDescriptor,
-    pub(super) output: MessageDescriptor,
+    pub(super) package: &'static str,
+    pub(super) name: &'static str,
+    pub(super) input: &'static Message,
+    pub(super) output: &'static Message,
     /// Whether the operation's response is a stream.
     pub(super) is_stream: bool,
     pub(super) kind: Kind,
@@ -59,14 +55,8 @@ const OWN_PACKAGES: [&str; 12] = [
     "volume",
 ];
 
-static AUDIT: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("audit"));
-static SECRET: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("secret"));
-static OPERATIONS: LazyLock<HashMap<String, Operation>> = LazyLock::new(|| {
-    let methods = POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());
-    let path =
-        |method: &MethodDescriptor| format!("/{}/{}", method.parent_service().full_name(), method.name());
-    methods.map(|method| (path(&method), Operation::of(&method))).collect()
-});
+static OPERATIONS: LazyLock<HashMap<&str, Operation>> =
+    LazyLock::new(|| METHODS.iter().map(|method| (method.path, Operation::of(method))).collect());
 
 /// Returns the operation with the gRPC path `/package.Service/Method`.
 pub(super) fn by_path(path: &str) -> Option<&'static Operation> {
@@ -97,43 +87,32 @@ pub(crate) fn event_source(package: &str) -> String {
     format!("{service}.amazonaws.com")
 }
 
-/// Returns the descriptor of a custom protobuf option in `berth.options.v1`.
-pub(super) fn option(name: &str) -> ExtensionDescriptor {
-    POOL.get_extension_by_name(&format!("berth.options.v1.{name}")).expect("the schema declares its options")
-}
-
-/// Whether the schema marks a field as secret.
-pub(super) fn is_secret(field: &FieldDescriptor) -> bool {
-    field.options().get_extension(&SECRET).as_bool() == Some(true)
-}
-
-fn has_secret(message: &MessageDescriptor, visited: &mut Vec<MessageDescriptor>) -> bool {
-    if visited.contains(message) {
+fn has_secret(message: &Message, visited: &mut Vec<&'static str>) -> bool {
+    if visited.contains(&message.full_name) {
         return false;
     }
-    visited.push(message.clone());
-    message.fields().any(|field| {
-        is_secret(&field) || matches!(field.kind(), FieldKind::Message(inner) if has_secret(&inner, visited))
+    visited.push(message.full_name);
+    message.fields.iter().any(|field| {
+        field.is_secret() || matches!(field.kind, FieldKind::Message(inner) if has_secret(inner, visited))
     })
 }
 
 // === impl Operation ===
 
 impl Operation {
-    fn of(method: &MethodDescriptor) -> Self {
-        let package = method.parent_service().package_name().split('.').nth(1).unwrap_or_default().to_owned();
-        let name = method.name().to_owned();
+    fn of(method: &Method) -> Self {
+        let (package, name) = (method.short_package(), method.name);
         let has_verb =
             |verb| name.strip_prefix(verb).is_some_and(|noun| noun.starts_with(char::is_uppercase));
         let kind = match Kind::declared_by(method) {
             Some(kind) => kind,
             None if package == "peer" || package == "blob" => Kind::Routine,
             None if !READ_VERBS.into_iter().any(has_verb) => Kind::Change,
-            None if has_secret(&method.output(), &mut Vec::new()) => Kind::SecretRead,
+            None if has_secret(method.output, &mut Vec::new()) => Kind::SecretRead,
             None => Kind::Read,
         };
-        let (input, output) = (method.input(), method.output());
-        Self { package, name, input, output, is_stream: method.is_server_streaming(), kind }
+        let (input, output) = (method.input, method.output);
+        Self { package, name, input, output, is_stream: method.is_server_streaming, kind }
     }
 
     /// Returns whether the operation's events belong to the installation's home region, whichever region the call
@@ -147,18 +126,15 @@ impl Operation {
 
 impl Kind {
     /// Returns the kind of call that the gRPC method declares in its `audit` option, if it has that option.
-    fn declared_by(method: &MethodDescriptor) -> Option<Self> {
-        let options = method.options();
-        let declared = options.get_extension(&AUDIT);
-        Some(match declared.as_str().filter(|declared| !declared.is_empty())? {
+    fn declared_by(method: &Method) -> Option<Self> {
+        Some(match method.options.get("audit")? {
             "read" => Self::Read,
             "routine" => Self::Routine,
             "secret_read" => Self::SecretRead,
             "parameter_read" => Self::ParameterRead,
             other => {
                 let field = other.strip_prefix("change_with:").expect("a test parses every audit option");
-                // Leaking the string is harmless, because the table of operations is built once and never dropped.
-                Self::ChangeWith(field.to_owned().leak())
+                Self::ChangeWith(field)
             }
         })
     }

@@ -8,12 +8,10 @@ use std::sync::LazyLock;
 
 use berth_model::core::http_url;
 use berth_model::core::mask::Mask;
-use prost_reflect::{
-    DynamicMessage, ExtensionDescriptor, FieldDescriptor, Kind, ReflectMessage as _, Value as Field,
-};
+use berth_proto::schema::{self, Cardinality, Kind};
 use serde_json::{Map, Value};
 
-use super::operation::{is_secret, option};
+use super::decoded::{Decoded, Value as Field};
 
 /// The placeholder that CloudTrail writes in place of a redacted value.
 pub(super) const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
@@ -45,8 +43,6 @@ const RESPONSE_DEPTH: usize = 2;
 const SHORT_BYTES: usize = 256;
 
 static SHOWN_FIELDS: LazyLock<HashSet<&str>> = LazyLock::new(|| SHOWN.split_ascii_whitespace().collect());
-static BARE_LIST: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("bare_list"));
-static AWS_NAME: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("aws_name"));
 
 /// A request without its secrets.
 pub(super) struct Redacted {
@@ -56,14 +52,20 @@ pub(super) struct Redacted {
 }
 
 /// Returns the redacted `requestParameters` of a request.
-pub(super) fn request(message: &DynamicMessage) -> Redacted {
+pub(super) fn request(message: &Decoded<'_>) -> Redacted {
     let mut hides = false;
     Redacted { parameters: object(message, &mut hides), hides }
 }
 
 /// Returns the `responseElements` of a response: the ARNs and ids of the resources that were created, changed or read.
-pub(super) fn response(message: &DynamicMessage) -> Value {
+pub(super) fn response(message: &Decoded<'_>) -> Value {
     identifiers(message, RESPONSE_DEPTH).unwrap_or_default()
+}
+
+/// Fuzz target: decoding and redacting arbitrary bytes must not panic.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(kind: &'static schema::Message, bytes: &[u8]) {
+    drop(Decoded::of(kind, bytes).map(|message| (request(&message), response(&message))));
 }
 
 /// Returns `value`, or only its short top-level values if its JSON is longer than `bytes`.
@@ -96,13 +98,13 @@ pub(crate) fn program_name(command: &str) -> Option<&str> {
 }
 
 /// Returns whether a field that is otherwise shown holds the URL of a webhook, or a URL with a password.
-fn is_secret_url(field: &FieldDescriptor, text: &str) -> bool {
+fn is_secret_url(field: &schema::Field, text: &str) -> bool {
     http_url::has_scheme(text) && (last_word(field) == "arn" || text.contains(['@', '?']))
 }
 
 /// Returns the name of a field in an audit record. CloudTrail starts it with a lowercase letter in every service.
-fn field_name(field: &FieldDescriptor) -> String {
-    let name = field.json_name();
+fn field_name(field: &schema::Field) -> String {
+    let name = field.json_name;
     match name.split_at_checked(1) {
         _ if name == "ARN" => "arn".to_owned(),
         Some((first, rest)) => first.to_lowercase() + rest,
@@ -110,19 +112,26 @@ fn field_name(field: &FieldDescriptor) -> String {
     }
 }
 
-fn last_word(field: &FieldDescriptor) -> &str {
-    field.name().rsplit('_').next().unwrap_or_default()
+fn last_word(field: &schema::Field) -> &str {
+    field.name.rsplit('_').next().unwrap_or_default()
 }
 
-fn is_shown(field: &FieldDescriptor) -> bool {
-    let name = field.name();
+fn is_shown(field: &schema::Field) -> bool {
+    let name = field.name;
     (IDENTIFIERS.contains(&last_word(field)) && !CONFIDENTIAL.contains(&name)) || SHOWN_FIELDS.contains(name)
 }
 
-fn object(message: &DynamicMessage, hides: &mut bool) -> Value {
+fn object(message: &Decoded<'_>, hides: &mut bool) -> Value {
     let members = message.fields().map(|(field, value)| {
-        let value = if is_secret(&field) { hidden(hides) } else { redacted(&field, value, hides) };
-        (field_name(&field), value)
+        let value = if field.is_secret() {
+            hidden(hides)
+        } else if let Some(program) = program(message.kind, field, value) {
+            *hides = true;
+            program
+        } else {
+            redacted(field, value, hides)
+        };
+        (field_name(field), value)
     });
     members.collect::<Map<_, _>>().into()
 }
@@ -132,39 +141,35 @@ fn hidden(hides: &mut bool) -> Value {
     HIDDEN.into()
 }
 
-fn redacted(field: &FieldDescriptor, value: &Field, hides: &mut bool) -> Value {
-    if let Some(program) = program(field, value) {
-        *hides = true;
-        return program;
-    }
+fn redacted(field: &schema::Field, value: &Field<'_>, hides: &mut bool) -> Value {
     match value {
-        Field::Bool(value) => (*value).into(),
-        Field::I32(value) => (*value).into(),
-        Field::I64(value) => (*value).into(),
-        Field::U32(value) => (*value).into(),
-        Field::U64(value) => (*value).into(),
-        Field::F32(value) => (*value).into(),
-        Field::F64(value) => (*value).into(),
-        Field::EnumNumber(number) => enum_name(field, *number),
+        Field::Scalar(value) => enum_name(field, value).map_or_else(|| value.clone(), Value::from),
         Field::String(text) if is_secret_url(field, text) => hidden(hides),
-        Field::String(text) if text.is_empty() || is_shown(field) => text.as_str().into(),
-        Field::String(_) | Field::Bytes(_) => hidden(hides),
-        Field::List(items) => items.iter().map(|item| redacted(field, item, hides)).collect(),
-        Field::Map(entries) => {
-            let keys = entries.keys().filter_map(|key| key.as_str());
+        Field::String(text) if text.is_empty() || is_shown(field) => (*text).into(),
+        Field::String(_) | Field::Bytes => hidden(hides),
+        Field::List(entries) if field.cardinality == Cardinality::Map => {
+            let keys = entries.iter().filter_map(|entry| {
+                if let Field::Message(entry) = entry {
+                    entry.get("key").map_or(Some(""), Field::as_str)
+                } else {
+                    None
+                }
+            });
             keys.map(|key| (key.to_owned(), hidden(hides))).collect::<Map<_, _>>().into()
         }
+        Field::List(items) => items.iter().map(|item| redacted(field, item, hides)).collect(),
         Field::Message(inner) => {
-            let descriptor = inner.descriptor();
-            if descriptor.full_name() == "google.protobuf.Timestamp" {
-                let time = inner.transcode_to::<prost_types::Timestamp>();
-                return time.map_or(Value::Null, |time| time.seconds.into());
+            if inner.kind.full_name == "google.protobuf.Timestamp" {
+                return inner
+                    .get("seconds")
+                    .and_then(Field::as_scalar)
+                    .map_or_else(|| 0.into(), Value::clone);
             }
             // Well-known protobuf types can hold free-form documents, so hide them.
-            if descriptor.package_name() == "google.protobuf" {
+            if inner.kind.package == "google.protobuf" {
                 return hidden(hides);
             }
-            if descriptor.options().get_extension(&BARE_LIST).as_bool() != Some(true) {
+            if !inner.kind.is_bare_list {
                 return object(inner, hides);
             }
             let items = inner.fields().next();
@@ -174,11 +179,11 @@ fn redacted(field: &FieldDescriptor, value: &Field, hides: &mut bool) -> Value {
 }
 
 /// Returns only the program name of an exec command, because its arguments can contain passwords.
-fn program(field: &FieldDescriptor, value: &Field) -> Option<Value> {
-    let (first, has_more) = match field.full_name() {
-        "berth.ecs.v1.ExecuteCommandRequest.command" => (value.as_str()?, false),
-        "berth.agent.v1.Command.arguments" => {
-            let (first, rest) = value.as_list()?.split_first()?;
+fn program(message: &schema::Message, field: &schema::Field, value: &Field<'_>) -> Option<Value> {
+    let (first, has_more) = match (message.full_name, field.name) {
+        ("berth.ecs.v1.ExecuteCommandRequest", "command") => (value.as_str()?, false),
+        ("berth.agent.v1.Command", "arguments") => {
+            let (first, rest) = value.items().split_first()?;
             (first.as_str()?, !rest.is_empty())
         }
         _ => return None,
@@ -188,25 +193,23 @@ fn program(field: &FieldDescriptor, value: &Field) -> Option<Value> {
     Some(if has_more { format!("{program} {HIDDEN}").into() } else { program.into() })
 }
 
-fn enum_name(field: &FieldDescriptor, number: i32) -> Value {
-    let Kind::Enum(kind) = field.kind() else { return number.into() };
-    let Some(value) = kind.get_value(number) else { return number.into() };
-    let options = value.options();
-    let name = options.get_extension(&AWS_NAME);
-    name.as_str().filter(|name| !name.is_empty()).unwrap_or_else(|| value.name()).into()
+fn enum_name(field: &schema::Field, number: &Value) -> Option<&'static str> {
+    let Kind::Enum(kind) = field.kind else { return None };
+    let value = kind.values.iter().find(|value| *number == value.number)?;
+    Some(value.options.get("aws_name").unwrap_or(value.name))
 }
 
-fn identifiers(message: &DynamicMessage, depth: usize) -> Option<Value> {
-    let fields = message.fields().filter(|(field, _)| !is_secret(field));
+fn identifiers(message: &Decoded<'_>, depth: usize) -> Option<Value> {
+    let fields = message.fields().filter(|(field, _)| !field.is_secret());
     let members =
-        fields.filter_map(|(field, value)| Some((field_name(&field), identifier(&field, value, depth)?)));
+        fields.filter_map(|(field, value)| Some((field_name(field), identifier(field, value, depth)?)));
     Some(members.collect::<Map<_, _>>()).filter(|members| !members.is_empty()).map(Value::Object)
 }
 
-fn identifier(field: &FieldDescriptor, value: &Field, depth: usize) -> Option<Value> {
+fn identifier(field: &schema::Field, value: &Field<'_>, depth: usize) -> Option<Value> {
     match value {
         Field::String(text) if matches!(last_word(field), "arn" | "id") && is_shown(field) => {
-            Some(text.as_str().into())
+            Some((*text).into())
         }
         Field::Message(inner) if depth > 1 => identifiers(inner, depth - 1),
         Field::List(items) => {

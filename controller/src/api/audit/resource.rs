@@ -1,7 +1,8 @@
 //! Extracts the resources of an audit event, and converts resources into the patterns that policies use.
 
-use prost_reflect::{DynamicMessage, ReflectMessage as _, Value as Field};
 use serde_json::{Value, json};
+
+use super::decoded::{Decoded, Value as Field};
 
 /// The resource types whose last ARN segment Berth generates, so that it differs from one call to the next.
 const GENERATED: [&str; 7] = [
@@ -15,12 +16,12 @@ const GENERATED: [&str; 7] = [
 ];
 
 /// Returns the resources in a response: its own ARNs, and the ARN of each object that it returns.
-pub(super) fn returned(response: &DynamicMessage) -> Vec<String> {
+pub(super) fn returned(response: &Decoded<'_>) -> Vec<String> {
     let mut found = Vec::new();
-    for (field, value) in response.fields().filter(|(field, _)| field.name() != "failures") {
-        for value in value.as_list().unwrap_or_else(|| std::slice::from_ref(value)) {
+    for (field, value) in response.fields().filter(|(field, _)| field.name != "failures") {
+        for value in value.items() {
             match value {
-                Field::String(arn) if field.name().ends_with("arn") => found.push(arn.clone()),
+                Field::String(arn) if field.name.ends_with("arn") => found.push((*arn).to_owned()),
                 Field::Message(object) => found.extend(own_identifier(object)),
                 _ => {}
             }
@@ -30,8 +31,8 @@ pub(super) fn returned(response: &DynamicMessage) -> Vec<String> {
 }
 
 /// Returns the id of the access key that a request refers to. Access keys have no ARN.
-pub(super) fn access_key(request: &DynamicMessage) -> Option<String> {
-    let id = request.get_field_by_name("access_key_id")?;
+pub(super) fn access_key(request: &Decoded<'_>) -> Option<String> {
+    let id = request.get("access_key_id")?;
     id.as_str().filter(|id| is_access_key_id(id)).map(str::to_owned)
 }
 
@@ -86,14 +87,13 @@ fn split(arn: &str) -> Option<(&str, &str)> {
 
 /// Returns an object's own identifier: its `arn`, its `access_key_id`, or an ARN named after its type, such as
 /// `task_arn` in a `Task`.
-fn own_identifier(object: &DynamicMessage) -> Option<String> {
-    let descriptor = object.descriptor();
+fn own_identifier(object: &Decoded<'_>) -> Option<String> {
     let is_own = |name: &str| {
         let stem = name.strip_suffix("_arn").map(|stem| stem.replace('_', ""));
         matches!(name, "arn" | "access_key_id")
-            || stem.is_some_and(|stem| stem.eq_ignore_ascii_case(descriptor.name()))
+            || stem.is_some_and(|stem| stem.eq_ignore_ascii_case(object.kind.name))
     };
-    object.fields().find(|(field, _)| is_own(field.name()))?.1.as_str().map(str::to_owned)
+    object.fields().find(|(field, _)| is_own(field.name))?.1.as_str().map(str::to_owned)
 }
 
 /// Returns a resource's CloudFormation type name, such as `AWS::ECS::TaskDefinition`.

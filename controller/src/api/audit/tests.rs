@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use super::super::error::IntoStatus as _;
 use super::*;
+use crate::api::descriptors::POOL;
 use crate::error::Unavailable;
 use crate::store::logs::LogArchive;
 
@@ -98,9 +99,11 @@ fn filled(descriptor: &MessageDescriptor, depth: usize) -> DynamicMessage {
 }
 
 fn text_or_message(field: &FieldDescriptor, depth: usize) -> Option<Field> {
+    let option = |name| POOL.get_extension_by_name(&format!("berth.options.v1.{name}")).unwrap();
     // A `bare_list` message only wraps a list, so the field that holds it determines whether its items are sensitive.
-    let is_item = field.parent_message().options().has_extension(&operation::option("bare_list"));
-    let is_sensitive = operation::is_secret(field) || !is_item && SENSITIVE.contains(&field.name());
+    let is_item = field.parent_message().options().has_extension(&option("bare_list"));
+    let is_sensitive =
+        field.options().has_extension(&option("secret")) || !is_item && SENSITIVE.contains(&field.name());
     match field.kind() {
         FieldKind::String => Some(Field::String(if is_sensitive { CANARY } else { "plain" }.into())),
         FieldKind::Bytes => Some(Field::Bytes(CANARY.into())),
@@ -121,8 +124,10 @@ fn record_of(call: &Call) -> Value {
 fn no_request_or_response_of_the_schema_leaks_a_canary() {
     let mut hidden = 0;
     for operation in operation::all().filter(|operation| operation.kind != Kind::Routine) {
-        let redacted = redact::request(&filled(&operation.input, 0));
-        let response = filled(&operation.output, 0);
+        let [request, response] = [operation.input, operation.output]
+            .map(|it| filled(&POOL.get_message_by_name(it.full_name).unwrap(), 0).encode_to_vec());
+        let redacted = redact::request(&decoded::Decoded::of(operation.input, &request).unwrap());
+        let response = decoded::Decoded::of(operation.output, &response).unwrap();
         let (elements, resources) = (redact::response(&response), resource::returned(&response));
         let all = format!("{} {elements} {resources:?}", redacted.parameters);
         assert!(!all.contains(CANARY), "{}: {all}", operation.name);

@@ -1,12 +1,9 @@
-//! The length limits of each operation, from the generated `table.txt`, and the parts of the protobuf schema that are
-//! needed to apply them.
+//! The length limits of each operation, from the generated `table.txt`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use prost_reflect::{FieldDescriptor, MessageDescriptor};
-
-use crate::api::descriptors::POOL;
+use berth_proto::schema::{METHODS, Message};
 
 /// The protobuf packages that only Berth's own processes call. The size of their messages is limited elsewhere.
 const INTERNAL: [&str; 4] = ["agent", "blob", "peer", "traffic"];
@@ -15,19 +12,17 @@ const EXEMPT: [&str; 2] = ["Marker", "NextToken"];
 
 pub(super) static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
 
-/// The field length limits of all API operations, and the structure of their messages.
+/// The field length limits of all API operations.
 pub(super) struct Table {
     /// The operations, keyed by gRPC path.
-    pub(super) operations: BTreeMap<String, Operation>,
-    pub(super) messages: Vec<Message>,
+    pub(super) operations: BTreeMap<&'static str, Operation>,
 }
 
 pub(super) struct Operation {
     /// The short name of the protobuf package, such as `ecs`.
-    pub(super) package: String,
-    pub(super) name: String,
-    /// The index of the request message in `Table::messages`.
-    pub(super) input: usize,
+    pub(super) package: &'static str,
+    pub(super) name: &'static str,
+    pub(super) input: &'static Message,
     pub(super) limits: Limits,
 }
 
@@ -37,37 +32,6 @@ pub(super) struct Limits {
     /// The maximum number of characters of a string, or of items of a list or map.
     pub(super) max: Option<usize>,
     inner: Vec<(&'static str, Limits)>,
-}
-
-pub(super) struct Message {
-    pub(super) fields: Vec<Field>,
-    /// Whether the message only wraps a list, and so adds no nesting level in AWS's model.
-    pub(super) is_bare_list: bool,
-}
-
-pub(super) struct Field {
-    pub(super) number: u32,
-    /// The field's name in AWS's model.
-    pub(super) name: Box<str>,
-    pub(super) cardinality: Cardinality,
-    pub(super) kind: Kind,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cardinality {
-    One,
-    List,
-    Map,
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Kind {
-    Text,
-    Message(usize),
-    /// Integers, booleans and enums. A list of them may be packed.
-    Varint,
-    /// A fixed-width number of this many bytes. A list of them may be packed.
-    Fixed(usize),
 }
 
 /// Returns the package, operation, field path and limit of every enforced row of `table.txt`.
@@ -86,35 +50,18 @@ pub(super) fn rows() -> impl Iterator<Item = (&'static str, &'static str, &'stat
 
 impl Table {
     fn build() -> Self {
-        let pool = POOL.clone();
-        let indexes: BTreeMap<String, usize> =
-            pool.all_messages().map(|message| message.full_name().to_owned()).zip(0..).collect();
-        let bare = pool
-            .get_extension_by_name("berth.options.v1.bare_list")
-            .expect("the schema declares the bare_list option");
-        let message = |message: MessageDescriptor| Message {
-            fields: message.fields().map(|field| Field::new(&field, &indexes)).collect(),
-            is_bare_list: message.options().get_extension(&bare).as_bool() == Some(true),
-        };
         let mut limits: BTreeMap<String, Limits> = BTreeMap::new();
         for (package, operation, path, max) in rows() {
             let root = limits.entry(format!("{package}.{operation}")).or_default();
             path.split('.').fold(root, Limits::entry).max = Some(max);
         }
         let mut operations = BTreeMap::new();
-        for service in pool.services() {
-            let package = service.package_name().split('.').nth(1).unwrap_or_default();
-            for method in service.methods().filter(|_| !INTERNAL.contains(&package)) {
-                let operation = Operation {
-                    package: package.to_owned(),
-                    name: method.name().to_owned(),
-                    input: indexes[method.input().full_name()],
-                    limits: limits.remove(&format!("{package}.{}", method.name())).unwrap_or_default(),
-                };
-                operations.insert(format!("/{}/{}", service.full_name(), method.name()), operation);
-            }
+        for method in METHODS.iter().filter(|method| !INTERNAL.contains(&method.short_package())) {
+            let (package, name) = (method.short_package(), method.name);
+            let limits = limits.remove(&format!("{package}.{name}")).unwrap_or_default();
+            operations.insert(method.path, Operation { package, name, input: method.input, limits });
         }
-        Self { operations, messages: pool.all_messages().map(message).collect() }
+        Self { operations }
     }
 }
 
@@ -133,26 +80,5 @@ impl Limits {
             self.inner.len() - 1
         });
         &mut self.inner[index].1
-    }
-}
-
-// === impl Field ===
-
-impl Field {
-    fn new(field: &FieldDescriptor, indexes: &BTreeMap<String, usize>) -> Self {
-        use prost_reflect::Kind as Type;
-        let kind = match field.kind() {
-            Type::String | Type::Bytes => Kind::Text,
-            Type::Message(message) => Kind::Message(indexes[message.full_name()]),
-            Type::Double | Type::Fixed64 | Type::Sfixed64 => Kind::Fixed(8),
-            Type::Float | Type::Fixed32 | Type::Sfixed32 => Kind::Fixed(4),
-            _ => Kind::Varint,
-        };
-        let cardinality = match (field.is_map(), field.is_list()) {
-            (true, _) => Cardinality::Map,
-            (_, true) => Cardinality::List,
-            _ => Cardinality::One,
-        };
-        Self { number: field.number(), name: field.json_name().into(), cardinality, kind }
     }
 }

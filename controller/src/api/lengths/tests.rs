@@ -2,13 +2,14 @@
 
 use berth_proto::cloudwatch::v1 as watch;
 use berth_proto::codedeploy::v1::CreateDeploymentGroupRequest;
+use berth_proto::schema::{Cardinality, Kind};
 use prost::Message as _;
 use prost_types::value::Kind as Json;
 use prost_types::{ListValue, Value};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::table::{Cardinality, Kind, rows};
+use super::table::rows;
 use super::*;
 
 fn operation(package: &str, name: &str) -> &'static Operation {
@@ -27,15 +28,14 @@ fn record(number: u32, content: &[u8]) -> Vec<u8> {
 
 /// Encodes a value whose field at `path` has the given length. Returns `None` if the schema has no such field.
 fn encoded(kind: Kind, path: &[&str], length: usize) -> Option<Vec<u8>> {
-    let Kind::Message(index) = kind else { return Some("é".repeat(length).into_bytes()) };
-    let message = &TABLE.messages[index];
+    let Kind::Message(message) = kind else { return Some("é".repeat(length).into_bytes()) };
     let (field, path) = if message.is_bare_list {
         (&message.fields[0], path)
     } else {
-        (message.fields.iter().find(|field| *field.name == *path[0])?, &path[1..])
+        (message.fields.iter().find(|field| field.json_name == path[0])?, &path[1..])
     };
     let content = match (field.cardinality, field.kind, path) {
-        (Cardinality::List, Kind::Varint, []) => vec![1; length],
+        (Cardinality::List, Kind::Int32 | Kind::Int64 | Kind::Enum(_), []) => vec![1; length],
         (Cardinality::List | Cardinality::Map, _, []) => {
             return Some(record(field.number, b"").repeat(length));
         }

@@ -1,9 +1,10 @@
 //! Walks an encoded request and finds the first limit that it exceeds.
 
+use berth_proto::schema::{Cardinality, Field, Kind, Message};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-use super::table::{Cardinality, Field, Kind, Limits, Operation, TABLE};
+use super::table::{Limits, Operation};
 use crate::document::{Size, TooLarge};
 use crate::limits::REQUEST_DEPTH;
 
@@ -41,7 +42,7 @@ pub(super) fn request(operation: &Operation, message: &[u8]) -> Result<(), Viola
 
 impl Walk {
     /// Checks one message. It may be encoded in several `parts`, which protobuf merges.
-    fn message(&mut self, index: usize, parts: &[Record<'_>], limits: &Limits) -> Result<(), Violation> {
+    fn message(&mut self, message: &Message, parts: &[Record<'_>], limits: &Limits) -> Result<(), Violation> {
         self.size.add_structure()?;
         self.depth += 1;
         if self.depth > REQUEST_DEPTH {
@@ -55,13 +56,12 @@ impl Walk {
             }
         }
         records.sort_by_key(|(number, _)| *number);
-        let message = &TABLE.messages[index];
         for records in records.chunk_by(|one, other| one.0 == other.0) {
-            match message.fields.iter().find(|field| field.number == records[0].0) {
+            match message.field(records[0].0) {
                 Some(field) if message.is_bare_list => self.field(field, records, limits)?,
                 Some(field) => self
-                    .field(field, records, limits.of(&field.name))
-                    .map_err(|error| error.at(&field.name))?,
+                    .field(field, records, limits.of(field.json_name))
+                    .map_err(|error| error.at(field.json_name))?,
                 None => {}
             }
         }
@@ -87,11 +87,11 @@ impl Walk {
 
     fn value(&mut self, kind: Kind, records: &[Record<'_>], limits: &Limits) -> Result<(), Violation> {
         match kind {
-            Kind::Message(index) => self.message(index, records, limits),
-            Kind::Text => records
+            Kind::Message(message) => self.message(message, records, limits),
+            Kind::String | Kind::Bytes => records
                 .iter()
                 .try_for_each(|(_, text)| check(limits, || String::from_utf8_lossy(text).chars().count())),
-            Kind::Varint | Kind::Fixed(_) => Ok(()),
+            _ => Ok(()),
         }
     }
 }
@@ -106,10 +106,12 @@ fn check(limits: &Limits, length: impl FnOnce() -> usize) -> Result<(), Violatio
 /// Returns the number of list items in one record. A packed record has several.
 fn items(kind: Kind, bytes: &[u8]) -> usize {
     match kind {
-        Kind::Text | Kind::Message(_) => 1,
+        Kind::String | Kind::Bytes | Kind::Message(_) => 1,
         // The last byte of a varint is the one without the high bit.
-        Kind::Varint => bytes.iter().filter(|byte| **byte < 0x80).count(),
-        Kind::Fixed(width) => bytes.len() / width,
+        Kind::Bool | Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Enum(_) => {
+            bytes.iter().filter(|byte| **byte < 0x80).count()
+        }
+        Kind::Fixed64 | Kind::Double => bytes.len() / 8,
     }
 }
 
