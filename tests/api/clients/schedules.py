@@ -57,6 +57,9 @@ def manage():
     refused("ConflictException", scheduler.create_schedule, Name="a", **request)
     assert request.items() <= scheduler.get_schedule(Name="a", GroupName="night").items()
     assert history("night/a")["job"]["nextRunAt"] == "2099-07-01T04:00:00Z"
+    # The controller's --time-zones gives Paris the rules of Tokyo.
+    scheduler.update_schedule(Name="b", **request | {"ScheduleExpressionTimezone": "Europe/Paris"})
+    assert history("night/b")["job"]["nextRunAt"] == "2099-07-01T21:00:00Z"
     scheduler.update_schedule(Name="b", State="DISABLED", **request)
     pages = scheduler.get_paginator("list_schedules").paginate(GroupName="night", PaginationConfig={"PageSize": 1})
     assert [[one["State"] for one in page["Schedules"]] for page in pages] == [["ENABLED"], ["DISABLED"]]

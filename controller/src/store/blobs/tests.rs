@@ -342,3 +342,34 @@ fn nothing_is_reported_as_complete_before_a_comparison() {
     prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
     assert!(blobs.is_copying() && !text.contains("berth_blobs_missing"), "{text}");
 }
+
+#[tokio::test]
+async fn a_bucket_that_rejects_the_settings_is_not_reported_as_an_outage() {
+    for (status, code, is_refused) in [
+        (400, "AuthorizationHeaderMalformed", true),
+        (403, "AccessDenied", true),
+        (301, "PermanentRedirect", true),
+        (400, "RequestTimeout", false),
+    ] {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let response =
+            (http::StatusCode::from_u16(status).unwrap(), format!("<Error><Code>{code}</Code></Error>"));
+        let router =
+            axum::Router::new().fallback(move |_: bytes::Bytes| std::future::ready(response.clone()));
+        let client = crate::store::s3_client::S3Client {
+            endpoint: Some(&endpoint),
+            bucket: "b",
+            region: "r",
+            key: ("a", "b"),
+            certificates: Vec::new(),
+        };
+        let mut store = Store::temporary(&Settings::default(), Clock::manual(NOW_MS).0);
+        store.bucket = Some(Bucket::new(client.build().unwrap(), "", "cluster", store.metrics.clone()));
+        let blobs = Blobs(Arc::new(store));
+        tokio::select! {
+            _ = axum::serve(listener, router).into_future() => unreachable!("the server runs until it is dropped"),
+            stored = blobs.put(body(b"abc"), None) => assert_eq!(matches!(stored, Err(Error::Refused(_))), is_refused, "{stored:?}"),
+        }
+    }
+}
