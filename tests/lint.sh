@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints and type-checks the Python, shell and JavaScript files that are not in tests/lint/exempt.txt.
-# Checks the licences and sources of the Rust dependencies against deny.toml.
+# Checks the licences and sources of the Rust dependencies against deny.toml, and the sensor's objects against their source.
 # The tools are installed into the build cache. If that fails, their checks are skipped, except under CI=true.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
@@ -47,6 +47,8 @@ tsc() {
     grep -q 'error TS' <<<"$output" || { echo "$output"; return 1; }
     ! grep 'error TS' <<<"$output" | grep -vFf <(sed 's/$/(/' tests/lint/exempt.txt)
 }
+
+deploy/sensor.sh check || status=1
 
 sources=$(git ls-files --cached --others --exclude-standard) || { unavailable "not a git repository"; exit "$status"; }
 

@@ -36,6 +36,7 @@ use crate::ledger::{self, Ledger, Store};
 use crate::logs::{self, Logs};
 use crate::metadata_server;
 use crate::metrics::Metrics;
+use crate::monitor::Monitor;
 use crate::network::{Network, SimulatedNetwork};
 use crate::pause::PauseContainers;
 use crate::pull;
@@ -184,6 +185,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     }
     let files = options.mounts_task_files.then(|| TaskFiles::open(&instance_id)).flatten();
     let data_dir = options.docker.as_ref().map(|(dir, _)| dir.clone());
+    let monitor = Monitor::start(&runtime, data_dir.as_deref(), (&clock, &entropy), shutdown);
     let files = files.map(|files| Arc::new(files.with_disk(data_dir.as_deref())));
     if files.is_some() {
         host.capabilities.push(berth_model::archive::CAPABILITY.to_owned());
@@ -406,6 +408,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         lease,
         images,
         usage,
+        monitor,
         clock,
         entropy,
         metrics,

@@ -22,6 +22,7 @@ use crate::channels::{Channels, Client};
 use crate::engine::Handle;
 use crate::limits;
 use crate::runtime::Runtime;
+use crate::runtime::observer::Caller;
 
 mod command;
 mod files;
@@ -148,10 +149,13 @@ impl ExecStreams {
             )));
         };
         let (runtime, id) = (&*self.runtime, container.runtime_id.as_str());
+        let caller = Caller { principal: request.principal.clone(), session_id: request.request_id.clone() };
         match target {
-            Some(Target::Command(wanted)) => command::run(wanted, runtime, id, inputs, output_sender).await,
+            Some(Target::Command(wanted)) => {
+                command::run(wanted, caller, runtime, id, inputs, output_sender).await
+            }
             Some(Target::ExtendedCommand(wanted)) => {
-                command::run_extended(wanted, runtime, id, inputs, output_sender).await
+                command::run_extended(wanted, caller, runtime, id, inputs, output_sender).await
             }
             Some(Target::ReadFiles(wanted)) => {
                 files::read(&wanted.path, runtime, id, inputs, output_sender).await

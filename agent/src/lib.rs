@@ -55,6 +55,7 @@ pub mod logs;
 pub mod manifest;
 mod metadata_server;
 pub mod metrics;
+pub mod monitor;
 pub mod network;
 pub mod pause;
 mod program;

@@ -217,3 +217,40 @@ pub const RESYNC_PERIOD: Duration = Duration::from_secs(60);
 /// Timeout for looking up the controller's IP addresses, which must not be assigned to tasks. If the lookup times out,
 /// the session starts without these addresses.
 pub const SERVER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the start of a container waits for the runtime sensor to load. It then starts unwatched, and is added later.
+pub const SENSOR_LOAD_WAIT: Duration = Duration::from_secs(10);
+/// Delay before a runtime sensor that has failed is loaded again.
+pub const SENSOR_RETRY: Duration = Duration::from_secs(5 * 60);
+/// Interval between comparisons of the watched containers with the runtime's.
+pub const WATCHLIST_PERIOD: Duration = Duration::from_secs(10);
+/// How long a container stays watched after it has exited, and how long its first event may take.
+pub const WATCH_GRACE: Duration = Duration::from_secs(60);
+/// Maximum number of sandboxed tasks in the sensor's status. Further ones are not named.
+pub const REPORTED_SANDBOXES: usize = 100;
+/// Maximum number of events that wait for one container's detector. Further ones count as lost.
+pub const QUEUED_SENSOR_EVENTS: usize = 512;
+/// Timeout for learning the process of an exec session. The next unexplained process is then taken for it.
+pub const EXEC_PID_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of exec sessions that are remembered for findings, in each container. The oldest is forgotten.
+pub const MONITORED_SESSIONS: usize = 1_024;
+/// The same for each other way of entering a container.
+pub const MONITORED_ENTRIES: usize = 32;
+/// Maximum number of a container's files whose hash is cached.
+pub const HASHED_FILES: usize = 256;
+/// Maximum number of bytes that are hashed in a minute for one container. Further files are reported without a hash.
+pub const HASHED_BYTES_PER_MINUTE: u64 = 1 << 30;
+/// Timeout for hashing a file. It is then reported without a hash.
+pub const HASH_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of programs that are reported for one container and finding type. Further ones are counted together.
+pub const DETECTED_PROGRAMS: usize = 8;
+/// Maximum number of detections that wait for a controller. Further ones count as lost.
+pub const WAITING_DETECTIONS: usize = 1_024;
+/// Maximum number of detections in one batch, and so in one Raft entry.
+pub const DETECTIONS_PER_BATCH: usize = 32;
+/// Minimum interval between batches of detections.
+pub const NEW_DETECTIONS_PERIOD: Duration = Duration::from_secs(1);
+/// Minimum interval between batches that only repeat earlier detections, and between attempts to send a batch.
+pub const REPEATED_DETECTIONS_PERIOD: Duration = Duration::from_secs(10);
+/// How long lost events are reported as a gap in coverage.
+pub const LOST_EVENTS_RETENTION: Duration = Duration::from_secs(15 * 60);

@@ -35,6 +35,7 @@ use crate::lease::Lease;
 use crate::ledger::{self, Ledger};
 use crate::limits;
 use crate::metrics::Metrics;
+use crate::monitor::Monitor;
 use crate::network::{Network, SimulatedNetwork};
 use crate::report::Outbox;
 use crate::runtime::Runtime;
@@ -101,6 +102,7 @@ pub struct Parts {
     pub images: Arc<Images>,
     /// The resource usage samples of containers.
     pub usage: Arc<Usage>,
+    pub monitor: Arc<Monitor>,
     pub clock: Clock,
     /// The source of randomness for backoff jitter and for choosing the first controller.
     pub entropy: Entropy,

@@ -13,22 +13,25 @@ use super::output::OutputSender;
 use super::{Inputs, StreamError, StreamResult};
 use crate::runtime::Runtime;
 use crate::runtime::access::{self, AttachedExec, ExecOptions, TerminalSize};
+use crate::runtime::observer::Caller;
 
 /// Runs a command until it exits. If the client disconnects first, the command is terminated.
 pub(super) async fn run(
     wanted: &wire::Command,
+    caller: Caller,
     runtime: &dyn Runtime,
     runtime_id: &str,
     inputs: &mut Inputs,
     output_sender: &OutputSender,
 ) -> StreamResult {
     let wanted = wire::ExtendedCommand { command: Some(wanted.clone()), ..Default::default() };
-    run_extended(&wanted, runtime, runtime_id, inputs, output_sender).await
+    run_extended(&wanted, caller, runtime, runtime_id, inputs, output_sender).await
 }
 
 /// Like [`run`], with further settings.
 pub(super) async fn run_extended(
     wanted: &wire::ExtendedCommand,
+    caller: Caller,
     runtime: &dyn Runtime,
     runtime_id: &str,
     inputs: &mut Inputs,
@@ -44,6 +47,7 @@ pub(super) async fn run_extended(
         working_directory: given(&wanted.working_directory),
         environment: wanted.environment.iter().map(|(name, value)| format!("{name}={value}")).collect(),
         attach: wanted.attach,
+        caller,
     };
     let AttachedExec { id, output, input } = runtime.exec(runtime_id, &options).await?;
     let ended = async {

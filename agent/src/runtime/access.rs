@@ -1,6 +1,7 @@
 //! The interface for running commands in a container and copying files to and from it.
 
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use futures::stream::BoxStream;
 use tokio::io::AsyncWrite;
 
 use super::Error;
+use super::observer::{Caller, Observer, Profile};
 
 /// A command to run in a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +28,7 @@ pub struct ExecOptions {
     pub environment: Vec<String>,
     /// Whether to connect to the container's main process instead of starting `command`.
     pub attach: bool,
+    pub caller: Caller,
 }
 
 /// The size of a terminal, in characters.
@@ -67,6 +70,14 @@ pub struct AttachedExec {
 /// Runs commands in containers and copies their files.
 #[async_trait]
 pub trait ContainerAccess: Send + Sync {
+    /// Returns the place for the runtime's observer, or `None` if containers do not run on this machine.
+    fn observer_slot(&self) -> Option<&OnceLock<Arc<dyn Observer>>> {
+        None
+    }
+    /// Returns the profile of a task's container, or `None` if it is gone or cannot be observed.
+    async fn profile(&self, _runtime_id: &str) -> Result<Option<Profile>, Error> {
+        Ok(None)
+    }
     /// Starts a command in a container.
     async fn exec(&self, runtime_id: &str, options: &ExecOptions) -> Result<AttachedExec, Error>;
     /// Resizes a command's terminal.

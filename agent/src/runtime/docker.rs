@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -21,6 +21,7 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::observer::Observer;
 use super::progress::PullProgress;
 use super::{
     Backlog, Container, ContainerSpec, Details, DiskUsage, Error, Event, Host, Image, ListedContainer,
@@ -45,6 +46,7 @@ mod logfile;
 mod login;
 mod logs;
 mod network;
+mod observed;
 mod open_files;
 mod options;
 mod port_ranges;
@@ -79,6 +81,7 @@ pub struct Docker {
     described_at: Mutex<Option<tokio::time::Instant>>,
     /// The configuration directory of the `docker` command.
     config: Option<PathBuf>,
+    observer: OnceLock<Arc<dyn Observer>>,
 }
 
 // === impl Docker ===
@@ -102,6 +105,7 @@ impl Docker {
             described_at: Mutex::default(),
             can_limit_disk: AtomicBool::new(true),
             config: login::default_config(),
+            observer: OnceLock::new(),
         }
     }
 
@@ -321,6 +325,7 @@ impl Runtime for Docker {
 
     async fn start(&self, runtime_id: &str) -> Result<(), Error> {
         let _call = self.calls.begin(Duration::ZERO);
+        self.announce_start(runtime_id).await;
         let client = self.client_with_timeout(limits::START_TIMEOUT).await?;
         let started = client.start_container(runtime_id, None).await.map_err(to_runtime_error);
         // Release the reservation of the host ports, because Docker has now tried to bind them.

@@ -18,7 +18,7 @@ use super::resume::RetainedState;
 use super::{Error, Parts, usage};
 use crate::channels::Client;
 use crate::ledger::Verdict;
-use crate::{lease, limits};
+use crate::{lease, limits, monitor};
 
 /// The heartbeat interval if the controller specifies none.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(1);
@@ -40,6 +40,7 @@ pub(super) struct Stream<'a> {
     /// The address of this session's controller.
     controller: &'a str,
     prefetch: Prefetch,
+    monitoring: monitor::Link<'a>,
     retained: &'a mut RetainedState,
     /// The pieces received so far of an incomplete DNS names update.
     names: Vec<u8>,
@@ -81,6 +82,7 @@ impl<'a> Stream<'a> {
             controller,
             logs: Logs::new(client, parts.engine.clone(), parts.runtime.clone(), parts.shutdown.child()),
             prefetch: Prefetch::new(parts.images.clone(), parts.shutdown.child()),
+            monitoring: monitor::Link::new(&parts.monitor),
             retained,
             names: Vec::new(),
             health: wire::HostHealth::default(),
@@ -113,6 +115,7 @@ impl<'a> Stream<'a> {
                 _ = heartbeat.tick() => {
                     self.send_heartbeat()?;
                     self.request_lease();
+                    self.send_monitoring();
                 }
                 // Cancel-safe: a partly read message stays in the stream's buffer.
                 message = inbound.message() => match message? {
@@ -125,6 +128,8 @@ impl<'a> Stream<'a> {
                 }
                 // Cancel-safe: an unconsumed notification is retained for the next wait.
                 () = self.parts.usage.sampled() => self.send_usage()?,
+                // Cancel-safe: an unconsumed notification is retained for the next wait.
+                () = self.monitoring.changed() => self.send_monitoring(),
                 // Cancel-safe: the deadline is stored in `self`.
                 () = sleep_until(self.send_at) => self.send(),
                 // Cancel-safe: the deadline is stored in `self`.
@@ -232,13 +237,21 @@ impl<'a> Stream<'a> {
             Some(Down::NamesUpdate(piece)) => {
                 self.add_names(piece).inspect_err(|_| self.retained.digests.names.clear())
             }
+            Some(Down::Monitoring(monitoring)) => {
+                self.monitoring.configure(monitoring);
+                Ok(())
+            }
+            Some(Down::DetectionsAck(ack)) => {
+                self.monitoring.acknowledge(ack);
+                Ok(())
+            }
             Some(Down::Heartbeat(_)) => {
                 self.peer_sends_heartbeats = true;
                 Ok(())
             }
             // Ignore a repeated welcome. Also ignore an empty message, which means that the controller is newer than
             // this agent and sent an unknown message type.
-            Some(Down::Welcome(_) | Down::Monitoring(_) | Down::DetectionsAck(_)) | None => Ok(()),
+            Some(Down::Welcome(_)) | None => Ok(()),
         }
     }
 
@@ -340,6 +353,15 @@ impl<'a> Stream<'a> {
             return Ok(());
         }
         self.push(Up::Samples(reported))
+    }
+
+    fn send_monitoring(&mut self) {
+        while self.sender.capacity() > RESERVED_SLOTS
+            && let Some(message) = self.monitoring.next_message()
+        {
+            // This fails only if the session has ended, and the next one sends everything again.
+            let _ = self.push(message);
+        }
     }
 
     fn expect_acknowledgement(&mut self, anew: bool) {

@@ -1,16 +1,27 @@
 //! Implements exec and file copying for Docker containers.
 
+use std::sync::{Arc, OnceLock};
+
 use async_trait::async_trait;
 
-use super::{Docker, exec, files};
+use super::{Docker, exec, files, observed};
 use crate::limits;
 use crate::runtime::Error;
 use crate::runtime::access::{Archive, AttachedExec, ContainerAccess, ExecOptions, FileKind, TerminalSize};
+use crate::runtime::observer::{Observer, Profile};
 
 #[async_trait]
 impl ContainerAccess for Docker {
+    fn observer_slot(&self) -> Option<&OnceLock<Arc<dyn Observer>>> {
+        self.is_local().then_some(&self.observer)
+    }
+
+    async fn profile(&self, runtime_id: &str) -> Result<Option<Profile>, Error> {
+        Ok(self.inspect_any(runtime_id).await?.and_then(observed::profile))
+    }
+
     async fn exec(&self, runtime_id: &str, options: &ExecOptions) -> Result<AttachedExec, Error> {
-        exec::start(&self.client().await?, runtime_id, options).await
+        self.announced_exec(runtime_id, options).await
     }
 
     async fn exec_resize(&self, id: &str, size: TerminalSize) -> Result<(), Error> {

@@ -1,0 +1,187 @@
+//! Loads the BPF program, and gives access to its maps. This is the only module that uses aya.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+
+use aya::maps::{Array, HashMap, Map, MapData, MapError, RingBuf};
+use aya::programs::{BtfTracePoint, ProgramError};
+use aya::{Btf, BtfError, Ebpf, EbpfError};
+use parking_lot::Mutex;
+use rustix::fs::{MemfdFlags, fstat, memfd_create};
+use rustix::process::{Resource, Rlimit, setrlimit};
+use rustix::thread::{CapabilitySet, capabilities};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+use super::event::{Signal, Version};
+use crate::lease;
+use crate::runtime::observer::Profile;
+
+#[cfg(target_arch = "x86_64")]
+const OBJECT: Option<&[u8]> = Some(aya::include_bytes_aligned!("bpf/x86_64.o"));
+#[cfg(target_arch = "aarch64")]
+const OBJECT: Option<&[u8]> = Some(aya::include_bytes_aligned!("bpf/aarch64.o"));
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+const OBJECT: Option<&[u8]> = None;
+
+/// Each program, with its tracepoint.
+const PROGRAMS: [(&str, &str); 4] = [
+    ("berth_exit", "sched_process_exit"),
+    ("berth_fork", "sched_process_fork"),
+    ("berth_exec", "sched_process_exec"),
+    ("berth_call", "sys_enter"),
+];
+/// The positions in the map `numbers`.
+const LOST_EVENTS: u32 = 0;
+const AGENT_PID_NAMESPACE: u32 = 1;
+/// The number of events that are read before other tasks get a turn.
+const EVENTS_PER_TURN: usize = 32;
+
+/// `struct container` of `bpf/events.h`.
+type ContainerEntry = [u64; 4 + Signal::ALL.len()];
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error("the sensor supports only x86-64 and arm64")]
+    Architecture,
+    #[error("the agent may not load BPF programs: it needs CAP_BPF and CAP_PERFMON, or CAP_SYS_ADMIN")]
+    Permission,
+    #[error("cannot read the kernel's BTF (CONFIG_DEBUG_INFO_BTF)")]
+    Btf(#[source] Box<BtfError>),
+    #[error("cannot load the BPF object, which needs Linux 5.10 or later with BTF")]
+    Object(#[source] Box<EbpfError>),
+    #[error("the kernel refuses the BPF program for {tracepoint}: {reason}")]
+    Program { tracepoint: &'static str, reason: String },
+    #[error("the BPF object has no {0}")]
+    Missing(&'static str),
+    #[error("cannot use a BPF map")]
+    Map(#[from] Box<MapError>),
+    #[error("cannot read from the kernel")]
+    Io(#[from] io::Error),
+    #[error("the sensor has panicked")]
+    Panic,
+}
+
+/// The attached programs. Dropping this detaches them, as does the end of the process.
+pub(super) struct Sensor {
+    _programs: Ebpf,
+    ring: AsyncFd<RingBuf<MapData>>,
+}
+
+/// The maps through which the agent tells the programs what to report.
+pub(super) struct Maps {
+    containers: Mutex<HashMap<MapData, u64, ContainerEntry>>,
+    unchanged: Mutex<HashMap<MapData, [u64; 3], u8>>,
+    numbers: Array<MapData, u64>,
+}
+
+/// Returns the number by which the programs know a container.
+pub(super) fn key(runtime_id: &str) -> Option<u64> {
+    u64::from_str_radix(runtime_id.get(..16)?, 16).ok()
+}
+
+/// Returns the time of the clock that events use.
+pub(super) fn since_boot_ns() -> u64 {
+    lease::now().and_then(|time| u64::try_from(time.as_nanos()).ok()).unwrap_or(0)
+}
+
+/// Returns the time after which a changed file is new to a container. For one that is about to start, that is the
+/// stamp of a fresh file, because the kernel stamps files with a coarser clock than the agent's.
+pub(super) fn start_time_ns(profile: &Profile) -> io::Result<u64> {
+    let time_ns = match profile.pid.and(profile.started_at_ms) {
+        Some(time_ms) => i128::from(time_ms) * 1_000_000,
+        None => {
+            let stamp = fstat(memfd_create("clock", MemfdFlags::CLOEXEC)?)?;
+            i128::from(stamp.st_ctime) * 1_000_000_000 + i128::from(stamp.st_ctime_nsec)
+        }
+    };
+    u64::try_from(time_ns).map_err(io::Error::other)
+}
+
+// === impl Sensor ===
+
+impl Sensor {
+    /// Attaches the programs, which report nothing until a container is added. Blocks.
+    pub(super) fn attach() -> Result<(Self, Maps), Error> {
+        let held = capabilities(None).map_err(io::Error::from)?.effective;
+        if !held.contains(CapabilitySet::SYS_ADMIN)
+            && !held.contains(CapabilitySet::BPF | CapabilitySet::PERFMON)
+        {
+            return Err(Error::Permission);
+        }
+        // Before Linux 5.11, maps count as locked memory. If this fails and matters, loading says so.
+        let _ = setrlimit(Resource::Memlock, Rlimit { current: None, maximum: None });
+        let mut object =
+            Ebpf::load(OBJECT.ok_or(Error::Architecture)?).map_err(|error| Error::Object(error.into()))?;
+        let btf = Btf::from_sys_fs().map_err(|error| Error::Btf(error.into()))?;
+        for (name, tracepoint) in PROGRAMS {
+            let program = object.program_mut(name).ok_or(Error::Missing(name))?;
+            let refused = |error| Error::Program { tracepoint, reason: summary(&error) };
+            let program: &mut BtfTracePoint = program.try_into().map_err(refused)?;
+            program.load(tracepoint, &btf).map_err(refused)?;
+            program.attach().map_err(refused)?;
+        }
+        let mut maps = Maps {
+            containers: Mutex::new(take(&mut object, "containers")?),
+            unchanged: Mutex::new(take(&mut object, "unchanged")?),
+            numbers: take(&mut object, "numbers")?,
+        };
+        let namespace = std::fs::metadata("/proc/self/ns/pid")?.ino();
+        maps.numbers.set(AGENT_PID_NAMESPACE, namespace, 0).map_err(Box::new)?;
+        let ring = AsyncFd::with_interest(take(&mut object, "events")?, Interest::READABLE)?;
+        Ok((Self { _programs: object, ring }, maps))
+    }
+
+    /// Passes each event to `deliver`. Returns only on a failure.
+    pub(super) async fn read(&mut self, deliver: impl Fn(&[u8])) -> Result<(), Error> {
+        loop {
+            let mut ready = self.ring.readable_mut().await?;
+            let has_more = (0..EVENTS_PER_TURN)
+                .all(|_| ready.get_inner_mut().next().inspect(|event| deliver(event)).is_some());
+            if !has_more {
+                ready.clear_ready();
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+// === impl Maps ===
+
+impl Maps {
+    pub(super) fn add(&self, key: u64, started_at_ns: u64, check_bytes: usize) -> Result<(), Error> {
+        let mut entry = ContainerEntry::default();
+        entry[..3].copy_from_slice(&[since_boot_ns(), started_at_ns, check_bytes as u64]);
+        Ok(self.containers.lock().insert(key, entry, 0).map_err(Box::new)?)
+    }
+
+    pub(super) fn remove(&self, key: u64) {
+        // This fails only if the container is not there.
+        let _ = self.containers.lock().remove(&key);
+    }
+
+    /// Stops the events about a file that equals the image's. A failure costs only further events.
+    pub(super) fn mark_unchanged(&self, key: u64, file: Version) {
+        let _ = self.unchanged.lock().insert([key, file.inode, file.changed_at_ns], 0, 0);
+    }
+
+    /// Returns how many events the programs have dropped since they were attached.
+    pub(super) fn lost_events(&self) -> Option<u64> {
+        self.numbers.get(&LOST_EVENTS, 0).ok()
+    }
+}
+
+fn take<T: TryFrom<Map, Error = MapError>>(object: &mut Ebpf, name: &'static str) -> Result<T, Error> {
+    Ok(T::try_from(object.take_map(name).ok_or(Error::Missing(name))?).map_err(Box::new)?)
+}
+
+/// Describes an error in one line. The verifier's log has thousands, and ends with the cause and three of statistics.
+fn summary(error: &ProgramError) -> String {
+    let ProgramError::LoadError { io_error, verifier_log } = error else {
+        return berth_process::telemetry::chain(error).to_string();
+    };
+    match verifier_log.to_string().lines().nth_back(3) {
+        Some(cause) => format!("{io_error}: {cause}"),
+        None => io_error.to_string(),
+    }
+}
