@@ -28,6 +28,7 @@ pub(crate) mod ecs;
 mod elb;
 pub(crate) mod elbv2;
 mod events;
+mod guardduty;
 pub(crate) mod host;
 mod iam;
 pub(crate) mod jobs;
@@ -64,6 +65,7 @@ pub(crate) static ALL: &[&Definition] = &[
     &ecr::definition::SERVICE,
     &events::definition::SERVICE,
     &elb::definition::SERVICE,
+    &guardduty::definition::SERVICE,
     &host::definition::SERVICE,
     &iam::definition::SERVICE,
     &jobs::definition::SERVICE,

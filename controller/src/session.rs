@@ -54,6 +54,7 @@ pub mod leases;
 pub mod liveness;
 pub mod logs;
 mod manifest;
+mod monitoring;
 mod network;
 mod prefetch;
 pub mod registry;
@@ -92,6 +93,7 @@ pub struct Sessions {
     names: Arc<watch::Sender<dns::NamesByRegion>>,
     usage: UsageQueries,
     samples: Samples,
+    entropy: Entropy,
     turns: TurnQueue,
     /// Whether liveness reports to the leader keep failing. New sessions are rejected meanwhile.
     is_cut_off: Arc<AtomicBool>,
@@ -113,7 +115,7 @@ impl Sessions {
         let registry = Registry::default();
         let exec_streams = ExecStreams::new(registry.clone());
         let logs = Logs::new(registry.clone(), entropy.clone());
-        let usage = UsageQueries::new(registry.clone(), entropy);
+        let usage = UsageQueries::new(registry.clone(), entropy.clone());
         let fleet = Arc::new(watch::channel(Arc::new(Fleet::new(addressing.resolve(&consensus.view())))).0);
         let names = Arc::default();
         let samples = Samples::default();
@@ -125,6 +127,7 @@ impl Sessions {
             exec_streams,
             usage,
             samples,
+            entropy,
             turns,
             addressing,
             fleet,

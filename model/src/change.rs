@@ -48,4 +48,6 @@ pub enum Change {
     Group(String),
     /// A schedule, a scheduled rule or one of their runs changed.
     Job(crate::schedules::JobKey),
+    /// GuardDuty's detector, findings, filters or coverage changed.
+    GuardDuty,
 }

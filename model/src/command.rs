@@ -258,6 +258,8 @@ pub enum Command {
     Schedules(Box<crate::schedules::Command>),
     /// Changes SNS topics, or sends a message.
     Sns(Box<crate::sns::Command>),
+    /// Changes GuardDuty's detector, findings or filters.
+    GuardDuty(Box<crate::guardduty::Command>),
 }
 
 /// A command addressed to a region.

@@ -97,6 +97,14 @@ impl Tables {
         self.subscribed & kind.bit() != 0
     }
 
+    /// Queues a rare event that has no [`Kind`], if any rule is listening. A rule stores its kinds, so one from before an
+    /// upgrade would miss a new kind.
+    pub(crate) fn emit_to_all(&mut self, revision: Revision, now: Timestamp, fact: EventPayload) {
+        if self.rules_of(DEFAULT_BUS).any(|rule| rule.is_listening()) {
+            self.inbox.push(revision, now, fact);
+        }
+    }
+
     /// Queues an event that Berth itself raises, for matching against rules. `revision` is the log entry that caused
     /// it. `fact` builds the event's content, and is called only if a rule could match.
     pub(crate) fn emit(

@@ -194,6 +194,7 @@ impl Command {
             }
             Self::Events(_) => crate::events::LEVEL,
             Self::Schedules(_) => crate::schedules::LEVEL,
+            Self::GuardDuty(_) => crate::guardduty::LEVEL,
             Self::Sns(_) => crate::sns::LEVEL,
             Self::Asg(_) | Self::LaunchTemplate(_) | Self::Daemon(_) => crate::autoscaling::LEVEL,
             _ if self.uses_providers() => crate::autoscaling::LEVEL,

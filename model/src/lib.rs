@@ -36,6 +36,7 @@ pub mod elbv2;
 pub mod events;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+pub mod guardduty;
 pub mod host;
 pub mod iam;
 pub mod level;

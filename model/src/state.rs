@@ -152,6 +152,8 @@ pub struct State {
     /// SNS topics and subscriptions.
     #[serde(default, skip_serializing_if = "crate::sns::Tables::is_empty")]
     pub(crate) sns: crate::sns::Tables,
+    #[serde(default, skip_serializing_if = "crate::guardduty::Tables::is_empty")]
+    pub(crate) guardduty: crate::guardduty::Tables,
     /// When each cluster, service or container instance became INACTIVE, and when each task stopped. The reaper deletes
     /// them after a retention period.
     pub(crate) ended_at: OrdMap<EndedResource, Timestamp>,
@@ -201,6 +203,7 @@ impl State {
             events,
             schedules,
             sns,
+            guardduty,
             // The following tables need no check. Their entries either belong to a cluster or task definition family
             // (checked above), or only describe past resources.
             task_definitions: _,
@@ -245,6 +248,7 @@ impl State {
             && events.is_empty()
             && schedules.is_empty()
             && sns.is_empty()
+            && guardduty.is_empty()
     }
 
     /// Returns the index of the last Raft log entry applied to this state.

@@ -24,6 +24,7 @@ mod ecs;
 mod elb;
 mod elbv2;
 mod events;
+mod guardduty;
 mod iam;
 mod json;
 mod lifecycle;
@@ -60,6 +61,7 @@ const TYPES: &[&[spec::Spec]] = &[
     elb::TYPES,
     elbv2::TYPES,
     events::TYPES,
+    guardduty::TYPES,
     iam::TYPES,
     logs::TYPES,
     route53::TYPES,

@@ -189,6 +189,7 @@ impl ChangedResource {
             }
             Change::AccessKey(id) => touched("accessKey", id),
             Change::SecurityGroup(id) => touched("securityGroup", id),
+            Change::GuardDuty => touched("finding", &""),
             Change::Vpc => touched("vpc", &""),
             Change::Alarm(name) => touched("alarm", name),
             Change::Repository(name) => touched("repository", name),

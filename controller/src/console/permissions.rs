@@ -109,6 +109,10 @@ impl Console {
             Change::AccessKey(_) => {
                 may("/berth.admin.v1.Admin/ListAccessKeys", &admin::ListAccessKeysRequest::default())
             }
+            Change::GuardDuty => may(
+                "/berth.guardduty.v1.GuardDuty/ListFindings",
+                &berth_proto::guardduty::v1::ListFindingsRequest::default(),
+            ),
             Change::Vpc => may("/berth.ec2.v1.Networks/DescribeVpcs", &ec2::DescribeVpcsRequest::default()),
             Change::SecurityGroup(_) => may(
                 "/berth.ec2.v1.Networks/DescribeSecurityGroups",

@@ -51,7 +51,7 @@ impl Codec {
     /// Detects the protocol of a request from its headers.
     pub(super) fn of(headers: &HeaderMap) -> Self {
         match rest::signed_for(headers) {
-            Some("scheduler") => return Self::RestJson,
+            Some("guardduty" | "scheduler") => return Self::RestJson,
             Some("route53") => return Self::RestXml,
             _ => {}
         }
@@ -138,7 +138,10 @@ impl Codec {
         json::write(operation.output, message, times, &mut document).map_err(unreadable)?;
         Ok(match self {
             Self::Json => response(StatusCode::OK, JSON, document, id),
-            Self::RestJson => response(StatusCode::OK, PLAIN_JSON, document, id),
+            Self::RestJson => match rest::route_of(operation).map_or(StatusCode::OK, |route| route.status) {
+                StatusCode::NO_CONTENT => response(StatusCode::NO_CONTENT, PLAIN_JSON, Vec::new(), id),
+                status => response(status, PLAIN_JSON, document, id),
+            },
             Self::RestXml => {
                 let (status, headers, body) = rest_xml::render_response(operation, &document);
                 let mut response = response(status, XML, body, id);

@@ -98,8 +98,15 @@ const WITH_RESOURCE: [&str; 7] = [
     "UpdateTaskProtection",
 ];
 
-/// Renames an ECS fault to ClientException if the operation does not declare its exception.
+/// The exceptions that GuardDuty reports as BadRequestException, its only client error.
+const BAD_REQUESTS: [&str; 3] =
+    ["InvalidParameterException", "LimitExceededException", "ResourceNotFoundException"];
+
+/// Renames a fault of ECS or GuardDuty if the operation does not declare its exception.
 pub(super) fn as_declared(service: &AwsService, operation: &Operation, fault: Fault) -> Fault {
+    if service.signing_name == "guardduty" && BAD_REQUESTS.contains(&fault.name.as_str()) {
+        return Fault { name: "BadRequestException".to_owned(), ..fault };
+    }
     if service.signing_name != "ecs" || is_declared(&operation.name, &fault.name) {
         return fault;
     }

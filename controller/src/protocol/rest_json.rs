@@ -1,5 +1,5 @@
-//! REST-JSON, which EventBridge Scheduler uses. Some request fields are in the path and the query string, and the
-//! others are in a JSON body.
+//! REST-JSON, which EventBridge Scheduler and GuardDuty use. Some request fields are in the path and the query string,
+//! and the others are in a JSON body.
 
 use http::StatusCode;
 use serde_json::{Map, Value, json};
@@ -43,7 +43,11 @@ pub(super) fn fault(fault: &Fault) -> (StatusCode, Vec<u8>) {
         "ThrottlingException" => StatusCode::TOO_MANY_REQUESTS,
         _ => super::query::status(fault),
     };
-    (status, json!({"__type": code, "Message": fault.message}).to_string().into_bytes())
+    // The two services spell the member differently.
+    (
+        status,
+        json!({"__type": code, "Message": fault.message, "message": fault.message}).to_string().into_bytes(),
+    )
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::health::ReportedHealth;
 use super::manifest::{SentManifest, confirm_stops};
+use super::monitoring::Monitoring;
 use super::network::SentNetwork;
 use super::reports::{Batch, PendingReports, commit};
 use super::restore::{DeferredStops, stale_reports};
@@ -59,6 +60,7 @@ pub(super) struct Connection {
     sent: SentManifest,
     pending_reports: PendingReports,
     health: ReportedHealth,
+    monitoring: Monitoring,
     deferred: DeferredStops,
     in_flight: Option<InFlight>,
     /// The session's place in the queue that rate-limits updates to agents. It is set while the agent may need an
@@ -100,6 +102,7 @@ impl Connection {
             sent,
             pending_reports: gathering,
             health: ReportedHealth::default(),
+            monitoring: Monitoring::new(),
             deferred: DeferredStops::default(),
             in_flight: None,
             turn: None,
@@ -125,6 +128,7 @@ impl Connection {
         loop {
             self.propose_health();
             self.propose_reports();
+            self.monitoring.start_write(&self.sessions, self.region.as_ref(), self.instance);
             let silence = heard + HEARTBEAT_INTERVAL * MISSED_HEARTBEATS;
             let step = tokio::select! {
                 biased;
@@ -132,6 +136,8 @@ impl Connection {
                 () = self.end.cancelled() => Err("it was replaced by a newer session, or closed by this controller"),
                 // Cancel-safe: the future stays in `in_flight` and resumes where it left off.
                 (sequence, result) = pending_or(&mut self.in_flight) => self.on_proposal_result(sequence, result).await,
+                // Cancel-safe: the future stays in `monitoring`.
+                ack = pending_or(&mut self.monitoring.write) => self.on_sensor_write(ack).await,
                 // Cancel-safe: `Notify` retains a permit that was not consumed.
                 () = self.manifest_changed.notified(), if self.has_manifest => self.send_manifest_delta().await,
                 // Cancel-safe: `changed` marks a value as seen only when it completes.
@@ -233,10 +239,21 @@ impl Connection {
             }
             Some(Message::Heartbeat(_)) => {
                 self.health.note_heartbeat();
+                self.monitoring.note_heartbeat();
+                let view = self.view();
+                self.send_monitoring(&view).await?;
                 if let Some(candidates) = self.deferred.pending.clone() {
                     self.confirm(&candidates).await?;
                 }
                 self.send(controller_message::Message::Heartbeat(pb::Heartbeat {})).await
+            }
+            Some(Message::SensorStatus(status)) => {
+                self.monitoring.set_status(&status);
+                Ok(())
+            }
+            Some(Message::Detections(batch)) => {
+                self.monitoring.set_batch(batch);
+                Ok(())
             }
             Some(Message::Usage(response)) => {
                 self.sessions.usage.deliver_response(response);
@@ -252,7 +269,7 @@ impl Connection {
             }
             Some(Message::Hello(_)) => Err("the agent sent a second hello"),
             // Ignore unknown message types, which a newer agent may send.
-            Some(Message::SensorStatus(_) | Message::Detections(_)) | None => Ok(()),
+            None => Ok(()),
         }
     }
 
@@ -315,9 +332,22 @@ impl Connection {
 
     async fn send_full_manifest(&mut self) -> Result<(), EndReason> {
         let view = self.view();
+        self.send_monitoring(&view).await?;
         self.has_manifest = true;
         let manifest = self.sent.full(&view, self.instance);
         self.send(controller_message::Message::Manifest(manifest)).await
+    }
+
+    /// Switches the sensor. This precedes every manifest, so that the sensor sees a new task's first action.
+    async fn send_monitoring(&mut self, view: &RegionView) -> Result<(), EndReason> {
+        let Some(update) = self.monitoring.next_update(view, self.instance) else { return Ok(()) };
+        self.send(controller_message::Message::Monitoring(update)).await
+    }
+
+    async fn on_sensor_write(&mut self, ack: Option<pb::DetectionsAck>) -> Result<(), EndReason> {
+        self.monitoring.finish_write();
+        let Some(ack) = ack else { return Ok(()) };
+        self.send(controller_message::Message::DetectionsAck(ack)).await
     }
 
     async fn send_controllers(&mut self) -> Result<(), EndReason> {
@@ -359,6 +389,7 @@ impl Connection {
             return self.send_updates().await;
         }
         let view = self.view();
+        self.send_monitoring(&view).await?;
         match self.sent.delta(&view, self.instance) {
             Some(delta) => self.send(controller_message::Message::ManifestDelta(delta)).await,
             None => Ok(()),

@@ -32,9 +32,10 @@ const POLICIES: [(&str, Preset, bool); 5] = [
     ("BerthClusterAdmin", Preset::Admin, true),
 ];
 
-/// Actions that read the resources in a cluster.
+/// Actions that read the resources in a cluster. GuardDuty's span all clusters, so a key that is limited to one is denied them.
 const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
     berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
+    guardduty:Get* guardduty:List* \
     berth:DescribeDrains berth:DescribeClusterQuota berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
     berth:ListJobs berth:DescribeJob berth:ListHostStatus berth:ListRecoveryPoints berth:ListDomains";
 

@@ -130,6 +130,7 @@ impl Fleet {
                 | Change::AccessKey(_)
                 | Change::Alarm(_)
                 | Change::Repository(_)
+                | Change::GuardDuty
                 | Change::Group(_)
                 | Change::Job(_)
                 | Change::History => false,

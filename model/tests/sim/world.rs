@@ -143,6 +143,7 @@ impl World {
                 | Change::SecurityGroup(_)
                 | Change::Alarm(_)
                 | Change::Repository(_)
+                | Change::GuardDuty
                 | Change::Vpc
                 | Change::Group(_)
                 | Change::Job(_)

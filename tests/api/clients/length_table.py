@@ -45,7 +45,9 @@ def rows() -> Iterator[str]:
         model = session.get_service_model(SERVICES.get(package, package))
         if shape := model.operation_model(operation).input_shape:
             for path, most in sorted(limits(shape, (), ())):
-                yield f"{package} {operation} {path} {most}\n"
+                # GuardDuty's members start in lower case on the wire.
+                wire = ".".join(it[0].lower() + it[1:] for it in path.split(".")) if package == "guardduty" else path
+                yield f"{package} {operation} {wire} {most}\n"
 
 
 if __name__ == "__main__":

@@ -50,6 +50,8 @@ def listed():
 
 
 def wire_name(package, name, shape):
+    if package == "guardduty":
+        return name[0].lower() + name[1:]
     if package != "ec2":
         return name
     name = shape.serialization.get("queryName") or shape.serialization.get("name", name)

@@ -104,6 +104,7 @@ fn resource_type(resource: &str) -> String {
         "acm" => "CertificateManager".to_owned(),
         "autoscaling" => "AutoScaling".to_owned(),
         "cloudwatch" => "CloudWatch".to_owned(),
+        "guardduty" => "GuardDuty".to_owned(),
         "codedeploy" => "CodeDeploy".to_owned(),
         "elasticloadbalancing" => "ElasticLoadBalancingV2".to_owned(),
         "secretsmanager" => "SecretsManager".to_owned(),

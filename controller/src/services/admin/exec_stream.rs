@@ -50,7 +50,7 @@ pub(super) async fn open(
         );
     };
     let slot = shared.load.open_stream()?;
-    let (place, open, group) = resolve(shared, region.as_ref(), start.clone()).await?;
+    let (place, open, group) = resolve(shared, &principal, region.as_ref(), start.clone()).await?;
     let idle_max = has_terminal(&open).then_some(TERMINAL_IDLE_TIMEOUT);
     let record = Record::new(&principal, from, &start, &place, &open, shared.parts.clock.clone());
     // Record the action in the task's history first, so that no action runs without an audit record.
@@ -108,6 +108,7 @@ async fn add_history_entry(
 /// Returns the target container, the request for its agent, and the log group for the transcript, if any.
 async fn resolve(
     shared: &Shared,
+    principal: &Principal,
     region: Option<&Region>,
     start: pb::ConduitStart,
 ) -> Result<(validate::ExecTarget, OpenConduit, Option<u64>), Status> {
@@ -123,7 +124,7 @@ async fn resolve(
         task_id: place.task.to_string(),
         container: place.container.clone(),
         target: start.target,
-        principal: String::new(),
+        principal: principal.arn(view.scope()),
     };
     let group = transcript::group(shared, &place, &open, &view).map_err(IntoStatus::into_status)?;
     Ok((place, open, group))

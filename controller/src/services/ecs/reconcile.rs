@@ -101,6 +101,7 @@ impl Group for Ecs {
             | Change::SecurityGroup(_)
             | Change::Alarm(_)
             | Change::Repository(_)
+            | Change::GuardDuty
             | Change::Vpc
             | Change::Group(_)
             | Change::Job(_)

@@ -6,6 +6,7 @@ use berth_model::core::id::Ids;
 use berth_model::ecs::service::Rollout;
 use berth_model::events::event::Event;
 use berth_model::events::inbox::{Entry, EventPayload, Kind, Position};
+use berth_model::guardduty::view::finding;
 use berth_model::state::State;
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -19,9 +20,13 @@ pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dy
     let scope = view.scope();
     let time = entry.at.to_message().to_string();
     let unique = format!("{}/{position:?}/{time}", scope.region);
+    let id = Ids::from_seed(fnv128(unique.as_bytes())).number();
+    let guardduty = |detail_type: &str, detail: &str| {
+        Event { id, source: "aws.guardduty", detail_type, time: entry.at, resources: &[], detail }
+            .to_json(scope)
+    };
     let compose = |kind: Kind, resources: &[String], detail_type: &str, detail: &str| {
         let (source, fixed) = kind.names();
-        let id = Ids::from_seed(fnv128(unique.as_bytes())).number();
         Event { id, source, detail_type: fixed.unwrap_or(detail_type), time: entry.at, resources, detail }
             .to_json(scope)
     };
@@ -35,6 +40,13 @@ pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dy
         EventPayload::Custom(custom) => custom.text.to_string(),
         EventPayload::Notice { detail_type, resources, detail } => {
             compose(Kind::Notice, resources, detail_type, detail)
+        }
+        EventPayload::Finding { detector, finding } => {
+            guardduty("GuardDuty Finding", &finding::render(finding, detector, view).to_string())
+        }
+        EventPayload::Coverage { is_healthy, detail } => {
+            let status = if *is_healthy { "Healthy" } else { "Unhealthy" };
+            guardduty(&format!("GuardDuty Runtime Protection {status}"), detail)
         }
         EventPayload::Task(it) => {
             let message = task::task(it, view, Tags::Hidden);

@@ -41,6 +41,7 @@ const PLANNERS: [&str; 17] = [
     "rebalance",
     "schedule",
     "object-expiry",
+    "guardduty",
     "archive-expiry",
     "reaper",
 ];

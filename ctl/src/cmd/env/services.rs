@@ -5,7 +5,7 @@ use clap::builder::PossibleValuesParser;
 pub(super) const ALL: &str = "all";
 
 /// Berth's services: botocore's name, and the service ID in the name of its variable.
-const SERVICES: [(&str, &str); 23] = [
+const SERVICES: [(&str, &str); 24] = [
     ("acm", "ACM"),
     ("application-autoscaling", "APPLICATION_AUTO_SCALING"),
     ("autoscaling", "AUTO_SCALING"),
@@ -19,6 +19,7 @@ const SERVICES: [(&str, &str); 23] = [
     ("elb", "ELASTIC_LOAD_BALANCING"),
     ("elbv2", "ELASTIC_LOAD_BALANCING_V2"),
     ("events", "EVENTBRIDGE"),
+    ("guardduty", "GUARDDUTY"),
     ("iam", "IAM"),
     ("logs", "CLOUDWATCH_LOGS"),
     ("route53", "ROUTE_53"),

@@ -90,6 +90,9 @@ pub(super) fn effective_value<'a>(
 
 /// Returns the account default of a setting, which applies to principals that have not set their own value.
 fn account_default(setting: pb::SettingName, view: &State) -> Option<&str> {
+    if setting == pb::SettingName::GuardDutyActivate && view.guardduty().monitoring().is_some() {
+        return Some("enabled");
+    }
     let account = view.account_setting(None, setting.aws_name());
     account.or_else(|| rules(setting).map(|rules| rules.default))
 }

@@ -137,7 +137,7 @@ pub(crate) fn revision(
         service_connect_configuration: spec.service_connect_configuration,
         volume_configurations: spec.volume_configurations,
         container_images: containers.into_iter().map(image).collect(),
-        guard_duty_enabled: Some(false),
+        guard_duty_enabled: Some(berth_model::guardduty::view::is_monitored(view, &key.cluster)),
         created_at: Some(revision.created_at.to_message()),
         resolved_configuration: resolved(revision),
         ..pb::ServiceRevision::default()

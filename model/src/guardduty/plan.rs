@@ -1,0 +1,51 @@
+//! Plans what follows from time and coverage: events for repeats and gaps, and the deletion of old findings.
+
+use std::collections::BTreeSet;
+
+use super::limits::{EVENTS_PER_COMMAND, RETENTION, SHORTEST_GAP};
+use super::view::coverage::{self, Status};
+use super::{Action, CoverageChange};
+use crate::core::time::Timestamp;
+use crate::plan::Plan;
+use crate::state::State;
+
+/// Returns the commands that are due in a region. The reconciler calls it every few seconds.
+pub fn plan(view: &State, now: Timestamp) -> Plan {
+    let (tables, mut plan) = (view.guardduty(), Plan::default());
+    let Some(detector) = &tables.detector else { return plan };
+    let due =
+        tables.findings().filter(|it| it.has_unsent_repeats && now.since(it.sent_at) >= detector.frequency());
+    let due: Vec<String> = due.take(EVENTS_PER_COMMAND).map(|finding| finding.id.clone()).collect();
+    if !due.is_empty() {
+        plan.commands.push(Action::Publish(due).on(detector));
+    }
+    let before = now.minus(RETENTION);
+    if tables.findings().any(|it| it.updated_at < before)
+        || tables.sensors.keys().any(|id| view.instance(*id).is_none())
+    {
+        plan.commands.push(Action::Expire(before).on(detector));
+    }
+    let changes = coverage_changes(view, now);
+    if !changes.is_empty() {
+        plan.commands.push(Action::SetCoverage(changes).on(detector));
+    }
+    plan
+}
+
+fn coverage_changes(view: &State, now: Timestamp) -> Vec<CoverageChange> {
+    let (gaps, resources) = (&view.guardduty().gaps, coverage::resources(view, now));
+    let changed = resources.iter().filter(|resource| match gaps.get(&resource.arn) {
+        Some(since) => resource.status == Status::Healthy && now.since(*since) >= SHORTEST_GAP,
+        None => resource.status == Status::Gap,
+    });
+    let changed = changed.map(|resource| CoverageChange {
+        arn: resource.arn.clone(),
+        is_healthy: resource.status == Status::Healthy,
+        detail: Some(resource.event(view, now).to_string()),
+    });
+    let monitored: BTreeSet<&String> =
+        resources.iter().filter(|it| it.status != Status::Excluded).map(|it| &it.arn).collect();
+    let gone = gaps.keys().filter(|arn| !monitored.contains(arn));
+    let gone = gone.map(|arn| CoverageChange { arn: arn.clone(), is_healthy: true, detail: None });
+    changed.chain(gone).take(EVENTS_PER_COMMAND).collect()
+}
