@@ -195,7 +195,8 @@ async fn start_all(
             channels = Arc::new(Channels::new(connector.clone()));
         }
         let (store, runtime) = store_and_runtime(config, &clock, &entropy)?;
-        let simulated_network = config.sim_full.then(|| SimulatedNetwork::new(number, watched.clone()));
+        let simulated_network =
+            config.sim_full.then(|| SimulatedNetwork::new(number, config.address, watched.clone()));
         let setup = Setup {
             options: agent::Options {
                 deployment: deployment.clone(),

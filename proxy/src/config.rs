@@ -39,6 +39,9 @@ pub struct Config {
     /// Simulate this many proxies, which open no listeners and report every target as healthy. For benchmarks only.
     #[arg(long, env = "BERTH_PROXY_SIM_COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pub sim_count: Option<u32>,
+    /// Report targets on other machines as healthy without checking them. For clusters with simulated tasks.
+    #[arg(long, env = "BERTH_PROXY_SIM_TARGETS")]
+    pub sim_targets: bool,
     /// Target group whose updates the simulated proxies count in /metrics.
     #[arg(long, env = "BERTH_PROXY_SIM_WATCH", value_name = "NAME", requires = "sim_count")]
     pub sim_watch: Option<String>,

@@ -64,6 +64,9 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let ops_address = listen.local_addr().context("read the address of the metrics port")?;
     let threads = Threads::start().context("start the threads that serve clients")?;
     let traffic = Traffic::new(shutdown.child(), threads, Sockets::from_environment());
+    if config.sim_targets {
+        traffic.simulate_targets();
+    }
     liveness::start(&traffic, credential.cluster_id().to_owned(), config.region.clone(), &shutdown);
     let registry = metrics::registry(traffic.clone());
     let (scope, ready) = (shutdown.clone(), readiness.clone());

@@ -59,6 +59,7 @@ struct Inner {
     changed_groups: Arc<ChangedGroups>,
     /// Whether this is a simulated proxy for benchmarks, which opens no sockets.
     is_simulated: bool,
+    has_simulated_targets: AtomicBool,
     entropy: Entropy,
     clock: Clock,
     threads: Threads,
@@ -80,6 +81,11 @@ impl Traffic {
         Self::with(shutdown, Threads::default(), Sockets::default(), true)
     }
 
+    /// Makes the health checks of targets on other machines pass without a connection.
+    pub(crate) fn simulate_targets(&self) {
+        self.0.has_simulated_targets.store(true, Ordering::Relaxed);
+    }
+
     fn with(shutdown: Shutdown, threads: Threads, sockets: Sockets, is_simulated: bool) -> Self {
         Self(Arc::new(Inner {
             clients: AtomicUsize::new(0),
@@ -97,6 +103,7 @@ impl Traffic {
             has_session: AtomicBool::new(false),
             changed_groups: Arc::default(),
             is_simulated,
+            has_simulated_targets: AtomicBool::new(false),
             entropy: Entropy::system(),
             clock: Clock::system(),
             threads,

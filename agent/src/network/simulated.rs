@@ -59,9 +59,16 @@ struct State {
 // === impl SimulatedNetwork ===
 
 impl SimulatedNetwork {
-    /// Creates the network of the simulated instance with this number.
-    pub(crate) fn new(number: usize, watched: Option<Arc<WatchedName>>) -> Arc<Self> {
-        let host_address = HOSTS.task_addresses().nth(number).unwrap_or_else(|| HOSTS.first());
+    /// Creates the network of the simulated instance with this number. The first one has `address`, if that is set.
+    pub(crate) fn new(
+        number: usize,
+        address: Option<Ipv4Addr>,
+        watched: Option<Arc<WatchedName>>,
+    ) -> Arc<Self> {
+        let host_address = address
+            .filter(|_| number == 0)
+            .or_else(|| HOSTS.task_addresses().nth(number))
+            .unwrap_or_else(|| HOSTS.first());
         Arc::new(Self { host_address, block: watch::Sender::new(None), state: Mutex::default(), watched })
     }
 

@@ -161,6 +161,9 @@ impl Up {
                  tasks in network mode awsvpc, which includes those of Compose files, run on that agent.",
             );
         }
+        if state.runtime == "sim" {
+            context.output.note("Tasks are simulated: they become healthy targets, but serve no requests.");
+        }
         context.output.note(NEXT_STEPS);
         if self.detach {
             context.output.note("It runs in the background; `berth dev down` removes it.");

@@ -38,6 +38,9 @@ pub(super) const ROUTER_CLUSTER: &str = "dev-router";
 /// reaches the local machine.
 const ADDRESSES: &str = "127.1.0.0/24";
 
+/// The first two bytes of the addresses of simulated hosts, which are not routed anywhere. Source: RFC 2544.
+const SIMULATED_HOSTS: &str = "198.19";
+
 /// The offset between the ports of successive controllers.
 const PORT_STEP: u16 = 10;
 
@@ -197,6 +200,12 @@ pub(super) fn command(state: &State, member: &Member, dir: &Path) -> (&'static s
                 pairs.push(("--docker-host", host.clone()));
             }
             let mut arguments = common(AGENT_FILE);
+            if state.runtime == "sim" {
+                // Tasks need addresses to become targets, and bridge tasks differ only in their host's address.
+                arguments.push("--sim-full".to_owned());
+                let number = state.members.iter().position(|other| other.name == member.name).unwrap_or(0);
+                pairs.push(("--address", format!("{SIMULATED_HOSTS}.{}.{}", number / 250, number % 250 + 1)));
+            }
             arguments.extend(flatten_args(pairs));
             ("berth-agent", arguments)
         }
@@ -204,6 +213,7 @@ pub(super) fn command(state: &State, member: &Member, dir: &Path) -> (&'static s
             pairs.push(("--controllers", state.endpoints().join(",")));
             pairs.push(("--ops-listen", "127.0.0.1:0".to_owned()));
             let mut arguments = common(PROXY_FILE);
+            arguments.extend((state.runtime == "sim").then(|| "--sim-targets".to_owned()));
             arguments.extend(flatten_args(pairs));
             (PROXY, arguments)
         }

@@ -169,7 +169,10 @@ impl Traffic {
         let phase =
             crate::millis(u32::try_from(self.0.entropy.below(target.check.interval_ms.into())).unwrap_or(0));
         let start = Start { phase, is_established: trusts_verdict && target.healthy_since().is_some() };
-        let (checked, is_simulated) = (Arc::clone(target), self.0.is_simulated);
+        let is_remote = || std::net::UdpSocket::bind((target.address.ip(), 0)).is_err();
+        let is_simulated =
+            self.0.is_simulated || (self.0.has_simulated_targets.load(Ordering::Relaxed) && is_remote());
+        let checked = Arc::clone(target);
         target.scope.spawn("health checks", OnError::Log, async move {
             token.run_until_cancelled(Box::pin(check::watch(&checked, start, is_simulated))).await;
             Ok::<(), Infallible>(())

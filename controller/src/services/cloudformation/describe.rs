@@ -84,7 +84,7 @@ pub(super) fn resource(
     let found =
         found.ok_or_else(|| invalid(format!("Resource {id} does not exist for stack {}", stack.name)))?;
     Ok(pb::DescribeStackResourceResponse {
-        stack_resource_detail: Some(render::resource_detail(stack, found)),
+        stack_resource_detail: Some(render::resource_detail(stack, found, None)),
     })
 }
 

@@ -65,6 +65,11 @@ pub(super) fn stack(stack: &Stack, key: Option<&DataKey>) -> pb::Stack {
         enable_termination_protection: Some(stack.is_protected),
         parent_id: stack.ancestors.last().cloned(),
         root_id: stack.ancestors.first().cloned(),
+        change_set_id: stack
+            .change_sets
+            .values()
+            .find(|set| set.executed_by.is_some())
+            .map(|set| set.id.clone()),
     }
 }
 
@@ -102,7 +107,7 @@ pub(super) fn event(stack: &Stack, event: &Event) -> pb::StackEvent {
 /// Renders a resource as one of three message types, which differ only in the stack name and id and in the name of the
 /// time field.
 macro_rules! resource {
-    ($message:ident, $resource:ident, $time:ident $(, $stack:ident)?) => {
+    ($message:ident, $resource:ident, $time:ident $(, $stack:ident)? $(; $more:ident)?) => {
         pb::$message {
             $(stack_name: Some($stack.name.clone()), stack_id: Some($stack.id.clone()),)?
             logical_resource_id: Some($resource.logical_id.clone()),
@@ -111,6 +116,7 @@ macro_rules! resource {
             $time: Some($resource.updated_at.to_message()),
             resource_status: Some($resource.status.name()),
             resource_status_reason: $resource.reason.clone(),
+            $($more,)?
         }
     };
 }
@@ -119,8 +125,12 @@ pub(super) fn resource(stack: &Stack, resource: &Resource) -> pb::StackResource 
     resource!(StackResource, resource, timestamp, stack)
 }
 
-pub(super) fn resource_detail(stack: &Stack, resource: &Resource) -> pb::StackResourceDetail {
-    resource!(StackResourceDetail, resource, last_updated_timestamp, stack)
+pub(super) fn resource_detail(
+    stack: &Stack,
+    resource: &Resource,
+    metadata: Option<String>,
+) -> pb::StackResourceDetail {
+    resource!(StackResourceDetail, resource, last_updated_timestamp, stack; metadata)
 }
 
 pub(super) fn resource_summary(resource: &Resource) -> pb::StackResourceSummary {
@@ -209,6 +219,7 @@ fn change(change: &PlannedChange) -> pb::ResourceChange {
             .map(|(name, _)| (*name).to_owned())
             .collect(),
         details: properties.chain(tags).collect(),
+        ..Default::default()
     }
 }
 
@@ -222,12 +233,13 @@ fn detail(attribute: &str, name: Option<&String>, replacement: Replacement) -> p
             name: name.cloned(),
             requires_recreation: Some(recreation.to_owned()),
             path: name.map(|name| format!("/{attribute}/{name}")),
-            attribute_change_type: None,
+            ..Default::default()
         }),
         evaluation: Some(
             if replacement == Replacement::Conditional { "Dynamic" } else { "Static" }.to_owned(),
         ),
         change_source: Some("DirectModification".to_owned()),
+        causing_entity: None,
     }
 }
 
