@@ -78,8 +78,10 @@ async fn engine(ledger: &Ledger, outbox: &Outbox, handle: &Handle, image: &str, 
     });
     let tasks: Vec<_> = tasks.collect();
     let mut missing: BTreeSet<String> = tasks.iter().map(|task| task.task_id.clone()).collect();
-    let verdict =
-        ledger.accept(wire::Manifest { generation, tasks }).await.expect("the ledger stores the manifest");
+    let verdict = ledger
+        .accept(wire::Manifest { generation, tasks, ..Default::default() })
+        .await
+        .expect("the ledger stores the manifest");
     handle.apply_manifest(verdict.set.expect("the manifest has a newer generation")).await;
     while !missing.is_empty() {
         while let Some(message) = outbox.next_message() {

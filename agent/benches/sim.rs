@@ -64,7 +64,11 @@ fn manifest(agent: usize, tasks: usize) -> Down {
             ..Default::default()
         }
     };
-    Down::Manifest(wire::Manifest { generation: 1, tasks: (0..tasks).map(task).collect() })
+    Down::Manifest(wire::Manifest {
+        generation: 1,
+        tasks: (0..tasks).map(task).collect(),
+        ..Default::default()
+    })
 }
 
 async fn serve(mut peer: Peer, agent: usize, tasks: usize, go: CancellationToken, running: Arc<AtomicUsize>) {

@@ -1,7 +1,7 @@
 //! Removes stopped containers and unused images from the host once they are old enough, or earlier under disk pressure.
 //!
-//! A container is removed only if it has this instance's label and its task has ended. An image is removed only if this
-//! agent pulled it. Other containers and images are never touched, however full the disk is.
+//! A container is removed only if it has this instance's label and its task has ended and is not quarantined. An image is
+//! removed only if this agent pulled it. Other containers and images are never touched, however full the disk is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -116,7 +116,10 @@ impl Cleanup {
         let volumes = self.parts.runtime.task_volumes().await?;
         let with_files = self.tasks_with_files();
         // If the task engine has stopped, the active tasks are unknown, so nothing is safe to remove.
-        let Some(ActiveTasks { tasks: active, .. }) = self.parts.engine.active().await else { return Ok(()) };
+        let Some(ActiveTasks { tasks: mut active, quarantined, .. }) = self.parts.engine.active().await
+        else {
+            return Ok(());
+        };
         if let Some(files) = self.parts.files.clone() {
             let ended: Vec<_> = with_files.into_iter().filter(|task| !active.contains(task)).collect();
             // What is not removed now is listed again in the next pass.
@@ -128,6 +131,7 @@ impl Cleanup {
         } else {
             self.options.container_wait
         };
+        active.extend(quarantined);
         let kept = self.remove_containers(&active, wait).await?;
         for (volume, _) in volumes.iter().filter(|(_, task)| !kept.contains(*task)) {
             tolerate_failure(self.parts.runtime.remove_volume(volume).await)?;

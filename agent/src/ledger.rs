@@ -94,6 +94,8 @@ pub struct StoredRecords {
     pub generation: u64,
     /// The tasks of the manifest.
     pub tasks: Vec<wire::ManifestTask>,
+    /// The ids of the manifest's quarantined tasks.
+    pub quarantined: Vec<String>,
     /// The latest report of every task that the agent still tracks.
     pub reports: Vec<wire::TaskReport>,
     /// Images that the agent pulled.
@@ -123,6 +125,8 @@ pub trait Store: Send + Sync + 'static {
         changed: Vec<wire::ManifestTask>,
         removed: Vec<String>,
     ) -> Result<(), Error>;
+    /// Stores the ids of the quarantined tasks.
+    async fn put_quarantined(&self, task_ids: Vec<String>) -> Result<(), Error>;
     /// Stores the latest reports of tasks.
     async fn put_reports(&self, reports: Vec<Arc<wire::TaskReport>>) -> Result<(), Error>;
     /// Removes the reports of these tasks.
@@ -144,6 +148,7 @@ pub struct Ledger {
     interner: Arc<Interner>,
     store: Box<dyn Store>,
     manifest: Mutex<Arc<DesiredSet>>,
+    quarantined: Mutex<Vec<String>>,
 }
 
 /// The records of the agent's previous run, as loaded from its task ledger at startup.
@@ -199,9 +204,17 @@ impl Ledger {
             }
         };
         let instance_id = proof.id();
-        let manifest = wire::Manifest { generation: stored.generation, tasks: stored.tasks };
+        let manifest =
+            wire::Manifest { generation: stored.generation, tasks: stored.tasks, ..Default::default() };
         let set = DesiredSet::from_message(manifest, &interner);
-        let ledger = Self { instance_id, proof, interner, store, manifest: Mutex::new(Arc::new(set)) };
+        let ledger = Self {
+            instance_id,
+            proof,
+            interner,
+            store,
+            manifest: Mutex::new(Arc::new(set)),
+            quarantined: Mutex::new(stored.quarantined),
+        };
         let StoredRecords { reports, images, controllers, logs, .. } = stored;
         Ok((ledger, RestoredRecords { reports, images, controllers, logs }))
     }
@@ -230,18 +243,24 @@ impl Ledger {
         self.manifest.lock().clone()
     }
 
+    /// Returns the ids of the tasks that are killed instead of stopped, and whose containers are kept.
+    #[must_use]
+    pub fn quarantined(&self) -> Vec<String> {
+        self.quarantined.lock().clone()
+    }
+
     /// Validates a full manifest, and stores it if it is accepted.
     pub async fn accept(&self, manifest: wire::Manifest) -> Result<Verdict, Error> {
-        let generation = manifest.generation;
+        let (generation, quarantined) = (manifest.generation, manifest.quarantined_task_ids.clone());
         let judgement = rules::evaluate(&self.manifest(), manifest, &self.interner);
-        self.apply_decision(generation, judgement).await
+        self.apply_decision(generation, judgement, quarantined).await
     }
 
     /// Validates a manifest delta, and stores the resulting manifest if it is accepted.
     pub async fn accept_delta(&self, delta: wire::ManifestDelta) -> Result<Verdict, Error> {
-        let generation = delta.to_generation;
+        let (generation, quarantined) = (delta.to_generation, delta.quarantined_task_ids.clone());
         let judgement = rules::evaluate_delta(&self.manifest(), delta, &self.interner);
-        self.apply_decision(generation, judgement).await
+        self.apply_decision(generation, judgement, quarantined).await
     }
 
     /// Stores task reports. Call this before sending them.
@@ -275,7 +294,18 @@ impl Ledger {
         self.store.put_logs(changed, gone).await
     }
 
-    async fn apply_decision(&self, generation: u64, decision: Decision) -> Result<Verdict, Error> {
+    async fn apply_decision(
+        &self,
+        generation: u64,
+        decision: Decision,
+        quarantined: Vec<String>,
+    ) -> Result<Verdict, Error> {
+        if matches!(decision, Decision::Accepted { .. } | Decision::Unchanged)
+            && quarantined != self.quarantined()
+        {
+            self.store.put_quarantined(quarantined.clone()).await?;
+            *self.quarantined.lock() = quarantined;
+        }
         let (verdict, reason, set) = match decision {
             Decision::Accepted { set, changed, removed } => {
                 self.store.put_manifest(generation, changed, removed).await?;

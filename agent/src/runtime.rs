@@ -428,6 +428,8 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     /// Signals a container to stop, kills it after the timeout, and waits until it has exited. `None` uses the
     /// container's own stop timeout.
     async fn stop(&self, runtime_id: &str, timeout: Option<Duration>) -> Result<(), Error>;
+    /// Sends SIGKILL to a container, without its stop signal.
+    async fn kill(&self, runtime_id: &str) -> Result<(), Error>;
     /// Pauses a running container. Succeeds if it is already paused.
     async fn pause(&self, _runtime_id: &str) -> Result<(), Error> {
         Err(Error::Rejected("this runtime cannot pause containers".to_owned()))

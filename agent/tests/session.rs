@@ -94,7 +94,7 @@ fn task(id: &str, image: &str) -> wire::ManifestTask {
 }
 
 fn manifest(generation: u64, tasks: Vec<wire::ManifestTask>) -> Down {
-    Down::Manifest(wire::Manifest { generation, tasks })
+    Down::Manifest(wire::Manifest { generation, tasks, ..Default::default() })
 }
 
 async fn until<T>(peer: &mut Peer, wanted: impl Fn(Up) -> Option<T>) -> T {

@@ -128,6 +128,8 @@ pub enum Command {
     RecordRefusal(Box<RecordPlacementFailure>),
     /// Records whether a service is down. Proposed by the outage planner.
     RecordAvailability(Box<RecordAvailability>),
+    /// Changes the setting or the records of quarantine.
+    Quarantine(crate::ecs::quarantine::Command),
     /// Stops a service deployment.
     StopServiceDeployment(StopServiceDeployment),
     /// Resolves a lifecycle hook that is waiting for a user's decision.

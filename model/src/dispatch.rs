@@ -108,6 +108,7 @@ impl Context<'_> {
             Command::DeleteAttributes(deletes) => container_instance::delete_attributes(self, deletes),
             Command::ReportTasks { instance, reports } => report::report(self, *instance, reports),
             Command::Forget(forget) => purge::purge(self, forget),
+            Command::Quarantine(command) => crate::ecs::apply::quarantine::apply(self, command),
             Command::RecordAvailability(record) => service::record_availability(self, record),
             Command::RecordRefusal(record) => service::record_placement_failure(self, record),
             Command::StopServiceDeployment(stop) => rollout::stop(self, stop),

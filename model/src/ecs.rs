@@ -19,6 +19,7 @@ pub mod lease;
 pub mod limits;
 pub mod placement;
 pub mod plan;
+pub mod quarantine;
 pub mod quota;
 pub mod resource;
 pub mod service;

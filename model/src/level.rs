@@ -167,6 +167,7 @@ impl Command {
             Self::Acm(command) if command.needs_private_ca_level() => crate::route53::LEVEL,
             Self::Access(crate::access::Command::Restrict(_)) => crate::access::grace::LEVEL,
             Self::Access(_) => crate::access::LEVEL,
+            Self::Quarantine(_) => crate::ecs::quarantine::LEVEL,
             Self::RecordAvailability(_) => crate::ecs::service::availability::LEVEL,
             Self::UpdateQuota(_) => crate::ecs::quota::LEVEL,
             Self::SetInstanceHealth(..) => 12,

@@ -75,6 +75,8 @@ pub struct State {
     /// A quota outlives its cluster, because the cluster's own administrator may delete and recreate that.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) quotas: OrdMap<ClusterName, ClusterQuota>,
+    #[serde(default, skip_serializing_if = "crate::ecs::quarantine::Tables::is_empty")]
+    pub(crate) quarantine: crate::ecs::quarantine::Tables,
     pub(crate) families: OrdMap<Family, u32>,
     pub(crate) task_definitions: OrdMap<TaskDefinitionKey, Arc<TaskDefinition>>,
     pub(crate) services: OrdMap<ServiceKey, Arc<Service>>,
@@ -177,6 +179,7 @@ impl State {
         let Self {
             clusters,
             quotas,
+            quarantine,
             families,
             instances,
             capacity_providers,
@@ -222,6 +225,7 @@ impl State {
         } = self;
         clusters.is_empty()
             && quotas.is_empty()
+            && quarantine.is_empty()
             && families.is_empty()
             && instances.is_empty()
             && capacity_providers.is_empty()

@@ -109,7 +109,11 @@ impl Host {
             task_definition: Some(definition),
             ..Default::default()
         };
-        let verdict = self.ledger.accept(wire::Manifest { generation, tasks: vec![task] }).await.unwrap();
+        let verdict = self
+            .ledger
+            .accept(wire::Manifest { generation, tasks: vec![task], ..Default::default() })
+            .await
+            .unwrap();
         self.engine.apply_manifest(verdict.set.unwrap()).await;
         pass(Duration::from_secs(1)).await;
     }
@@ -144,6 +148,21 @@ async fn a_stopped_container_is_removed_after_the_cleanup_wait() {
     pass(Duration::from_secs(3 * 60 * 60)).await;
     host.cleanup.run_once().await.unwrap();
     assert_eq!(host.containers().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quarantined_container_is_kept_until_it_is_released() {
+    let mut host = host(Options::default()).await;
+    host.run(1, "sim/exit:0").await;
+    pass(Duration::from_secs(3 * 60 * 60)).await;
+    // The second manifest is outdated.
+    for (generation, quarantined_task_ids, left) in
+        [(3, vec!["task-1".to_owned()], 1), (2, vec![], 1), (4, vec![], 0)]
+    {
+        host.ledger.accept(wire::Manifest { generation, quarantined_task_ids, tasks: vec![] }).await.unwrap();
+        host.cleanup.run_once().await.unwrap();
+        assert_eq!(host.containers().await, left, "{generation}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

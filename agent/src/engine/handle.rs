@@ -55,6 +55,8 @@ pub struct ActiveTasks {
     /// The images of the tasks' containers. This includes containers that are not created yet, because one may wait
     /// hours for a dependency.
     pub images: BTreeSet<String>,
+    /// The ids of the quarantined tasks, whose containers are kept after they have finished.
+    pub quarantined: Vec<String>,
 }
 
 pub(super) enum Message {
@@ -165,7 +167,7 @@ impl Handle {
 impl EventLoop {
     /// Returns the tasks and images that cleanup must not remove.
     pub(super) fn active(&self) -> ActiveTasks {
-        let mut active = ActiveTasks::default();
+        let mut active = ActiveTasks { quarantined: self.ledger.quarantined(), ..ActiveTasks::default() };
         for (id, task) in self.tasks.iter().filter(|(_, task)| !task.is_finished()) {
             active.tasks.insert(id.clone());
             let containers = task.desired().definition.containers.iter().enumerate();

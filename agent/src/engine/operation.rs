@@ -293,6 +293,9 @@ impl Operator {
                     .and_then(|labels| logs::Options::from_labels(&labels, &runtime_id));
                 subject.start(task.desired().clone(), runtime_id, ports, log, permit).boxed()
             }
+            Action::Stop if self.ledger.quarantined().contains(&subject.id) => {
+                self.clone().kill(container.runtime_id.clone()?).boxed()
+            }
             Action::Stop => {
                 // A task that is not in the manifest may have only a placeholder definition, so use the stop timeout
                 // that is set on its container instead.
@@ -421,6 +424,13 @@ impl Operator {
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
+    }
+
+    /// Ends a container without a stop signal, on which it could destroy evidence.
+    async fn kill(self: Arc<Self>, runtime_id: String) -> Outcome {
+        // It may have exited already. After any other failure, `stop` ends it.
+        let _ = self.runtime.kill(&runtime_id).await;
+        self.stop(runtime_id, Some(Duration::ZERO)).await
     }
 
     /// Retries `call` with backoff for as long as the container runtime is unavailable.

@@ -24,6 +24,7 @@ const CACHE_BYTES: u64 = 4 << 20;
 const GENERATION: &[u8] = b"\0generation";
 const PROOF: &[u8] = b"proof";
 const CONTROLLERS: &[u8] = b"controllers";
+const QUARANTINED: &[u8] = b"quarantined";
 
 /// Stores the agent's task ledger in a directory on disk.
 #[derive(Clone)]
@@ -182,6 +183,14 @@ impl Store for DiskStore {
         .await
     }
 
+    async fn put_quarantined(&self, task_ids: Vec<String>) -> Result<(), Error> {
+        self.change("the quarantined tasks", move |inner| {
+            inner.instance.insert(QUARANTINED, serde_json::to_vec(&task_ids)?)?;
+            Ok(())
+        })
+        .await
+    }
+
     async fn put_controllers(&self, addresses: Vec<String>) -> Result<(), Error> {
         self.change("the controller addresses", move |inner| {
             inner.instance.insert(CONTROLLERS, serde_json::to_vec(&addresses)?)?;
@@ -224,6 +233,9 @@ impl Inner {
         let mut stored = StoredRecords::default();
         if let Some(proof) = self.instance.get(PROOF)? {
             stored.proof = String::from_utf8(proof.to_vec())?;
+        }
+        if let Some(task_ids) = self.instance.get(QUARANTINED)? {
+            stored.quarantined = serde_json::from_slice(&task_ids)?;
         }
         if let Some(addresses) = self.instance.get(CONTROLLERS)? {
             stored.controllers = serde_json::from_slice(&addresses)?;

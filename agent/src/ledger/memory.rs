@@ -30,6 +30,7 @@ struct Records {
     reports: BTreeMap<String, wire::TaskReport>,
     images: BTreeMap<String, PulledImage>,
     controllers: Vec<String>,
+    quarantined: Vec<String>,
     logs: BTreeMap<String, LogProgress>,
 }
 
@@ -65,6 +66,10 @@ impl Store for NullStore {
         Ok(())
     }
 
+    async fn put_quarantined(&self, _: Vec<String>) -> Result<(), Error> {
+        Ok(())
+    }
+
     async fn put_controllers(&self, _: Vec<String>) -> Result<(), Error> {
         Ok(())
     }
@@ -87,6 +92,7 @@ impl Store for MemoryStore {
             reports: records.reports.values().cloned().collect(),
             images: records.images.values().cloned().collect(),
             controllers: records.controllers.clone(),
+            quarantined: records.quarantined.clone(),
             logs: records.logs.values().cloned().collect(),
         })
     }
@@ -127,6 +133,11 @@ impl Store for MemoryStore {
 
     async fn remove_image(&self, reference: &str) -> Result<(), Error> {
         self.records.lock().images.remove(reference);
+        Ok(())
+    }
+
+    async fn put_quarantined(&self, task_ids: Vec<String>) -> Result<(), Error> {
+        self.records.lock().quarantined = task_ids;
         Ok(())
     }
 

@@ -10,11 +10,12 @@ fn task(id: &str) -> wire::ManifestTask {
 }
 
 fn manifest(generation: u64, ids: &[&str]) -> wire::Manifest {
-    wire::Manifest { generation, tasks: ids.iter().map(|id| task(id)).collect() }
+    wire::Manifest { generation, tasks: ids.iter().map(|id| task(id)).collect(), ..Default::default() }
 }
 
 fn delta(from: u64, to: u64, added: &[&str], removed: &[&str]) -> wire::ManifestDelta {
     wire::ManifestDelta {
+        quarantined_task_ids: Vec::new(),
         from_generation: from,
         to_generation: to,
         tasks: added.iter().map(|id| task(id)).collect(),
@@ -63,7 +64,7 @@ async fn a_delta_is_accepted_only_from_the_ledgers_generation() {
 async fn a_manifest_with_too_many_tasks_is_rejected() {
     let (ledger, _) = open(MemoryStore::default()).await;
     let tasks = (0..=crate::limits::TASKS_PER_INSTANCE).map(|at| task(&at.to_string())).collect();
-    let too_many = wire::Manifest { generation: 1, tasks };
+    let too_many = wire::Manifest { generation: 1, tasks, ..Default::default() };
     assert_eq!(verdict(&ledger.accept(too_many).await.unwrap()), (Refused, false));
 }
 

@@ -14,7 +14,9 @@ use async_trait::async_trait;
 use berth_model::core::mask::Mask;
 use berth_process::clock::Clock;
 use berth_proto::agent::v1::RegistryCredentials;
-use bollard::query_parameters::{ListContainersOptions, RemoveContainerOptions, StopContainerOptions};
+use bollard::query_parameters::{
+    KillContainerOptions, ListContainersOptions, RemoveContainerOptions, StopContainerOptions,
+};
 use bollard::{Docker as Client, models};
 use futures::FutureExt as _;
 use futures::stream::BoxStream;
@@ -351,6 +353,14 @@ impl Runtime for Docker {
         let seconds = timeout.map(|timeout| i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX));
         let options = StopContainerOptions { t: seconds, ..Default::default() };
         client.stop_container(runtime_id, Some(options)).await.map_err(to_runtime_error)
+    }
+
+    async fn kill(&self, runtime_id: &str) -> Result<(), Error> {
+        self.client()
+            .await?
+            .kill_container(runtime_id, None::<KillContainerOptions>)
+            .await
+            .map_err(to_runtime_error)
     }
 
     async fn pause(&self, runtime_id: &str) -> Result<(), Error> {

@@ -295,6 +295,10 @@ impl Runtime for Sim {
         Ok(())
     }
 
+    async fn kill(&self, runtime_id: &str) -> Result<(), Error> {
+        self.stop(runtime_id, Some(Duration::ZERO)).await
+    }
+
     async fn remove(&self, runtime_id: &str) -> Result<(), Error> {
         let mut state = self.lock_if_available()?;
         if let Some(container) = state.containers.remove(runtime_id) {

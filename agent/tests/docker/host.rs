@@ -162,7 +162,11 @@ impl Host {
 
     async fn send(&mut self) {
         let generation = self.ledger.manifest().generation + 1;
-        let manifest = wire::Manifest { generation, tasks: self.tasks.values().cloned().collect() };
+        let manifest = wire::Manifest {
+            generation,
+            tasks: self.tasks.values().cloned().collect(),
+            ..Default::default()
+        };
         let verdict = self.ledger.accept(manifest).await.expect("the in-memory ledger stores the manifest");
         self.engine.apply_manifest(verdict.set.expect("the manifest has a newer generation")).await;
     }

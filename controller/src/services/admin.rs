@@ -28,6 +28,7 @@ mod load;
 mod login;
 mod logs;
 mod permissions;
+mod quarantine;
 mod reconcile;
 mod security_groups;
 mod usage;

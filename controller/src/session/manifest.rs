@@ -28,6 +28,7 @@ impl SentManifest {
         self.tasks = desired(state, instance);
         pb::Manifest {
             generation: self.generation,
+            quarantined_task_ids: state.quarantine().task_ids_on(instance),
             tasks: state
                 .tasks_on(instance)
                 .filter(|task| task.is_on_manifest())
@@ -47,6 +48,7 @@ impl SentManifest {
         let delta = pb::ManifestDelta {
             from_generation: self.generation,
             to_generation: generation,
+            quarantined_task_ids: state.quarantine().task_ids_on(instance),
             tasks: state
                 .tasks_on(instance)
                 .filter(|task| task.is_on_manifest())

@@ -15,6 +15,7 @@ pub(crate) mod container_instance;
 pub(crate) mod daemon;
 pub(crate) mod gateway;
 pub(crate) mod purge;
+pub(crate) mod quarantine;
 pub(crate) mod queue;
 pub(crate) mod report;
 mod restart;

@@ -116,3 +116,15 @@ pub const DOMAINS_PER_REQUEST: usize = 20;
 
 /// The maximum number of gateways associated with one cluster. Source: ECS API, `AssociateGatewayWithCluster`.
 pub const GATEWAYS_PER_CLUSTER: usize = 5;
+
+/// The most tasks of one service that are quarantined within an hour; for more, the quarantine is declined.
+pub const QUARANTINES_PER_HOUR: usize = 3;
+
+/// The most quarantine records of stopped tasks in one task group; the oldest are released.
+pub const QUARANTINES_PER_GROUP: usize = 10;
+
+/// The most quarantine records of stopped tasks in a region; the oldest are released.
+pub const QUARANTINES: usize = 200;
+
+/// The number of days after which a quarantined task is released.
+pub const QUARANTINE_DAYS: u64 = 7;

@@ -15,6 +15,7 @@ pub mod fit;
 pub mod gpu;
 pub(crate) mod launch;
 pub mod name;
+pub(crate) mod quarantine;
 pub mod task_count;
 
 // === impl State ===

@@ -50,7 +50,7 @@ fn containers_without_a_task_label_are_ignored() {
 #[test]
 fn a_manifest_task_without_containers_starts_from_scratch() {
     let message = wire::ManifestTask { task_id: "t".to_owned(), desired_status: 1, ..Default::default() };
-    let manifest = wire::Manifest { generation: 1, tasks: vec![message] };
+    let manifest = wire::Manifest { generation: 1, tasks: vec![message], ..Default::default() };
     let set = DesiredSet::from_message(manifest, &Interner::default());
     let tasks = adopt(&set, &[], &[], 10);
     assert_eq!(tasks["t"].manifest_status(), ManifestStatus::InManifest);

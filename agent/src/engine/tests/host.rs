@@ -182,8 +182,11 @@ impl RunningEngine {
 
     async fn send(&mut self) {
         self.generation += 1;
-        let manifest =
-            wire::Manifest { generation: self.generation, tasks: self.tasks.values().cloned().collect() };
+        let manifest = wire::Manifest {
+            generation: self.generation,
+            tasks: self.tasks.values().cloned().collect(),
+            ..Default::default()
+        };
         let verdict = self.ledger.accept(manifest).await.expect("an in-memory ledger stores every manifest");
         self.engine.apply_manifest(verdict.set.expect("the manifest has a newer generation")).await;
     }

@@ -242,6 +242,7 @@ fn check_claims(claims: &Claims, view: &View, now: Timestamp) -> Result<(), Erro
 fn check_running(task: &TaskRole, view: &View) -> Result<(), Error> {
     let region = view.in_region(task.region.as_deref().map(Region::new).as_ref());
     let found = task.task_id.parse().ok().and_then(|id| region.task(id));
+    let found = found.filter(|it| !region.quarantine().is_quarantined(it.id));
     // A revoked host still holds the credentials of its tasks, so revoking the host invalidates them too.
     let is_running = found.is_some_and(|it| !it.is_stopped() && !view.hosts().is_revoked(it.instance));
     if is_running { Ok(()) } else { Err(Unauthenticated::SessionExpired.into()) }

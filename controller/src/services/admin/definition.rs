@@ -16,10 +16,11 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::admin_server::AdminServer,
         pb::logins_server::LoginsServer,
         pb::federation_server::FederationServer,
+        pb::quarantines_server::QuarantinesServer,
         pb::domains_server::DomainsServer
     ],
     permissions: super::permissions::declare,
-    reconcilers: &[reconcile::start_reaper],
+    reconcilers: &[reconcile::start_reaper, reconcile::start_quarantine],
     jobs: &[job::start::<super::blob_sweep::BlobSweep>, job::start::<super::login::refresh::Refresh>],
 };
 
@@ -46,6 +47,9 @@ request_scope! {
 request_scope! {
     region:
     WhoAmIRequest,
+    DescribeQuarantineRequest,
+    UpdateQuarantineRequest,
+    ReleaseQuarantinedTaskRequest,
     CreateSecurityGroupRequest,
     ChangeSecurityGroupRequest,
     DescribeSecurityGroupsRequest,

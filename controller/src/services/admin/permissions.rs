@@ -45,6 +45,8 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.any_caller(&["Logout"]);
     operations.administrator(&["DescribeLoginProvider", "UpdateLoginProvider", "DeleteLoginProvider"]);
     operations.administrator(&["ListLoginSessions", "RevokeLoginSessions"]);
+    operations.any_resource(&["DescribeQuarantine"]);
+    operations.administrator(&["UpdateQuarantine", "ReleaseQuarantinedTask"]);
     security_groups(operations);
     domains(operations);
 }

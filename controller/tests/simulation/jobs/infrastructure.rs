@@ -25,12 +25,13 @@ pub(super) const FAULTY_DRIVER: &str = "faulty";
 const KEYED_JOBS: [&str; 5] = ["acme-certificate", "machine", "machine-driver", "volume", "volume-cleanup"];
 
 /// The reconcilers. Their planners are pure functions, and `process::reconcile` tests how a failing one is quarantined.
-const PLANNERS: [&str; 17] = [
+const PLANNERS: [&str; 18] = [
     "service",
     "queue",
     "instance",
     "drain",
     "outage",
+    "quarantine",
     "traffic",
     "address",
     "autoscaling",

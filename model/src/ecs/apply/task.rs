@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{rollout, service};
+use super::{quarantine, rollout, service};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::command::{Outcome, RejectedTask, Rejection, Reply};
 use crate::core::error::{ApiError, Exception};
@@ -242,6 +242,7 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
         if context.state.task(*id).filter(stops).is_none() {
             continue;
         }
+        let reason = quarantine::on_stop(context, *id).unwrap_or_else(|| Arc::clone(&reason));
         let Some(task) = context.state.tasks.get_mut(id) else { continue };
         let task = Arc::make_mut(task);
         let why = Stop { code: stop.code, reason: Arc::clone(&reason), at: context.now };

@@ -52,6 +52,7 @@ mod inventory;
 pub mod outage;
 mod place;
 mod placement_failure;
+pub mod quarantine;
 mod quota;
 mod rollout;
 mod routing;

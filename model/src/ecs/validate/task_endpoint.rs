@@ -9,14 +9,16 @@ use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::state::State;
 
-/// Finds a task and its definition. Returns an error if the task has stopped or is not on `container_instance`.
+/// Finds a task and its definition. Returns an error if the task has stopped, is quarantined or is not on
+/// `container_instance`.
 pub fn find<'a>(
     container_instance: &str,
     task: &str,
     view: &'a State,
 ) -> Result<(&'a Arc<Task>, &'a Arc<TaskDefinition>), ApiError> {
     let found = find_including_stopped(container_instance, task, view)?;
-    if found.0.is_stopped() { Err(missing(container_instance, task)) } else { Ok(found) }
+    let has_ended = found.0.is_stopped() || view.quarantine().is_quarantined(found.0.id);
+    if has_ended { Err(missing(container_instance, task)) } else { Ok(found) }
 }
 
 /// Finds a task and its definition, even if the task has stopped. Returns an error if it was not placed on

@@ -14,6 +14,7 @@ use crate::ecs::plan::scale_in::TaskCondition;
 use crate::ecs::service::{Deployment, STABLE_RUN, Service};
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 use crate::ecs::task_definition::TaskDefinition;
+use crate::ecs::view::quarantine;
 use crate::plan::Policy;
 use crate::state::{EndedResource, State};
 
@@ -160,6 +161,7 @@ impl<'a> Inventory<'a> {
             _ if deployment != primary.id => Disposition::Old,
             _ if is_on_draining || self.replaced.contains(&task.id) => Disposition::Draining,
             Readiness::Unhealthy => Disposition::Unhealthy,
+            _ if quarantine::is_replaced(view, service, task) => Disposition::Draining,
             Readiness::Pending | Readiness::Warming | Readiness::Healthy => Disposition::Current,
         };
         self.crashed +=

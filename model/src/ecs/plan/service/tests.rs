@@ -28,6 +28,7 @@ mod lost;
 mod outage;
 mod platforms;
 mod providers;
+mod quarantine;
 mod quota;
 mod restart;
 mod rollback;
