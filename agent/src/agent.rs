@@ -209,6 +209,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         network.announce_tasks_to(names.clone());
     }
     if let Some(network) = &network {
+        host.capabilities.extend(network.has_ipv6().then(|| berth_model::ec2::ipv6::CAPABILITY.to_owned()));
         network.trust(&options.trusted_networks);
         host.capabilities.extend([TASK_ENI, VPC_CAPABILITY, SHARED].map(str::to_owned));
         host.capabilities.push(berth_model::ecs::host_port::CAPABILITY.to_owned());

@@ -43,6 +43,7 @@ mod firewall;
 mod firewalld;
 mod fleet;
 mod host_ports;
+mod ipv6;
 mod kernel;
 mod link;
 mod lock;
@@ -84,6 +85,7 @@ pub struct Network {
     wanted: Notify,
     /// The MTU of the network between the hosts, if the operator set it.
     mtu: Option<u32>,
+    has_ipv6: bool,
     /// This host's WireGuard public key, or the reason why it cannot use WireGuard.
     public_key: Result<PublicKey, String>,
     /// The connection to the kernel. The lock serialises all changes to the kernel's network state.
@@ -158,6 +160,7 @@ impl Network {
             aliases: watch::Sender::default(),
             wanted: Notify::new(),
             mtu: None,
+            has_ipv6: ipv6::sysctl::is_enabled(),
             public_key,
             kernel: tokio::sync::Mutex::new(kernel),
             probes: probe::Probes::default(),
@@ -279,6 +282,7 @@ impl Network {
         let mut kernel = self.kernel.lock().await;
         let observed = kernel.observe().await?;
         let (wanted, filter) = self.wanted(&observed);
+        let ipv6_script = wanted.ipv6.is_some().then(|| filter.ipv6_script());
         self.probes.choose_targets(&wanted, &observed);
         let hidden = wanted.tasks.iter().filter(|task| wanted.hidden.contains(&task.address));
         let mut failures = Vec::from_iter(hidden.map(|task| Failure {
@@ -295,6 +299,7 @@ impl Network {
                     .push(Failure { link: Some(step.link().to_owned()), text: format!("{step:?}: {error}") });
             }
         }
+        failures.extend(kernel.apply_ipv6(&wanted, &observed, ipv6_script).await);
         if failures.iter().all(|failure| failure.link.is_some()) {
             self.state.lock().host_ports.route_loopback();
         }
@@ -308,10 +313,7 @@ impl Network {
         state.reserve(observed, fleet.as_deref());
         // Skip tasks that are being released: their links disappear with their namespaces and must not be recreated.
         let process = |id: &str| self.pauses.holder(id)?.pid;
-        let links = state
-            .members
-            .iter()
-            .filter_map(|(id, member)| Some(TaskLink::new(id, member.address, process(id)?)));
+        let links = state.members.iter().filter_map(|(id, member)| Some(member.link(id, process(id)?)));
         // A task whose pause process has exited has lost its network. The task engine is notified of the exit, and
         // there is nothing to repair.
         let tasks: Vec<TaskLink> = links.filter(TaskLink::has_namespace).collect();
@@ -334,6 +336,7 @@ impl Network {
         filter.perimeter =
             fleet.as_deref().map(|fleet| Perimeter::new(fleet, &state.reserved, &state.trusted));
         let wanted = plan::Desired {
+            ipv6: self.ipv6_routes(&state, fleet.as_deref()),
             tasks,
             routed: fleet.as_ref().map(|fleet| fleet.vpcs.routes(&state.reserved)).unwrap_or_default(),
             hidden: state
@@ -463,6 +466,7 @@ pub(crate) async fn remove_all() -> Result<(), String> {
     for step in plan::plan(&nothing, &observed) {
         kernel.apply(&step, &observed).await?;
     }
+    kernel.remove_ipv6().await?;
     kernel.firewall.remove().await?;
     firewalld::remove().await;
     shutdown.trigger();

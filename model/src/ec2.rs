@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub mod image;
 pub mod instance_type;
+pub mod ipv6;
 pub mod launch_template;
 pub mod limits;
 pub mod network;

@@ -6,6 +6,7 @@
 mod build;
 mod evaluate;
 mod graph;
+mod ipv6;
 mod logic;
 mod loops;
 mod strings;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use berth_model::ec2::ipv6;
 use berth_model::ec2::network::{format_mac_address, host_name, mac_address_for};
 use berth_model::ecs::task::step::{Health, Stage};
 use berth_proto::AwsName as _;
@@ -123,7 +124,7 @@ impl Server {
             task.desired.interface.as_ref().filter(|interface| interface.address == task.report.address);
         let block = subnet.map(|interface| interface.subnet_cidr.clone());
         let block = block.or_else(|| self.parts.network.as_ref()?.block());
-        Some(json!([{
+        let mut network = json!({
             "NetworkMode": "awsvpc",
             "IPv4Addresses": [address],
             "AttachmentIndex": 0,
@@ -131,7 +132,14 @@ impl Server {
             "IPv4SubnetCIDRBlock": block,
             "PrivateDNSName": host_name(address),
             "SubnetGatewayIpv4Address": format!("{GATEWAY}/32"),
-        }]))
+        });
+        if let Some(cidr) =
+            task.desired.interface.as_ref().and_then(|interface| interface.ipv6_cidr.parse().ok())
+        {
+            network["IPv6Addresses"] = json!([ipv6::address(cidr, address)]);
+            network["IPv6SubnetCIDRBlock"] = json!(format!("{cidr}"));
+        }
+        Some(json!([network]))
     }
 
     /// Returns the metadata document of the task's container at index `at`.

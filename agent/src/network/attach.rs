@@ -64,7 +64,7 @@ impl Network {
     ) -> Vec<link::TaskLink> {
         let starting = state.members.iter().filter(|(id, it)| !it.is_attached && !self.pauses.has_ended(id));
         let mut all = links.to_vec();
-        all.extend(starting.map(|(id, member)| link::TaskLink::new(id, member.address, 0)));
+        all.extend(starting.map(|(id, member)| member.link(id, 0)));
         all.sort_by(|one, other| one.name.cmp(&other.name));
         all.dedup_by(|one, other| one.name == other.name);
         all

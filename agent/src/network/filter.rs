@@ -23,6 +23,7 @@ use super::virtual_ip::VirtualIps;
 use super::vpc::Reserved;
 use crate::endpoint::ADDRESS as ENDPOINT;
 
+mod ipv6;
 mod isolation;
 mod own_host;
 mod published;
@@ -41,6 +42,7 @@ pub(super) struct Filter {
     groups: BTreeMap<String, Group>,
     pub(super) virtual_ips: VirtualIps,
     isolation: Isolation,
+    ipv6: ipv6::Inputs,
     /// The rules against outsiders, which have a table of their own. `None` until a controller has sent the peers.
     pub(super) perimeter: Option<Perimeter>,
 }
@@ -139,6 +141,7 @@ impl Filter {
             tasks,
             groups,
             isolation,
+            ipv6: ipv6::Inputs::new(&attached, fleet),
             virtual_ips: VirtualIps::default(),
             perimeter: None,
         }
@@ -295,6 +298,7 @@ fn conditions(rule: &Rule, address: &str) -> String {
     let end = match &rule.remote {
         Remote::Addresses(block) if block.prefix() == 0 => String::new(),
         Remote::Addresses(block) => format!("ip {address} {block} "),
+        Remote::Ipv6(block) => format!("ip6 {address} {block} "),
         Remote::Group(id) => format!("ip {address} @{} ", set_name(id)),
         Remote::Set(name) => format!("ip {address} @{name} "),
     };
@@ -309,10 +313,11 @@ fn traffic(rule: &Rule) -> String {
         (Some(protocol), Some((from, to))) if from == to => format!("{protocol} dport {from} "),
         (Some(protocol), Some((from, to))) => format!("{protocol} dport {from}-{to} "),
     };
+    let name = rule.protocol.unwrap_or("icmp");
     let icmp = match rule.icmp {
         None => String::new(),
-        Some((kind, None)) => format!("icmp type {kind} "),
-        Some((kind, Some(code))) => format!("icmp type {kind} icmp code {code} "),
+        Some((kind, None)) => format!("{name} type {kind} "),
+        Some((kind, Some(code))) => format!("{name} type {kind} {name} code {code} "),
     };
     kind + &icmp
 }
@@ -320,7 +325,7 @@ fn traffic(rule: &Rule) -> String {
 fn named_group(rule: &Rule) -> Option<&String> {
     match &rule.remote {
         Remote::Group(id) => Some(id),
-        Remote::Addresses(_) | Remote::Set(_) => None,
+        Remote::Addresses(_) | Remote::Ipv6(_) | Remote::Set(_) => None,
     }
 }
 
@@ -358,7 +363,7 @@ mod tests {
                 rule(Some("icmp"), None, Remote::Group("sg-2".to_owned())),
             ],
             egress: vec![rule(None, None, anywhere())],
-            members: Vec::new(),
+            ..Group::default()
         };
         let members = vec!["100.64.9.1".parse().unwrap()];
         let client = Group { name: "client".to_owned(), members, ..Group::default() };

@@ -15,11 +15,22 @@ const CHAINS: [&str; 2] = ["DOCKER-USER", "FORWARD"];
 /// The iptables options that match traffic from tasks and traffic to tasks.
 const SIDES: [&str; 2] = ["-i", "-o"];
 
+/// The name of an address family in nftables, and its iptables program.
+#[derive(Clone, Copy)]
+struct Family {
+    nft: &'static str,
+    iptables: &'static str,
+}
+
+const IPV4: Family = Family { nft: "ip", iptables: "iptables" };
+const IPV6: Family = Family { nft: "ip6", iptables: "ip6tables" };
+
 /// Applies the firewall rules for tasks, and remembers what it applied last.
 #[derive(Debug, Default)]
 pub(super) struct Firewall {
     filter: Table,
     perimeter: Table,
+    ipv6: Table,
     /// The filter of the last call of [`Self::apply`], if that succeeded.
     applied: Option<Filter>,
 }
@@ -66,20 +77,20 @@ impl Firewall {
             return self.remove().await;
         }
         // The perimeter comes first, because it limits what the iptables rules accept.
-        self.perimeter.apply(perimeter::TABLE, outer.script()).await?;
+        self.perimeter.apply(IPV4, perimeter::TABLE, outer.script()).await?;
         if filter.is_empty() {
             return self.remove_filter().await;
         }
-        self.filter.apply(TABLE, filter.script()).await?;
+        self.filter.apply(IPV4, TABLE, filter.script()).await?;
         enable_forwarding()?;
-        accept_in_iptables().await
+        accept_in_iptables(IPV4).await
     }
 
     /// Removes Berth's nftables tables and iptables rules, if they exist.
     pub(super) async fn remove(&mut self) -> Result<(), String> {
         self.applied = None;
         self.remove_filter().await?;
-        self.perimeter.remove(perimeter::TABLE).await
+        self.perimeter.remove(IPV4, perimeter::TABLE).await
     }
 
     async fn remove_filter(&mut self) -> Result<(), String> {
@@ -88,21 +99,34 @@ impl Firewall {
         }
         // Remove the iptables rules even if the nftables table is missing, because deleting the table leaves them
         // behind.
-        for chain in CHAINS {
-            for side in SIDES {
-                // Delete every copy of the rule.
-                while iptables("-D", chain, side).await.is_ok() {}
-            }
+        remove_from_iptables(IPV4).await;
+        self.filter.remove(IPV4, TABLE).await
+    }
+
+    pub(super) async fn apply_ipv6(&mut self, script: String) -> Result<(), String> {
+        self.ipv6.apply(IPV6, TABLE, script).await?;
+        accept_in_iptables(IPV6).await
+    }
+
+    /// Returns whether this process or an earlier one has set up IPv6. The kernel is asked only once.
+    pub(super) async fn has_ipv6(&mut self) -> bool {
+        if self.ipv6 == Table::Unknown && list(IPV6, TABLE).await.is_none() {
+            self.ipv6 = Table::Removed;
         }
-        self.filter.remove(TABLE).await
+        self.ipv6 != Table::Removed
+    }
+
+    pub(super) async fn remove_ipv6(&mut self) -> Result<(), String> {
+        remove_from_iptables(IPV6).await;
+        self.ipv6.remove(IPV6, TABLE).await
     }
 }
 
 // === impl Table ===
 
 impl Table {
-    async fn apply(&mut self, name: &str, wanted: String) -> Result<(), String> {
-        let found = list(name).await;
+    async fn apply(&mut self, family: Family, name: &str, wanted: String) -> Result<(), String> {
+        let found = list(family, name).await;
         let is_repair = match &*self {
             Self::Applied { script, listing } if *script == wanted => {
                 if found.as_ref() == Some(listing) {
@@ -114,7 +138,8 @@ impl Table {
         };
         *self = Self::Unknown;
         run("nft", &["-f", "-"], &wanted).await?;
-        let listing = list(name).await.ok_or("the nftables table disappeared right after it was created")?;
+        let listing =
+            list(family, name).await.ok_or("the nftables table disappeared right after it was created")?;
         *self = Self::Applied { script: wanted, listing };
         if is_repair {
             tracing::info!(
@@ -125,9 +150,9 @@ impl Table {
         Ok(())
     }
 
-    async fn remove(&mut self, name: &str) -> Result<(), String> {
-        if *self != Self::Removed && list(name).await.is_some() {
-            run("nft", &["delete", "table", "ip", name], "").await?;
+    async fn remove(&mut self, family: Family, name: &str) -> Result<(), String> {
+        if *self != Self::Removed && list(family, name).await.is_some() {
+            run("nft", &["delete", "table", family.nft, name], "").await?;
         }
         *self = Self::Removed;
         Ok(())
@@ -135,8 +160,8 @@ impl Table {
 }
 
 /// Returns the current listing of an nftables table, or `None` if it does not exist.
-async fn list(name: &str) -> Option<String> {
-    run("nft", &["-s", "list", "table", "ip", name], "").await.ok()
+async fn list(family: Family, name: &str) -> Option<String> {
+    run("nft", &["-s", "list", "table", family.nft, name], "").await.ok()
 }
 
 fn enable_forwarding() -> Result<(), String> {
@@ -148,23 +173,34 @@ fn enable_forwarding() -> Result<(), String> {
 }
 
 /// Adds iptables rules that accept task traffic ahead of Docker's rules. Does nothing if iptables is not installed.
-async fn accept_in_iptables() -> Result<(), String> {
-    if run("iptables", &["--version"], "").await.is_err() {
+async fn accept_in_iptables(family: Family) -> Result<(), String> {
+    if run(family.iptables, &["--version"], "").await.is_err() {
         return Ok(());
     }
     for side in SIDES {
         let [first, second] = CHAINS;
-        if iptables("-C", first, side).await.is_ok() || iptables("-I", first, side).await.is_ok() {
+        if iptables(family, "-C", first, side).await.is_ok()
+            || iptables(family, "-I", first, side).await.is_ok()
+        {
             continue;
         }
-        if iptables("-C", second, side).await.is_err() {
-            iptables("-I", second, side).await?;
+        if iptables(family, "-C", second, side).await.is_err() {
+            iptables(family, "-I", second, side).await?;
         }
     }
     Ok(())
 }
 
-async fn iptables(what: &str, chain: &str, side: &str) -> Result<String, String> {
+async fn remove_from_iptables(family: Family) {
+    for chain in CHAINS {
+        for side in SIDES {
+            // Delete every copy of the rule.
+            while iptables(family, "-D", chain, side).await.is_ok() {}
+        }
+    }
+}
+
+async fn iptables(family: Family, what: &str, chain: &str, side: &str) -> Result<String, String> {
     let rule = [side, "berth+", "-m", "comment", "--comment", TABLE, "-j", "ACCEPT"];
-    run("iptables", &[&["-w", "5", what, chain], rule.as_slice()].concat(), "").await
+    run(family.iptables, &[&["-w", "5", what, chain], rule.as_slice()].concat(), "").await
 }

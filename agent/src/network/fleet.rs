@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use berth_model::ec2::network::{Block, PublicKey};
+use berth_model::ec2::security_group::Ipv6Block;
 use berth_proto::agent::v1 as wire;
 
 use super::vpc::Vpcs;
@@ -45,13 +46,16 @@ pub(super) struct Group {
     pub(super) name: String,
     pub(super) ingress: Vec<Rule>,
     pub(super) egress: Vec<Rule>,
+    /// The rules for IPv6 CIDR blocks and ICMPv6. The rules above apply to IPv6 too if they name a group.
+    pub(super) ipv6_ingress: Vec<Rule>,
+    pub(super) ipv6_egress: Vec<Rule>,
     pub(super) members: Vec<Ipv4Addr>,
 }
 
 /// A security group rule, which allows matching traffic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rule {
-    /// `tcp`, `udp` or `icmp`. `None` matches all protocols.
+    /// `tcp`, `udp`, `icmp` or `icmpv6`. `None` matches all protocols.
     pub(super) protocol: Option<&'static str>,
     pub(super) ports: Option<(u16, u16)>,
     /// The ICMP type and, optionally, the ICMP code.
@@ -63,6 +67,7 @@ pub(super) struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Remote {
     Addresses(Block),
+    Ipv6(Ipv6Block),
     /// The tasks in the security group with this id.
     Group(String),
     /// The addresses in the nftables set with this name.
@@ -137,6 +142,8 @@ fn group(message: &wire::SecurityGroupRules) -> Result<Group, String> {
         name: message.name.clone(),
         ingress: rules(&message.ingress)?,
         egress: rules(&message.egress)?,
+        ipv6_ingress: rules(&message.ipv6_ingress)?,
+        ipv6_egress: rules(&message.ipv6_egress)?,
         members: members.collect::<Result<_, _>>()?,
     })
 }
@@ -147,6 +154,7 @@ fn rule(message: &wire::SecurityGroupRule) -> Result<Rule, String> {
         "tcp" => Some("tcp"),
         "udp" => Some("udp"),
         "icmp" => Some("icmp"),
+        "icmpv6" => Some("icmpv6"),
         other => return Err(format!("{other:?} is not a valid protocol")),
     };
     let port = |port: u32| u16::try_from(port).map_err(|_| format!("{port} is not a valid port"));
@@ -154,7 +162,9 @@ fn rule(message: &wire::SecurityGroupRule) -> Result<Rule, String> {
         (0, 0) => None,
         ports => Some(ports),
     };
-    let remote = if message.group_id.is_empty() {
+    let remote = if let Ok(block) = message.cidr.parse() {
+        Remote::Ipv6(block)
+    } else if message.group_id.is_empty() {
         Remote::Addresses(block(&message.cidr)?)
     } else {
         Remote::Group(id(&message.group_id)?)

@@ -23,7 +23,7 @@ use super::firewall::Firewall;
 use super::link::{HOST_MAC, OVERLAY, TUNNEL, TaskLink, is_ours};
 use super::mtu;
 use super::plan::{Forwarding, Link, Neighbour, Observed, Route, Step, Subnet};
-use super::{task_interface, tunnel};
+use super::{ipv6, task_interface, tunnel};
 
 /// The route protocol number that marks Berth's routes. No routing daemon uses it.
 pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(190);
@@ -37,7 +37,7 @@ pub(crate) const OVERLAY_PORT: u16 = 4789;
 
 /// The netlink connection, firewall state and WireGuard keys with which the agent configures the kernel.
 pub(super) struct Kernel {
-    handle: Handle,
+    pub(super) handle: Handle,
     pub(super) firewall: Firewall,
     /// This host's WireGuard key pair, if it can use WireGuard.
     identity: Option<tunnel::Identity>,
@@ -203,7 +203,11 @@ impl Kernel {
         made.map_err(|error| {
             format!("create an interface in the network namespace of process {}: {error}", link.pid)
         })?;
-        let configured = task_interface::configure(link).await;
+        // A link-local address would lead to the host past all rules, so IPv6 stays off until the link has rules for it.
+        let configured = match ipv6::sysctl::disable(&link.name) {
+            Ok(()) => task_interface::configure(link).await,
+            failed => failed,
+        };
         if configured.is_err()
             && let Ok(index) = self.index(&link.name).await
         {
@@ -400,7 +404,7 @@ fn is_removal(step: &Step) -> bool {
     )
 }
 
-fn is_not_found(error: &rtnetlink::Error) -> bool {
+pub(super) fn is_not_found(error: &rtnetlink::Error) -> bool {
     let absent = [Errno::NOENT, Errno::NODEV, Errno::SRCH];
     matches!(error, rtnetlink::Error::RequestFailed) || is_any(error, &absent)
 }

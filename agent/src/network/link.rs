@@ -1,6 +1,6 @@
 //! The names of Berth's network links, and the veth pair of a task.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use berth_model::ec2::network::mac_address_for;
 
@@ -22,6 +22,7 @@ pub(super) struct TaskLink {
     /// The name of the host's end of the veth pair.
     pub(super) name: String,
     pub(super) address: Ipv4Addr,
+    pub(super) ipv6: Option<Ipv6Addr>,
     /// A process in the task's network namespace.
     pub(super) pid: u32,
 }
@@ -41,7 +42,7 @@ pub(super) fn is_ours(name: &str) -> bool {
 
 impl TaskLink {
     pub(super) fn new(task_id: &str, address: Ipv4Addr, pid: u32) -> Self {
-        Self { name: name(task_id), address, pid }
+        Self { name: name(task_id), address, ipv6: None, pid }
     }
 
     /// Returns whether the process that holds the task's network namespace still exists.

@@ -13,7 +13,7 @@ pub(super) const OVERLAY_HEADERS: u32 = 50;
 /// The default MTU, which is also the highest that is detected. Other hosts may not support more, even if this one does.
 const ETHERNET: u32 = 1_500;
 /// The lowest MTU that is detected, which is the minimum that IPv6 requires.
-const LOWEST: u32 = 1_280;
+pub(super) const LOWEST: u32 = 1_280;
 
 /// A route that Berth did not create, and the largest packet that it carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use berth_model::ec2::network::{Block, PublicKey, mac_address_for};
 
@@ -36,6 +36,8 @@ pub(super) struct Desired {
     /// Task addresses on this host that must not be routed to their task, because the host needs the same address for
     /// another purpose.
     pub(super) hidden: BTreeSet<Ipv4Addr>,
+    /// The IPv6 addresses of each peer and its tasks, keyed by the peer's block. `None` if this host needs no IPv6.
+    pub(super) ipv6: Option<BTreeMap<Block, BTreeSet<Ipv6Addr>>>,
 }
 
 /// The kernel's current state: Berth's links, routes and tunnels, and the networks that this host is in.
@@ -130,6 +132,8 @@ struct Tables {
     neighbours: BTreeSet<Neighbour>,
     forwarding: BTreeSet<Forwarding>,
     tunnel_peers: BTreeSet<TunnelPeer>,
+    /// The blocks of the peers that `outward` leads to.
+    reached: Vec<Block>,
     /// The link that is needed to reach other hosts, if any: the overlay or the WireGuard link.
     outward: Option<&'static str>,
 }
@@ -168,6 +172,12 @@ pub(super) fn plan(desired: &Desired, observed: &Observed) -> Vec<Step> {
     steps
 }
 
+/// Returns the overlay or the WireGuard link, and the blocks of the peers that it leads to.
+pub(super) fn outward(desired: &Desired, observed: &Observed) -> Option<(&'static str, Vec<Block>)> {
+    let tables = tables(desired, observed);
+    Some((tables.outward?, tables.reached))
+}
+
 /// Returns the steps that create missing links and repair existing ones.
 ///
 /// A task's link keeps its first MTU, because a sandbox reads it only once. If the path shrinks later, the packet filter
@@ -179,6 +189,8 @@ fn links(desired: &Desired, observed: &Observed, outward: Option<&'static str>) 
     // A host without peers leaves room for the headers that it will need when the first one joins.
     let expected = if desired.encrypted { Some(TUNNEL) } else { desired.overlay_only.then_some(OVERLAY) };
     let mtu = mtu::inside(outward.or(expected), underlying);
+    // A link with less has no IPv6. The host fragments the encapsulated packets instead.
+    let mtu = if desired.ipv6.is_some() { mtu.max(mtu::LOWEST) } else { mtu };
     let mut steps = Vec::new();
     for task in &desired.tasks {
         match observed.links.get(&task.name) {
@@ -280,18 +292,26 @@ impl Tables {
         let is_between = |subnet: &&Subnet| {
             !desired.overlay_only && subnet.block.prefix() < 32 && subnet.block.contains(peer.address)
         };
-        if let Some(subnet) = observed.subnets.iter().find(is_between) {
-            return self.add_routes(&desired.peer_blocks(peer), Some(peer.address), &subnet.link);
+        let between = observed.subnets.iter().find(is_between);
+        if let Some(subnet) = between {
+            self.add_routes(&desired.peer_blocks(peer), Some(peer.address), &subnet.link);
+            // IPv6 takes the overlay even here, because the hosts' network may carry only IPv4.
+            if desired.ipv6.is_none() {
+                return;
+            }
         }
         if own.is_none() {
             // An instance without an address block has no overlay address.
             return;
         }
         self.outward = Some(OVERLAY);
+        self.reached.push(peer.block);
         let gateway = peer.block.first();
         let mac = mac_address_for(gateway);
         let link = OVERLAY.to_owned();
-        self.add_routes(&desired.peer_blocks(peer), Some(gateway), OVERLAY);
+        if between.is_none() {
+            self.add_routes(&desired.peer_blocks(peer), Some(gateway), OVERLAY);
+        }
         self.neighbours.insert(Neighbour { link, address: gateway, mac });
         self.forwarding.insert(Forwarding { mac, host: peer.address });
     }
@@ -303,6 +323,7 @@ impl Tables {
             return;
         };
         self.outward = Some(TUNNEL);
+        self.reached.push(peer.block);
         let blocks = desired.peer_blocks(peer);
         self.add_routes(&blocks, None, TUNNEL);
         // The side behind NAT opens the tunnel and keeps it open. If both are behind NAT, they can only meet at their
@@ -310,7 +331,8 @@ impl Tables {
         let is_dialled = !peer.behind_nat || desired.behind_nat;
         let host = is_dialled.then_some(SocketAddrV4::new(peer.address, tunnel::PORT));
         let keepalive_s = if desired.behind_nat && !peer.behind_nat { tunnel::KEEPALIVE_S } else { 0 };
-        self.tunnel_peers.insert(TunnelPeer { public_key, host, keepalive_s, blocks });
+        let ipv6 = desired.ipv6.as_ref().and_then(|all| all.get(&peer.block)).cloned().unwrap_or_default();
+        self.tunnel_peers.insert(TunnelPeer { public_key, host, keepalive_s, blocks, ipv6 });
     }
 
     fn add_routes(&mut self, blocks: &BTreeSet<Block>, via: Option<Ipv4Addr>, link: &str) {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::net::SocketAddrV4;
+use std::net::{Ipv6Addr, SocketAddrV4};
 use std::path::Path;
 
 use berth_model::ec2::network::{Block, PublicKey};
@@ -54,6 +54,8 @@ pub(super) struct TunnelPeer {
     pub(super) keepalive_s: u16,
     /// The peer's allowed IPs: the only addresses that are routed to it or accepted from it.
     pub(super) blocks: BTreeSet<Block>,
+    /// The peer's allowed IPv6 addresses.
+    pub(super) ipv6: BTreeSet<Ipv6Addr>,
 }
 
 /// Reads the current WireGuard configuration. Returns `None` if it cannot be read, or has settings that Berth never
@@ -119,7 +121,8 @@ impl Identity {
 impl TunnelPeer {
     /// Returns the peer's allowed IPs in the format of `wg`.
     fn allowed_ips(&self) -> String {
-        self.blocks.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+        let ipv6 = self.ipv6.iter().map(|address| format!("{address}/128"));
+        self.blocks.iter().map(ToString::to_string).chain(ipv6).collect::<Vec<_>>().join(",")
     }
 }
 
@@ -129,8 +132,8 @@ impl Tunnels {
     /// Returns whether `actual` is this configuration, apart from endpoints that WireGuard has learnt.
     pub(super) fn is_met_by(&self, actual: &Self) -> bool {
         let is_met = |(wanted, actual): (&TunnelPeer, &TunnelPeer)| {
-            (wanted.public_key, wanted.keepalive_s, &wanted.blocks)
-                == (actual.public_key, actual.keepalive_s, &actual.blocks)
+            (wanted.public_key, wanted.keepalive_s, &wanted.blocks, &wanted.ipv6)
+                == (actual.public_key, actual.keepalive_s, &actual.blocks, &actual.ipv6)
                 && (wanted.host.is_none() || wanted.host == actual.host)
         };
         (self.own, self.port, self.peers.len()) == (actual.own, actual.port, actual.peers.len())
@@ -147,11 +150,16 @@ impl Tunnels {
         };
         let end = |fields: Vec<&str>| match fields.as_slice() {
             [public_key, "(none)", host, blocks, _handshake, _received, _sent, keepalive, ..] => {
+                let (ipv6, ipv4): (Vec<&str>, Vec<&str>) = blocks.split(',').partition(|it| it.contains(':'));
                 Some(TunnelPeer {
                     public_key: public_key.parse().ok()?,
                     host: host.parse().ok(),
                     keepalive_s: if *keepalive == "off" { 0 } else { keepalive.parse().ok()? },
-                    blocks: blocks.split(',').map(|block| block.parse().ok()).collect::<Option<_>>()?,
+                    ipv6: ipv6
+                        .iter()
+                        .map(|it| it.strip_suffix("/128")?.parse().ok())
+                        .collect::<Option<_>>()?,
+                    blocks: ipv4.iter().map(|block| block.parse().ok()).collect::<Option<_>>()?,
                 })
             }
             _ => None,
@@ -187,6 +195,7 @@ mod tests {
             public_key: PublicKey::new([number; 32]),
             host: format!("10.0.0.{number}:7412").parse().ok(),
             keepalive_s: 0,
+            ipv6: BTreeSet::new(),
             blocks: [format!("100.64.{number}.0/24").parse().unwrap()].into(),
         };
         Tunnels { own: PublicKey::new([1; 32]), port: PORT, peers: [end(2), end(3)].into() }
@@ -209,10 +218,10 @@ mod tests {
     #[test]
     fn tunnels_round_trip_through_the_dump_format() {
         assert_eq!(Tunnels::read(&dump(&tunnels())), Some(tunnels()));
-        let wider = dump(&tunnels()).replacen("100.64.2.0/24", "100.64.2.0/24,10.0.1.5/32", 1);
+        let wider = dump(&tunnels()).replacen("100.64.2.0/24", "100.64.2.0/24,fdbe::1/128,10.0.1.5/32", 1);
         assert_eq!(
             Tunnels::read(&wider).unwrap().peers.first().unwrap().allowed_ips(),
-            "10.0.1.5/32,100.64.2.0/24"
+            "10.0.1.5/32,100.64.2.0/24,fdbe::1/128"
         );
     }
 

@@ -14,6 +14,7 @@ pub(super) struct Vpcs {
     pub(super) subnets: BTreeMap<String, Subnet>,
     pub(super) listeners: Vec<Listener>,
     pub(super) tasks: Vec<Task>,
+    pub(super) ipv6: super::ipv6::Layout,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -91,6 +92,7 @@ impl Vpcs {
                 .filter_map(listener)
                 .collect(),
             tasks: message.vpc_tasks.iter().filter_map(task).collect(),
+            ipv6: super::ipv6::Layout::from_message(message),
         }
     }
 

@@ -87,6 +87,7 @@ impl Default for Options {
             "ecs.capability.firelens.options.config.s3",
             TASK_ENI,
             VPC_CAPABILITY,
+            berth_model::ec2::ipv6::CAPABILITY,
             SHARED,
             SECRET_FILES,
             berth_model::archive::CAPABILITY,

@@ -61,8 +61,8 @@ pub(crate) struct Change {
     /// Outbound rule
     #[arg(long)]
     egress: bool,
-    /// tcp, udp, icmp or all
-    #[arg(long, default_value = "all", value_parser = ["tcp", "udp", "icmp", "all"])]
+    /// tcp, udp, icmp, icmpv6 or all
+    #[arg(long, default_value = "all", value_parser = ["tcp", "udp", "icmp", "icmpv6", "all"])]
     protocol: String,
     /// A port, or a range such as 8000-8010 [default: all]
     #[arg(long, value_name = "PORT", value_parser = ports)]

@@ -22,7 +22,9 @@ use crate::core::id::{InstanceId, TaskId};
 mod interface;
 mod public_key;
 
-pub use interface::{HOST_NETWORKS, Interface, Source, VPC_CAPABILITY, is_private, list_networks};
+pub use interface::{
+    HOST_NETWORKS, Interface, Ipv6Source, Source, VPC_CAPABILITY, is_private, list_networks,
+};
 pub use public_key::{ParsePublicKeyError, PublicKey};
 
 /// The attribute of an instance that can give each task its own IP address. Source: ECS agent, `task-eni`.

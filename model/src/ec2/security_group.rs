@@ -86,6 +86,7 @@ pub enum Protocol {
     Tcp,
     Udp,
     Icmp,
+    Icmpv6,
 }
 
 /// The remote side of a rule: the source of inbound traffic, or the destination of outbound traffic.
@@ -95,8 +96,7 @@ pub enum Peer {
     Addresses(Block),
     /// The tasks in the security group with this id.
     Group(String),
-    /// An IPv6 CIDR block. It is stored and returned, but has no effect because tasks have no IPv6 addresses or
-    /// connectivity.
+    /// An IPv6 CIDR block.
     Ipv6(Ipv6Block),
     /// The id of a gateway endpoint's prefix list. The list contains no addresses.
     PrefixList(String),
@@ -136,6 +136,11 @@ impl SecurityGroup {
         self.vpc_id.is_some()
             || self.id == super::subnet::id("sg", DEFAULT_GROUP)
             || self.ingress.iter().chain(&self.egress).any(is_new)
+    }
+
+    /// Returns whether a rule is for ICMPv6, which older controllers cannot read.
+    pub fn has_icmpv6(&self) -> bool {
+        self.rules().any(|(_, rule)| rule.protocol == Protocol::Icmpv6)
     }
 
     /// Returns every rule with its direction.
@@ -201,6 +206,11 @@ impl Rule {
         Self::new(Protocol::Any, None, peer)
     }
 
+    /// Returns a rule that allows all IPv6 traffic.
+    pub fn allow_all_ipv6() -> Self {
+        Self::new(Protocol::Any, None, Peer::Ipv6(Ipv6Block::containing(Ipv6Addr::UNSPECIFIED, 0)))
+    }
+
     /// Creates a rule without a description or tags.
     pub fn new(protocol: Protocol, ports: Option<(u16, u16)>, peer: Peer) -> Self {
         Self {
@@ -216,7 +226,12 @@ impl Rule {
 
     /// Returns whether the rule's peer can never match a task, so that the rule need not be sent to agents.
     pub fn is_inert(&self) -> bool {
-        matches!(self.peer, Peer::Ipv6(_) | Peer::PrefixList(_))
+        matches!(self.peer, Peer::PrefixList(_))
+    }
+
+    /// Returns whether the rule names an IPv6 CIDR block or ICMPv6.
+    pub fn is_ipv6(&self) -> bool {
+        matches!(self.peer, Peer::Ipv6(_)) || self.protocol == Protocol::Icmpv6
     }
 
     /// Returns whether both rules allow the same traffic, ignoring descriptions, ids and tags.
@@ -236,16 +251,48 @@ impl Protocol {
             Self::Tcp => "tcp",
             Self::Udp => "udp",
             Self::Icmp => "icmp",
+            Self::Icmpv6 => "icmpv6",
         }
     }
 
     /// Parses a protocol name as returned by [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Any, Self::Tcp, Self::Udp, Self::Icmp].into_iter().find(|one| one.as_str() == text)
+        [Self::Any, Self::Tcp, Self::Udp, Self::Icmp, Self::Icmpv6]
+            .into_iter()
+            .find(|one| one.as_str() == text)
     }
 }
 
 // === impl Ipv6Block ===
+
+impl Ipv6Block {
+    /// Returns the block with this prefix length that contains `address`.
+    pub const fn containing(address: Ipv6Addr, prefix: u8) -> Self {
+        let prefix = if prefix > 128 { 128 } else { prefix };
+        let mask = if prefix == 0 { 0 } else { u128::MAX << (128 - prefix) };
+        Self { first: Ipv6Addr::from_bits(address.to_bits() & mask), prefix }
+    }
+
+    pub const fn first(self) -> Ipv6Addr {
+        self.first
+    }
+
+    pub const fn prefix(self) -> u8 {
+        self.prefix
+    }
+
+    pub fn contains(self, address: Ipv6Addr) -> bool {
+        Self::containing(address, self.prefix) == self
+    }
+
+    pub fn contains_block(self, other: Self) -> bool {
+        other.prefix >= self.prefix && self.contains(other.first)
+    }
+
+    pub fn overlaps(self, other: Self) -> bool {
+        self.contains_block(other) || other.contains_block(self)
+    }
+}
 
 impl FromStr for Ipv6Block {
     type Err = ();

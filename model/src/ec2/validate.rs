@@ -9,6 +9,7 @@ use crate::core::error::{ApiError, Exception};
 use crate::core::limits::SECURITY_GROUPS;
 use crate::ec2::limits::RULES_PER_GROUP;
 use crate::ec2::security_group::{Direction, Icmp, Peer, Protocol, Rule, SecurityGroup};
+use crate::ec2::vpc::Vpc;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
@@ -52,11 +53,12 @@ fn new_group(
         let text = format!("At most {SECURITY_GROUPS} security groups are allowed.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
+    let vpc = vpc_id.as_deref().and_then(|id| view.vpcs().get::<Vpc>(id));
     Ok(SecurityGroup {
         id: id(&request.group_id, view, admission)?,
         name: name.to_owned(),
         description: checked_text("description", &request.description)?.to_owned(),
-        egress: vec![Rule::allow_all()],
+        egress: vpc.map_or_else(|| vec![Rule::allow_all()], Vpc::default_egress),
         vpc_id,
         ..SecurityGroup::default()
     })
@@ -149,6 +151,9 @@ fn add_rule(group: &mut SecurityGroup, direction: Direction, mut rule: Rule) -> 
     if group.find_rule(&id).is_some() {
         let hash = crate::core::arn::fnv128(format!("{id} {}", group.generation).as_bytes());
         rule.id = Some(format!("sgr-0{:016x}", hash >> 64));
+    } else if group.vpc_id.is_some() && direction == Direction::Egress && rule == Rule::allow_all() {
+        // The stored id tells this rule from the default one, which is extended when the VPC gets an IPv6 block.
+        rule.id = Some(id);
     }
     group.rules_mut(direction).push(rule);
     Ok(())
@@ -168,7 +173,10 @@ fn revoke(rules: &mut Vec<Rule>, given: &[agent::SecurityGroupRule], view: &Stat
 
 fn rule(message: &agent::SecurityGroupRule, view: &State) -> Result<Rule, ApiError> {
     let protocol = Protocol::parse(&message.protocol).ok_or_else(|| {
-        ApiError::invalid(format!("Invalid protocol {:?}: use tcp, udp, icmp or -1.", message.protocol))
+        ApiError::invalid(format!(
+            "Invalid protocol {:?}: use tcp, udp, icmp, icmpv6 or -1.",
+            message.protocol
+        ))
     })?;
     let peer = match (message.cidr.as_str(), message.group_id.as_str()) {
         ("", "") => return Err(ApiError::invalid("A rule needs a CIDR block or a security group.")),
@@ -187,10 +195,12 @@ fn icmp(protocol: Protocol, message: &agent::SecurityGroupRule) -> Result<Option
     };
     match (protocol, message.icmp_type, message.icmp_code) {
         (_, None, None) => Ok(None),
-        (Protocol::Icmp, Some(kind), code) => {
+        (Protocol::Icmp | Protocol::Icmpv6, Some(kind), code) => {
             Ok(Some(Icmp { kind: byte(kind)?, code: code.map(byte).transpose()? }))
         }
-        _ => Err(ApiError::invalid("An ICMP code needs a type, and a type needs the protocol icmp.")),
+        _ => {
+            Err(ApiError::invalid("An ICMP code needs a type, and a type needs the protocol icmp or icmpv6."))
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::network::Block;
-use super::security_group::Ipv6Block;
+use super::security_group::{Ipv6Block, Rule};
 use super::zone::ZoneLetters;
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
@@ -83,6 +83,16 @@ pub struct Vpc {
     pub dns_hostnames: bool,
     /// `EnableNetworkAddressUsageMetrics`. It is stored for API compatibility, and has no effect.
     pub usage_metrics: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ipv6_cidrs: Vec<Ipv6Association>,
+}
+
+/// An IPv6 CIDR block of a VPC or a subnet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ipv6Association {
+    /// The association id.
+    pub id: String,
+    pub cidr: Ipv6Block,
 }
 
 /// An imported public key. It is stored, but not installed on any machine.
@@ -121,6 +131,20 @@ pub struct Subnet {
     pub hostname_type: String,
     /// `EnableResourceNameDnsARecordOnLaunch`. It is stored for API compatibility, and has no effect.
     pub dns_a_record: bool,
+    #[serde(default, skip_serializing_if = "SubnetIpv6::is_empty")]
+    pub ipv6: SubnetIpv6,
+}
+
+/// The IPv6 settings of a subnet. Only the block has an effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubnetIpv6 {
+    pub block: Option<Ipv6Association>,
+    /// `AssignIpv6AddressOnCreation`.
+    pub assigns_addresses: bool,
+    /// `EnableDns64`. Tasks need no translation, because all have an IPv4 address.
+    pub dns64: bool,
+    /// `EnableResourceNameDnsAAAARecordOnLaunch`.
+    pub dns_aaaa_record: bool,
 }
 
 /// A route table. The VPC's local routes are implicit and not stored.
@@ -136,7 +160,7 @@ pub struct RouteTable {
 pub struct Route {
     /// The destination CIDR block.
     pub destination: IpRange,
-    /// The id of an internet gateway or a NAT gateway.
+    /// The id of an internet gateway, an egress-only internet gateway or a NAT gateway.
     pub gateway: String,
 }
 
@@ -144,7 +168,6 @@ pub struct Route {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IpRange {
     V4(Cidr),
-    /// An IPv6 block. Tasks have no IPv6 addresses.
     V6(Ipv6Block),
 }
 
@@ -153,6 +176,12 @@ pub enum IpRange {
 pub struct InternetGateway {
     /// The VPC that the gateway is attached to, or `None` if it is detached.
     pub vpc_id: Option<String>,
+}
+
+/// An egress-only internet gateway. Its only effect is to make a route for `::/0` active.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct EgressOnlyGateway {
+    pub vpc_id: String,
 }
 
 /// A NAT gateway. Its only effect is to make a default route active. The hosts do the address translation.
@@ -253,6 +282,35 @@ impl Tables {
     }
 }
 
+// === impl Command ===
+
+impl Command {
+    /// Returns the lowest feature level at which the command may be written to the log.
+    pub fn level(&self) -> u32 {
+        let has_ipv6 = |Resource { spec, .. }: &Resource| {
+            Vpc::of(spec).is_some_and(|vpc| !vpc.ipv6_cidrs.is_empty())
+                || Subnet::of(spec).is_some_and(|subnet| !subnet.ipv6.is_empty())
+                || EgressOnlyGateway::of(spec).is_some()
+        };
+        if self.put.iter().any(has_ipv6) { super::ipv6::LEVEL } else { LEVEL }
+    }
+}
+
+// === impl Vpc ===
+
+impl Vpc {
+    /// Returns the outbound rules of a new security group.
+    pub fn default_egress(&self) -> Vec<Rule> {
+        let ipv6 = (!self.ipv6_cidrs.is_empty()).then(Rule::allow_all_ipv6);
+        [Rule::allow_all()].into_iter().chain(ipv6).collect()
+    }
+
+    /// Returns whether one of the VPC's IPv6 blocks contains `inner`.
+    pub fn contains_ipv6(&self, inner: Ipv6Block) -> bool {
+        self.ipv6_cidrs.iter().any(|own| own.cidr.contains_block(inner))
+    }
+}
+
 // === impl Resource ===
 
 impl<T: Kind> Resource<T> {
@@ -290,9 +348,19 @@ impl Acl {
         Self { vpc_id, entries: entries.to_vec() }
     }
 
-    /// Returns whether the ACL allows IPv4 traffic in both directions.
-    pub fn is_open(&self) -> bool {
-        let allows = |is_egress| self.entries.iter().any(|it| it.is_egress == is_egress && !it.is_ipv6);
+    /// Creates the default ACL of a VPC with an IPv6 block.
+    pub fn open_dual_stack(vpc_id: String) -> Self {
+        let mut acl = Self::open(vpc_id);
+        acl.entries.extend([false, true].map(|is_egress| AclEntry { is_egress, number: 101, is_ipv6: true }));
+        acl.entries.sort_unstable();
+        acl
+    }
+
+    /// Returns whether the ACL allows the address family of `range` in both directions.
+    pub fn is_open(&self, range: IpRange) -> bool {
+        let is_ipv6 = matches!(range, IpRange::V6(_));
+        let allows =
+            |is_egress| self.entries.iter().any(|it| it.is_egress == is_egress && it.is_ipv6 == is_ipv6);
         allows(false) && allows(true)
     }
 }
@@ -303,6 +371,28 @@ impl Subnet {
     /// A subnet with AWS's defaults.
     pub fn new(vpc_id: String, cidr: Option<Cidr>, zone: String, acl: Association) -> Self {
         let (map_public_ip, hostname_type) = (cidr.is_none(), "ip-name".to_owned());
-        Self { vpc_id, cidr, zone, table: None, acl, map_public_ip, hostname_type, dns_a_record: false }
+        Self {
+            vpc_id,
+            cidr,
+            zone,
+            table: None,
+            acl,
+            map_public_ip,
+            hostname_type,
+            dns_a_record: false,
+            ipv6: SubnetIpv6::default(),
+        }
+    }
+
+    pub fn ipv6_cidr(&self) -> Option<Ipv6Block> {
+        self.ipv6.block.as_ref().map(|block| block.cidr)
+    }
+}
+
+// === impl SubnetIpv6 ===
+
+impl SubnetIpv6 {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
     }
 }

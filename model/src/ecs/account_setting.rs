@@ -29,6 +29,7 @@ pub const fn rules(setting: pb::SettingName) -> Option<SettingRules> {
         | pb::SettingName::FargateFipsMode
         | pb::SettingName::GuardDutyActivate
         | pb::SettingName::FargateEventWindows => (&SWITCH, "disabled"),
+        pb::SettingName::DualStackIpv6 => (&SWITCH, "enabled"),
         pb::SettingName::ContainerInsights => (&["enhanced", "enabled", "disabled"], "disabled"),
         pb::SettingName::TagResourceAuthorization => (&["on", "off"], "off"),
         pb::SettingName::FargateTaskRetirementWaitPeriod => (&["0", "7", "14"], "7"),

@@ -244,6 +244,11 @@ pub enum Health {
 // === impl Task ===
 
 impl Task {
+    /// Returns the task's IPv6 address, if it has one and its agent has reported its IPv4 address.
+    pub fn ipv6_address(&self) -> Option<core::net::Ipv6Addr> {
+        self.scheduling.interface.as_ref()?.ipv6_address(self.observed.address?)
+    }
+
     /// Returns whether the task's observed status is STOPPED.
     pub fn is_stopped(&self) -> bool {
         self.observed.last_status == TaskStatus::Stopped

@@ -255,6 +255,11 @@ impl<'a> Evaluator<'a> {
 
     pub(super) fn resource(&mut self, id: &str, attribute: Option<&str>) -> EvalResult {
         self.used.insert((id.to_owned(), attribute.map(str::to_owned)));
+        if attribute == Some("Ipv6CidrBlocks")
+            && let Some(blocks) = self.ipv6_blocks(id)?
+        {
+            return Ok(blocks);
+        }
         Ok((self.resolve)(id, attribute)?.unwrap_or_else(|| match attribute {
             Some(attribute) => json!({"Fn::GetAtt": [id, attribute]}),
             None => json!({"Ref": id}),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::ec2::security_group::{default_egress_rule, request};
+use super::ec2::security_group::{default_egress_rule, default_ipv6_egress_rule, request};
 use super::json::{NULL, at, list, merged, references, text};
 use super::spec::Part::{Always, Items, When};
 use super::spec::Source::{Derived, Property};
@@ -65,6 +65,14 @@ const RESTRICT_DEFAULT_GROUP: Spec = Spec {
             add: Edit("RevokeSecurityGroupEgress", |_, id| request(id, &default_egress_rule())),
             remove: Edit("AuthorizeSecurityGroupEgress", |_, id| request(id, &default_egress_rule())),
             is_removed_on_delete: true,
+        }),
+        // The IPv6 rule is not restored, because only groups of dual-stack VPCs had it.
+        Items(Set {
+            items: |r| r.items("DefaultSecurityGroupId"),
+            key: "",
+            add: Edit("RevokeSecurityGroupEgress", |_, id| request(id, &default_ipv6_egress_rule())),
+            remove: Edit("RevokeSecurityGroupEgress", |_, id| request(id, &default_ipv6_egress_rule())),
+            is_removed_on_delete: false,
         }),
     ],
     ..BASE

@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use super::json::{at, find, is_true, list, merged};
+use super::json::{at, is_true, list, merged};
 use super::spec::Part::{Items, Setting, Update, When};
 use super::spec::Source::{Derived, Id, Path};
 use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, Tagging};
@@ -13,12 +13,14 @@ use super::step::Step;
 use super::{PhysicalResource, Progress, tag};
 use crate::api::Failure;
 
+mod cidr_block;
 mod launch_template;
 mod route;
 pub(super) mod security_group;
 
 pub(super) const TYPES: &[Spec] = &[
     EIP,
+    EGRESS_ONLY_GATEWAY,
     INTERNET_GATEWAY,
     launch_template::LAUNCH_TEMPLATE,
     NAT_GATEWAY,
@@ -30,10 +32,11 @@ pub(super) const TYPES: &[Spec] = &[
     security_group::EGRESS,
     security_group::INGRESS,
     SUBNET,
+    cidr_block::SUBNET_CIDR_BLOCK,
     route::NETWORK_ACL_ASSOCIATION,
     route::ROUTE_TABLE_ASSOCIATION,
     VPC,
-    VPC_CIDR_BLOCK,
+    cidr_block::VPC_CIDR_BLOCK,
     VPC_ENDPOINT,
     GATEWAY_ATTACHMENT,
 ];
@@ -97,36 +100,17 @@ const VPC: Spec = Spec {
     ..EC2
 };
 
-const VPC_CIDR_BLOCK: Spec = Spec {
-    name: "AWS::EC2::VPCCidrBlock",
-    immutable: "CidrBlock VpcId",
-    required: "VpcId",
-    find: Find::ByName(Read::Select(Call("DescribeVpcs", |r| json!({"VpcId": [r["VpcId"]]})), |r, all| {
-        find(
-            at(all, "vpcSet/0/cidrBlockAssociationSet"),
-            "cidrBlock",
-            r["CidrBlock"].as_str().unwrap_or_default(),
-        )
-    })),
-    create: Some(Read::At(
-        Call("AssociateVpcCidrBlock", |r| r.except("", Value::Null)),
-        "cidrBlockAssociation",
-    )),
-    id: Path("associationId"),
-    attributes: &[("Id", Id)],
-    delete: Delete::Once(Call("DisassociateVpcCidrBlock", |r| json!({"AssociationId": r.id()}))),
-    ..UNTAGGED
-};
-
 const SUBNET: Spec = Spec {
     name: "AWS::EC2::Subnet",
-    mutable: "MapPublicIpOnLaunch Tags",
+    mutable: "AssignIpv6AddressOnCreation EnableDns64 Ipv6CidrBlock MapPublicIpOnLaunch Tags",
     immutable: "AvailabilityZone AvailabilityZoneId CidrBlock VpcId",
     no_effect: "PrivateDnsNameOptionsOnLaunch",
     required: "CidrBlock VpcId",
     find: Find::ByToken(Read::At(Call("DescribeSubnets", by_token), "subnetSet/0")),
     create: Some(Read::At(
-        Call("CreateSubnet", |r| r.except("MapPublicIpOnLaunch Tags", tagged(r, "subnet"))),
+        Call("CreateSubnet", |r| {
+            r.except("AssignIpv6AddressOnCreation EnableDns64 MapPublicIpOnLaunch Tags", tagged(r, "subnet"))
+        }),
         "subnet",
     )),
     id: Path("subnetId"),
@@ -138,13 +122,18 @@ const SUBNET: Spec = Spec {
         ("SubnetId", Id),
         ("VpcId", Path("vpcId")),
     ],
-    parts: &[Setting(
-        "MapPublicIpOnLaunch",
-        Call(
-            "ModifySubnetAttribute",
-            |r| json!({"SubnetId": r.id(), "MapPublicIpOnLaunch": {"Value": r.or("MapPublicIpOnLaunch", false)}}),
+    parts: &[
+        When("Ipv6CidrBlock", |r, _| Box::pin(cidr_block::change_subnet_block(r))),
+        Setting(
+            "AssignIpv6AddressOnCreation",
+            Call("ModifySubnetAttribute", |r| subnet_attribute(r, "AssignIpv6AddressOnCreation")),
         ),
-    )],
+        Setting("EnableDns64", Call("ModifySubnetAttribute", |r| subnet_attribute(r, "EnableDns64"))),
+        Setting(
+            "MapPublicIpOnLaunch",
+            Call("ModifySubnetAttribute", |r| subnet_attribute(r, "MapPublicIpOnLaunch")),
+        ),
+    ],
     delete: Delete::Once(Call("DeleteSubnet", |r| json!({"SubnetId": r.id()}))),
     ..EC2
 };
@@ -160,6 +149,30 @@ const INTERNET_GATEWAY: Spec = Spec {
     id: Path("internetGatewayId"),
     attributes: &[("InternetGatewayId", Id)],
     delete: Delete::Once(Call("DeleteInternetGateway", |r| json!({"InternetGatewayId": r.id()}))),
+    ..EC2
+};
+
+const EGRESS_ONLY_GATEWAY: Spec = Spec {
+    name: "AWS::EC2::EgressOnlyInternetGateway",
+    mutable: "Tags",
+    immutable: "VpcId",
+    required: "VpcId",
+    find: Find::ByToken(Read::At(
+        Call("DescribeEgressOnlyInternetGateways", by_token),
+        "egressOnlyInternetGatewaySet/0",
+    )),
+    create: Some(Read::At(
+        Call("CreateEgressOnlyInternetGateway", |r| {
+            r.only("VpcId", tagged(r, "egress-only-internet-gateway"))
+        }),
+        "egressOnlyInternetGateway",
+    )),
+    id: Path("egressOnlyInternetGatewayId"),
+    attributes: &[("Id", Id)],
+    delete: Delete::Once(Call(
+        "DeleteEgressOnlyInternetGateway",
+        |r| json!({"EgressOnlyInternetGatewayId": r.id()}),
+    )),
     ..EC2
 };
 
@@ -251,6 +264,10 @@ fn tagged(r: Step<'_>, resource_type: &str) -> Value {
 fn filters(filters: &[(&str, Value)]) -> Value {
     let given = filters.iter().filter(|(_, value)| !value.is_null());
     json!({"Filter": given.map(|(name, value)| json!({"Name": name, "Value": [value]})).collect::<Value>()})
+}
+
+fn subnet_attribute(r: Step<'_>, name: &str) -> Value {
+    json!({"SubnetId": r.id(), name: {"Value": r.or(name, false)}})
 }
 
 fn by_token(r: Step<'_>) -> Value {

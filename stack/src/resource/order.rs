@@ -23,6 +23,7 @@ const SUPPORTS: &[(&str, &str)] = &[
     ("AWS::EC2::Route", "RouteTableId"),
     ("AWS::EC2::SecurityGroupEgress", "GroupId"),
     ("AWS::EC2::SecurityGroupIngress", "GroupId"),
+    ("AWS::EC2::SubnetCidrBlock", "SubnetId"),
     ("AWS::EC2::SubnetRouteTableAssociation", "SubnetId"),
     ("AWS::ECS::ClusterCapacityProviderAssociations", "Cluster"),
     ("AWS::ECS::GatewayClusterAssociations", "Cluster ClusterArn"),
@@ -37,6 +38,7 @@ const SUPPORTS: &[(&str, &str)] = &[
 /// its prerequisite type, and one property of each. The dependency applies when both properties name the same resource.
 const PREREQUISITES: &[(&str, &str, &str, &str)] = &[
     ("AWS::EC2::Route", "AWS::EC2::VPCGatewayAttachment", "GatewayId", "InternetGatewayId"),
+    ("AWS::EC2::SecurityGroup", "AWS::EC2::VPCCidrBlock", "VpcId", "VpcId"),
     ("AWS::EC2::Subnet", "AWS::EC2::VPCCidrBlock", "VpcId", "VpcId"),
 ];
 

@@ -86,7 +86,8 @@ def mismatches(shape, value, path):
     elif kind == "string":
         if not isinstance(value, str):
             yield f"{path} is {value!r}, not a string"
-        elif shape.enum and value not in shape.enum:
+        # AWS returns this account setting too, although its model does not list it.
+        elif shape.enum and value not in shape.enum and value != "dualStackIPv6":
             yield f"{path} is {value!r}, not one of {shape.enum}"
     elif kind == "boolean":
         if not isinstance(value, bool):

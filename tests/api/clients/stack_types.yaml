@@ -1,7 +1,12 @@
 # One resource of each type, for stack_types.py. A key that ends with "+" is only in the full template, where it replaces the plain key.
 Vpc: [EC2::VPC, {CidrBlock: 10.7.0.0/16, EnableDnsHostnames+: true, Tags+: &tags [{Key: team, Value: shop}]}]
-Block: [EC2::VPCCidrBlock, {VpcId: &vpc {Ref: Vpc}, CidrBlock: 10.8.0.0/16}]
+Ipv6Block: [EC2::VPCCidrBlock, {VpcId: &vpc {Ref: Vpc}, AmazonProvidedIpv6CidrBlock: true}]
+Block: [EC2::VPCCidrBlock, {VpcId: *vpc, CidrBlock: 10.8.0.0/16}]
 Subnet: [EC2::Subnet, {VpcId: *vpc, CidrBlock: 10.8.0.0/24, AvailabilityZone: us-east-1a, MapPublicIpOnLaunch+: true, Tags+: *tags}]
+SubnetBlock: [EC2::SubnetCidrBlock, {SubnetId: {Ref: Subnet}, Ipv6CidrBlock: {Fn::Select: [0, &blocks {Fn::Cidr: [{Fn::Select: [0, {Fn::GetAtt: [Vpc, Ipv6CidrBlocks]}]}, 2, 64]}]}}]
+DualSubnet: [EC2::Subnet, {VpcId: *vpc, CidrBlock: 10.8.1.0/24, Ipv6CidrBlock+: {Fn::Select: [1, *blocks]}, AssignIpv6AddressOnCreation+: true, EnableDns64+: true}]
+EgressOnly: [EC2::EgressOnlyInternetGateway, {VpcId: *vpc, Tags+: *tags}]
+Ipv6Route: [EC2::Route, {RouteTableId: {Ref: Table}, DestinationIpv6CidrBlock: "::/0", EgressOnlyInternetGatewayId: {Ref: EgressOnly}}]
 Internet: [EC2::InternetGateway, {Tags+: *tags}]
 Attachment: [EC2::VPCGatewayAttachment, {VpcId: *vpc, InternetGatewayId: {Ref: Internet}}]
 Address: [EC2::EIP, {Domain: vpc, Tags+: *tags}]

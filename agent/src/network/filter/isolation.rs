@@ -100,7 +100,7 @@ impl Isolation {
         let (ingress, egress) = (rules(&group.ingress, true), rules(&group.egress, false));
         let number = self.classes.keys().position(|class| class.vpc_id == vpc_id)?;
         (ingress != group.ingress || egress != group.egress)
-            .then(|| (number, Group { ingress, egress, ..Group::default() }))
+            .then(|| (number, Group { ingress, egress, ..group.clone() }))
     }
 
     /// Expands a rule's CIDR block to the tasks and load balancers in the subnets that the block contains. If the block
@@ -227,7 +227,7 @@ impl Isolation {
 }
 
 /// Formats the elements as an anonymous nftables set. Returns `None` if there are none.
-fn braced(elements: impl Iterator<Item = String>) -> Option<String> {
+pub(super) fn braced(elements: impl Iterator<Item = String>) -> Option<String> {
     let elements = Vec::from_iter(elements.collect::<BTreeSet<String>>());
     (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))
 }
@@ -269,6 +269,7 @@ mod tests {
             let ends = isolation().remotes(&Remote::Addresses(block.parse().unwrap()), "a", true);
             let shown = ends.into_iter().map(|end| match end {
                 Remote::Addresses(block) => block.to_string(),
+                Remote::Ipv6(block) => block.to_string(),
                 Remote::Set(name) | Remote::Group(name) => name,
             });
             assert_eq!(shown.collect::<Vec<_>>().join(" "), expected);

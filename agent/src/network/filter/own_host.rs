@@ -54,10 +54,11 @@ impl Filter {
             Remote::Addresses(block) => own.any(|address| block.contains(*address)),
             Remote::Group(id) => own.any(|address| self.members(id).contains(address)),
             Remote::Set(name) => name == HOSTS,
+            Remote::Ipv6(_) => false,
         }
     }
 
-    fn members(&self, id: &str) -> &[Ipv4Addr] {
+    pub(super) fn members(&self, id: &str) -> &[Ipv4Addr] {
         self.groups.get(id).map(|group| group.members.as_slice()).unwrap_or_default()
     }
 }

@@ -57,6 +57,10 @@ fn network_interface(catalog: &Catalog<'_>, task: &Task) -> Option<pb::NetworkIn
             private_dns_name: Some(host_name(address)),
             primary: Some(true),
         }],
+        ipv6_addresses: Vec::from_iter(
+            task.ipv6_address()
+                .map(|it| pb::NetworkInterfaceIpv6Address { ipv6_address: Some(it.to_string()) }),
+        ),
         // A Fargate task's public IP equals its private IP: outside clients that can reach the task use the same
         // address.
         association: fargate::is_fargate_task(task).then(|| pb::Association {

@@ -1,7 +1,7 @@
 //! The handlers of route tables, gateways and elastic IP addresses.
 
-use berth_model::ec2::validate::vpc::{gateway, route};
-use berth_model::ec2::vpc::Address;
+use berth_model::ec2::validate::vpc::{gateway, ipv6, route};
+use berth_model::ec2::vpc::{Address, EgressOnlyGateway};
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::routes_server::Routes;
 use tonic::Request;
@@ -79,6 +79,42 @@ impl Routes for Handlers {
             let all = all.iter().map(|gateway| render::internet_gateway(gateway, catalog.view)).collect();
             let (internet_gateways, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeInternetGatewaysResponse { internet_gateways, next_token })
+        });
+        response.await
+    }
+
+    async fn create_egress_only_internet_gateway(
+        &self,
+        request: Request<pb::CreateEgressOnlyInternetGatewayRequest>,
+    ) -> RpcResult<pb::CreateEgressOnlyInternetGatewayResponse> {
+        let response = self.edit_vpc(request, ipv6::create_gateway, |gateway, _| {
+            pb::CreateEgressOnlyInternetGatewayResponse {
+                egress_only_internet_gateway: Some(render::egress_only_gateway(&gateway)),
+                client_token: gateway.client_token,
+            }
+        });
+        response.await
+    }
+
+    async fn delete_egress_only_internet_gateway(
+        &self,
+        request: Request<pb::DeleteEgressOnlyInternetGatewayRequest>,
+    ) -> RpcResult<pb::DeleteEgressOnlyInternetGatewayResponse> {
+        let response = pb::DeleteEgressOnlyInternetGatewayResponse { return_code: Some(true) };
+        self.edit_vpc(request, ipv6::delete_gateway, |(), _| response).await
+    }
+
+    async fn describe_egress_only_internet_gateways(
+        &self,
+        request: Request<pb::DescribeEgressOnlyInternetGatewaysRequest>,
+    ) -> RpcResult<pb::DescribeEgressOnlyInternetGatewaysResponse> {
+        let response = self.read_vpc(request, |request, catalog| {
+            // Unlike for other resources, clients expect an unknown id to be left out.
+            let (ids, all) = (&request.egress_only_internet_gateway_ids, catalog.all::<EgressOnlyGateway>());
+            let named = all.iter().filter(|gateway| ids.is_empty() || ids.contains(&gateway.id));
+            let (egress_only_internet_gateways, next_token) =
+                select(named.map(render::egress_only_gateway).collect(), &page!(request))?;
+            Ok(pb::DescribeEgressOnlyInternetGatewaysResponse { egress_only_internet_gateways, next_token })
         });
         response.await
     }

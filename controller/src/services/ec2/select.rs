@@ -296,6 +296,9 @@ impl Filterable for pb::NetworkInterface {
             "status" => self.status(),
             "mac-address" => self.mac_address(),
             "private-ip-address" | "addresses.private-ip-address" => self.private_ip_address(),
+            "ipv6-addresses.ipv6-address" => {
+                return Some(self.ipv6_addresses.iter().map(|it| it.ipv6_address()).collect());
+            }
             "private-dns-name" => self.private_dns_name(),
             "group-id" => return Some(self.groups.iter().map(pb::GroupIdentifier::group_id).collect()),
             "group-name" => return Some(self.groups.iter().map(pb::GroupIdentifier::group_name).collect()),

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use berth_model::core::error::{ApiError, Ec2Error};
-use berth_model::ec2::validate::vpc::{self as validate, acl, subnet};
+use berth_model::ec2::validate::vpc::{self as validate, acl, ipv6, subnet};
 use berth_model::ec2::view::vpc::Catalog;
-use berth_model::ec2::vpc::{Cidr, Kind, Resource, Vpc};
+use berth_model::ec2::vpc::{Cidr, IpRange, Ipv6Association, Kind, Resource, Vpc};
 use berth_model::state::State;
 use berth_model::validate::{Admission, MaybeAccepted};
 use berth_proto::ec2::v1 as pb;
@@ -88,15 +88,20 @@ impl Vpcs for Handlers {
         &self,
         request: Request<pb::AssociateVpcCidrBlockRequest>,
     ) -> RpcResult<pb::AssociateVpcCidrBlockResponse> {
-        self.edit_vpc(request, validate::associate_cidr, |block, _| cidr_block(block, "associated")).await
+        self.edit_vpc(request, validate::associate_cidr, |block, catalog| {
+            cidr_block(block, "associated", catalog.view)
+        })
+        .await
     }
 
     async fn disassociate_vpc_cidr_block(
         &self,
         request: Request<pb::DisassociateVpcCidrBlockRequest>,
     ) -> RpcResult<pb::AssociateVpcCidrBlockResponse> {
-        self.edit_vpc(request, validate::disassociate_cidr, |block, _| cidr_block(block, "disassociated"))
-            .await
+        self.edit_vpc(request, validate::disassociate_cidr, |block, catalog| {
+            cidr_block(block, "disassociated", catalog.view)
+        })
+        .await
     }
 
     async fn create_subnet(
@@ -107,6 +112,21 @@ impl Vpcs for Handlers {
             subnet: Some(render::subnet(&subnet, catalog, self.task_range(), 0)),
         });
         response.await
+    }
+
+    async fn associate_subnet_cidr_block(
+        &self,
+        request: Request<pb::AssociateSubnetCidrBlockRequest>,
+    ) -> RpcResult<pb::AssociateSubnetCidrBlockResponse> {
+        self.edit_vpc(request, ipv6::associate_subnet, |block, _| subnet_block(block, "associated")).await
+    }
+
+    async fn disassociate_subnet_cidr_block(
+        &self,
+        request: Request<pb::DisassociateSubnetCidrBlockRequest>,
+    ) -> RpcResult<pb::AssociateSubnetCidrBlockResponse> {
+        self.edit_vpc(request, ipv6::disassociate_subnet, |block, _| subnet_block(block, "disassociated"))
+            .await
     }
 
     async fn create_default_subnet(
@@ -203,7 +223,25 @@ impl Handlers {
     }
 }
 
-fn cidr_block((vpc_id, id, cidr): (String, String, Cidr), state: &str) -> pb::AssociateVpcCidrBlockResponse {
-    let cidr_block_association = Some(render::cidr_association(&id, cidr, state));
-    pb::AssociateVpcCidrBlockResponse { vpc_id: Some(vpc_id), cidr_block_association }
+fn cidr_block(
+    (vpc_id, id, range): (String, String, IpRange),
+    state: &str,
+    view: &State,
+) -> pb::AssociateVpcCidrBlockResponse {
+    let (cidr_block_association, ipv6_cidr_block_association) = match range {
+        IpRange::V4(cidr) => (Some(render::cidr_association(&id, cidr, state)), None),
+        IpRange::V6(cidr) => {
+            (None, Some(render::ipv6_association(&Ipv6Association { id, cidr }, state, view)))
+        }
+    };
+    pb::AssociateVpcCidrBlockResponse {
+        vpc_id: Some(vpc_id),
+        cidr_block_association,
+        ipv6_cidr_block_association,
+    }
+}
+
+fn subnet_block((id, block): (String, Ipv6Association), state: &str) -> pb::AssociateSubnetCidrBlockResponse {
+    let ipv6_cidr_block_association = Some(render::subnet_association(&block, state));
+    pb::AssociateSubnetCidrBlockResponse { subnet_id: Some(id), ipv6_cidr_block_association }
 }

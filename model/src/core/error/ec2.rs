@@ -46,6 +46,8 @@ pub enum Ec2Error {
     CannotDelete,
     OperationNotPermitted,
     ResourceLimitExceeded,
+    GatewayNotFound,
+    SubnetCidrAssociationNotFound,
 }
 
 // === impl Ec2Error ===
@@ -77,6 +79,10 @@ impl Ec2Error {
             Self::AclEntryNotFound => ("InvalidNetworkAclEntry.NotFound", Kind::NotFound),
             Self::AssociationNotFound => ("InvalidAssociationID.NotFound", Kind::NotFound),
             Self::CidrAssociationNotFound => ("InvalidVpcCidrBlockAssociationID.NotFound", Kind::NotFound),
+            Self::GatewayNotFound => ("InvalidGatewayID.NotFound", Kind::NotFound),
+            Self::SubnetCidrAssociationNotFound => {
+                ("InvalidSubnetCidrBlockAssociationID.NotFound", Kind::NotFound)
+            }
             Self::RouteNotFound => ("InvalidRoute.NotFound", Kind::NotFound),
             Self::DhcpOptionsNotFound => ("InvalidDhcpOptionID.NotFound", Kind::NotFound),
             Self::VpnGatewayNotFound => ("InvalidVpnGatewayID.NotFound", Kind::NotFound),

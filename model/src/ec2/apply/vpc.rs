@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::apply::{APPLIED, Context};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
-use crate::ec2::view::vpc::{dependent, subnet};
+use crate::ec2::view::vpc::{dependent, ipv6_user, subnet};
 use crate::ec2::view::zone::Zones;
 use crate::ec2::vpc::{Command, Resource, Spec, Subnet, Vpc};
 use crate::state::State;
@@ -61,10 +61,15 @@ fn is_consistent(state: &State, resource: &Resource) -> bool {
         vpc.cidrs.is_empty()
             || subnets.all(|(_, it)| {
                 it.cidr.is_none_or(|own| vpc.cidrs.iter().any(|(_, cidr)| cidr.contains_block(own)))
+                    && it.ipv6_cidr().is_none_or(|own| vpc.contains_ipv6(own))
             })
     };
     let vpc_id = if let Spec::Subnet(subnet) = &resource.spec { &subnet.vpc_id } else { &resource.id };
-    resource.spec.references().iter().all(exists)
+    let strands_task = matches!(&resource.spec, Spec::Subnet(it) if it.ipv6.block.is_none())
+        && state.vpcs.get::<Vpc>(vpc_id).is_some_and(|vpc| !vpc.ipv6_cidrs.is_empty())
+        && ipv6_user(state, &resource.id).is_some();
+    !strands_task
+        && resource.spec.references().iter().all(exists)
         && !state.vpcs.resources().any(|other| other.conflicts_with(resource))
         && state.vpcs.get::<Vpc>(vpc_id).is_none_or(|vpc| is_inside(vpc_id, vpc))
 }

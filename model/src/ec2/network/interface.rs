@@ -1,12 +1,14 @@
 //! The network interface of a task in a VPC, and the networks that the hosts themselves use. A task's address must not
 //! conflict with those networks.
 
-use core::net::Ipv4Addr;
+use core::net::{Ipv4Addr, Ipv6Addr};
 
 use berth_proto::agent::v1 as wire;
 use serde::{Deserialize, Serialize};
 
 use super::Block;
+use crate::ec2::ipv6;
+use crate::ec2::security_group::Ipv6Block;
 
 /// The attribute of an instance whose agent isolates VPCs.
 pub const VPC_CAPABILITY: &str = "berth.capability.vpc";
@@ -36,6 +38,18 @@ pub struct Interface {
     pub cidr: Option<Block>,
     /// Where the task's address comes from.
     pub source: Source,
+    /// `None` if the subnet had no IPv6 block.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<Ipv6Source>,
+}
+
+/// Whether a task in a dual-stack subnet has an IPv6 address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ipv6Source {
+    /// It has one from this block.
+    Subnet(Ipv6Block),
+    /// It has none, for this reason.
+    Unavailable(String),
 }
 
 /// The source of a task's IP address.
@@ -83,12 +97,26 @@ impl Interface {
         }
     }
 
+    /// Returns the block of the task's IPv6 address, if it has one.
+    pub fn ipv6_cidr(&self) -> Option<Ipv6Block> {
+        match self.ipv6 {
+            Some(Ipv6Source::Subnet(cidr)) => Some(cidr),
+            Some(Ipv6Source::Unavailable(_)) | None => None,
+        }
+    }
+
+    /// Returns the task's IPv6 address, given its IPv4 address.
+    pub fn ipv6_address(&self, ipv4: Ipv4Addr) -> Option<Ipv6Addr> {
+        self.ipv6_cidr().map(|cidr| ipv6::address(cidr, ipv4))
+    }
+
     /// Converts the interface to the message that is sent to agents.
     pub fn to_message(&self) -> wire::TaskInterface {
         wire::TaskInterface {
             vpc_id: self.vpc_id.clone(),
             subnet_id: self.subnet_id.clone(),
             subnet_cidr: self.cidr.map(|cidr| cidr.to_string()).unwrap_or_default(),
+            ipv6_cidr: self.ipv6_cidr().map(|cidr| cidr.to_string()).unwrap_or_default(),
             address: self.address().map(|address| address.to_string()).unwrap_or_default(),
         }
     }

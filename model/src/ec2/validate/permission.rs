@@ -321,10 +321,11 @@ fn parse_protocol_and_ports(protocol: &str, from: Option<i32>, to: Option<i32>) 
         "6" | "tcp" => Protocol::Tcp,
         "17" | "udp" => Protocol::Udp,
         "1" | "icmp" => Protocol::Icmp,
+        "58" | "icmpv6" => Protocol::Icmpv6,
         "-1" | "all" => Protocol::Any,
         _ => {
             return Err(ApiError::invalid(format!(
-                "Invalid protocol {protocol:?}: use tcp, udp, icmp or -1."
+                "Invalid protocol {protocol:?}: use tcp, udp, icmp, icmpv6 or -1."
             )));
         }
     };
@@ -337,8 +338,8 @@ fn parse_protocol_and_ports(protocol: &str, from: Option<i32>, to: Option<i32>) 
     let mut rule = Rule { protocol, ..Rule::allow_all() };
     match (protocol, from, to) {
         // Ports are ignored for the protocol `-1` (all). ICMP without a type matches every message.
-        (Protocol::Any, ..) | (Protocol::Icmp, None | Some(ALL), None | Some(ALL)) => {}
-        (Protocol::Icmp, Some(kind), code) => {
+        (Protocol::Any, ..) | (Protocol::Icmp | Protocol::Icmpv6, None | Some(ALL), None | Some(ALL)) => {}
+        (Protocol::Icmp | Protocol::Icmpv6, Some(kind), code) => {
             let code = code.filter(|code| *code != ALL).map(byte).transpose()?;
             rule.icmp = Some(Icmp { kind: byte(kind)?, code });
         }

@@ -11,12 +11,13 @@ use crate::core::limits::SECURITY_GROUPS;
 use crate::ec2::limits::CIDRS_PER_VPC;
 use crate::ec2::security_group::{DEFAULT_GROUP, Peer, Rule, SecurityGroup};
 use crate::ec2::view::vpc::{Catalog, default_vpc_id, dependent};
-use crate::ec2::vpc::{self, Acl, Association, Cidr, Kind, Resource, RouteTable, Subnet, Vpc};
+use crate::ec2::vpc::{self, Acl, Association, Cidr, IpRange, Kind, Resource, RouteTable, Subnet, Vpc};
 use crate::validate::{Admission, MaybeAccepted};
 
 pub mod acl;
 pub mod endpoint;
 pub mod gateway;
+pub mod ipv6;
 pub mod key_pair;
 pub mod route;
 pub mod subnet;
@@ -42,6 +43,9 @@ pub fn create(
     if catalog.view.security_groups().count() >= SECURITY_GROUPS {
         return Err(limit("security groups in a region", SECURITY_GROUPS));
     }
+    let border_group = request.ipv6_cidr_block_network_border_group();
+    let ipv6 =
+        request.amazon_provided_ipv6_cidr_block().then(|| ipv6::allocate(border_group, catalog, admission));
     let spec = Vpc {
         cidrs: vec![(new_id("vpc-cidr-assoc", admission), cidr)],
         main_table: Association { id: new_id("rtbassoc", admission), target: new_id("rtb", admission) },
@@ -51,14 +55,17 @@ pub fn create(
         dns_support: true,
         dns_hostnames: false,
         usage_metrics: false,
+        ipv6_cidrs: ipv6.transpose()?.into_iter().collect(),
     };
     let vpc = new(spec, &request.tag_specifications, catalog, admission)?;
     let table = RouteTable { vpc_id: vpc.id.clone(), routes: Vec::new() };
     let table = Resource::new(vpc.spec.main_table.target.clone(), table);
-    let acl = Resource::new(vpc.spec.default_acl.clone(), Acl::open(vpc.id.clone()));
+    let open = if vpc.spec.ipv6_cidrs.is_empty() { Acl::open } else { Acl::open_dual_stack };
+    let acl = Resource::new(vpc.spec.default_acl.clone(), open(vpc.id.clone()));
     let group = SecurityGroup {
         id: vpc.spec.default_group.clone(),
         ingress: vec![Rule { peer: Peer::Group(vpc.spec.default_group.clone()), ..Rule::allow_all() }],
+        egress: vpc.spec.default_egress(),
         generation: 1,
         vpc_id: Some(vpc.id.clone()),
         ..SecurityGroup::initial_default()
@@ -96,12 +103,15 @@ pub fn associate_cidr(
     request: &pb::AssociateVpcCidrBlockRequest,
     catalog: &Catalog<'_>,
     admission: &mut Admission,
-) -> MaybeAccepted<(String, String, Cidr)> {
+) -> MaybeAccepted<(String, String, IpRange)> {
     let mut vpc = catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?;
     if vpc.id == default_vpc_id(catalog.view) {
         let text =
             "The range of the default VPC is a setting of the controllers. Create another VPC instead.";
         return Err(error(Ec2Error::OperationNotPermitted, text));
+    }
+    if request.amazon_provided_ipv6_cidr_block() {
+        return ipv6::associate_vpc(request, vpc, catalog, admission);
     }
     let cidr = sized_cidr(request.cidr_block(), Ec2Error::VpcRange)?;
     if let Some((_, other)) = vpc.spec.cidrs.iter().find(|(_, other)| other.overlaps(cidr)) {
@@ -115,7 +125,7 @@ pub fn associate_cidr(
     }
     let id = new_id("vpc-cidr-assoc", admission);
     vpc.spec.cidrs.push((id.clone(), cidr));
-    put((vpc.id.clone(), id, cidr), vpc, catalog)
+    put((vpc.id.clone(), id, IpRange::V4(cidr)), vpc, catalog)
 }
 
 /// Validates `DisassociateVpcCidrBlock`, and returns the VPC id, the association id and the CIDR block.
@@ -123,8 +133,13 @@ pub fn disassociate_cidr(
     request: &pb::DisassociateVpcCidrBlockRequest,
     catalog: &Catalog<'_>,
     _: &mut Admission,
-) -> MaybeAccepted<(String, String, Cidr)> {
+) -> MaybeAccepted<(String, String, IpRange)> {
     let id = required("AssociationId", request.association_id())?;
+    for vpc in catalog.all::<Vpc>() {
+        if let Some(at) = vpc.spec.ipv6_cidrs.iter().position(|own| own.id == id) {
+            return ipv6::disassociate_vpc(vpc, at, catalog);
+        }
+    }
     let found = catalog.all::<Vpc>().into_iter().find_map(|vpc| {
         let at = vpc.spec.cidrs.iter().position(|(own, _)| own == id)?;
         Some((vpc, at))
@@ -143,7 +158,7 @@ pub fn disassociate_cidr(
         return Err(dependency_violation(&id, subnet));
     }
     drop(subnets);
-    put((vpc.id.clone(), id, cidr), vpc, catalog)
+    put((vpc.id.clone(), id, IpRange::V4(cidr)), vpc, catalog)
 }
 
 pub(super) fn new_id(prefix: &str, admission: &mut Admission) -> String {

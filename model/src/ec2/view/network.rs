@@ -6,12 +6,15 @@
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
 
+use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as pb;
 
 use super::subnet::includes;
 use super::vpc::{self, SubnetInfo};
 use crate::core::id::TaskId;
-use crate::ec2::network::{Block, HOST_NETWORKS, Interface, Source, is_private};
+use crate::ec2::ipv6::CAPABILITY;
+use crate::ec2::network::{Block, HOST_NETWORKS, Interface, Ipv6Source, Source, is_private};
+use crate::ec2::security_group::Ipv6Block;
 use crate::ec2::vpc::{Subnet, Vpc};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::task::Task;
@@ -48,7 +51,8 @@ pub(crate) fn interface(view: &State, task: &Task) -> Option<Interface> {
         },
     };
     let vpc_id = if subnet.is_default_vpc { String::new() } else { subnet.vpc_id };
-    Some(Interface { vpc_id, subnet_id: subnet.id, cidr: subnet.cidr, source })
+    let ipv6 = subnet.ipv6_cidr.map(|cidr| ipv6_source(view, task, cidr));
+    Some(Interface { vpc_id, subnet_id: subnet.id, cidr: subnet.cidr, source, ipv6 })
 }
 
 /// Returns whether a task needs an agent that supports VPCs.
@@ -119,6 +123,22 @@ pub fn groups(view: &State, given: &pb::AwsVpcConfiguration) -> Vec<String> {
         return vec![vpc::default_group(view, &vpc_id)];
     }
     given.security_groups.clone()
+}
+
+/// A host without IPv6 still runs the task, because most applications in dual-stack subnets need only IPv4.
+fn ipv6_source(view: &State, task: &Task, cidr: Ipv6Block) -> Ipv6Source {
+    let (name, scope) = (pb::SettingName::DualStackIpv6.aws_name(), view.scope());
+    let root = format!("arn:{}:iam::{}:root", scope.partition, scope.account);
+    let setting = view.account_setting(Some(&root), name).or_else(|| view.account_setting(None, name));
+    if setting == Some("disabled") {
+        Ipv6Source::Unavailable(format!("The account setting {name} is disabled."))
+    } else if view.instance(task.instance).is_some_and(|host| host.has_attribute(CAPABILITY)) {
+        Ipv6Source::Subnet(cidr)
+    } else {
+        Ipv6Source::Unavailable(format!(
+            "The host lacks {CAPABILITY}: IPv6 is disabled, or its agent is too old."
+        ))
+    }
 }
 
 fn subnet_needing_vpc_support(view: &State, task: &Task) -> Option<SubnetInfo> {

@@ -1,7 +1,11 @@
 //! Queries on VPCs and subnets for other services. None of them scans hosts or tasks.
 
-use crate::ec2::security_group::DEFAULT_GROUP;
-use crate::ec2::vpc::{Acl, Cidr, InternetGateway, IpRange, NatGateway, RouteTable, Subnet, Tables, Vpc};
+use core::net::{Ipv4Addr, Ipv6Addr};
+
+use crate::ec2::security_group::{DEFAULT_GROUP, Ipv6Block};
+use crate::ec2::vpc::{
+    Acl, Cidr, EgressOnlyGateway, InternetGateway, IpRange, NatGateway, RouteTable, Subnet, Tables, Vpc,
+};
 use crate::ec2::{subnet as ids, zone};
 use crate::state::State;
 
@@ -9,7 +13,10 @@ mod catalog;
 mod dependents;
 
 pub use catalog::Catalog;
-pub(crate) use dependents::dependent;
+pub(crate) use dependents::{dependent, ipv6_user};
+
+const ALL_IPV4: IpRange = IpRange::V4(Cidr::containing(Ipv4Addr::UNSPECIFIED, 0));
+const ALL_IPV6: IpRange = IpRange::V6(Ipv6Block::containing(Ipv6Addr::UNSPECIFIED, 0));
 
 /// A summary of a subnet, for other services.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +33,7 @@ pub struct SubnetInfo {
     pub zone_name: String,
     /// Whether the subnet has an active default route, and a network ACL that allows traffic.
     pub has_egress: bool,
+    pub ipv6_cidr: Option<Ipv6Block>,
 }
 
 /// A summary of a VPC, for other services.
@@ -73,7 +81,8 @@ pub fn subnet(view: &State, id: &str) -> Option<SubnetInfo> {
     let vpc_id = stored.map_or(&default, |stored| &stored.vpc_id).clone();
     Some(SubnetInfo {
         id: id.to_owned(),
-        has_egress: has_egress(view, &vpc_id, stored),
+        has_egress: has_egress(view, &vpc_id, stored, ALL_IPV4),
+        ipv6_cidr: stored.and_then(Subnet::ipv6_cidr),
         is_default_vpc: vpc_id == default,
         vpc_id,
         cidr: stored.and_then(|stored| stored.cidr),
@@ -102,11 +111,19 @@ pub fn default_group(view: &State, vpc_id: &str) -> String {
 /// Returns whether a route to `gateway` is active in this VPC: the gateway exists and belongs to the VPC.
 pub fn is_active(view: &State, vpc_id: &str, gateway: &str) -> bool {
     let tables = view.vpcs();
+    if let Some(gateway) = tables.get::<EgressOnlyGateway>(gateway) {
+        return gateway.vpc_id == vpc_id;
+    }
     match (tables.get::<InternetGateway>(gateway), tables.get::<NatGateway>(gateway)) {
         (Some(gateway), _) => gateway.vpc_id.as_deref() == Some(vpc_id),
         (_, Some(gateway)) => gateway.vpc_id == vpc_id,
         (None, None) => gateway == default_id("igw", view) && vpc_id == default_vpc_id(view),
     }
+}
+
+/// Returns whether the tasks of a subnet may connect to IPv6 addresses outside their VPC.
+pub fn has_ipv6_egress(view: &State, subnet: &Subnet) -> bool {
+    subnet.ipv6.block.is_some() && has_egress(view, &subnet.vpc_id, Some(subnet), ALL_IPV6)
 }
 
 // === impl State ===
@@ -120,7 +137,7 @@ impl State {
 
 /// Returns whether a subnet has an active default route and a network ACL that allows traffic. A route table or ACL
 /// that is not stored is an unchanged default, which allows everything.
-fn has_egress(view: &State, vpc_id: &str, subnet: Option<&Subnet>) -> bool {
+fn has_egress(view: &State, vpc_id: &str, subnet: Option<&Subnet>, all: IpRange) -> bool {
     let tables = view.vpcs();
     let own = subnet.and_then(|subnet| subnet.table.as_ref());
     let table = own.or_else(|| Some(&tables.get::<Vpc>(vpc_id)?.main_table));
@@ -128,9 +145,11 @@ fn has_egress(view: &State, vpc_id: &str, subnet: Option<&Subnet>) -> bool {
     let acl = subnet.map_or_else(|| default_id("acl", view), |subnet| subnet.acl.target.clone());
     let is_routed = tables.get::<RouteTable>(&table).is_none_or(|table| {
         table.routes.iter().any(|route| {
-            matches!(route.destination, IpRange::V4(cidr) if cidr.prefix() == 0)
+            // A NAT gateway leads only to IPv4 addresses.
+            route.destination == all
+                && (all == ALL_IPV4 || !route.gateway.starts_with("nat-"))
                 && is_active(view, vpc_id, &route.gateway)
         })
     });
-    is_routed && tables.get::<Acl>(&acl).is_none_or(Acl::is_open)
+    is_routed && tables.get::<Acl>(&acl).is_none_or(|acl| acl.is_open(all))
 }

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Acl, Address, Endpoint, InternetGateway, KeyPair, NatGateway, Resource, RouteTable, Subnet, Vpc,
+    Acl, Address, EgressOnlyGateway, Endpoint, InternetGateway, KeyPair, NatGateway, Resource, RouteTable,
+    Subnet, Vpc,
 };
 use crate::core::error::{ApiError, Ec2Error, Exception};
 use crate::ec2::limits;
@@ -90,6 +91,7 @@ kinds! {
     Endpoint "vpce" "vpc-endpoint" Exception::Ec2(Ec2Error::EndpointNotFound), limits::VPC_RESOURCES;
     Acl "acl" "network-acl" Exception::Ec2(Ec2Error::AclNotFound), limits::VPC_RESOURCES;
     KeyPair "key" "key-pair" Exception::Ec2(Ec2Error::KeyPairNotFound), limits::VPC_RESOURCES;
+    EgressOnlyGateway "eigw" "egress-only-internet-gateway" Exception::Ec2(Ec2Error::GatewayNotFound), limits::VPC_RESOURCES;
 }
 
 // === impl Spec ===
@@ -104,6 +106,7 @@ impl Spec {
                 [&subnet.vpc_id, &subnet.acl.target].into_iter().chain(table).collect()
             }
             Self::RouteTable(RouteTable { vpc_id, .. }) | Self::Acl(Acl { vpc_id, .. }) => vec![vpc_id],
+            Self::EgressOnlyGateway(gateway) => vec![&gateway.vpc_id],
             Self::InternetGateway(gateway) => gateway.vpc_id.iter().collect(),
             Self::NatGateway(gateway) => gateway.allocation_id.iter().chain([&gateway.subnet_id]).collect(),
             Self::Address(_) | Self::KeyPair(_) => Vec::new(),
@@ -129,7 +132,13 @@ impl Resource {
             || match (&self.spec, &other.spec) {
                 (Spec::Subnet(one), Spec::Subnet(other)) => {
                     let cidrs = one.cidr.zip(other.cidr);
-                    one.vpc_id == other.vpc_id && cidrs.is_some_and(|(one, other)| one.overlaps(other))
+                    let ipv6 = one.ipv6_cidr().zip(other.ipv6_cidr());
+                    one.vpc_id == other.vpc_id
+                        && (cidrs.is_some_and(|(one, other)| one.overlaps(other))
+                            || ipv6.is_some_and(|(one, other)| one.overlaps(other)))
+                }
+                (Spec::Vpc(one), Spec::Vpc(other)) => {
+                    one.ipv6_cidrs.iter().any(|it| other.contains_ipv6(it.cidr))
                 }
                 (Spec::InternetGateway(one), Spec::InternetGateway(other)) => {
                     one.vpc_id.is_some() && one.vpc_id == other.vpc_id

@@ -280,14 +280,17 @@ impl Groups {
     fn rules(&self, relevant_group: &RelevantGroup<'_>) -> pb::SecurityGroupRules {
         let RelevantGroup { group, members } = relevant_group;
         let members = members.as_ref().and_then(|key| self.members.get(key));
-        // Omit rules that cannot match, such as IPv6 rules: tasks have no IPv6 addresses.
-        let rules = |all: &[Rule]| all.iter().filter(|rule| !rule.is_inert()).map(render).collect();
+        let rules = |all: &[Rule], is_ipv6: bool| {
+            all.iter().filter(|rule| !rule.is_inert() && rule.is_ipv6() == is_ipv6).map(render).collect()
+        };
         pb::SecurityGroupRules {
             group_id: group.id.clone(),
             // Tasks can refer to a security group by name only in the default VPC.
             name: if group.vpc_id.is_none() { &group.name } else { &group.id }.clone(),
-            ingress: rules(&group.ingress),
-            egress: rules(&group.egress),
+            ingress: rules(&group.ingress, false),
+            egress: rules(&group.egress, false),
+            ipv6_ingress: rules(&group.ingress, true),
+            ipv6_egress: rules(&group.egress, true),
             members: address_strings(members.into_iter().flat_map(OrdMap::keys).copied()),
         }
     }

@@ -109,7 +109,8 @@ impl World {
             fixture::service_task(number, on.into(), &self.definition, &service, service.deployments[0].id);
         let (vpc, source) = (seeded_rng.below(2), Source::Subnet(Ipv4Addr::new(10, 1, 0, last)));
         let (vpc_id, subnet_id) = (format!("vpc-{vpc}"), format!("subnet-{vpc}"));
-        task.scheduling.interface = Some(Arc::new(Interface { vpc_id, subnet_id, cidr: None, source }));
+        task.scheduling.interface =
+            Some(Arc::new(Interface { vpc_id, subnet_id, cidr: None, source, ipv6: None }));
         self.changes.push(Change::Service(service.key.clone()));
         self.changes.push(Change::Task { id: task.id, instance: task.instance, service: None });
         state.put_service(service);

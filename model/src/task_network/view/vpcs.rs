@@ -3,7 +3,7 @@
 //! An agent receives all tasks of the VPCs that its own tasks are in. From other VPCs it receives only the tasks that
 //! need a route. Those are the tasks that its proxy may connect to, or that a client may find through DNS.
 
-use core::net::Ipv4Addr;
+use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -40,6 +40,7 @@ pub(super) struct Vpcs {
     served: OrdMap<ServiceKey, Vec<pb::VpcListener>>,
     /// The IP addresses that were manually registered as load balancer targets.
     targets: Arc<BTreeSet<Ipv4Addr>>,
+    ipv6_targets: Arc<BTreeSet<Ipv6Addr>>,
     tasks: OrdMap<TaskId, TaskEntry>,
     /// Checksums of the tasks, keyed by VPC id and by the first byte of the task id. Tasks that are sent to every host
     /// are counted under [`SERVED`].
@@ -95,7 +96,7 @@ impl Vpcs {
         let targets =
             |group: Option<&Arc<TargetGroup>>| group.map(|it| it.targets.clone()).unwrap_or_default();
         if changes(&before, &region.elb.groups).any(|(_, before, now)| targets(before) != targets(now)) {
-            is_changed |= self.update_targets(region);
+            is_changed |= self.update_targets(region) | self.update_ipv6_targets(region);
         }
         is_changed
     }
@@ -151,6 +152,22 @@ impl Vpcs {
             changed.iter().flat_map(|it| index.range((*it, TaskId::new(0))..=(*it, TaskId::new(u128::MAX))));
         self.update_tasks(region, holders.filter_map(|(_, id)| region.task(*id)));
         !changed.is_empty()
+    }
+
+    fn update_ipv6_targets(&mut self, region: &State) -> bool {
+        let targets = region.elb().groups().flat_map(|group| &group.targets);
+        let now: BTreeSet<Ipv6Addr> = targets.filter_map(|target| target.id.parse().ok()).collect();
+        let changed = &now ^ self.ipv6_targets.as_ref();
+        if changed.is_empty() {
+            return false;
+        }
+        self.ipv6_targets = Arc::new(now);
+        for (id, entry) in &self.tasks.clone() {
+            if entry.ipv6_address().is_some_and(|address| changed.contains(&address)) {
+                self.update_task(region, *id);
+            }
+        }
+        true
     }
 
     /// Updates the VPC data that is sent to agents for each of `tasks`.
@@ -263,9 +280,13 @@ impl Vpcs {
         let service = task.service().and_then(|key| region.service(&key));
         let is_found = service.is_some_and(|service| is_served(service));
         let is_target = address.is_some_and(|address| self.targets.contains(&address));
+        // An IPv6 address always needs a route of its own.
+        let ipv6 = address.and_then(|address| interface.ipv6_address(address));
+        let is_served_by_ipv6 = ipv6.is_some_and(|address| is_found || self.ipv6_targets.contains(&address));
         // Tasks of the default VPC are sent to every host, because the security group rules of any task in that VPC may
         // refer to one of the VPC's user-created subnets.
-        let is_served = interface.vpc_id.is_empty() || (via.is_some() && (is_found || is_target));
+        let is_served =
+            interface.vpc_id.is_empty() || (via.is_some() && (is_found || is_target)) || is_served_by_ipv6;
         Some(TaskEntry { instance: task.instance, interface, address, via, is_served })
     }
 }
@@ -273,9 +294,14 @@ impl Vpcs {
 // === impl TaskEntry ===
 
 impl TaskEntry {
+    fn ipv6_address(&self) -> Option<Ipv6Addr> {
+        self.interface.ipv6_address(self.address?)
+    }
+
     fn message(&self, id: TaskId) -> Option<pb::VpcTask> {
         Some(pb::VpcTask {
             address: self.address?.to_string(),
+            ipv6_address: self.ipv6_address().map(|address| address.to_string()).unwrap_or_default(),
             task_id: id.to_string(),
             subnet_id: self.interface.subnet_id.clone(),
             via_block: self.via.map(|block| block.to_string()).unwrap_or_default(),
@@ -308,6 +334,8 @@ fn subnets(region: &State) -> Vec<pb::VpcSubnet> {
             vpc_cidr: vpc_block(region, &stored.vpc_id, cidr).unwrap_or(cidr).to_string(),
             has_way_out: vpc::subnet(region, id)?.has_egress,
             has_balancer: balanced.contains(id),
+            ipv6_cidr: stored.ipv6_cidr().map(|cidr| cidr.to_string()).unwrap_or_default(),
+            has_ipv6_default_route: vpc::has_ipv6_egress(region, stored),
         })
     };
     region.vpcs().all::<Subnet>().filter_map(subnet).collect()
@@ -336,7 +364,8 @@ fn balancer_listeners(region: &State, balancer: &LoadBalancer) -> Vec<pb::VpcLis
     };
     let scope = if balancer.spec.scheme() == "internal" { Scope::Unspecified } else { Scope::Outside };
     let listener = |address: &String, port: u16| pb::VpcListener {
-        address: address.clone(),
+        // Agents would read an IPv6 address as every IPv4 address. For IPv6 they need only the port.
+        address: if address.contains(':') { Ipv4Addr::UNSPECIFIED.to_string() } else { address.clone() },
         port: port.into(),
         scope: scope.into(),
         vpc_id: wire_id(region, balancer.spec.vpc_id()),

@@ -32,7 +32,7 @@ pub(super) const ROUTE_TABLE: Spec = Spec {
 
 pub(super) const ROUTE: Spec = Spec {
     name: "AWS::EC2::Route",
-    mutable: "GatewayId NatGatewayId",
+    mutable: "EgressOnlyInternetGatewayId GatewayId NatGatewayId",
     immutable: "DestinationCidrBlock DestinationIpv6CidrBlock RouteTableId",
     required: "RouteTableId",
     find: Find::ByName(Read::Select(
@@ -47,7 +47,9 @@ pub(super) const ROUTE: Spec = Spec {
     id: Derived(|r, _| json!(format!("{}|{}", text(&r["RouteTableId"]), destination(r)))),
     attributes: &[("CidrBlock", Derived(|r, _| json!(destination(r))))],
     parts: &[Update("*", Call("ReplaceRoute", |r| r.except("", Value::Null)))],
-    delete: Delete::Once(Call("DeleteRoute", |r| r.except("GatewayId NatGatewayId", Value::Null))),
+    delete: Delete::Once(Call("DeleteRoute", |r| {
+        r.except("EgressOnlyInternetGatewayId GatewayId NatGatewayId", Value::Null)
+    })),
     ..UNTAGGED
 };
 

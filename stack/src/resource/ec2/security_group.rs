@@ -42,6 +42,7 @@ pub(super) const SECURITY_GROUP: Spec = Spec {
     attributes: &[("GroupId", Id), ("Id", Id), ("VpcId", Path("vpcId"))],
     parts: &[
         When("GroupDescription", |r, physical| Box::pin(read_vpc(r, physical))),
+        When("SecurityGroupEgress", |r, _| Box::pin(revoke_default_ipv6_egress(r))),
         Items(Set {
             items: |r| r.items("SecurityGroupIngress"),
             key: "",
@@ -60,6 +61,7 @@ pub(super) const SECURITY_GROUP: Spec = Spec {
             remove: Edit("RevokeSecurityGroupEgress", |r, rule| request(&json!(r.id()), rule)),
             is_removed_on_delete: false,
         }),
+        When("SecurityGroupEgress", |r, _| Box::pin(restore_default_ipv6_egress(r))),
     ],
     delete: Delete::Once(Call("DeleteSecurityGroup", |r| json!({"GroupId": r.id()}))),
     ..EC2
@@ -93,6 +95,11 @@ pub(super) const EGRESS: Spec = Spec {
 /// Returns the default egress rule of a new security group, which allows all outbound traffic.
 pub(in crate::resource) fn default_egress_rule() -> Value {
     json!({"IpProtocol": "-1", "CidrIp": "0.0.0.0/0"})
+}
+
+/// Returns the second default egress rule, which groups have in a VPC with an IPv6 block.
+pub(in crate::resource) fn default_ipv6_egress_rule() -> Value {
+    json!({"IpProtocol": "-1", "CidrIpv6": "::/0"})
 }
 
 /// Builds the request that authorises or revokes a rule from a template.
@@ -138,16 +145,46 @@ async fn create_egress(r: Step<'_>) -> Result<Value, Failure> {
     let rules = r.all("DescribeSecurityGroupRules", of_group, "securityGroupRuleSet").await?;
     // A rule with a description or a tag was added by a user, so it is not the default egress rule.
     let is_default = |rule: &Value| {
-        let is_open =
-            rule["isEgress"] == true && number(&rule["ipProtocol"]) == -1 && rule["cidrIpv4"] == "0.0.0.0/0";
+        let is_open = rule["isEgress"] == true && number(&rule["ipProtocol"]) == -1;
         is_open && text(&rule["description"]).is_empty() && list(&rule["tagSet"]).is_empty()
     };
-    if list(&rules).iter().any(is_default) {
-        or_missing(
-            r.call("RevokeSecurityGroupEgress", request(&r["GroupId"], &default_egress_rule())).await,
-        )?;
+    for (member, all, default) in
+        [("cidrIpv4", "0.0.0.0/0", default_egress_rule()), ("cidrIpv6", "::/0", default_ipv6_egress_rule())]
+    {
+        if list(&rules).iter().any(|rule| is_default(rule) && rule[member] == all) {
+            or_missing(r.call("RevokeSecurityGroupEgress", request(&r["GroupId"], &default)).await)?;
+        }
     }
     r.read(Read::At(Call("AuthorizeSecurityGroupEgress", authorization), "securityGroupRuleSet/0")).await
+}
+
+/// Removes the default IPv6 rule when the template gives the group its first egress rules.
+async fn revoke_default_ipv6_egress(r: Step<'_>) -> Result<Progress, Failure> {
+    if r.before().items("SecurityGroupEgress").is_empty() && !r.items("SecurityGroupEgress").is_empty() {
+        let groups = r.call("DescribeSecurityGroups", json!({"GroupId": [r.id()]})).await?;
+        let rules = list(at(&groups, "securityGroupInfo/0/ipPermissionsEgress"));
+        if rules.iter().any(|rule| !list(&rule["ipv6Ranges"]).is_empty()) {
+            let default = request(&json!(r.id()), &default_ipv6_egress_rule());
+            or_missing(r.call("RevokeSecurityGroupEgress", default).await)?;
+        }
+    }
+    Ok(Progress::Done)
+}
+
+/// Adds the default IPv6 rule again when the template's egress rules are removed, as in a rollback.
+async fn restore_default_ipv6_egress(r: Step<'_>) -> Result<Progress, Failure> {
+    if r.old.is_none() || !r.items("SecurityGroupEgress").is_empty() {
+        return Ok(Progress::Done);
+    }
+    let vpcs = r.call("DescribeVpcs", json!({"VpcId": [r.attribute("VpcId")]})).await?;
+    if at(&vpcs, "vpcSet/0/ipv6CidrBlockAssociationSet/0").is_null() {
+        return Ok(Progress::Done);
+    }
+    let default = request(&json!(r.id()), &default_ipv6_egress_rule());
+    match r.call("AuthorizeSecurityGroupEgress", default).await {
+        Err(failure) if failure.code != "InvalidPermission.Duplicate" => Err(failure),
+        _ => Ok(Progress::Done),
+    }
 }
 
 async fn find_group(r: Step<'_>) -> Result<Value, Failure> {

@@ -2,7 +2,8 @@
 
 use berth_model::ec2::view::vpc::subnet;
 use berth_model::ec2::vpc::{
-    Acl, Address, Endpoint, InternetGateway, KeyPair, Kind, NatGateway, RouteTable, Spec, Subnet, Vpc,
+    Acl, Address, EgressOnlyGateway, Endpoint, InternetGateway, KeyPair, Kind, NatGateway, RouteTable, Spec,
+    Subnet, Vpc,
 };
 use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
@@ -18,6 +19,7 @@ pub(super) fn declare(operations: &mut Operations) {
         "DescribeDhcpOptions",
         "DescribeInternetGateways",
         "DescribeNatGateways",
+        "DescribeEgressOnlyInternetGateways",
         "DescribeVpnGateways",
         "DescribeAddresses",
         "DescribeAddressesAttribute",
@@ -52,7 +54,8 @@ pub(super) fn resource(kind: &str, id: &str, view: &State) -> Resource {
         Some(Spec::Address(address)) => (own.add_key("ec2:PublicIpAddress", Some(address.ip)), None),
         Some(Spec::KeyPair(pair)) => (own.add_key("ec2:KeyPairName", Some(&pair.name)), None),
         Some(Spec::Endpoint(it)) => (own.add_key("ec2:VpceServiceName", Some(&it.service_name)), None),
-        Some(Spec::Vpc(_) | Spec::InternetGateway(_) | Spec::NatGateway(_)) | None => (own, None),
+        Some(Spec::Vpc(_) | Spec::InternetGateway(_) | Spec::NatGateway(_) | Spec::EgressOnlyGateway(_))
+        | None => (own, None),
     };
     match kind {
         "vpc" => {
@@ -86,15 +89,24 @@ fn vpcs(operations: &mut Operations) {
         |request, needs| on::<Vpc>(request.vpc_id(), needs)
     );
     declare!(operations, DisassociateVpcCidrBlockRequest, |request, needs| {
-        on_match(|vpc: &Vpc| vpc.cidrs.iter().any(|(id, _)| id == request.association_id()), needs);
+        let id = request.association_id();
+        let has_ipv6 = |vpc: &Vpc| vpc.ipv6_cidrs.iter().any(|own| own.id == id);
+        on_match(|vpc: &Vpc| vpc.cidrs.iter().any(|(own, _)| own == id) || has_ipv6(vpc), needs);
+    });
+    declare!(operations, DisassociateSubnetCidrBlockRequest, |request, needs| {
+        on_match(|it: &Subnet| it.ipv6.block.iter().any(|own| own.id == request.association_id()), needs);
     });
     declare!(operations, CreateSubnetRequest, |request, needs| {
         new::<Subnet>(&request.tag_specifications, needs);
         on::<Vpc>(request.vpc_id(), needs);
     });
-    declare!(operations, DeleteSubnetRequest | ModifySubnetAttributeRequest, |request, needs| {
-        on::<Subnet>(request.subnet_id(), needs);
-    });
+    declare!(
+        operations,
+        DeleteSubnetRequest | ModifySubnetAttributeRequest | AssociateSubnetCidrBlockRequest,
+        |request, needs| {
+            on::<Subnet>(request.subnet_id(), needs);
+        }
+    );
 }
 
 fn routes(operations: &mut Operations) {
@@ -138,6 +150,13 @@ fn gateways(operations: &mut Operations) {
             on::<Vpc>(request.vpc_id(), needs);
         });
     }
+    declare!(operations, CreateEgressOnlyInternetGatewayRequest, |request, needs| {
+        new::<EgressOnlyGateway>(&request.tag_specifications, needs);
+        on::<Vpc>(request.vpc_id(), needs);
+    });
+    declare!(operations, DeleteEgressOnlyInternetGatewayRequest, |request, needs| {
+        on::<EgressOnlyGateway>(request.egress_only_internet_gateway_id(), needs);
+    });
     declare!(operations, CreateNatGatewayRequest, |request, needs| {
         new::<NatGateway>(&request.tag_specifications, needs);
         on::<Subnet>(request.subnet_id(), needs);

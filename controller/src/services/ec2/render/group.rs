@@ -77,8 +77,10 @@ fn groups(view: &State) -> impl Iterator<Item = Cow<'_, SecurityGroup>> {
 /// Returns a rule's port range, or its ICMP type and code.
 fn numbers(rule: &Rule) -> Option<(i32, i32)> {
     match (rule.protocol, rule.icmp) {
-        (Protocol::Icmp, Some(icmp)) => Some((icmp.kind.into(), icmp.code.map_or(EVERY, i32::from))),
-        (Protocol::Icmp, None) => Some((EVERY, EVERY)),
+        (Protocol::Icmp | Protocol::Icmpv6, Some(icmp)) => {
+            Some((icmp.kind.into(), icmp.code.map_or(EVERY, i32::from)))
+        }
+        (Protocol::Icmp | Protocol::Icmpv6, None) => Some((EVERY, EVERY)),
         _ => rule.ports.map(|(from, to)| (from.into(), to.into())),
     }
 }

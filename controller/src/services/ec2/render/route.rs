@@ -6,7 +6,8 @@ use berth_model::ec2::validate::vpc::endpoint::prefix_list_id;
 use berth_model::ec2::validate::vpc::gateway::{association_id, nat_gateway_using};
 use berth_model::ec2::view::vpc::{Catalog, is_active};
 use berth_model::ec2::vpc::{
-    Address, Cidr, Endpoint, InternetGateway, IpRange, NatGateway, Resource, Route, RouteTable, Subnet, Vpc,
+    Address, Cidr, EgressOnlyGateway, Endpoint, InternetGateway, IpRange, NatGateway, Resource, Route,
+    RouteTable, Subnet, Vpc,
 };
 use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
@@ -48,12 +49,18 @@ pub(crate) fn tables(
                 origin: text("CreateRouteTable"),
                 ..through("local")
             });
+        let local_ipv6 = vpcs.get(vpc_id).into_iter().flat_map(|vpc| &vpc.ipv6_cidrs).map(|it| pb::Route {
+            destination_ipv6_cidr_block: Some(it.cidr.to_string()),
+            origin: text("CreateRouteTable"),
+            ..through("local")
+        });
         let own = table.spec.routes.iter().map(|it| route(it, vpc_id, view));
         pb::RouteTable {
             route_table_id: text(&table.id),
             vpc_id: text(vpc_id),
             owner_id: text(&view.scope().account),
             routes: local
+                .chain(local_ipv6)
                 .chain(own)
                 .chain(of_endpoints.remove(table.id.as_str()).unwrap_or_default())
                 .collect(),
@@ -71,6 +78,16 @@ pub(crate) fn internet_gateway(gateway: &Resource<InternetGateway>, view: &State
         internet_gateway_id: text(&gateway.id),
         owner_id: text(&view.scope().account),
         attachments: gateway.spec.vpc_id.iter().map(attachment).collect(),
+        tags: tags(&gateway.tags),
+    }
+}
+
+pub(crate) fn egress_only_gateway(gateway: &Resource<EgressOnlyGateway>) -> pb::EgressOnlyInternetGateway {
+    let attachment =
+        pb::InternetGatewayAttachment { vpc_id: text(&gateway.spec.vpc_id), state: text("attached") };
+    pb::EgressOnlyInternetGateway {
+        egress_only_internet_gateway_id: text(&gateway.id),
+        attachments: vec![attachment],
         tags: tags(&gateway.tags),
     }
 }
@@ -130,8 +147,10 @@ fn route(route: &Route, vpc_id: &str, view: &State) -> pb::Route {
 /// Returns an active route through `gateway`, with the destination left unset.
 fn through(gateway: &str) -> pb::Route {
     let is_nat = gateway.starts_with("nat-");
+    let is_egress_only = gateway.starts_with("eigw-");
     pb::Route {
-        gateway_id: text(gateway).filter(|_| !is_nat),
+        gateway_id: text(gateway).filter(|_| !is_nat && !is_egress_only),
+        egress_only_internet_gateway_id: text(gateway).filter(|_| is_egress_only),
         nat_gateway_id: text(gateway).filter(|_| is_nat),
         state: text("active"),
         origin: text("CreateRoute"),

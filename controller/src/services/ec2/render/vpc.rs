@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use berth_model::ec2::validate::vpc::acl::LAST_RULE;
 use berth_model::ec2::view::network::subnet_of;
 use berth_model::ec2::view::vpc::{Catalog, default_id};
-use berth_model::ec2::vpc::{Acl, Cidr, Resource, Subnet, Vpc};
+use berth_model::ec2::vpc::{Acl, Cidr, Ipv6Association, Resource, Subnet, Vpc};
 use berth_model::ec2::zone;
 use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
@@ -49,6 +49,12 @@ pub(crate) fn vpc(vpc: &Resource<Vpc>, view: &State, range: Cidr) -> pb::Vpc {
             .iter()
             .map(|(id, it)| cidr_association(id, *it, "associated"))
             .collect(),
+        ipv6_cidr_block_association_set: vpc
+            .spec
+            .ipv6_cidrs
+            .iter()
+            .map(|it| ipv6_association(it, "associated", view))
+            .collect(),
         dhcp_options_id: Some(default_id("dopt", view)),
     }
 }
@@ -56,6 +62,29 @@ pub(crate) fn vpc(vpc: &Resource<Vpc>, view: &State, range: Cidr) -> pb::Vpc {
 pub(crate) fn cidr_association(id: &str, cidr: Cidr, phase: &str) -> pb::VpcCidrBlockAssociation {
     let cidr_block = Some(cidr.to_string());
     pb::VpcCidrBlockAssociation { association_id: text(id), cidr_block, cidr_block_state: state(phase) }
+}
+
+pub(crate) fn ipv6_association(
+    block: &Ipv6Association,
+    phase: &str,
+    view: &State,
+) -> pb::VpcIpv6CidrBlockAssociation {
+    pb::VpcIpv6CidrBlockAssociation {
+        association_id: text(&block.id),
+        ipv6_cidr_block: Some(block.cidr.to_string()),
+        ipv6_cidr_block_state: state(phase),
+        network_border_group: text(&view.scope().region),
+        // Terraform recognises a generated block by this name.
+        ipv6_pool: text("Amazon"),
+    }
+}
+
+pub(crate) fn subnet_association(block: &Ipv6Association, phase: &str) -> pb::SubnetIpv6CidrBlockAssociation {
+    pb::SubnetIpv6CidrBlockAssociation {
+        association_id: text(&block.id),
+        ipv6_cidr_block: Some(block.cidr.to_string()),
+        ipv6_cidr_block_state: state(phase),
+    }
 }
 
 pub(crate) fn state(state: &str) -> Option<pb::ResourceState> {
@@ -98,11 +127,19 @@ pub(crate) fn subnet(
         map_public_ip_on_launch: Some(spec.map_public_ip),
         tags: tags(&subnet.tags),
         available_ip_address_count: Some(i32::try_from(free).unwrap_or(i32::MAX)),
-        assign_ipv6_address_on_creation: Some(false),
+        assign_ipv6_address_on_creation: Some(spec.ipv6.assigns_addresses),
+        ipv6_cidr_block_association_set: spec
+            .ipv6
+            .block
+            .iter()
+            .map(|it| subnet_association(it, "associated"))
+            .collect(),
+        enable_dns64: Some(spec.ipv6.dns64),
+        ipv6_native: Some(false),
         private_dns_name_options_on_launch: Some(pb::PrivateDnsNameOptionsOnLaunch {
             hostname_type: text(&spec.hostname_type),
             enable_resource_name_dns_a_record: Some(spec.dns_a_record),
-            enable_resource_name_dns_aaaa_record: Some(false),
+            enable_resource_name_dns_aaaa_record: Some(spec.ipv6.dns_aaaa_record),
         }),
     }
 }
@@ -120,12 +157,18 @@ pub(crate) fn acls(all: &[Resource<Acl>], catalog: &Catalog<'_>) -> Vec<pb::Netw
         rule_number: Some(number),
         egress: Some(is_egress),
         protocol: text("-1"),
-        rule_action: text(if number == LAST_RULE { "deny" } else { "allow" }),
+        rule_action: text(if number >= LAST_RULE { "deny" } else { "allow" }),
         cidr_block: text("0.0.0.0/0").filter(|_| !is_ipv6),
         ipv6_cidr_block: text("::/0").filter(|_| is_ipv6),
     };
     let acl = |acl: &Resource<Acl>| {
         let given = acl.spec.entries.iter().map(|it| entry(it.is_egress, it.number, it.is_ipv6));
+        let has_ipv6 =
+            catalog.view.vpcs().get::<Vpc>(&acl.spec.vpc_id).is_some_and(|vpc| !vpc.ipv6_cidrs.is_empty());
+        let last_ipv6 = [false, true]
+            .into_iter()
+            .filter(|_| has_ipv6)
+            .map(|is_egress| entry(is_egress, LAST_RULE + 1, true));
         pb::NetworkAcl {
             network_acl_id: text(&acl.id),
             vpc_id: text(&acl.spec.vpc_id),
@@ -133,7 +176,10 @@ pub(crate) fn acls(all: &[Resource<Acl>], catalog: &Catalog<'_>) -> Vec<pb::Netw
             is_default: Some(
                 catalog.get::<Vpc>(&acl.spec.vpc_id).is_ok_and(|vpc| vpc.spec.default_acl == acl.id),
             ),
-            entries: given.chain([false, true].map(|is_egress| entry(is_egress, LAST_RULE, false))).collect(),
+            entries: given
+                .chain([false, true].map(|is_egress| entry(is_egress, LAST_RULE, false)))
+                .chain(last_ipv6)
+                .collect(),
             associations: associations.remove(&acl.id).unwrap_or_default(),
             tags: tags(&acl.tags),
         }

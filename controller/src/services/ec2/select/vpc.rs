@@ -72,7 +72,10 @@ listed!(Vpc, Vpc, vpc_id, |it| {
     ;
     "cidr-block-association.cidr-block" => each(&it.cidr_block_association_set, |it| it.cidr_block()),
     "cidr-block-association.association-id" => each(&it.cidr_block_association_set, |it| it.association_id()),
-    "ipv6-cidr-block-association.association-id" | "ipv6-cidr-block-association.ipv6-cidr-block" => Vec::new(),
+    "ipv6-cidr-block-association.association-id" => each(&it.ipv6_cidr_block_association_set, |it| it.association_id()),
+    "ipv6-cidr-block-association.ipv6-cidr-block" => each(&it.ipv6_cidr_block_association_set, |it| it.ipv6_cidr_block()),
+    "ipv6-cidr-block-association.state" => each(&it.ipv6_cidr_block_association_set, |_| "associated"),
+    "ipv6-cidr-block-association.ipv6-pool" => each(&it.ipv6_cidr_block_association_set, |it| it.ipv6_pool()),
 });
 
 listed!(Subnet, Subnet, subnet_id, |it| {
@@ -86,7 +89,12 @@ listed!(Subnet, Subnet, subnet_id, |it| {
     "cidr-block" | "cidr" | "cidrBlock" => it.cidr_block(),
     "default-for-az" | "defaultForAz" => text_of(it.default_for_az()),
     "map-public-ip-on-launch" => text_of(it.map_public_ip_on_launch()),
-    "ipv6-native" | "enable-dns64" => "false",
+    "ipv6-native" => text_of(it.ipv6_native()),
+    "enable-dns64" => text_of(it.enable_dns64()),
+    ;
+    "ipv6-cidr-block-association.association-id" => each(&it.ipv6_cidr_block_association_set, |it| it.association_id()),
+    "ipv6-cidr-block-association.ipv6-cidr-block" => each(&it.ipv6_cidr_block_association_set, |it| it.ipv6_cidr_block()),
+    "ipv6-cidr-block-association.state" => each(&it.ipv6_cidr_block_association_set, |_| "associated"),
 });
 
 listed!(RouteTable, RouteTable, route_table_id, |it| {
@@ -104,6 +112,7 @@ listed!(RouteTable, RouteTable, route_table_id, |it| {
     "route.destination-prefix-list-id" => each(&it.routes, |it| it.destination_prefix_list_id()),
     "route.gateway-id" => each(&it.routes, |it| it.gateway_id()),
     "route.nat-gateway-id" => each(&it.routes, |it| it.nat_gateway_id()),
+    "route.egress-only-internet-gateway-id" => each(&it.routes, |it| it.egress_only_internet_gateway_id()),
     "route.origin" => each(&it.routes, |it| it.origin()),
     "route.state" => each(&it.routes, |it| it.state()),
 });
@@ -114,6 +123,12 @@ listed!(InternetGateway, InternetGateway, internet_gateway_id, |it| {
     ;
     "attachment.vpc-id" => each(&it.attachments, |it| it.vpc_id()),
     "attachment.state" => each(&it.attachments, |it| it.state()),
+});
+
+listed!(EgressOnlyInternetGateway, EgressOnlyGateway, egress_only_internet_gateway_id, |it| {
+    "egress-only-internet-gateway-id" => it.egress_only_internet_gateway_id(),
+    ;
+    "attachment.vpc-id" => each(&it.attachments, |it| it.vpc_id()),
 });
 
 listed!(NatGateway, NatGateway, nat_gateway_id, |it| {
@@ -155,6 +170,7 @@ listed!(NetworkAcl, Acl, network_acl_id, |it| {
     "association.subnet-id" => each(&it.associations, |it| it.subnet_id()),
     "entry.egress" => each(&it.entries, |it| text_of(it.egress())),
     "entry.cidr" => each(&it.entries, |it| it.cidr_block()),
+    "entry.ipv6-cidr" => each(&it.entries, |it| it.ipv6_cidr_block()),
     "entry.protocol" => each(&it.entries, |it| it.protocol()),
     "entry.rule-action" => each(&it.entries, |it| it.rule_action()),
 }, fn numbers(&self, filter: &str) -> Option<Vec<i64>> {

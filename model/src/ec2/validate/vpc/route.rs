@@ -10,7 +10,8 @@ use crate::core::error::{ApiError, Ec2Error};
 use crate::ec2::limits::ROUTES_PER_TABLE;
 use crate::ec2::view::vpc::{Catalog, is_active};
 use crate::ec2::vpc::{
-    Association, InternetGateway, IpRange, NatGateway, Resource, Route, RouteTable, Subnet, Vpc,
+    Association, EgressOnlyGateway, InternetGateway, IpRange, NatGateway, Resource, Route, RouteTable,
+    Subnet, Vpc,
 };
 use crate::validate::{Admission, MaybeAccepted};
 
@@ -173,20 +174,36 @@ fn requested(
 ) -> Result<(Resource<RouteTable>, Route), ApiError> {
     let table = table(request.route_table_id(), catalog)?;
     let destination = destination(request.destination_cidr_block(), request.destination_ipv6_cidr_block())?;
-    let gateway = match (request.gateway_id(), request.nat_gateway_id()) {
-        // AWS accepts a NAT gateway id in either `GatewayId` or `NatGatewayId`.
-        (id, "") if id.starts_with("nat-") => catalog.get::<NatGateway>(id)?.id,
-        ("", id) if !id.is_empty() => catalog.get::<NatGateway>(id)?.id,
-        (id, "") if !id.is_empty() => catalog.get::<InternetGateway>(id)?.id,
-        _ => return Err(ApiError::invalid("A route needs either GatewayId or NatGatewayId.")),
-    };
+    let gateway =
+        match (request.gateway_id(), request.nat_gateway_id(), request.egress_only_internet_gateway_id()) {
+            // AWS accepts the ids of the other gateways in `GatewayId` too.
+            (id, "", "") if id.starts_with("nat-") => catalog.get::<NatGateway>(id)?.id,
+            (id, "", "") if id.starts_with("eigw-") => catalog.get::<EgressOnlyGateway>(id)?.id,
+            (id, "", "") if !id.is_empty() => catalog.get::<InternetGateway>(id)?.id,
+            ("", id, "") if !id.is_empty() => catalog.get::<NatGateway>(id)?.id,
+            ("", "", id) if !id.is_empty() => catalog.get::<EgressOnlyGateway>(id)?.id,
+            _ => {
+                return Err(ApiError::invalid(
+                    "A route needs one of GatewayId, NatGatewayId and EgressOnlyInternetGatewayId.",
+                ));
+            }
+        };
+    if gateway.starts_with("eigw-") && matches!(destination, IpRange::V4(_)) {
+        return Err(ApiError::invalid(
+            "A route to an egress-only internet gateway needs an IPv6 destination.",
+        ));
+    }
     if !is_active(catalog.view, &table.spec.vpc_id, &gateway) {
         let text =
             format!("route table {} and network gateway {gateway} belong to different networks", table.id);
         return Err(ApiError::invalid(text));
     }
-    let local = catalog.get::<Vpc>(&table.spec.vpc_id)?.spec.cidrs;
-    if matches!(destination, IpRange::V4(cidr) if local.iter().any(|(_, own)| own.contains_block(cidr))) {
+    let vpc = catalog.get::<Vpc>(&table.spec.vpc_id)?.spec;
+    let is_local = match destination {
+        IpRange::V4(cidr) => vpc.cidrs.iter().any(|(_, own)| own.contains_block(cidr)),
+        IpRange::V6(cidr) => vpc.contains_ipv6(cidr),
+    };
+    if is_local {
         return Err(ApiError::invalid("A route to a gateway cannot have a destination within the VPC."));
     }
     Ok((table, Route { destination, gateway }))
@@ -195,10 +212,7 @@ fn requested(
 fn destination(ipv4: &str, ipv6: &str) -> Result<IpRange, ApiError> {
     match (ipv4.is_empty(), ipv6.is_empty()) {
         (false, true) => cidr(ipv4).map(IpRange::V4),
-        (true, false) => {
-            let malformed = |()| ApiError::invalid(format!("'{ipv6:.64}' is not a valid IPv6 CIDR block."));
-            ipv6.parse().map(IpRange::V6).map_err(malformed)
-        }
+        (true, false) => super::ipv6::parse(ipv6).map(IpRange::V6),
         _ => Err(ApiError::invalid("A route needs either DestinationCidrBlock or DestinationIpv6CidrBlock.")),
     }
 }

@@ -2,7 +2,7 @@
 
 use berth_proto::ec2::v1 as pb;
 
-use super::{add, error, new, new_id, one_of, put, remove, required, set, sized_cidr};
+use super::{add, error, ipv6, new, new_id, one_of, put, remove, required, set, sized_cidr};
 use crate::core::error::{ApiError, Ec2Error};
 use crate::ec2::view::vpc::Catalog;
 use crate::ec2::vpc::{Association, Resource, Subnet, Vpc};
@@ -27,7 +27,11 @@ pub fn create(
     let zone = zone_of(request.availability_zone(), request.availability_zone_id(), catalog)?;
     let zone = zone.unwrap_or_else(|| format!("{}a", catalog.view.scope().region));
     let acl = Association { id: new_id("aclassoc", admission), target: vpc.spec.default_acl };
-    let spec = Subnet::new(vpc.id, Some(cidr), zone, acl);
+    let mut spec = Subnet::new(vpc.id, Some(cidr), zone, acl);
+    if !request.ipv6_cidr_block().is_empty() {
+        spec.ipv6.block =
+            Some(ipv6::subnet_block(request.ipv6_cidr_block(), &spec.vpc_id, catalog, admission)?);
+    }
     let mut subnet = new(spec, &request.tag_specifications, catalog, admission)?;
     subnet.id = subnet::created_id(admission.ids.short());
     let stored = subnet.clone().untyped();
@@ -70,14 +74,13 @@ pub fn modify(
     _: &mut Admission,
 ) -> MaybeAccepted<()> {
     let mut subnet = catalog.get::<Subnet>(required("SubnetId", request.subnet_id())?)?;
-    let of_ipv6 = [
-        &request.assign_ipv6_address_on_creation,
-        &request.enable_dns64,
-        &request.enable_resource_name_dns_aaaa_record_on_launch,
-    ];
-    if of_ipv6.into_iter().flatten().any(pb::AttributeBooleanValue::value) {
-        return Err(ApiError::invalid("IPv6 and DNS64 are not supported: tasks have only IPv4 addresses."));
+    let (ipv6, assigns) = (&mut subnet.spec.ipv6, request.assign_ipv6_address_on_creation.as_ref());
+    if ipv6.block.is_none() && assigns.is_some_and(pb::AttributeBooleanValue::value) {
+        return Err(ApiError::invalid("AssignIpv6AddressOnCreation needs a subnet with an IPv6 CIDR block."));
     }
+    set(&mut ipv6.assigns_addresses, assigns);
+    set(&mut ipv6.dns64, request.enable_dns64.as_ref());
+    set(&mut ipv6.dns_aaaa_record, request.enable_resource_name_dns_aaaa_record_on_launch.as_ref());
     set(&mut subnet.spec.map_public_ip, request.map_public_ip_on_launch.as_ref());
     set(&mut subnet.spec.dns_a_record, request.enable_resource_name_dns_a_record_on_launch.as_ref());
     if let Some(given) = &request.private_dns_hostname_type_on_launch {

@@ -42,6 +42,7 @@ fn machine() -> Machine {
             dns_support: true,
             dns_hostnames: true,
             usage_metrics: false,
+            ipv6_cidrs: Vec::new(),
         };
         put(&mut machine, name, vpc);
         put(&mut machine, name, Subnet::new(format!("vpc-{name}"), Some(own), "a".to_owned(), none));

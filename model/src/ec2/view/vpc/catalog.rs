@@ -88,6 +88,7 @@ fn default_resources(view: &State) -> Vec<Resource> {
         dns_support: true,
         dns_hostnames: true,
         usage_metrics: false,
+        ipv6_cidrs: Vec::new(),
     };
     let out =
         Route { destination: IpRange::V4(Cidr::containing(Ipv4Addr::UNSPECIFIED, 0)), gateway: id("igw") };

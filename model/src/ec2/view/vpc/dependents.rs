@@ -19,6 +19,18 @@ pub(crate) fn dependent(view: &State, id: &str, deleted: &[String]) -> Option<St
     groups.find(|group| group.vpc_id.as_deref() == Some(id)).map(|group| group.id.clone())
 }
 
+/// Returns a task that has an address from the IPv6 block of a subnet.
+pub(crate) fn ipv6_user(view: &State, subnet_id: &str) -> Option<String> {
+    let mut tasks = view.tasks().filter(|task| !task.is_stopped());
+    let task = tasks.find(|task| {
+        task.scheduling
+            .interface
+            .as_ref()
+            .is_some_and(|it| it.subnet_id == subnet_id && it.ipv6_cidr().is_some())
+    });
+    task.map(|task| format!("task {}", task.id))
+}
+
 fn user_of_subnet(view: &State, id: &str) -> Option<String> {
     let mut tasks = view.tasks().filter(|task| !task.is_stopped());
     let task = tasks.find(|task| task.network.iter().flat_map(|it| &it.subnets).any(|subnet| subnet == id));

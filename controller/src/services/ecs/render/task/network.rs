@@ -1,6 +1,6 @@
 //! Renders a task's IP address as API messages. ECS shows it as an attachment of the task, and on every container.
 
-use berth_model::ec2::network::{self, AwsvpcConfig, Source};
+use berth_model::ec2::network::{self, AwsvpcConfig, Ipv6Source, Source};
 use berth_model::ecs::task::{Task, TaskStatus};
 use berth_proto::ecs::v1 as pb;
 
@@ -8,6 +8,8 @@ use berth_proto::ecs::v1 as pb;
 const KIND: &str = "ElasticNetworkInterface";
 /// A Berth-specific attachment detail: why the task's address is from the task network and not from its subnet.
 const OUTSIDE_SUBNET: &str = "addressOutsideSubnetReason";
+/// A Berth-specific attachment detail: why a task in a dual-stack subnet has no IPv6 address.
+const NO_IPV6: &str = "noIpv6AddressReason";
 
 /// Returns the task's network interface as an attachment, if it has one.
 pub(super) fn attachments(task: &Task) -> Vec<pb::Attachment> {
@@ -20,7 +22,7 @@ pub(super) fn interfaces(task: &Task) -> Vec<pb::NetworkInterface> {
     let interface = |address: std::net::Ipv4Addr| pb::NetworkInterface {
         attachment_id: Some(network::attachment_id(task.id)),
         private_ipv4_address: Some(address.to_string()),
-        ..pb::NetworkInterface::default()
+        ipv6_address: task.ipv6_address().map(|address| address.to_string()),
     };
     address.map(interface).into_iter().collect()
 }
@@ -53,6 +55,10 @@ fn attachment(task: &Task, awsvpc_config: &AwsvpcConfig) -> pb::Attachment {
             ("privateDnsName", network::host_name(address)),
             ("privateIPv4Address", address.to_string()),
         ]);
+    }
+    details.extend(task.ipv6_address().map(|address| ("ipv6Address", address.to_string())));
+    if let Some(Ipv6Source::Unavailable(reason)) = interface.and_then(|interface| interface.ipv6.as_ref()) {
+        details.push((NO_IPV6, reason.clone()));
     }
     let pair =
         |(name, value): (&str, String)| pb::KeyValuePair { name: Some(name.to_owned()), value: Some(value) };

@@ -281,6 +281,7 @@ impl World {
             dns_support: true,
             dns_hostnames: true,
             usage_metrics: false,
+            ipv6_cidrs: Vec::new(),
         };
         let subnet = Subnet::new("vpc-1".to_owned(), Some(block("10.0.1.0/24")), "a".to_owned(), none);
         let vpc = Resource::new(format!("{}-1", Vpc::PREFIX), vpc).untyped();
@@ -347,6 +348,7 @@ impl World {
         task.scheduling.interface = self.state.vpcs().has_resources().then(|| {
             let (vpc_id, subnet_id) = ("vpc-1".to_owned(), "subnet-1".to_owned());
             Arc::new(Interface {
+                ipv6: None,
                 vpc_id,
                 subnet_id,
                 cidr: Some(block("10.0.1.0/24")),
