@@ -17,6 +17,7 @@ import { Terminal } from './terminal.js';
 import { Definition, Definitions } from './definitions.js';
 import { Domains } from './domains.js';
 import { Alarms } from './alarms.js';
+import { Findings } from './findings.js';
 import { Balancers } from './balancers.js';
 import { Cluster, Clusters } from './clusters.js';
 import { NewService } from './launch.js';
@@ -52,6 +53,7 @@ const MENU = {
   Monitoring: {
     logs: [LogsPage, 'Logs'],
     alarms: [Alarms, 'Alarms'],
+    findings: [Findings, 'Findings'],
     events: [Events, 'Events'],
     audit: [Audit, 'Audit trail'],
   },
@@ -66,6 +68,7 @@ const NEEDS = {
   audit: ['cloudtrail.v1.Trails/LookupEvents'],
   balancers: ['elb.v2.LoadBalancers/DescribeLoadBalancers'],
   alarms: ['cloudwatch.v1.Alarms/DescribeAlarms'],
+  findings: ['guardduty.v1.GuardDuty/ListDetectors'],
   values: ['secretsmanager.v1.Secrets/ListSecrets'],
   clusters: ['ecs.v1.Clusters/ListClusters'],
   controllers: ['admin.v1.Admin/ListControllers'],

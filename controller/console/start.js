@@ -9,6 +9,7 @@ import { Explain } from './explain.js';
 import { groupsOf } from './capacity.js';
 import { LastLines } from './logs.js';
 import { domainProblem, visibleDomains } from './domains.js';
+import { monitoringProblems } from './findings.js';
 import { HostOverview, freeSpace, isFull, withStatus } from './host-status.js';
 import { BACKUP_FAULTS, Projects, ServiceActions } from './projects.js';
 import { lastError, visibleRules } from './rules.js';
@@ -32,7 +33,7 @@ async function volumesByCluster(clusters) {
 async function look() {
   const found = await clusters();
   const each = load => Promise.all(found.map(cluster => load(cluster.clusterName))).then(lists => lists.flat());
-  const [allServices, stopped, hosts, controllers, alarms, groups, allStacks, jobs, allRules, allVolumes, backups, domains] = await Promise.all([
+  const [allServices, stopped, hosts, controllers, alarms, groups, allStacks, jobs, allRules, allVolumes, backups, domains, monitoring] = await Promise.all([
     each(services),
     each(cluster => tasks(cluster, { desiredStatus: 'STOPPED' }, 3)),
     each(cluster => instances(cluster).catch(unlessDenied([]))).then(withStatus),
@@ -45,16 +46,17 @@ async function look() {
     volumesByCluster(found),
     orNone(ifAllowed(DESCRIBE_BACKUPS, async () => (await call(DESCRIBE_BACKUPS)).backups ?? [])),
     orNone(visibleDomains(found.map(one => ({ cluster: one.clusterName })))),
+    orNone(monitoringProblems()),
   ]);
   const waiting = found.filter(cluster => cluster.pendingTasksCount > 0);
   const pending = (await Promise.all(waiting.map(cluster => tasks(cluster.clusterName, {}, 5)))).flat()
     .filter(task => !serviceOf(task) && ['PROVISIONING', 'PENDING'].includes(task.lastStatus));
   return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, controllers, alarms, groups, pending,
-    stacks: allStacks, jobs, rules: allRules, volumes: allVolumes, backups, domains };
+    stacks: allStacks, jobs, rules: allRules, volumes: allVolumes, backups, domains, monitoring };
 }
 
 /** One line for each thing that somebody should look at. */
-function problems({ services, hosts, controllers, alarms, groups, pending, stacks, jobs, rules, backups, domains }) {
+function problems({ services, hosts, controllers, alarms, groups, pending, stacks, jobs, rules, backups, domains, monitoring }) {
   const ofServices = services.filter(trouble).map(service => {
     const [cluster, primary] = [clusterOf(service.serviceArn), service.deployments?.find(one => one.status === 'PRIMARY') || {}];
     return {
@@ -104,7 +106,7 @@ function problems({ services, hosts, controllers, alarms, groups, pending, stack
     id: `deliveries ${rule.Arn}`, state: 'FAILING', kind: 'Rule', name: rule.Name, href: to('schedules', { 'event-rules.open': rule.Arn }),
     what: 'cannot deliver its events', why: lastError(rule),
   }));
-  return [...ofServices, ...ofControllers, ...ofHosts, ...ofDisks, ...ofDomains, ...ofBackups, ...ofGroups, ...ofStacks, ...ofJobs, ...ofRules, ...ofAlarms, ...ofTasks];
+  return [...ofServices, ...ofControllers, ...ofHosts, ...ofDisks, ...monitoring, ...ofDomains, ...ofBackups, ...ofGroups, ...ofStacks, ...ofJobs, ...ofRules, ...ofAlarms, ...ofTasks];
 }
 
 export function Start() {

@@ -126,12 +126,12 @@ export function Life() {
 }
 
 const GOOD = /^(RUNNING|ACTIVE|IN_SERVICE|COMPLETED|SUCCESSFUL|SUCCEEDED|HEALTHY|OK|ENABLED|IN_USE|FOUND|(CREATE|UPDATE|IMPORT)_COMPLETE|steady|connected|healthy|leader|follower)$/;
-const BAD = /FAIL|ROLLBACK|UNHEALTHY|ALARM|IMPAIRED|^down$|OVERDUE|UNVERIFIED|EXPIRED|NO_ROUTE|MISSING|DIFFERENT|low disk|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT|NO_CAPACITY|DENIED|MISSED/i;
+const BAD = /FAIL|ROLLBACK|UNHEALTHY|ALARM|IMPAIRED|^down$|OVERDUE|UNVERIFIED|EXPIRED|NO_ROUTE|MISSING|DIFFERENT|low disk|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT|NO_CAPACITY|DENIED|MISSED|DECLINED/i;
 /** A state, by its word, a sign and a colour. */
 export function Status({ of, title }) {
   if (!of) return null;
   const [kind, sign] = GOOD.test(of) ? ['good', '●'] : BAD.test(of) ? ['bad', '▲'] : ['busy', '◐'];
-  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING|CANCELLED|DISABLED|DELETE_COMPLETE|DELETE_SKIPPED|DELETED|OVERLAP|REPLACED|OBSOLETE|UNCHECKED|sleeping)$/.test(of);
+  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING|CANCELLED|DISABLED|DELETE_COMPLETE|DELETE_SKIPPED|DELETED|OVERLAP|REPLACED|OBSOLETE|UNCHECKED|QUARANTINED|sleeping)$/.test(of);
   return html`<span class=${`status ${isOver ? 'over' : kind}`} title=${title}>
     <i aria-hidden="true">${isOver ? '○' : sign}</i> ${of.replaceAll('_', ' ').toLowerCase()}</span>`;
 }

@@ -211,6 +211,12 @@ pub(crate) enum Command {
     /// Send failed deployments, crash loops and lost hosts to a chat
     #[command(subcommand)]
     Notify(cmd::notify::Notify),
+    /// Detect suspicious behaviour in containers
+    #[command(subcommand)]
+    Monitor(cmd::monitor::Monitor),
+    /// Show and archive the findings of `berth monitor`
+    #[command(subcommand, alias = "findings")]
+    Finding(cmd::finding::Finding),
     /// Manage container instances (hosts)
     #[command(subcommand, alias = "instances", alias = "container-instance")]
     Instance(cmd::instance::Instance),

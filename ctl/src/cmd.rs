@@ -28,6 +28,7 @@ pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod explain;
 pub(crate) mod federation;
+pub(crate) mod finding;
 pub(crate) mod host;
 pub(crate) mod iam;
 pub(crate) mod image;
@@ -41,6 +42,7 @@ pub(crate) mod load_balancer;
 pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod metric;
+pub(crate) mod monitor;
 pub(crate) mod name;
 pub(crate) mod notify;
 pub(crate) mod parameter;
@@ -130,6 +132,8 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Metric(metric) => Box::pin(metric.run(context)).await,
         Command::Alarm(alarm) => Box::pin(alarm.run(context)).await,
         Command::Notify(notify) => Box::pin(notify.run(context)).await,
+        Command::Monitor(monitor) => Box::pin(monitor.run(context)).await,
+        Command::Finding(finding) => Box::pin(finding.run(context)).await,
         Command::Rule(rule) => Box::pin(rule.run(context)).await,
         Command::Schedule(schedule) => Box::pin(schedule.run(context)).await,
         Command::Stack(stack) => Box::pin(stack.run(context)).await,

@@ -44,6 +44,7 @@ const FILES: &[(&str, &[u8])] = &files![
     "domains.js",
     "environment.js",
     "explain.js",
+    "findings.js",
     "forms.js",
     "groups.js",
     "hooks.js",

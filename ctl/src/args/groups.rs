@@ -39,7 +39,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Debugging commands", &["ps", "top", "logs", "exec", "cp", "port-forward", "doctor"]),
-    ("Monitoring commands", &["status", "events", "metric", "alarm", "notify", "rule"]),
+    ("Monitoring commands", &["status", "events", "metric", "alarm", "notify", "rule", "monitor", "finding"]),
     ("Storage commands", &["image", "volume", "parameter", "secret"]),
     ("Networking commands", &["domain", "acme", "load-balancer", "name", "security-group"]),
     ("Host commands", &["instance", "capacity", "host", "join-token", "join", "driver"]),

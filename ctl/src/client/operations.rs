@@ -119,6 +119,7 @@ mod federation;
 mod host;
 mod jobs;
 mod login;
+mod monitor;
 mod notify;
 mod rules;
 

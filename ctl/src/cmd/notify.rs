@@ -1,5 +1,5 @@
 //! `berth notify`: sends notifications of problems to chat webhooks. It maintains an ordinary EventBridge rule and SNS
-//! topic, both named [`NAME`].
+//! topic, both named [`NAME`], and a second rule for Runtime Monitoring, whose events have no `eventName`.
 
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use crate::table::{Table, Visibility};
 use crate::wait::POLL;
 
 const NAME: &str = "berth-notifications";
+const MONITORING_RULE: &str = "berth-notifications-monitoring";
 const TARGET: &str = "topic";
 const BACKUP_EVENTS: [&str; 5] =
     ["BACKUP_FAILED", "BACKUP_OVERDUE", "VERIFICATION_FAILED", "VOLUME_RECOVERED", "RECOVERY_FAILED"];
@@ -39,6 +40,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 #[command(after_help = "\
 Webhooks get the outages, failed deployments, lost hosts and failed scheduled runs of all clusters in the region.
 Those of the home region also get failed and overdue backups, and recoveries of volumes.
+With `berth monitor`, they get findings, changes of coverage and quarantines.
 
 Examples:
   berth notify add https://chat.example.com/hooks/SECRET
@@ -90,6 +92,9 @@ impl Notify {
         match self {
             Self::Add { url, format } => {
                 let added = add(client, topic, input::value_of(url, None)?, format).await?;
+                if let Err(failure) = include_findings(client).await {
+                    output.note(&format!("It will not get the findings of `berth monitor`: {failure}"));
+                }
                 let text = format!(
                     "Added webhook {} ({}). Check it with `berth notify test`.",
                     added.id, added.endpoint
@@ -202,20 +207,68 @@ fn pattern(more_types: &[&str], more_names: &[&str]) -> serde_json::Value {
 
 async fn put_rule(client: &Client, topic_arn: Option<String>) -> Result<(), Failure> {
     let pattern = pattern(&["Backup State Change"], &[BACKUP_EVENTS, OUTAGE_EVENTS].concat());
+    forward(client, NAME, &pattern, topic_arn).await
+}
+
+/// Adds the rule for Runtime Monitoring, if there are webhooks. A rule that exists keeps its pattern and its state.
+pub(crate) async fn include_findings(client: &Client) -> Result<(), Failure> {
+    let topic = find_topic(client).await?;
+    if webhooks(client, topic.as_deref()).await?.is_empty() {
+        return Ok(());
+    }
+    if monitoring_rule(client).await?.is_some() {
+        return put_target(client, MONITORING_RULE, topic).await;
+    }
+    let types = [
+        "GuardDuty Finding",
+        "GuardDuty Runtime Protection Unhealthy",
+        "GuardDuty Runtime Protection Healthy",
+        "Quarantine State Change",
+    ];
+    forward(
+        client,
+        MONITORING_RULE,
+        &json!({"source": ["aws.guardduty", "berth"], "detail-type": types}),
+        topic,
+    )
+    .await
+}
+
+/// Returns whether findings are sent to the webhooks.
+pub(crate) async fn has_findings(client: &Client) -> Result<bool, Failure> {
+    Ok(monitoring_rule(client).await?.is_some_and(|rule| rule.state() != "DISABLED"))
+}
+
+async fn monitoring_rule(client: &Client) -> Result<Option<events::Rule>, Failure> {
+    let request = events::ListRulesRequest { name_prefix: text(MONITORING_RULE), ..Default::default() };
+    Ok(client.call(request).await?.rules.into_iter().find(|rule| rule.name() == MONITORING_RULE))
+}
+
+/// Writes a rule that sends the events of `pattern` to the topic.
+async fn forward(
+    client: &Client,
+    name: &str,
+    pattern: &serde_json::Value,
+    topic_arn: Option<String>,
+) -> Result<(), Failure> {
     let rule = events::PutRuleRequest {
-        name: text(NAME),
+        name: text(name),
         event_pattern: Some(pattern.to_string()),
         description: text("Managed by `berth notify`."),
         ..events::PutRuleRequest::default()
     };
     client.call(rule).await?;
+    put_target(client, name, topic_arn).await
+}
+
+async fn put_target(client: &Client, name: &str, topic_arn: Option<String>) -> Result<(), Failure> {
     let targets = vec![events::Target { id: text(TARGET), arn: topic_arn, ..events::Target::default() }];
     let response =
-        client.call(events::PutTargetsRequest { rule: text(NAME), event_bus_name: None, targets }).await?;
+        client.call(events::PutTargetsRequest { rule: text(name), event_bus_name: None, targets }).await?;
     response.failed_entries.first().map_or(Ok(()), |failed| Err(Failure::rejected(failed.error_message())))
 }
 
-/// Unsubscribes a webhook. Removing the last webhook also deletes the rule. The topic stays, because alarms may refer
+/// Unsubscribes a webhook. Removing the last webhook also deletes the rules. The topic stays, because alarms may refer
 /// to it.
 async fn remove(client: &Client, topic: Option<&str>, id: &str) -> Result<Webhook, Failure> {
     let all = webhooks(client, topic).await?;
@@ -223,14 +276,17 @@ async fn remove(client: &Client, topic: Option<&str>, id: &str) -> Result<Webhoo
     let found = found.ok_or_else(|| {
         Failure::rejected("no webhook has this ID").hint("`berth notify list` shows the IDs")
     })?;
-    if all.len() == 1 {
+    let unused: &[&str] = if all.len() == 1 { &[NAME, MONITORING_RULE] } else { &[] };
+    for &name in unused {
         let ids = vec![TARGET.to_owned()];
-        match client.call(events::RemoveTargetsRequest { rule: text(NAME), event_bus_name: None, ids }).await
+        match client.call(events::RemoveTargetsRequest { rule: text(name), event_bus_name: None, ids }).await
         {
             Err(failure) if failure.is("ResourceNotFoundException") => {}
+            // A policy from before Runtime Monitoring may name only the first rule.
+            Err(failure) if name == MONITORING_RULE && failure.is("AccessDeniedException") => {}
             removed => {
                 removed?;
-                client.call(events::DeleteRuleRequest { name: text(NAME), event_bus_name: None }).await?;
+                client.call(events::DeleteRuleRequest { name: text(name), event_bus_name: None }).await?;
             }
         }
     }

@@ -101,7 +101,16 @@ fn record(context: &mut Context<'_>, instance: InstanceId, batch: (u64, u64), oc
     }
     Arc::make_mut(tables.sensors.entry(instance).or_default()).last_batch = Some(batch);
     for occurrence in occurrences {
-        store(context, occurrence);
+        let finding = store(context, occurrence);
+        if let Some(task) = occurrence.task.filter(|_| finding.filter.is_none()) {
+            crate::ecs::apply::quarantine::consider(
+                context,
+                task,
+                finding.severity,
+                &finding.id,
+                &finding.detection.finding_type,
+            );
+        }
     }
 }
 

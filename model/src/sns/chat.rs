@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::Protocol;
 use super::message::Message;
 
+mod finding;
 mod format;
 
 pub use format::Format;
@@ -51,7 +52,11 @@ fn event_sentence(event: &Value) -> String {
             let (job, status) = (string(&detail["job"]), string(&detail["status"]));
             format!("Run {} of schedule {job} ended as {status}. {reason}", detail["run"])
         }
-        ("Backup State Change", _) => reason.to_owned(),
+        ("GuardDuty Finding", _) => finding::sentence(detail),
+        ("GuardDuty Runtime Protection Unhealthy" | "GuardDuty Runtime Protection Healthy", _) => {
+            finding::coverage_sentence(event)
+        }
+        ("Backup State Change" | "Quarantine State Change", _) => reason.to_owned(),
         ("ECS Task State Change", _) => {
             let [group, status, reason] =
                 ["group", "lastStatus", "stoppedReason"].map(|key| string(&detail[key]));

@@ -148,6 +148,7 @@ def check_chat():
     sns.unsubscribe(SubscriptionArn=inbox)
     admin.berth("notify", "remove", admin.berth("notify", "list", "-o", "name").strip())
     refused("ResourceNotFoundException", events.describe_rule, Name="berth-notifications")
+    refused("ResourceNotFoundException", events.describe_rule, Name="berth-notifications-monitoring")
 
 
 def manage():
