@@ -132,8 +132,8 @@ pub struct Args {
     /// DNS domain for load balancers; its subdomains must resolve to the proxy hosts [default: localhost]
     #[arg(long, env = "BERTH_TRAFFIC_DOMAIN", value_name = "DOMAIN")]
     traffic_domain: Option<String>,
-    /// Pool of virtual IPs for new load balancers: unused addresses in the proxy hosts' network. Must be the same on
-    /// all controllers [default: none; load balancers share the hosts' addresses]
+    /// Pool of virtual IPs for new load balancers: unused IPv4 and IPv6 addresses in the proxy hosts' network. Must be
+    /// the same on all controllers [default: none; load balancers share the hosts' addresses]
     #[arg(long, env = "BERTH_TRAFFIC_ADDRESSES", value_delimiter = ',', value_name = "ADDRESS[/PREFIX]")]
     traffic_addresses: Vec<String>,
     /// ACME directory URL, until `berth acme` changes it. Setting it accepts the server's terms of service.

@@ -5,7 +5,7 @@
 //! declares a host lost also removes its tasks from the targets. Only manually registered targets are stored.
 
 // `Ipv4Addr` is imported from `core`, not `std::net`, because the model does no I/O.
-use core::net::Ipv4Addr;
+use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,6 +29,7 @@ pub mod attribute;
 pub mod classic;
 pub mod compatibility;
 pub mod health;
+pub mod ipv6;
 pub mod limits;
 pub mod login;
 pub mod plan;
@@ -85,6 +86,12 @@ pub struct LoadBalancer {
     /// The load balancer's virtual IP. With `None`, it listens on the addresses of all hosts that run a proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,
+    /// The virtual IPv6 address of a dual-stack load balancer. The host that holds `address` holds it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address_v6: Option<Ipv6Addr>,
+    /// The capacity reservation, which has no effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity_units: Option<i32>,
     /// The settings of a Classic Load Balancer, from which its listeners, attributes and target groups are derived.
     /// `None` for other types.
     #[serde(default, skip_serializing_if = "Option::is_none")]

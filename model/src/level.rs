@@ -16,6 +16,7 @@ use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable, TaskSetChange};
 use crate::ecs::placement::Decision;
 use crate::ecs::service::event::ACTION_LEVEL;
+use crate::servicediscovery::view::access_log;
 use crate::state::Installation;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
@@ -159,6 +160,14 @@ impl Command {
             Self::RegisterTaskDefinition(new) if has_fargate_volumes(new) => 21,
             Self::AdvanceService(advance) if advance.events.iter().any(|it| it.action().is_some()) => {
                 ACTION_LEVEL
+            }
+            Self::CreateService(service) if access_log::configuration(&service.spec).is_some() => {
+                access_log::LEVEL
+            }
+            Self::UpdateService(update)
+                if update.spec.as_ref().is_some_and(|spec| access_log::configuration(spec).is_some()) =>
+            {
+                access_log::LEVEL
             }
             Self::Route53(_) => crate::route53::LEVEL,
             Self::Acm(command) if command.needs_settings_level() => acm::settings::LEVEL,

@@ -3,6 +3,8 @@
 pub(crate) mod cookie;
 pub(crate) mod escape;
 pub(crate) mod fault;
+pub(crate) mod hop_by_hop;
+pub(crate) mod interim;
 pub(crate) mod jwt;
 pub(crate) mod parking;
 pub(crate) mod path;

@@ -48,7 +48,10 @@ pub(crate) const CORKED_BYTES: usize = 64 << 10;
 /// hyper's default.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 408 << 10;
 
-/// The maximum size of a response's chunk extensions, and of its trailers. A response with more is cut off. Source:
+/// The maximum size of the interim responses that wait for a slow client. Further ones are dropped.
+pub(crate) const INTERIM_BYTES: usize = 64 << 10;
+
+/// The maximum size of one chunk's extensions, and of a response's trailers. A response with more is cut off. Source:
 /// hyper's limits.
 pub(crate) const CHUNK_METADATA_BYTES: usize = 16 << 10;
 

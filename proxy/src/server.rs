@@ -1,6 +1,7 @@
 //! Serves clients: listeners, their HTTP, TCP, UDP and tunnel connections, and forwarding to targets.
 
 mod access_log;
+mod active_request;
 pub(crate) mod connection;
 mod forward;
 pub(crate) mod headers;

@@ -20,6 +20,7 @@ mod framing;
 mod grpc;
 mod hold;
 mod http2;
+mod messages;
 mod metrics;
 mod parking;
 mod relay;

@@ -3,4 +3,5 @@
 pub(crate) mod address;
 pub(crate) mod arp;
 pub(crate) mod conflict;
+mod ipv6;
 pub(crate) mod takeover;

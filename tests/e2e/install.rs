@@ -7,6 +7,7 @@ mod changes;
 mod drill;
 mod earlier;
 mod hosts;
+mod ipv6;
 mod restore;
 mod shop;
 mod tutorial;

@@ -8,6 +8,8 @@
 #   site.sh FOLDER nat NAME                 puts a machine behind a router that forwards only SSH, from its next boot
 #   site.sh FOLDER public NAME...           adds a link in 203.0.113.0/24 with the default route, until the next power cut
 #   site.sh FOLDER run NAME LINE            runs a shell line: as root on a host, and as the operator on the client
+#   site.sh FOLDER dualstack NAME...        adds a link in 192.168.6.0/24 and 2001:db8::/64, which allows virtual IPs
+#   site.sh FOLDER beside NAME COMMAND...   runs a program of this machine in the network of that one
 #   site.sh FOLDER load IMAGES NAME...      copies images, separated by commas, from this machine's engine
 #   site.sh FOLDER journal NAME             prints the end of what Berth and the system have logged
 # The hosts m1, m2, … are 10.0.0.11, 10.0.0.12, …, and accept the operator's key for root and for admin, who may use sudo.
@@ -92,6 +94,14 @@ link set eth1 up
 address add 203.0.113.$(number "$1")/24 dev eth1
 route replace default via 203.0.113.1
 EOF
+}
+
+plug_dualstack() {
+    ip link show lan >/dev/null 2>&1 || ip link add lan up type bridge
+    ip link add "lan-$1" master lan up type veth peer name eth2 netns "$1"
+    ip -n "$1" link set eth2 up
+    ip -n "$1" address add "192.168.6.$(number "$1")/24" dev eth2
+    ip -n "$1" address add "2001:db8::$(number "$1")/64" dev eth2 nodad
 }
 
 # `prepare NAME PUBLIC_KEY`. Runs on the machine before its first process, and does at the first boot what a cloud's image does.
@@ -211,7 +221,7 @@ serve)
     echo $$ >"$FOLDER/pid"
     exec unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc "$0" "$FOLDER" inside-serve "${@:3}"
     ;;
-on | off | wipe | public | run | journal) enter_site "${@:2}" ;;
+on | off | wipe | public | dualstack | beside | run | journal) enter_site "${@:2}" ;;
 nat) mkdir -p "$FOLDER/$3" && touch "$FOLDER/$3/nat" ;;
 load) load "${@:3}" ;;
 inside-serve) serve "${@:3}" ;;
@@ -225,7 +235,9 @@ inside-wipe)
     for name in "${@:3}"; do rm -rf --one-file-system "${FOLDER:?}/$name"; done
     ;;
 inside-public) for name in "${@:3}"; do plug_public "$name"; done ;;
+inside-dualstack) for name in "${@:3}"; do plug_dualstack "$name"; done ;;
+inside-beside) SITE_RUN="$HERE/site.sh $FOLDER inside-run" exec nsenter --net="/run/netns/$3" "${@:4}" ;;
 inside-run) run "$3" "$4" ;;
 inside-journal) journal "$3" ;;
-*) sed -n '2,15p' "$0"; exit 2 ;;
+*) sed -n '2,17p' "$0"; exit 2 ;;
 esac

@@ -193,7 +193,8 @@ impl Instance {
         Self {
             id: String::new(),
             v4: Some(address),
-            v6: None,
+            // Only the names of dual-stack load balancers have AAAA records that reveal this address.
+            v6: Some(berth_model::ec2::ipv6::HOSTS.first() | address.to_ipv6_compatible()),
             port: 0,
             alias: String::new(),
             is_unhealthy: false,

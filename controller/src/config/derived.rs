@@ -1,6 +1,6 @@
 //! Derives the settings of the controller's components from its configuration.
 
-use berth_model::ec2::network::{Addressing, AddressingFlags, Block, ParseBlockError};
+use berth_model::ec2::network::{Addressing, AddressingFlags, Block};
 use berth_model::elbv2::address::Pool;
 use berth_model::plan::Policy;
 
@@ -49,12 +49,8 @@ impl Config {
     }
 
     /// Returns the pool of virtual IPs for load balancers.
-    pub fn pool(&self) -> Result<Pool, ParseBlockError> {
-        let block = |text: &String| match text.contains('/') {
-            true => text.parse::<Block>(),
-            false => format!("{text}/32").parse(),
-        };
-        self.traffic_addresses.iter().map(block).collect::<Result<_, _>>().map(Pool::new)
+    pub fn pool(&self) -> Result<Pool, String> {
+        Pool::parse(&self.traffic_addresses)
     }
 
     /// Returns the Raft settings.

@@ -82,11 +82,7 @@ impl LoadBalancers for Handlers {
         &self,
         request: Request<pb::SetSubnetsRequest>,
     ) -> RpcResult<pb::SetSubnetsResponse> {
-        let set = |request: &_, view: &_, _: &mut _| validate::set_subnets(request, view);
-        let response = self.change(request, set, |availability_zones, _| {
-            Ok(pb::SetSubnetsResponse { availability_zones, ip_address_type: Some("ipv4".to_owned()) })
-        });
-        response.await
+        self.change(request, validate::set_subnets, |response, _| Ok(response)).await
     }
 
     async fn set_security_groups(
@@ -104,9 +100,8 @@ impl LoadBalancers for Handlers {
         &self,
         request: Request<pb::SetIpAddressTypeRequest>,
     ) -> RpcResult<pb::SetIpAddressTypeResponse> {
-        let response = self.read(request, |request, view| {
-            validate::set_address_type(request, view)?;
-            Ok(pb::SetIpAddressTypeResponse { ip_address_type: Some("ipv4".to_owned()) })
+        let response = self.decide(request, validate::address_type::set, |done| {
+            Ok(pb::SetIpAddressTypeResponse { ip_address_type: Some(done.subject) })
         });
         response.await
     }
@@ -116,7 +111,19 @@ impl LoadBalancers for Handlers {
         request: Request<pb::DescribeCapacityReservationRequest>,
     ) -> RpcResult<pb::DescribeCapacityReservationResponse> {
         let response = self.read(request, |request, view| {
-            validate::capacity_reservation(request, view).map(|()| pb::DescribeCapacityReservationResponse {})
+            let minimum_load_balancer_capacity = validate::capacity::describe(request, view)?;
+            Ok(pb::DescribeCapacityReservationResponse { minimum_load_balancer_capacity })
+        });
+        response.await
+    }
+
+    async fn modify_capacity_reservation(
+        &self,
+        request: Request<pb::ModifyCapacityReservationRequest>,
+    ) -> RpcResult<pb::ModifyCapacityReservationResponse> {
+        let modify = |request: &_, view: &_, _: &mut _| validate::capacity::modify(request, view);
+        let response = self.change(request, modify, |minimum_load_balancer_capacity, _| {
+            Ok(pb::ModifyCapacityReservationResponse { minimum_load_balancer_capacity })
         });
         response.await
     }
@@ -142,16 +149,27 @@ fn balancer(balancer: &LoadBalancer, view: &State, domain: &str) -> pb::LoadBala
             zones.push(pb::AvailabilityZone::default());
         }
         let allocation_id = zones[0].load_balancer_addresses.pop().and_then(|given| given.allocation_id);
-        zones[0].load_balancer_addresses =
-            vec![pb::LoadBalancerAddress { ip_address: Some(address.to_string()), allocation_id }];
+        zones[0].load_balancer_addresses = vec![pb::LoadBalancerAddress {
+            ip_address: Some(address.to_string()),
+            allocation_id,
+            ipv6_address: balancer.address_v6.map(|it| it.to_string()),
+        }];
     }
+    let lacks_ipv6 = balancer.is_dualstack() && balancer.address.is_some() && balancer.address_v6.is_none();
+    let reason =
+        lacks_ipv6.then(|| "Serves only IPv4: --traffic-addresses had no IPv6 address for it".to_owned());
+    let source_nat = spec
+        .enable_prefix_for_ipv6_source_nat
+        .clone()
+        .or_else(|| balancer.is_network().then(|| "off".to_owned()));
     pb::LoadBalancer {
         load_balancer_arn: Some(balancer.arn(view.scope())),
         load_balancer_name: Some(balancer.name.clone()),
         dns_name: Some(balancer.dns_name(region, domain)),
         created_time: Some(balancer.created_at.to_message()),
         vpc_id: spec.vpc_id.clone().or_else(|| Some(subnet::id("vpc", region))),
-        state: Some(pb::LoadBalancerState { code: Some("active".to_owned()) }),
+        state: Some(pb::LoadBalancerState { code: Some("active".to_owned()), reason }),
+        enable_prefix_for_ipv6_source_nat: source_nat,
         canonical_hosted_zone_id: Some(HOSTED_ZONE.to_owned()),
         availability_zones: zones,
         ..spec

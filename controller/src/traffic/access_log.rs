@@ -6,6 +6,7 @@ use berth_model::elbv2::LoadBalancer;
 use berth_model::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS};
 use berth_model::logs::Position;
 use berth_model::logs::limits::{LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
+use berth_model::servicediscovery::view::access_log;
 use berth_model::state::State;
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as pb;
@@ -13,7 +14,7 @@ use tonic::Status;
 
 use super::Proxies;
 
-/// The log group and stream that receive a load balancer's access log.
+/// The log group and stream that receive the access log of a load balancer or service.
 struct Destination {
     group_id: u64,
     stream: String,
@@ -67,27 +68,29 @@ impl Destination {
         let arn = &request.load_balancer;
         let balancer = view.elb().balancer(arn, view.scope());
         let balancer = balancer.filter(|balancer| balancer.attributes().flag(ACCESS_LOGS));
-        let balancer = balancer.ok_or_else(|| Status::not_found(format!("{arn} has no access log")))?;
-        let group = balancer.attributes().text(ACCESS_LOG_GROUP);
+        let of_balancer =
+            balancer.map(|it| (it.attributes().text(ACCESS_LOG_GROUP), stream_prefix(it, view.scope())));
+        let found = of_balancer.or_else(|| access_log::destination(view, arn));
+        let (group, prefix) = found.ok_or_else(|| Status::not_found(format!("{arn} has no access log")))?;
         let known = view.log_group(group).ok_or_else(|| {
             Status::not_found(format!(
-                "log group {group}, the access log destination of {arn}, no longer exists"
+                "log group {group}, the access log destination of {arn}, does not exist"
             ))
         })?;
-        Ok(Self { group_id: known.id, stream: stream(balancer, view.scope(), &request.host_name) })
+        // Log stream names cannot contain `:` or `*`. Source: CloudWatch Logs API, `logStreamName`.
+        let host = request.host_name.replace([':', '*'], "-");
+        Ok(Self { group_id: known.id, stream: format!("{prefix}/{host}") })
     }
 }
 
-/// Returns the log stream name for an access log, modelled on the path of AWS's log files. Source: ELB user guide,
+/// Returns the start of the log stream names, modelled on the path of AWS's log files. Source: ELB user guide,
 /// "Access logs for your Application Load Balancer".
-fn stream(balancer: &LoadBalancer, scope: &Scope, host: &str) -> String {
+fn stream_prefix(balancer: &LoadBalancer, scope: &Scope) -> String {
     let (account, region) = (&scope.account, &scope.region);
     let prefix = match balancer.attributes().text(ACCESS_LOG_PREFIX).trim_matches('/') {
         "" => String::new(),
         prefix => format!("{prefix}/"),
     };
     let name = format!("app.{}.{:016x}", balancer.name, balancer.id);
-    // Log stream names cannot contain `:` or `*`. Source: CloudWatch Logs API, `logStreamName`.
-    let host = host.replace([':', '*'], "-");
-    format!("{prefix}AWSLogs/{account}/elasticloadbalancing/{region}/{name}/{host}")
+    format!("{prefix}AWSLogs/{account}/elasticloadbalancing/{region}/{name}")
 }

@@ -305,6 +305,7 @@ operations! { elb, LoadBalancersClient:
     CreateLoadBalancerRequest => CreateLoadBalancerResponse by create_load_balancer, safe;
     DescribeLoadBalancersRequest => DescribeLoadBalancersResponse by describe_load_balancers, safe;
     DeleteLoadBalancerRequest => DeleteLoadBalancerResponse by delete_load_balancer, safe;
+    SetIpAddressTypeRequest => SetIpAddressTypeResponse by set_ip_address_type, safe;
 }
 
 operations! { elb, ListenersClient:
@@ -426,7 +427,7 @@ described! { "berth.cloudwatch.v1", cloudwatch:
 described! { "berth.elb.v2", elb:
     AddTagsRequest, AddTagsResponse, DescribeTagsRequest, DescribeTagsResponse, ModifyListenerRequest, ModifyListenerResponse,
     ModifyRuleRequest, ModifyRuleResponse, ModifyTargetGroupRequest, ModifyTargetGroupResponse,
-    CreateLoadBalancerRequest, CreateLoadBalancerResponse, DescribeLoadBalancersRequest,
+    CreateLoadBalancerRequest, CreateLoadBalancerResponse, SetIpAddressTypeRequest, SetIpAddressTypeResponse, DescribeLoadBalancersRequest,
     DescribeLoadBalancersResponse, DeleteLoadBalancerRequest, DeleteLoadBalancerResponse, CreateListenerRequest,
     CreateListenerResponse, DescribeListenersRequest, DescribeListenersResponse, DescribeRulesRequest,
     DescribeRulesResponse, CreateTargetGroupRequest, CreateTargetGroupResponse, DescribeTargetGroupsRequest,

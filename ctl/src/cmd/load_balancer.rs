@@ -17,6 +17,8 @@ use crate::details::render_all;
 use crate::failure::{Exit, Failure};
 use crate::view::load_balancer::{self as view, DescribedBalancer, Group, Port};
 
+pub(crate) mod dualstack;
+
 /// Manage load balancers
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\

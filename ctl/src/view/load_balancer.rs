@@ -50,10 +50,20 @@ pub(crate) fn table(all: &[DescribedBalancer]) -> Table {
 
 /// Returns the address at which clients reach a load balancer. In order of preference, this is its virtual IP, the
 /// first host address to which it is restricted, or its DNS name.
-pub(crate) fn address(balancer: &LoadBalancer) -> &str {
+pub(crate) fn address(balancer: &LoadBalancer) -> String {
     let name = balancer.host_addresses.first().map_or_else(|| balancer.dns_name(), String::as_str);
     let own = balancer.availability_zones.iter().flat_map(|zone| &zone.load_balancer_addresses).next();
-    own.map_or(name, LoadBalancerAddress::ip_address)
+    let address = own.map_or(name, LoadBalancerAddress::ip_address);
+    if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
+}
+
+/// Describes where a dual-stack load balancer accepts IPv6 clients. Empty for other load balancers.
+fn ipv6(balancer: &LoadBalancer) -> &str {
+    let mut own = balancer.availability_zones.iter().flat_map(|zone| &zone.load_balancer_addresses);
+    let reason = balancer.state.as_ref().and_then(|state| state.reason.as_deref());
+    let shared =
+        if balancer.ip_address_type().starts_with("dualstack") { "on the hosts' addresses" } else { "" };
+    own.find_map(|address| address.ipv6_address.as_deref()).or(reason).unwrap_or(shared)
 }
 
 /// Returns the detail view of a load balancer, with its rules and targets.
@@ -63,6 +73,7 @@ pub(crate) fn details(described_balancer: &DescribedBalancer) -> Details {
     details
         .field("Name", balancer.load_balancer_name())
         .field("Address", address(balancer))
+        .field("IPv6", ipv6(balancer))
         .field("DNS name", balancer.dns_name())
         .field("Scheme", balancer.scheme())
         .field("Security groups", balancer.security_groups.join(", "))

@@ -1,12 +1,14 @@
 //! Virtual IPs of load balancers: the pool that they are allocated from, and the proxy that currently holds each one.
 
-use core::net::Ipv4Addr;
+use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ipnet::{IpNet, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use super::Tables;
+use crate::core::cidr;
 use crate::ec2::network::Block;
 
 /// The proxy that holds a virtual IP.
@@ -20,7 +22,10 @@ pub struct Holder {
 
 /// The address blocks that operators reserve for the virtual IPs of load balancers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pool(Arc<[Block]>);
+pub struct Pool {
+    ipv4: Arc<[Block]>,
+    ipv6: Arc<[Ipv6Net]>,
+}
 
 /// The kind of clients that a load balancer serves. This determines which virtual IPs the load balancer may get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,18 +45,53 @@ const SHARED: Block = Block::containing(Ipv4Addr::new(100, 64, 0, 0), 10);
 
 impl Pool {
     pub fn new(blocks: Vec<Block>) -> Self {
-        Self(blocks.into())
+        Self { ipv4: blocks.into(), ipv6: Arc::default() }
+    }
+
+    /// Parses addresses and CIDR blocks of both families.
+    pub fn parse(given: &[String]) -> Result<Self, String> {
+        let (mut ipv4, mut ipv6) = (Vec::new(), Vec::new());
+        for text in given {
+            let block = |bits: u8| if text.contains('/') { text.clone() } else { format!("{text}/{bits}") };
+            if !text.contains(':') {
+                ipv4.push(block(32).parse::<Block>().map_err(|error| error.to_string())?);
+                continue;
+            }
+            // Global unicast addresses are in 2000::/3. Source: RFC 3587.
+            let is_unicast = |it: Ipv6Addr| it.is_unique_local() || it.octets()[0] >> 5 == 1;
+            match cidr::parse(&block(128)) {
+                Some(IpNet::V6(block)) if is_unicast(block.network()) => ipv6.push(block.trunc()),
+                _ => return Err(format!("{text:?} is not a global or unique local IPv6 address or block")),
+            }
+        }
+        if !ipv6.is_empty() && ipv4.iter().all(|block| block.first().is_loopback()) {
+            return Err(
+                "an IPv6 address moves between hosts with an IPv4 address, so list both families".to_owned()
+            );
+        }
+        Ok(Self { ipv4: ipv4.into(), ipv6: ipv6.into() })
+    }
+
+    /// Returns the IPv6 addresses that `audience` can reach, including those in use.
+    pub(crate) fn ipv6_addresses(&self, audience: Audience) -> impl Iterator<Item = Ipv6Addr> {
+        let blocks = self.ipv6.iter().filter(move |block| match audience {
+            Audience::All => true,
+            Audience::Internal => block.network().is_unique_local(),
+            Audience::Loopback => false,
+        });
+        // The first address of a subnet belongs to its routers. Source: RFC 4291, section 2.6.1.
+        blocks.flat_map(Ipv6Net::hosts).filter(|address| address.segments()[4..] != [0; 4])
     }
 
     /// Returns whether the pool has an address block that `audience` can reach.
     pub fn has(&self, audience: Audience) -> bool {
-        self.0.iter().any(|block| audience.may_reach(block.first()))
+        self.ipv4.iter().any(|block| audience.may_reach(block.first()))
     }
 
     /// Returns the first address in the pool that `audience` can reach and that no load balancer uses.
     pub fn choose(&self, audience: Audience, tables: &Tables) -> Option<Ipv4Addr> {
         let taken: BTreeSet<Ipv4Addr> = tables.balancers().filter_map(|balancer| balancer.address).collect();
-        let all = self.0.iter().flat_map(|block| block.addresses());
+        let all = self.ipv4.iter().flat_map(|block| block.addresses());
         // Skip addresses that end in .0 or .255, which many networks reserve.
         let is_usual = |address: &Ipv4Addr| ![0, 255].contains(&address.octets()[3]);
         let fits = |address: &Ipv4Addr| audience.may_reach(*address) && !taken.contains(address);

@@ -86,6 +86,12 @@ fn record_health(context: &mut Context<'_>, notes: &[HealthUpdate]) -> Reply {
                 None => next.verdicts.remove(address),
             };
         }
+        for (address, verdict) in &note.verdicts_v6 {
+            match verdict {
+                Some(verdict) => next.verdicts_v6.insert(*address, verdict.clone()),
+                None => next.verdicts_v6.remove(address),
+            };
+        }
         if known != Some(&next) {
             tables.health.insert(note.group.clone(), Arc::new(next));
             any = true;
@@ -103,7 +109,10 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
         return Err(Rejection::Stale { seen: balancer.generation.saturating_sub(1), current });
     }
     // Two concurrent requests chose the same virtual IP.
-    let has_it = |other: &LoadBalancer| other.name != balancer.name && other.address == balancer.address;
+    let has_it = |other: &LoadBalancer| {
+        let has_ipv6 = balancer.address_v6.is_some() && other.address_v6 == balancer.address_v6;
+        other.name != balancer.name && (other.address == balancer.address || has_ipv6)
+    };
     if balancer.address.is_some() && tables.balancers().any(has_it) {
         return Err(Rejection::Stale { seen: current, current: current + 1 });
     }

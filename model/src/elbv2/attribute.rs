@@ -57,6 +57,8 @@ use AllowedValues::{DefaultOnly, Flag, Number, NumberOrOff, OneOf, Text};
 
 /// The attribute that protects a load balancer from deletion.
 pub const DELETION_PROTECTION: &str = "deletion_protection.enabled";
+/// The attribute that keeps a load balancer off public IPv6 addresses.
+pub const DENY_PUBLIC_IPV6: &str = "ipv6.deny_all_igw_traffic";
 /// The attribute that enables access logs.
 pub const ACCESS_LOGS: &str = "access_logs.s3.enabled";
 /// The attribute that names the log group for access logs. On AWS it names an S3 bucket.
@@ -120,7 +122,7 @@ const BALANCER: &[Attribute] = &[
     Attribute(ACCESS_LOGS, "false", Flag),
     Attribute(ACCESS_LOG_GROUP, "", Text(MAX_LOG_NAME_LENGTH)),
     Attribute(ACCESS_LOG_PREFIX, "", Text(MAX_LOG_NAME_LENGTH)),
-    Attribute("ipv6.deny_all_igw_traffic", "false", Flag),
+    Attribute(DENY_PUBLIC_IPV6, "false", Flag),
     Attribute("zonal_shift.config.enabled", "false", Flag),
     Attribute(IDLE_TIMEOUT, "60", Number(1, 4_000)),
     Attribute(CLIENT_KEEP_ALIVE, "3600", Number(60, 604_800)),
@@ -239,7 +241,7 @@ const NETWORK_BALANCER: &[Attribute] = &[
     Attribute("access_logs.s3.enabled", "false", DefaultOnly),
     Attribute("access_logs.s3.bucket", "", Text(MAX_LOG_NAME_LENGTH)),
     Attribute("access_logs.s3.prefix", "", Text(MAX_LOG_NAME_LENGTH)),
-    Attribute("ipv6.deny_all_igw_traffic", "false", Flag),
+    Attribute(DENY_PUBLIC_IPV6, "false", Flag),
     Attribute("zonal_shift.config.enabled", "false", Flag),
     Attribute("dns_record.client_routing_policy", "any_availability_zone", OneOf(ROUTING_POLICIES)),
     Attribute("secondary_ips.auto_assigned.per_subnet", "0", Number(0, 7)),
@@ -290,7 +292,7 @@ const MAX_HEADER_VALUE_LENGTH: usize = 1_024;
 /// The maximum length of a log group name or a log stream prefix.
 const MAX_LOG_NAME_LENGTH: usize = 256;
 /// The maximum length of a cookie name.
-const MAX_COOKIE_NAME_LENGTH: usize = 64;
+const MAX_COOKIE_NAME_LENGTH: usize = 1_024;
 /// The name prefix that is reserved for the load balancer's own cookies.
 const RESERVED_COOKIE_PREFIX: &str = "AWSALB";
 const RANDOM: &str = "weighted_random";

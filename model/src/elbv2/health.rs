@@ -1,11 +1,11 @@
 //! Stored target health: the proxies that check each target group, and their majority verdict on each target.
 
-use core::net::SocketAddrV4;
+use core::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Tables;
+use super::{Tables, TargetGroup};
 use crate::core::id::TaskId;
 
 /// The feature level from which health checkers and their verdicts are stored. Below it, every proxy checks every
@@ -20,6 +20,9 @@ pub struct GroupHealth {
     /// The majority health check results, keyed by target address. A target without an entry is still in its initial
     /// health checks.
     pub verdicts: BTreeMap<SocketAddrV4, Verdict>,
+    /// The results of IPv6 targets. They are separate, because the stored form of an address does not name its family.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub verdicts_v6: BTreeMap<SocketAddrV6, Verdict>,
 }
 
 /// The health checkers' majority decision on whether one target is healthy.
@@ -45,6 +48,8 @@ pub struct HealthUpdate {
     pub checkers: Vec<String>,
     /// The changed health check results, by target address. `None` removes a target's result.
     pub verdicts: Vec<(SocketAddrV4, Option<Verdict>)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub verdicts_v6: Vec<(SocketAddrV6, Option<Verdict>)>,
 }
 
 // === impl GroupHealth ===
@@ -52,8 +57,40 @@ pub struct HealthUpdate {
 impl GroupHealth {
     /// Returns the majority health check result for the target at `address`. `task` is the target's task, or `None` for
     /// a manually registered target.
-    pub fn verdict(&self, address: SocketAddrV4, task: Option<TaskId>) -> Option<&Verdict> {
-        self.verdicts.get(&address).filter(|verdict| verdict.task == task)
+    pub fn verdict(&self, address: SocketAddr, task: Option<TaskId>) -> Option<&Verdict> {
+        self.at(address).filter(|verdict| verdict.task == task)
+    }
+
+    /// Returns the result for an address, whichever task it was made for.
+    pub(crate) fn at(&self, address: SocketAddr) -> Option<&Verdict> {
+        match address {
+            SocketAddr::V4(address) => self.verdicts.get(&address),
+            SocketAddr::V6(address) => self.verdicts_v6.get(&address),
+        }
+    }
+
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        let ipv6 = self.verdicts_v6.keys().copied().map(SocketAddr::V6);
+        self.verdicts.keys().copied().map(SocketAddr::V4).chain(ipv6)
+    }
+}
+
+// === impl HealthUpdate ===
+
+impl HealthUpdate {
+    pub(crate) fn new(
+        group: &TargetGroup,
+        checkers: &[String],
+        changes: &[(SocketAddr, Option<Verdict>)],
+    ) -> Self {
+        let (mut verdicts, mut verdicts_v6) = (Vec::new(), Vec::new());
+        for (address, verdict) in changes {
+            match address {
+                SocketAddr::V4(address) => verdicts.push((*address, verdict.clone())),
+                SocketAddr::V6(address) => verdicts_v6.push((*address, verdict.clone())),
+            }
+        }
+        Self { group: group.name.clone(), id: group.id, checkers: checkers.to_vec(), verdicts, verdicts_v6 }
     }
 }
 

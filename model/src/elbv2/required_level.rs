@@ -1,7 +1,7 @@
 //! The feature level that each load balancing command requires.
 
 use super::attribute::ACCESS_LOGS;
-use super::{Command, health, login, trust_store};
+use super::{Command, TargetGroup, health, ipv6, login, trust_store};
 
 // === impl Command ===
 
@@ -9,6 +9,19 @@ impl Command {
     /// Returns the feature level that the command requires. See [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Self::PutBalancer(balancer)
+                if balancer.is_dualstack()
+                    || balancer.capacity_units.is_some()
+                    || balancer.spec.enable_prefix_for_ipv6_source_nat.is_some() =>
+            {
+                ipv6::LEVEL
+            }
+            Self::CreateGroup(group) | Self::PutGroup(group)
+                if group.is_ipv6() || expects_server_errors(group) =>
+            {
+                ipv6::LEVEL
+            }
+            Self::NoteHealth(notes) if notes.iter().any(|note| !note.verdicts_v6.is_empty()) => ipv6::LEVEL,
             Self::PutTrustStore(_) | Self::DeleteTrustStore(_) => trust_store::LEVEL,
             Self::PutBalancer(balancer) if balancer.has_mutual_tls() => trust_store::LEVEL,
             Self::CreateLoginKey(_) => login::LEVEL,
@@ -30,4 +43,14 @@ impl Command {
             Self::PutBalancer(_) | Self::CreateGroup(_) | Self::DeleteBalancer(_) | Self::DeleteGroup(_) => 3,
         }
     }
+}
+
+/// Returns whether a health check accepts a 5xx status. An older controller would then accept no status at all.
+fn expects_server_errors(group: &TargetGroup) -> bool {
+    group
+        .spec
+        .matcher
+        .iter()
+        .flat_map(|it| it.http_code().split([',', '-']))
+        .any(|code| code.starts_with('5'))
 }

@@ -1,7 +1,7 @@
 //! Validates Elastic Load Balancing requests for load balancers. The submodules cover listeners, rules, target groups
 //! and the other resources. Error messages match AWS's where AWS has one.
 
-use core::net::Ipv4Addr;
+use core::net::{IpAddr, Ipv4Addr};
 use std::collections::BTreeMap;
 
 use berth_proto::elb::v2 as pb;
@@ -25,6 +25,8 @@ use crate::state::State;
 use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, unsupported};
 
 pub mod action;
+pub mod address_type;
+pub mod capacity;
 pub mod classic;
 pub(crate) mod condition;
 mod jwt;
@@ -50,9 +52,13 @@ pub fn create_balancer(
     admission: &mut Admission,
 ) -> MaybeAccepted<String> {
     let name = checked_name("load balancer", request.name())?;
+    if name.starts_with("internal-") {
+        return Err(ApiError::invalid(format!(
+            "The load balancer name '{name}' must not begin with 'internal-'"
+        )));
+    }
     check_choice("load balancer type", request.r#type(), &["application", "network"], &["gateway"])?;
     check_choice("scheme", request.scheme(), &["internet-facing", "internal"], &[])?;
-    check_address_type(request.ip_address_type())?;
     let scheme = if request.scheme() == "internal" { "internal" } else { "internet-facing" };
     let kind = if request.r#type() == "network" { "network" } else { "application" };
     let spec = pb::LoadBalancer {
@@ -67,7 +73,8 @@ pub fn create_balancer(
         host_addresses: host_addresses(&request.host_addresses)?,
         ..pb::LoadBalancer::default()
     };
-    let spec = in_vpc(spec, view)?;
+    let given = (request.ip_address_type(), request.enable_prefix_for_ipv6_source_nat());
+    let spec = address_type::with_type(in_vpc(spec, view)?, given, admission)?;
     let tables = view.elb();
     if let Some(known) = tables.balancers().find(|known| known.name == name) {
         if without_zone_names(known.spec.to_owned_message()) == without_zone_names(spec) {
@@ -79,7 +86,7 @@ pub fn create_balancer(
     if tables.balancers().count() >= BALANCERS {
         return Err(too_many(Exception::TooManyLoadBalancers, "load balancers", BALANCERS));
     }
-    let balancer = LoadBalancer {
+    let mut balancer = LoadBalancer {
         name: name.to_owned(),
         id: admission.ids.short(),
         created_at: admission.now,
@@ -93,6 +100,7 @@ pub fn create_balancer(
         },
         ..LoadBalancer::default()
     };
+    balancer.address_v6 = address_type::virtual_ip(&balancer, view, admission)?;
     Ok((balancer.name.clone(), Some(put(balancer))))
 }
 
@@ -112,13 +120,13 @@ fn address(scheme: &str, pool: &Pool, view: &State) -> Result<Option<Ipv4Addr>, 
 }
 
 fn host_addresses(given: &[String]) -> Result<Vec<String>, ApiError> {
-    let is_valid = |text: &String| {
-        text.parse::<Ipv4Addr>().is_ok_and(|one| !one.is_unspecified() && !one.is_link_local())
+    let parse = |text: &String| {
+        text.parse::<IpAddr>().ok().filter(|it| address_type::is_host_address(*it)).map(|it| it.to_string())
     };
-    if given.len() <= HOST_ADDRESSES && given.iter().all(is_valid) {
-        return Ok(given.to_vec());
-    }
-    Err(ApiError::invalid(format!("HostAddresses must be at most {HOST_ADDRESSES} IPv4 addresses of hosts")))
+    let parsed: Option<Vec<String>> = given.iter().map(parse).collect();
+    parsed.filter(|all| all.len() <= HOST_ADDRESSES).ok_or_else(|| {
+        ApiError::invalid(format!("HostAddresses must be at most {HOST_ADDRESSES} IP addresses of hosts"))
+    })
 }
 
 /// Returns the availability zone of each subnet. A subnet id that Berth did not create has no zone name.
@@ -158,10 +166,6 @@ fn security_groups(given: &[String], view: &State) -> Result<Vec<String>, ApiErr
     given.iter().map(known).collect()
 }
 
-fn check_address_type(given: &str) -> Result<(), ApiError> {
-    check_choice("IP address type", given, &["ipv4"], &["dualstack", "dualstack-without-public-ipv4"])
-}
-
 /// Checks an optional enum value. A value in `only_on_aws` is reported as unsupported, and any other unknown value as
 /// invalid.
 fn check_choice(what: &str, given: &str, supported: &[&str], only_on_aws: &[&str]) -> Result<(), ApiError> {
@@ -183,10 +187,14 @@ fn with_addresses(
         if !mapping.private_ipv4_address().is_empty() || !mapping.ipv6_address().is_empty() {
             return Err(unsupported("A subnet mapping with PrivateIPv4Address or IPv6Address"));
         }
+        if !["", "auto_assigned"].contains(&mapping.source_nat_ipv6_prefix()) {
+            return Err(unsupported("A SourceNatIpv6Prefix other than auto_assigned"));
+        }
         let zone = zones.iter_mut().find(|zone| zone.subnet_id() == mapping.subnet_id());
         if let Some(zone) = zone.filter(|_| !mapping.allocation_id().is_empty()) {
             let allocation_id = mapping.allocation_id.clone();
-            zone.load_balancer_addresses = vec![pb::LoadBalancerAddress { allocation_id, ip_address: None }];
+            zone.load_balancer_addresses =
+                vec![pb::LoadBalancerAddress { allocation_id, ..Default::default() }];
         }
     }
     Ok(zones)
@@ -285,9 +293,22 @@ fn access_log_group(
     Err(ApiError::new(refused, text))
 }
 
-/// Validates SetSubnets, and returns the load balancer's new availability zones.
-pub fn set_subnets(request: &pb::SetSubnetsRequest, view: &State) -> Accepted<Vec<pb::AvailabilityZone>> {
-    replace_subnets(balancer(request.load_balancer_arn(), view)?, request, view)
+/// Validates SetSubnets.
+pub fn set_subnets(
+    request: &pb::SetSubnetsRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<pb::SetSubnetsResponse> {
+    let known = balancer(request.load_balancer_arn(), view)?;
+    let given = (request.ip_address_type(), request.enable_prefix_for_ipv6_source_nat());
+    let next = address_type::change(known, given, view, admission)?;
+    let (availability_zones, command) = replace_subnets(&next, request, view)?;
+    let pb::LoadBalancer { ip_address_type, enable_prefix_for_ipv6_source_nat, .. } =
+        next.spec.to_owned_message();
+    Ok((
+        pb::SetSubnetsResponse { availability_zones, ip_address_type, enable_prefix_for_ipv6_source_nat },
+        command,
+    ))
 }
 
 fn replace_subnets(
@@ -295,7 +316,6 @@ fn replace_subnets(
     request: &pb::SetSubnetsRequest,
     view: &State,
 ) -> Accepted<Vec<pb::AvailabilityZone>> {
-    check_address_type(request.ip_address_type())?;
     let zones =
         with_addresses(zones(&request.subnets, &request.subnet_mappings, view), &request.subnet_mappings)?;
     if zones.is_empty() {
@@ -330,20 +350,6 @@ fn replace_security_groups(
     let groups = security_groups(&request.security_groups, view)?;
     let spec = pb::LoadBalancer { security_groups: groups.clone(), ..balancer.spec.to_owned_message() };
     Ok((groups, put(LoadBalancer { spec: Wire::new(in_vpc(spec, view)?), ..next_generation(balancer) })))
-}
-
-/// Validates SetIpAddressType. Only `ipv4` is supported, so the request changes nothing.
-pub fn set_address_type(request: &pb::SetIpAddressTypeRequest, view: &State) -> Result<(), ApiError> {
-    balancer(request.load_balancer_arn(), view)?;
-    check_address_type(request.ip_address_type())
-}
-
-/// Validates DescribeCapacityReservation. Berth never reserves load balancer capacity.
-pub fn capacity_reservation(
-    request: &pb::DescribeCapacityReservationRequest,
-    view: &State,
-) -> Result<(), ApiError> {
-    balancer(request.load_balancer_arn(), view).map(drop)
 }
 
 /// Returns the result of DescribeAccountLimits.
@@ -389,8 +395,9 @@ pub(crate) fn put(balancer: LoadBalancer) -> Command {
     Command::Elb(elbv2::Command::PutBalancer(Box::new(balancer)))
 }
 
-/// Returns the command that stores a load balancer, or an error if it forwards to too many target groups.
-fn put_checked(balancer: LoadBalancer) -> Result<Command, ApiError> {
+/// Returns the command that stores a load balancer, after checking its logins and target groups.
+fn put_checked(balancer: LoadBalancer, view: &State) -> Result<Command, ApiError> {
+    address_type::check_groups(&balancer, view)?;
     for listener in balancer.listeners.iter().filter(|listener| listener.logins().next().is_some()) {
         login::check_protocol(listener.spec.protocol())?;
     }
@@ -417,14 +424,13 @@ fn checked_name<'a>(what: &str, name: &'a str) -> Result<&'a str, ApiError> {
     let is_valid = (1..=NAME_LENGTH).contains(&name.len())
         && name.chars().all(is_allowed)
         && !name.starts_with('-')
-        && !name.ends_with('-')
-        && !name.starts_with("internal-");
+        && !name.ends_with('-');
     if is_valid {
         return Ok(name);
     }
     Err(ApiError::invalid(format!(
-        "The {what} name '{name}' must have 1 to {NAME_LENGTH} letters, digits and hyphens, must not begin \
-         or end with a hyphen, and must not begin with 'internal-'"
+        "The {what} name '{name}' must have 1 to {NAME_LENGTH} letters, digits and hyphens, and must not begin \
+         or end with a hyphen"
     )))
 }
 

@@ -5,6 +5,7 @@ use crate::state::State;
 
 pub mod admission;
 mod domains;
+mod families;
 pub mod handover;
 pub mod hosts;
 pub mod login;

@@ -13,7 +13,7 @@ pub const SERVICES_PER_NAMESPACE: usize = 10_000;
 /// quotas.
 pub const INSTANCES_PER_SERVICE: usize = 1_000;
 
-/// The maximum number of attributes of an instance. Source: Cloud Map quotas.
+/// The maximum number of custom attributes of an instance. Source: Cloud Map quotas.
 pub const INSTANCE_ATTRIBUTES: usize = 30;
 
 /// The maximum number of attributes of a Cloud Map service. Source: Cloud Map quotas.

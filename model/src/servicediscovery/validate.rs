@@ -352,7 +352,7 @@ pub(crate) fn is_domain(name: &str) -> bool {
 }
 
 fn check_description(text: &str) -> Result<(), ApiError> {
-    if text.len() <= DESCRIPTION_LENGTH {
+    if text.chars().count() <= DESCRIPTION_LENGTH {
         return Ok(());
     }
     Err(invalid(format!("A description can have at most {DESCRIPTION_LENGTH} characters.")))

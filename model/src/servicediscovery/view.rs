@@ -4,6 +4,7 @@ use crate::core::id::ServiceKey;
 use crate::servicediscovery::{CloudMapService, Tables};
 use crate::state::State;
 
+pub mod access_log;
 pub(crate) mod admission;
 pub mod alias;
 pub mod connect;

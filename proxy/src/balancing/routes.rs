@@ -2,7 +2,7 @@
 //! are reused from the previous table.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,13 +22,13 @@ use crate::tls::server::ListenerTls;
 /// A routing table, compiled for lookups.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    /// The TCP listeners, by socket address. A listener on 0.0.0.0 serves every address that is not in `virtual_ips`
-    /// and has no listener of its own on that port.
-    listeners: BTreeMap<SocketAddrV4, Arc<Listener>>,
+    /// The TCP listeners, by socket address. A listener on 0.0.0.0 or :: serves every address of its family that is not
+    /// in `virtual_ips` and has no listener of its own on that port.
+    listeners: BTreeMap<SocketAddr, Arc<Listener>>,
     /// The UDP listeners, by socket address.
-    udp_listeners: BTreeMap<SocketAddrV4, Arc<Listener>>,
+    udp_listeners: BTreeMap<SocketAddr, Arc<Listener>>,
     /// The virtual IPs. Each belongs to one load balancer.
-    virtual_ips: BTreeSet<Ipv4Addr>,
+    virtual_ips: BTreeSet<IpAddr>,
     pub(crate) groups: BTreeMap<String, Arc<Group>>,
     /// The error counters, by load balancer ARN.
     pub(crate) error_counters: BTreeMap<String, Arc<ErrorCounters>>,
@@ -65,7 +65,7 @@ struct ListenerInputs {
 }
 
 /// A socket address to listen on, and whether the socket is UDP.
-pub(crate) type ListenSocket = (SocketAddrV4, bool);
+pub(crate) type ListenSocket = (SocketAddr, bool);
 
 /// A listener: which clients may connect to a port, and how their requests are routed.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ pub(crate) struct Listener {
     pub(crate) tls: Option<Arc<ListenerTls>>,
     /// The idle timeout of a listener that forwards connections without parsing them. `None` for an HTTP listener.
     pub(crate) stream: Option<Duration>,
-    /// The ARN of the load balancer whose access log records the requests. `None` disables access logging.
+    /// The load balancer or service whose access log records the requests. `None` disables access logging.
     pub(crate) access_log: Option<Arc<str>>,
     /// Counts the error responses that the proxy generated itself.
     pub(crate) error_counters: Arc<ErrorCounters>,
@@ -101,19 +101,25 @@ pub(crate) struct Listener {
 /// The shared address space, which carrier-grade NAT and overlay networks use internally. Source: RFC 6598.
 const SHARED_ADDRESS_SPACE: CidrBlock = CidrBlock::new(Ipv4Addr::new(100, 64, 0, 0), 10);
 
-/// Returns the wildcard socket address for a port.
-const fn wildcard_address(port: u16) -> SocketAddrV4 {
-    SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port)
+/// Returns the wildcard socket address with the family and port of `at`.
+pub(crate) fn wildcard_address(at: SocketAddr) -> SocketAddr {
+    match at {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, at.port()).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, at.port()).into(),
+    }
 }
 
 fn is_shared<T>(one: Option<&Arc<T>>, other: Option<&Arc<T>>) -> bool {
     one.map(Arc::as_ptr) == other.map(Arc::as_ptr)
 }
 
-fn listen_address(reported: &wire::Listener) -> Option<SocketAddrV4> {
-    let address =
-        if reported.address.is_empty() { Ipv4Addr::UNSPECIFIED } else { reported.address.parse().ok()? };
-    Some(SocketAddrV4::new(address, u16::try_from(reported.port).ok()?))
+fn listen_address(reported: &wire::Listener) -> Option<SocketAddr> {
+    let address = if reported.address.is_empty() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED)
+    } else {
+        reported.address.parse().ok()?
+    };
+    Some(SocketAddr::new(address, u16::try_from(reported.port).ok()?))
 }
 
 // === impl Parts ===
@@ -151,10 +157,10 @@ impl Routes {
             let all = if reported.is_datagram { &mut routes.udp_listeners } else { &mut routes.listeners };
             all.insert(at, listener);
             routes.virtual_ips.extend(
-                Some(*at.ip()).filter(|address| !address.is_unspecified() && !reported.is_host_address),
+                Some(at.ip()).filter(|address| !address.is_unspecified() && !reported.is_host_address),
             );
         }
-        routes.virtual_ips.extend(table.addresses.iter().filter_map(|text| text.parse::<Ipv4Addr>().ok()));
+        routes.virtual_ips.extend(table.addresses.iter().filter_map(|text| text.parse::<IpAddr>().ok()));
         routes
     }
 
@@ -169,26 +175,26 @@ impl Routes {
     }
 
     /// Returns all listeners except the UDP listeners.
-    pub(crate) fn listeners(&self) -> impl Iterator<Item = (&SocketAddrV4, &Arc<Listener>)> {
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = (&SocketAddr, &Arc<Listener>)> {
         self.listeners.iter()
     }
 
     /// Returns the listener for a TCP connection to the local address `at`.
-    pub(crate) fn find(&self, at: SocketAddrV4) -> Option<&Arc<Listener>> {
+    pub(crate) fn find(&self, at: SocketAddr) -> Option<&Arc<Listener>> {
         self.find_in(&self.listeners, at)
     }
 
     /// Returns the listener for a UDP datagram to the local address `at`.
-    pub(crate) fn find_udp(&self, at: SocketAddrV4) -> Option<&Arc<Listener>> {
+    pub(crate) fn find_udp(&self, at: SocketAddr) -> Option<&Arc<Listener>> {
         self.find_in(&self.udp_listeners, at)
     }
 
     fn find_in<'a>(
         &self,
-        all: &'a BTreeMap<SocketAddrV4, Arc<Listener>>,
-        at: SocketAddrV4,
+        all: &'a BTreeMap<SocketAddr, Arc<Listener>>,
+        at: SocketAddr,
     ) -> Option<&'a Arc<Listener>> {
-        let common = || all.get(&wildcard_address(at.port())).filter(|_| !self.virtual_ips.contains(at.ip()));
+        let common = || all.get(&wildcard_address(at)).filter(|_| !self.virtual_ips.contains(&at.ip()));
         all.get(&at).or_else(common)
     }
 
@@ -197,7 +203,7 @@ impl Routes {
         let mut places = BTreeSet::new();
         for (all, is_datagram) in [(&self.listeners, false), (&self.udp_listeners, true)] {
             for at in all.keys() {
-                let common = wildcard_address(at.port());
+                let common = wildcard_address(*at);
                 places.insert((if all.contains_key(&common) { common } else { *at }, is_datagram));
             }
         }
@@ -257,7 +263,9 @@ impl Routes {
             is_secure: told.tls.is_some(),
             tls,
             stream: Some(Duration::from_secs(told.stream_idle_timeout_s.into())).filter(|it| !it.is_zero()),
-            access_log: Some(told.access_log.as_str()).filter(|arn| !arn.is_empty()).map(Arc::from),
+            access_log: Some(told.connect_log.as_ref().map_or(told.access_log.as_str(), |it| &it.source))
+                .filter(|source| !source.is_empty())
+                .map(Arc::from),
             error_counters,
             is_tunnel: told.is_passage,
             is_service_connect: told.is_of_names,
@@ -333,6 +341,10 @@ impl Listener {
         select(&self.rules, head, peer)
     }
 
+    pub(crate) fn connect_log(&self) -> Option<&wire::ConnectLog> {
+        self.inputs.config.connect_log.as_ref()
+    }
+
     pub(crate) fn logins(&self) -> impl Iterator<Item = &wire::Login> {
         self.rules.iter().filter_map(|rule| rule.login.as_deref())
     }
@@ -351,7 +363,9 @@ impl Listener {
                     || address.is_link_local()
                     || SHARED_ADDRESS_SPACE.contains(own)
             }
-            IpAddr::V6(_) => false,
+            IpAddr::V6(address) => {
+                address.is_unique_local() || address.is_loopback() || address.is_unicast_link_local()
+            }
         };
         let is_in = |blocks: &Vec<CidrBlock>| blocks.iter().any(|block| block.contains(peer.ip()));
         let may = self.sources.as_ref().is_none_or(is_in) && !is_in(&self.denied_sources);
@@ -447,7 +461,7 @@ mod tests {
         table.listeners[0].is_internal = true;
         let second = Routes::new(&Parts::of(&table), BTreeMap::new(), &first);
         let matcher = |routes: &Routes| {
-            Arc::clone(&routes.find(wildcard_address(80)).expect("port 80 has a listener").rules[0].matcher)
+            Arc::clone(&routes.find(([0; 4], 80).into()).expect("port 80 has a listener").rules[0].matcher)
         };
         assert!(Arc::ptr_eq(&matcher(&first), &matcher(&second)));
     }

@@ -155,12 +155,12 @@ async fn forward(
     body: RequestBody,
 ) -> Option<Response<UpstreamBody>> {
     let at = "10.0.0.1:8080".parse().expect("the address is valid");
-    let origin = Origin { at, peer: at.into(), is_secure: false };
+    let origin = Origin { at, peer: at, is_secure: false };
     let to = (Protocol::Http1, Scheme::HTTP);
     let head = headers::to_target(head, origin, &HttpSettings::default(), &Matcher::default(), to).ok()?;
     let body = TrackedBody::new(body, IdleTimeout::new(STEP), None);
-    let mut response = connection.send((head, header_case), body).await.ok()?;
-    headers::to_client(response.headers_mut());
+    let mut response = connection.send((head, header_case), body, None).await.ok()?;
+    headers::to_client(&mut response);
     Some(response)
 }
 

@@ -22,6 +22,10 @@ pub(crate) enum ProxyError {
     Timeout,
     /// TRACE is rejected, because it would echo headers that the client must not see.
     Trace,
+    /// CONNECT is rejected, because a load balancer is not a forward proxy.
+    Connect,
+    /// The request has a transfer coding other than `chunked`.
+    TransferCoding,
     /// A rule's rewrite produced an invalid request.
     Rewrite,
     /// Targets could interpret the path in several ways, and those interpretations match listener rules with different
@@ -49,7 +53,8 @@ impl ProxyError {
             Self::ClientCertificate => StatusCode::MISDIRECTED_REQUEST,
             Self::NoTarget | Self::TooManyHeld | Self::WakeTimeout => StatusCode::SERVICE_UNAVAILABLE,
             Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
-            Self::Trace => StatusCode::METHOD_NOT_ALLOWED,
+            Self::TransferCoding => StatusCode::NOT_IMPLEMENTED,
+            Self::Trace | Self::Connect => StatusCode::METHOD_NOT_ALLOWED,
             Self::Rewrite | Self::NoKeys => StatusCode::INTERNAL_SERVER_ERROR,
             Self::InvalidToken => StatusCode::UNAUTHORIZED,
         }
@@ -65,7 +70,8 @@ impl ProxyError {
             Self::TooManyHeld => "too_many_held",
             Self::WakeTimeout => "wake_timeout",
             Self::Timeout => "timeout",
-            Self::Trace => "method_not_allowed",
+            Self::TransferCoding => "transfer_coding",
+            Self::Trace | Self::Connect => "method_not_allowed",
             Self::Rewrite => "invalid_rewrite",
             Self::AmbiguousPath => "ambiguous_path",
             Self::WrongProtocol => "wrong_protocol",

@@ -11,6 +11,7 @@ use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::http::escape::Escaper;
+use crate::http::interim::Interim;
 use crate::transport::socket::Stream;
 
 /// A client stream that tracks whether all writes have been flushed, and that can replay bytes which were already read.
@@ -21,9 +22,17 @@ pub(crate) struct RewindableStream {
     /// The escaper that percent-encodes request targets in new input. It has already processed `unread`.
     pub(crate) escaper: Escaper,
     pub(crate) is_flushed: Arc<AtomicBool>,
+    pub(crate) interim: Arc<Interim>,
 }
 
 // === impl RewindableStream ===
+
+impl RewindableStream {
+    fn poll_before_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.is_flushed.store(false, Ordering::Relaxed);
+        self.interim.poll_finish(&mut self.stream, context)
+    }
+}
 
 impl AsyncRead for RewindableStream {
     fn poll_read(
@@ -53,7 +62,7 @@ impl AsyncWrite for RewindableStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.is_flushed.store(false, Ordering::Relaxed);
+        ready!(self.poll_before_write(context))?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -62,7 +71,7 @@ impl AsyncWrite for RewindableStream {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.is_flushed.store(false, Ordering::Relaxed);
+        ready!(self.poll_before_write(context))?;
         Pin::new(&mut self.stream).poll_write_vectored(context, parts)
     }
 
@@ -71,6 +80,9 @@ impl AsyncWrite for RewindableStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // hyper flushes only when its own buffer is empty, so no message is partly written.
+        let this = &mut *self;
+        ready!(this.interim.poll_send(&mut this.stream, context))?;
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
         if matches!(flushed, Poll::Ready(Ok(()))) {
             self.is_flushed.store(true, Ordering::Relaxed);

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use regex::bytes::{Regex, RegexBuilder};
 use tracing::warn;
 
@@ -20,9 +20,9 @@ pub(crate) enum Case {
     Insensitive,
 }
 
-/// An IPv4 CIDR block.
+/// A CIDR block. It contains only addresses of its own family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CidrBlock(Ipv4Net);
+pub(crate) struct CidrBlock(IpNet);
 
 // === impl Patterns ===
 
@@ -104,17 +104,17 @@ pub(crate) fn replacement(text: &str) -> String {
 impl CidrBlock {
     /// Creates the CIDR block `address/prefix`.
     pub(crate) const fn new(address: Ipv4Addr, prefix: u8) -> Self {
-        Self(Ipv4Net::new_assert(address, prefix))
+        Self(IpNet::V4(Ipv4Net::new_assert(address, prefix)))
     }
 
-    /// Parses a block as controllers do. They accept a prefix such as `/008`, which `Ipv4Net::from_str` rejects.
+    /// Parses a block as controllers do. They accept a prefix such as `/008`, which `IpNet::from_str` rejects.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (address, prefix) = text.split_once('/')?;
-        Ipv4Net::new(address.parse().ok()?, prefix.parse().ok()?).ok().map(|block| Self(block.trunc()))
+        IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok().map(|block| Self(block.trunc()))
     }
 
     pub(crate) fn contains(self, address: IpAddr) -> bool {
-        matches!(address, IpAddr::V4(address) if self.0.contains(&address))
+        self.0.contains(&address)
     }
 }
 
@@ -165,5 +165,6 @@ mod tests {
         assert!(has("10.0.0.0/8", "10.255.0.1") && !has("10.0.0.0/8", "11.0.0.0"));
         assert!(has("0.0.0.0/0", "1.2.3.4") && has("1.2.3.4/32", "1.2.3.4") && !has("1.2.3.4/32", "1.2.3.5"));
         assert!(!has("10.0.0.0/33", "10.0.0.0") && !has("0.0.0.0/0", "::1"));
+        assert!(has("fd00::/64", "fd00::7") && !has("fd00::/64", "fd01::7") && !has("::/0", "1.2.3.4"));
     }
 }

@@ -13,7 +13,7 @@ use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::traffic::v1::Protocol;
 use bytes::Bytes;
 use http::request::Parts;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::{http1, http2};
 use hyper::rt::Executor;
@@ -22,13 +22,14 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::http::interim::Interim;
 use crate::http::relay::head::{HeaderCase, write_request};
 use crate::http::relay::target::{self, Exchange};
 use crate::limits;
 use crate::tls::upstream::{self, TargetTransport};
 use crate::transport::protocol::is_http2;
 use crate::transport::socket::{Socket, Stream};
-use crate::transport::timeout::TrackedBody;
+use crate::transport::timeout::{IdleTimeout, TrackedBody};
 
 #[derive(Debug)]
 pub(crate) enum Connection {
@@ -174,13 +175,17 @@ impl Connection {
         self,
         (head, spelling): (Parts, &HeaderCase),
         mut body: TrackedBody,
+        interim: Option<&Arc<Interim>>,
     ) -> Result<Response<UpstreamBody>, Option<TrackedBody>> {
         let Self::Direct(stream) = self else {
             // Boxed, so that hyper's large future does not enlarge the futures of relayed requests.
-            return Box::pin(self.send_by_hyper(Request::from_parts(head, body))).await;
+            return Box::pin(self.send_by_hyper(Request::from_parts(head, body), interim.cloned())).await;
         };
         let request = write_request(&head, spelling, &body.take_buffered());
-        match target::send(stream, &head.method, request).await {
+        let pace = body.timeout();
+        let on_interim =
+            |status: StatusCode, headers: &HeaderMap| pass_interim(pace, interim, status, headers);
+        match target::send(stream, &head.method, request, on_interim).await {
             Ok(response) => Ok(response.map(UpstreamBody::Direct)),
             Err(error) => {
                 tracing::debug!(%error, "a connection to a target ended");
@@ -191,15 +196,30 @@ impl Connection {
 
     async fn send_by_hyper(
         mut self,
-        request: Request<TrackedBody>,
+        mut request: Request<TrackedBody>,
+        interim: Option<Arc<Interim>>,
     ) -> Result<Response<UpstreamBody>, Option<TrackedBody>> {
         let sent = match &mut self {
             Self::Direct(_) => return Err(Some(request.into_body())),
-            Self::Http1(sender) => sender.try_send_request(request).await,
+            Self::Http1(sender) => {
+                let pace = request.body().timeout().clone();
+                hyper::ext::on_informational(&mut request, move |it| {
+                    pass_interim(&pace, interim.as_ref(), it.status(), it.headers());
+                });
+                sender.try_send_request(request).await
+            }
             Self::Http2(sender, _) => sender.try_send_request(request).await,
         };
         let response = sent.map_err(|mut error| error.take_message().map(Request::into_body))?;
         Ok(response.map(|body| UpstreamBody::Hyper(body, Some(self))))
+    }
+}
+
+/// An interim response shows that the target is working, even if the client cannot receive it.
+fn pass_interim(pace: &IdleTimeout, client: Option<&Arc<Interim>>, status: StatusCode, headers: &HeaderMap) {
+    pace.record_activity();
+    if let Some(client) = client {
+        client.push(status, headers);
     }
 }
 

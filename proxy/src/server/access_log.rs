@@ -19,6 +19,8 @@ use crate::balancing::target::Target;
 use crate::server::headers::{Origin, TRACE, is_grpc, upgrade};
 use crate::traffic::Traffic;
 
+mod connect;
+
 /// The placeholder for a field without a value.
 const EMPTY_FIELD: &str = "-";
 
@@ -53,6 +55,8 @@ pub(crate) struct Record {
     status: u16,
     /// When the request was forwarded, when the target responded, and when the proxy responded to the client.
     timings: [Option<Instant>; 3],
+    /// Set for Service Connect, whose lines have another format.
+    connect: Option<Box<connect::Request>>,
 }
 
 // === impl ConnectionInfo ===
@@ -106,8 +110,7 @@ impl Record {
     ) -> Self {
         let host = String::from_utf8_lossy(without_port(host(head))).into_owned();
         let (scheme, path) = (origin.scheme(), head.uri.path_and_query().map_or("/", |path| path.as_str()));
-        let version = if head.version == Version::HTTP_2 { "HTTP/2.0" } else { "HTTP/1.1" };
-        let request = format!("{} {scheme}://{host}:{}{path} {version}", head.method, origin.port());
+        let request = format!("{} {scheme}://{host}:{}{path} {:?}", head.method, origin.port(), head.version);
         let is_grpc = is_grpc(&head.headers);
         let kind = match (upgrade(&head.headers).is_some(), head.version == Version::HTTP_2) {
             (true, _) => {
@@ -143,6 +146,7 @@ impl Record {
             target_status: None,
             status: 0,
             timings: [None; 3],
+            connect: None,
             request,
             traffic: traffic.clone(),
         }
@@ -241,7 +245,8 @@ impl Record {
 impl Drop for Record {
     fn drop(&mut self) {
         let now_ms = self.traffic.clock().unix_ms();
-        self.traffic.access_logs().write(&self.balancer, now_ms, self.line(now_ms));
+        let line = self.connect.as_ref().map_or_else(|| self.line(now_ms), |request| request.line(self));
+        self.traffic.access_logs().write(&self.balancer, now_ms, line);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -29,6 +29,7 @@ use tracing::debug;
 
 use crate::balancing::counters::ListenerCounters;
 use crate::http::escape::Escaper;
+use crate::http::interim::Interim;
 use crate::http::parking::RewindableStream;
 use crate::http::relay::client::{AfterResponse, Peer};
 use crate::http::relay::head::HeaderCase;
@@ -36,6 +37,7 @@ use crate::http::stream::Streams;
 use crate::http::upstream::Sender;
 use crate::limits;
 use crate::server::access_log::ConnectionInfo;
+use crate::server::active_request::ActiveRequest;
 use crate::server::forward::{self, ClientRequest};
 use crate::server::headers::{self, Origin};
 use crate::server::response::ResponseBody;
@@ -65,12 +67,9 @@ struct Client {
     /// Whether the last request is known to have been read completely. Always false for a request with a body.
     is_read: AtomicBool,
     is_flushed: Arc<AtomicBool>,
+    interim: Arc<Interim>,
     scope: Shutdown,
 }
-
-/// A guard that counts a request as in flight until its response has been sent or the client has cancelled it.
-#[derive(Debug)]
-pub(crate) struct ActiveRequest(Arc<AtomicUsize>, IdleTimeout);
 
 /// The future that serves a connection once its HTTP version is known.
 type ConnectionFuture = BoxFuture<'static, io::Result<()>>;
@@ -79,7 +78,7 @@ type ConnectionFuture = BoxFuture<'static, io::Result<()>>;
 /// logged at debug level.
 pub(crate) async fn serve(
     traffic: Traffic,
-    (at, peer): (SocketAddrV4, SocketAddr),
+    (at, peer): (SocketAddr, SocketAddr),
     (stream, _seat): (std::net::TcpStream, ClientPermit),
     scope: Shutdown,
 ) -> Result<(), io::Error> {
@@ -103,7 +102,7 @@ pub(crate) fn http1_builder() -> http1::Builder {
 /// completion here, and return `None`.
 async fn open(
     traffic: Traffic,
-    (at, peer): (SocketAddrV4, SocketAddr),
+    (at, peer): (SocketAddr, SocketAddr),
     stream: std::net::TcpStream,
     scope: Shutdown,
 ) -> io::Result<Option<ConnectionFuture>> {
@@ -136,6 +135,7 @@ async fn open(
         has_sent_request: AtomicBool::new(false),
         is_read: AtomicBool::new(false),
         is_flushed: Arc::default(),
+        interim: Arc::default(),
         scope,
     };
     Ok(match (&listener.tls, listener.is_secure) {
@@ -177,8 +177,13 @@ impl Client {
             upgrade,
             certificate: self.certificate.clone(),
         };
-        let mut response =
-            forward::respond(&self.traffic, (self.origin, self.connection_info.clone()), arrival).await;
+        let interim =
+            (arrival.head.version == Version::HTTP_11).then_some(&self.interim).inspect(|it| it.open());
+        let from = (self.origin, self.connection_info.clone());
+        let mut response = forward::respond(&self.traffic, from, arrival, interim).await;
+        if let Some(interim) = interim {
+            interim.close_under_hyper().await;
+        }
         if is_http1 && self.must_close() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -199,14 +204,19 @@ impl Client {
                 (request.head, RequestBody::Buffered(request.body), request.header_case);
             let (sender, certificate) = (Sender::Relay, self.certificate.clone());
             let arrival = ClientRequest { head, body, header_case, sender, upgrade: None, certificate };
-            let mut answering =
-                pin!(forward::respond(&self.traffic, (self.origin, self.connection_info.clone()), arrival));
+            self.interim.open();
+            let from = (self.origin, self.connection_info.clone());
+            let mut answering = pin!(forward::respond(&self.traffic, from, arrival, Some(&self.interim)));
             poll_fn(|context| match answering.as_mut().poll(context) {
                 Poll::Ready(response) => Poll::Ready(Ok(response)),
-                Poll::Pending => peer.poll_disconnect(context).map(Err),
+                Poll::Pending => match self.interim.poll_send(&mut peer.stream, context) {
+                    Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+                    _ => peer.poll_disconnect(context).map(Err),
+                },
             })
             .await?
         };
+        self.interim.close(&mut peer.stream).await?;
         let closes = is_last || self.must_close();
         if closes {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -339,6 +349,7 @@ impl Client {
             unread,
             escaper,
             is_flushed: Arc::clone(&self.is_flushed),
+            interim: Arc::clone(&self.interim),
         };
         self.is_read.store(false, Ordering::Relaxed);
         let Some(known) = Arc::clone(&self).run_hyper(known, true).await? else { return Ok(None) };
@@ -462,22 +473,5 @@ impl Client {
             Some(lifetime) => sleep_until(self.began + lifetime).await,
             None => std::future::pending().await,
         }
-    }
-}
-
-// === impl ActiveRequest ===
-
-impl ActiveRequest {
-    fn begin(requests: &Arc<AtomicUsize>, idle_timeout: &IdleTimeout) -> Self {
-        requests.fetch_add(1, Ordering::Relaxed);
-        idle_timeout.record_activity();
-        Self(Arc::clone(requests), idle_timeout.clone())
-    }
-}
-
-impl Drop for ActiveRequest {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-        self.1.record_activity();
     }
 }

@@ -28,6 +28,8 @@ use crate::balancing::rule::{Action, Forward};
 use crate::balancing::target::{InFlight, Target};
 use crate::http::cookie;
 use crate::http::fault::ProxyError;
+use crate::http::hop_by_hop::has_unknown_coding;
+use crate::http::interim::Interim;
 use crate::http::relay::head::HeaderCase;
 use crate::http::upstream::{Connection, Sender, UpstreamBody};
 use crate::limits;
@@ -78,6 +80,7 @@ pub(crate) async fn respond(
     traffic: &Traffic,
     (origin, visit): (Origin, Option<Arc<ConnectionInfo>>),
     ClientRequest { mut head, body, header_case, sender, upgrade, certificate }: ClientRequest,
+    interim: Option<&Arc<Interim>>,
 ) -> Response<ResponseBody> {
     let routes = traffic.routes();
     let Some(listener) = routes.find(origin.at) else { return ProxyError::NoTarget.into_response() };
@@ -85,6 +88,9 @@ pub(crate) async fn respond(
     let begin =
         |balancer| Record::begin(traffic, balancer, (origin, visit.clone().unwrap_or_default()), &head);
     let mut record = listener.access_log.as_ref().map(begin);
+    if let Some((record, settings)) = record.as_mut().zip(listener.connect_log()) {
+        record.set_connect_format(settings, &head);
+    }
     let body = TrackedBody::new(body, pace.clone(), record.as_ref().map(Record::received));
     let admitted = mutual_tls::admit(listener, certificate.as_deref(), &mut head.headers);
     let mut user = None;
@@ -95,7 +101,7 @@ pub(crate) async fn respond(
                 (traffic, &routes),
                 origin,
                 (&mut head, &header_case, sender),
-                (body, upgrade),
+                (body, upgrade, interim),
                 (pace, &mut record, &mut user),
             )
             .await
@@ -110,7 +116,8 @@ pub(crate) async fn respond(
     if let Some(user) = &user {
         user.set_cookies(response.headers_mut());
     }
-    if admitted.is_err() && head.version < Version::HTTP_2 {
+    // What follows a CONNECT request may be meant for its tunnel.
+    if (admitted.is_err() || head.method == Method::CONNECT) && head.version < Version::HTTP_2 {
         response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
     }
     listener.counters.count_response(response.status().as_u16());
@@ -133,11 +140,14 @@ async fn forward(
     (traffic, first): (&Traffic, &Routes),
     origin: Origin,
     (head, spelling, sender): (&mut Parts, &HeaderCase, Sender),
-    (mut body, client): (TrackedBody, Option<OnUpgrade>),
+    (mut body, client, interim): (TrackedBody, Option<OnUpgrade>, Option<&Arc<Interim>>),
     (pace, record, user): (IdleTimeout, &mut Option<Record>, &mut Option<Box<login::User>>),
 ) -> Result<Response<ResponseBody>, ProxyError> {
-    if head.method == Method::TRACE {
-        return Err(ProxyError::Trace);
+    match head.method {
+        Method::TRACE => return Err(ProxyError::Trace),
+        Method::CONNECT => return Err(ProxyError::Connect),
+        _ if has_unknown_coding(&head.headers) => return Err(ProxyError::TransferCoding),
+        _ => {}
     }
     // ACME challenges take precedence over all rules, because they validate the host name, whichever service is behind
     // it.
@@ -231,7 +241,7 @@ async fn forward(
             record.set_target(target);
         }
         let began = Instant::now();
-        match attempt((sent, spelling), body, connection, (busy, &pace)).await {
+        match attempt((sent, spelling), body, connection, (busy, &pace), interim).await {
             Attempt::Responded(response, busy) => {
                 group.counters.count_response(response.status().as_u16(), began.elapsed());
                 if let Some(judge) = &target.passive_health {
@@ -279,6 +289,7 @@ async fn attempt(
     body: TrackedBody,
     (connection, is_kept): (Connection, bool),
     (busy, pace): (InFlight, &IdleTimeout),
+    interim: Option<&Arc<Interim>>,
 ) -> Attempt {
     let is_bare = body.is_end_stream();
     let can_repeat = is_kept && head.method.is_idempotent() && is_bare;
@@ -287,9 +298,12 @@ async fn attempt(
     let is_judged = busy.target().passive_health.is_some();
     let is_harmless = (head.method.is_safe() || is_judged && head.method.is_idempotent()) && is_bare;
     pace.record_activity();
-    let sending = pin!(connection.send((head, spelling), body));
+    let sending = pin!(connection.send((head, spelling), body, interim));
     match pace.unless_idle(sending).await {
         None => Attempt::Failed(ProxyError::Timeout),
+        Some(Ok(response)) if !response.body().is_end_stream() && has_unknown_coding(response.headers()) => {
+            Attempt::Failed(ProxyError::BadGateway)
+        }
         Some(Ok(response)) => Attempt::Responded(response, busy),
         Some(Err(unsent)) => match unsent {
             Some(body) => Attempt::NotSent(body),
@@ -308,7 +322,7 @@ fn relay(
     (client, record): (Option<OnUpgrade>, &mut Option<Record>),
 ) -> Response<ResponseBody> {
     let upgrade = response.headers().get(header::UPGRADE).cloned();
-    headers::to_client(response.headers_mut());
+    headers::to_client(&mut response);
     if let (StatusCode::SWITCHING_PROTOCOLS, Some(client)) = (response.status(), client) {
         let target = on(&mut response);
         response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("upgrade"));

@@ -1,7 +1,7 @@
 //! Rewrites the headers of forwarded requests and responses. Source: RFC 9110 section 7.6, and the ELB user guide for
 //! the added headers.
 
-use std::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
@@ -9,10 +9,11 @@ use berth_proto::traffic::v1::{ForwardedFor, HttpSettings, Protocol};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
-use http::{Uri, Version};
+use http::{Response, Uri, Version};
 
 use crate::balancing::rule::{Matcher, host, without_port};
 use crate::http::fault::ProxyError;
+use crate::http::hop_by_hop::{list, strip_hop_by_hop};
 use crate::limits::HOPS;
 use crate::transport::protocol::is_http2;
 
@@ -21,24 +22,13 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(crate) const TRACE: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 
-/// Headers that are never forwarded, whether or not `Connection` lists them. `Transfer-Encoding` is derived again from
-/// the body.
-const HOP_BY_HOP: [HeaderName; 6] = [
-    header::CONNECTION,
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("proxy-connection"),
-    header::TE,
-    header::TRANSFER_ENCODING,
-    header::UPGRADE,
-];
-
 /// Default ports, which are omitted from the Host header.
 const IMPLIED_PORTS: [u16; 2] = [80, 443];
 
 /// The local and remote addresses of the connection that a request arrived on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
-    pub(crate) at: SocketAddrV4,
+    pub(crate) at: SocketAddr,
     pub(crate) peer: SocketAddr,
     /// Whether the client connected over TLS.
     pub(crate) is_secure: bool,
@@ -78,12 +68,6 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     matches!(rest, Some([] | [b'+' | b';' | b' ', ..]))
 }
 
-/// Returns the elements of a comma-separated header.
-fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
-    let values = headers.get_all(name).into_iter();
-    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
-}
-
 /// Builds the request head that is sent to the target from the client's request head.
 pub(crate) fn to_target(
     given: &Parts,
@@ -111,6 +95,7 @@ pub(crate) fn to_target(
     // Forward only the host that the rules matched against. HTTP/1.0 clients may send no host, but HTTP/1.1 requires
     // one.
     let host = match (host(given), given.headers.get(header::HOST)) {
+        (b"", _) if origin.at.is_ipv6() => HeaderValue::try_from(format!("[{}]", origin.at.ip())),
         (b"", _) => HeaderValue::try_from(origin.at.ip().to_string()),
         (host, Some(same)) if same == host => Ok(same.clone()),
         (host, _) => HeaderValue::from_bytes(host),
@@ -200,7 +185,10 @@ fn write_hex(digits: &mut [u8], mut number: u128) {
 }
 
 /// Removes the headers of a target's response that must not be forwarded to the client.
-pub(crate) fn to_client(headers: &mut HeaderMap) {
+pub(crate) fn to_client<B>(response: &mut Response<B>) {
+    // A proxy sends its own version, which hyper adapts to the client's. Source: RFC 9110, section 6.2.
+    *response.version_mut() = Version::HTTP_11;
+    let headers = response.headers_mut();
     // Transfer-Encoding overrides Content-Length, so the length may be wrong. Source: RFC 9112, section 6.3.
     if headers.contains_key(header::TRANSFER_ENCODING) {
         headers.remove(header::CONTENT_LENGTH);
@@ -218,24 +206,6 @@ pub(crate) fn apply_response_settings(headers: &mut HeaderMap, settings: &HttpSe
         if let (Ok(name), Ok(value)) = (one.name.parse::<HeaderName>(), HeaderValue::from_str(&one.value)) {
             headers.insert(name, value);
         }
-    }
-}
-
-fn strip_hop_by_hop(headers: &mut HeaderMap) {
-    if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
-        return;
-    }
-    // Skip parsing the most common `Connection` options as header names: each either names a header that is removed
-    // anyway, or names no header.
-    let is_usual = |name: &[u8]| {
-        ["close", "keep-alive", "upgrade"].iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name))
-    };
-    let named: Vec<HeaderName> = list(headers, header::CONNECTION)
-        .filter(|name| !is_usual(name))
-        .filter_map(|name| HeaderName::from_bytes(name).ok())
-        .collect();
-    for name in named.iter().chain(&HOP_BY_HOP) {
-        headers.remove(name);
     }
 }
 
@@ -281,7 +251,7 @@ fn append_forwarded_for(
     if way.iter().filter(|byte| **byte == b',').count() >= HOPS {
         return Err(ProxyError::TooManyHops);
     }
-    match peer.ip().to_canonical() {
+    match peer.ip() {
         _ if with_port => way.extend_from_slice(peer.to_string().as_bytes()),
         IpAddr::V6(address) => way.extend_from_slice(address.to_string().as_bytes()),
         IpAddr::V4(address) => {

@@ -3,11 +3,11 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 
 use berth_process::shutdown::{OnError, Shutdown};
 use nix::sys::socket::setsockopt;
-use nix::sys::socket::sockopt::IpFreebind;
+use nix::sys::socket::sockopt::{IpFreebind, Ipv6V6Only};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
@@ -20,7 +20,7 @@ use crate::traffic::{ClientPermit, Traffic};
 const BACKLOG: u32 = 4_096;
 
 /// Accepts connections on `place` until `scope` is cancelled.
-pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown) -> Result<(), Infallible> {
+pub(crate) async fn serve(traffic: Traffic, place: SocketAddr, scope: Shutdown) -> Result<(), Infallible> {
     let token = scope.token().clone();
     let serving = async {
         let mut reported: Option<Instant> = None;
@@ -30,7 +30,7 @@ pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown
             match listener.accept().await {
                 Ok((stream, peer)) => match admit(&traffic, &stream, peer) {
                     Some((at, Some(seat))) => {
-                        if let Err(error) = dispatch(&traffic, (at, peer), (stream, seat), &scope) {
+                        if let Err(error) = dispatch(&traffic, (at, unscoped(peer)), (stream, seat), &scope) {
                             debug!(%peer, %error, "cannot set up a connection");
                         }
                     }
@@ -57,7 +57,7 @@ pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown
 }
 
 /// Returns the listener inherited from systemd, or else binds a new one, waiting until the port is free.
-async fn inherit_or_bind(traffic: &Traffic, place: SocketAddrV4) -> TcpListener {
+async fn inherit_or_bind(traffic: &Traffic, place: SocketAddr) -> TcpListener {
     let kept = traffic.sockets().take(place).and_then(|kept| {
         kept.set_nonblocking(true).ok()?;
         TcpListener::from_std(kept).ok()
@@ -72,13 +72,17 @@ async fn inherit_or_bind(traffic: &Traffic, place: SocketAddrV4) -> TcpListener 
 
 /// Retries a bind until it succeeds. The first retries are quick, because another socket of this process may be about
 /// to release the port.
-pub(crate) async fn retry_bind<T>(place: SocketAddrV4, attempt: impl Fn() -> io::Result<T>) -> T {
+pub(crate) async fn retry_bind<T>(place: SocketAddr, attempt: impl Fn() -> io::Result<T>) -> T {
     let (began, mut reported) = (Instant::now(), None);
     loop {
         let error = match attempt() {
             Ok(made) => return made,
             Err(error) => error,
         };
+        if place.is_ipv6() && error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT) {
+            info!(%place, "not listening, because this host has no IPv6");
+            return std::future::pending().await;
+        }
         if began.elapsed() < limits::BIND_RETRY {
             sleep(limits::BIND_FIRST_RETRY).await;
             continue;
@@ -91,19 +95,28 @@ pub(crate) async fn retry_bind<T>(place: SocketAddrV4, attempt: impl Fn() -> io:
     }
 }
 
-fn bind(place: SocketAddrV4) -> io::Result<TcpListener> {
-    let socket = TcpSocket::new_v4()?;
+fn bind(place: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if place.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if place.is_ipv6() {
+        // IPv4 clients have their own listener, with its own allowed sources.
+        setsockopt(&socket, Ipv6V6Only, &true)?;
+    }
     socket.set_reuseaddr(true)?;
     // Allow binding to a virtual IP that the host does not have yet.
     setsockopt(&socket, IpFreebind, &true)?;
-    socket.bind(place.into())?;
+    socket.bind(place)?;
     socket.listen(BACKLOG)
+}
+
+/// Removes the interface from a link-local address, because it means nothing to targets and in logs.
+fn unscoped(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip(), address.port())
 }
 
 /// Hands a client connection to the next serving thread, round robin.
 fn dispatch(
     traffic: &Traffic,
-    from: (SocketAddrV4, SocketAddr),
+    from: (SocketAddr, SocketAddr),
     (stream, seat): (TcpStream, ClientPermit),
     scope: &Shutdown,
 ) -> io::Result<()> {
@@ -120,11 +133,11 @@ fn admit(
     traffic: &Traffic,
     stream: &TcpStream,
     peer: SocketAddr,
-) -> Option<(SocketAddrV4, Option<ClientPermit>)> {
-    let SocketAddr::V4(at) = stream.local_addr().ok()? else { return None };
+) -> Option<(SocketAddr, Option<ClientPermit>)> {
+    let at = unscoped(stream.local_addr().ok()?);
     let routes = traffic.routes();
     let listener = routes.find(at)?;
-    let admitted = listener.allows_client(peer, (*at.ip()).into()).then(|| (at, traffic.acquire_permit()));
+    let admitted = listener.allows_client(peer, at.ip()).then(|| (at, traffic.acquire_permit()));
     if !matches!(admitted, Some((_, Some(_)))) {
         listener.counters.rejected.inc();
     }

@@ -20,7 +20,7 @@ use crate::http::relay::head::HeaderCase;
 use crate::http::stream;
 use crate::http::upstream::UpstreamBody;
 use crate::server::access_log::Record;
-use crate::server::connection::ActiveRequest;
+use crate::server::active_request::ActiveRequest;
 use crate::server::headers::Origin;
 use crate::transport::timeout::IdleTimeout;
 
@@ -194,6 +194,8 @@ impl ProxyError {
             Self::NoTarget => "The service has no registered targets.\n",
             Self::Timeout => "The target did not respond before the timeout.\n",
             Self::Trace => "TRACE is not allowed.\n",
+            Self::Connect => "CONNECT is not allowed.\n",
+            Self::TransferCoding => "The only supported Transfer-Encoding is chunked.\n",
             Self::Rewrite => "The rewrite rule produced an invalid request.\n",
             Self::AmbiguousPath => "The request path is ambiguous.\n",
             Self::WrongProtocol => "The request does not match the target group's protocol version.\n",

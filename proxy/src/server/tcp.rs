@@ -5,7 +5,7 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -49,7 +49,7 @@ struct Side<'a, E>(&'a Mutex<E>, IdleTimeout);
 pub(crate) async fn serve(
     traffic: &Traffic,
     listener: &Listener,
-    (at, peer): (SocketAddrV4, SocketAddr),
+    (at, peer): (SocketAddr, SocketAddr),
     (client, idle_timeout): (TcpStream, Duration),
 ) {
     let activity = if listener.is_service_connect { Activity::Payload } else { Activity::Packets };
@@ -105,7 +105,7 @@ pub(crate) async fn copy(
 /// Chooses a target for a client and connects to it. Sends the PROXY protocol header if the target group enables it.
 async fn connect(
     traffic: &Traffic,
-    (at, peer): (SocketAddrV4, SocketAddr),
+    (at, peer): (SocketAddr, SocketAddr),
     protocol: Protocol,
 ) -> io::Result<(TargetStream, InFlight)> {
     let (mut tried, mut deadline) = (Vec::new(), None);
@@ -160,7 +160,7 @@ async fn connect(
         };
         stream.stream.set_nodelay(true)?;
         if group.sends_proxy_header {
-            stream.write_all(&proxy_header(peer, at.into())).await?;
+            stream.write_all(&proxy_header(peer, at)).await?;
         }
         if matches!(target.transport, TargetTransport::Plain) {
             return Ok((TargetStream::Plain(stream), busy));

@@ -6,16 +6,16 @@
 
 use std::convert::Infallible;
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 
 use berth_process::shutdown::{OnError, Shutdown};
 use nix::cmsg_space;
-use nix::libc::{in_addr, in_pktinfo};
-use nix::sys::socket::sockopt::{IpFreebind, Ipv4PacketInfo};
+use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
+use nix::sys::socket::sockopt::{IpFreebind, Ipv4PacketInfo, Ipv6RecvPacketInfo, Ipv6V6Only};
 use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn, recvmsg, sendmsg, setsockopt,
+    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt,
 };
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use tokio::io::Interest;
@@ -23,6 +23,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 use tracing::{debug, info};
 
+use crate::balancing::routes::wildcard_address;
 use crate::balancing::target::InFlight;
 use crate::limits;
 use crate::server::listener::retry_bind;
@@ -35,7 +36,7 @@ use crate::transport::timeout::IdleTimeout;
 const BUFFER_BYTES: usize = 1 << 16;
 
 /// Receives and forwards UDP packets on `place` until `scope` is cancelled.
-pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown) -> Result<(), Infallible> {
+pub(crate) async fn serve(traffic: Traffic, place: SocketAddr, scope: Shutdown) -> Result<(), Infallible> {
     let token = scope.token().clone();
     let serving = async {
         let socket = retry_bind(place, || bind(place)).await;
@@ -59,12 +60,18 @@ pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown
     Ok(())
 }
 
-fn bind(place: SocketAddrV4) -> io::Result<UdpSocket> {
+fn bind(place: SocketAddr) -> io::Result<UdpSocket> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::DGRAM, flags, None)?;
+    let family = if place.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let socket = rustix::net::socket_with(family, SocketType::DGRAM, flags, None)?;
     // Allow binding to a virtual IP that the host does not have yet.
     setsockopt(&socket, IpFreebind, &true)?;
-    setsockopt(&socket, Ipv4PacketInfo, &true)?;
+    if place.is_ipv4() {
+        setsockopt(&socket, Ipv4PacketInfo, &true)?;
+    } else {
+        setsockopt(&socket, Ipv6V6Only, &true)?;
+        setsockopt(&socket, Ipv6RecvPacketInfo, &true)?;
+    }
     rustix::net::bind(&socket, &place)?;
     UdpSocket::from_std(socket.into())
 }
@@ -97,11 +104,11 @@ fn choose(traffic: &Traffic, port: u16, (client, own): Endpoints) -> Option<InFl
     // no longer contains that target.
     (0..limits::ATTEMPTS).find_map(|_| {
         let routes = traffic.routes();
-        let listener = routes.find_udp(SocketAddrV4::new(own, port))?;
-        if !listener.allows_client(client.into(), own.into()) {
+        let listener = routes.find_udp(SocketAddr::new(own, port))?;
+        if !listener.allows_client(client, own) {
             return None;
         }
-        let (target, _) = tcp::choose(listener, traffic.entropy(), (*client.ip()).into(), &[])?;
+        let (target, _) = tcp::choose(listener, traffic.entropy(), client.ip(), &[])?;
         target.begin_request()
     })
 }
@@ -112,7 +119,7 @@ async fn open(
     in_flight: InFlight,
     (outside, scope): (&Arc<UdpSocket>, &Shutdown),
 ) -> io::Result<Arc<Flow>> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
+    let socket = UdpSocket::bind((wildcard_address(in_flight.target().address).ip(), 0)).await?;
     socket.connect(in_flight.target().address).await?;
     let flow =
         Arc::new(Flow { endpoints, in_flight, socket, timeout: IdleTimeout::new(limits::UDP_FLOW_IDLE) });
@@ -146,17 +153,24 @@ async fn open(
 
 /// Receives the next UDP packet. Returns its length, its source address and its destination IP.
 fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Endpoints)> {
-    let mut control = cmsg_space!(in_pktinfo);
+    let mut control = cmsg_space!(in6_pktinfo);
     let mut parts = [IoSliceMut::new(buffer)];
     let message =
-        recvmsg::<SockaddrIn>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
+        recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
     let own = message.cmsgs()?.find_map(|said| match said {
         ControlMessageOwned::Ipv4PacketInfo(info) => {
-            Some(Ipv4Addr::from(u32::from_be(info.ipi_spec_dst.s_addr)))
+            Some(IpAddr::V4(Ipv4Addr::from(u32::from_be(info.ipi_spec_dst.s_addr))))
+        }
+        ControlMessageOwned::Ipv6PacketInfo(info) => {
+            Some(IpAddr::from(info.ipi6_addr.s6_addr)).filter(|own| !own.is_multicast())
         }
         _ => None,
     });
-    let ends = message.address.map(SocketAddrV4::from).zip(own);
+    let client = message.address.and_then(|address| {
+        let ipv4 = address.as_sockaddr_in().map(|it| SocketAddr::V4((*it).into()));
+        ipv4.or_else(|| address.as_sockaddr_in6().map(|it| SocketAddr::V6((*it).into())))
+    });
+    let ends = client.zip(own);
     Ok((
         message.bytes,
         ends.ok_or_else(|| io::Error::other("the packet has no source or destination address"))?,
@@ -164,14 +178,21 @@ fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Endpoint
 }
 
 fn send(socket: &UdpSocket, datagram: &[u8], (client, own): Endpoints) -> io::Result<()> {
-    let from = in_pktinfo {
-        ipi_ifindex: 0,
-        ipi_spec_dst: in_addr { s_addr: u32::from(own).to_be() },
-        ipi_addr: in_addr { s_addr: 0 },
+    let (parts, client) = ([IoSlice::new(datagram)], SockaddrStorage::from(client));
+    let send_from = |from: ControlMessage<'_>| {
+        sendmsg(socket.as_raw_fd(), &parts, &[from], MsgFlags::empty(), Some(&client))
     };
-    let said = [ControlMessage::Ipv4PacketInfo(&from)];
-    let parts = [IoSlice::new(datagram)];
-    sendmsg(socket.as_raw_fd(), &parts, &said, MsgFlags::empty(), Some(&SockaddrIn::from(client)))?;
+    match own {
+        IpAddr::V4(own) => send_from(ControlMessage::Ipv4PacketInfo(&in_pktinfo {
+            ipi_ifindex: 0,
+            ipi_spec_dst: in_addr { s_addr: u32::from(own).to_be() },
+            ipi_addr: in_addr { s_addr: 0 },
+        }))?,
+        IpAddr::V6(own) => send_from(ControlMessage::Ipv6PacketInfo(&in6_pktinfo {
+            ipi6_ifindex: 0,
+            ipi6_addr: in6_addr { s6_addr: own.octets() },
+        }))?,
+    };
     Ok(())
 }
 

@@ -110,7 +110,7 @@ async fn an_idle_call_causes_no_pings() {
     let (head, body) =
         Request::post("http://shop/").body(TrackedBody::empty(IdleTimeout::new(hour))).unwrap().into_parts();
     assert!(
-        timeout(hour, connection.send((head, &HeaderCase::default()), body)).await.is_err(),
+        timeout(hour, connection.send((head, &HeaderCase::default()), body, None)).await.is_err(),
         "the call is still open"
     );
     let mut bytes = Vec::new();

@@ -15,9 +15,9 @@ use crate::http::upstream::Spawner;
 
 /// Extra request headers that select the proxy's code path: a request with no extra header uses Berth's own HTTP/1.1
 /// relay, and one with `TE` uses hyper.
-const PATHS: [&str; 2] = ["", "TE: trailers\r\n"];
+pub(super) const PATHS: [&str; 2] = ["", "TE: trailers\r\n"];
 
-fn get(path: &str, headers: &str) -> String {
+pub(super) fn get(path: &str, headers: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: shop\r\n{headers}\r\n")
 }
 

@@ -61,7 +61,9 @@ impl Traffic {
         self.0.addresses.send_if_modified(|known| {
             let listeners = parts.listeners.iter().map(AsRef::as_ref);
             let previous = std::mem::replace(known, Assignment::of(parts.settings, listeners));
-            previous.addresses != known.addresses || previous.served != known.served
+            previous.addresses != known.addresses
+                || previous.served != known.served
+                || previous.ipv6 != known.ipv6
         });
     }
 

@@ -1,7 +1,7 @@
 //! The virtual IPs that the routing table assigns to this proxy.
 
-use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use berth_proto::traffic::v1::{Listener, Table};
 
@@ -13,6 +13,8 @@ pub(crate) struct Assignment {
     pub(crate) revision: u64,
     /// All virtual IPs with a listener, whichever proxy holds them.
     pub(crate) served: BTreeSet<Ipv4Addr>,
+    /// The virtual IPv6 address that moves with each virtual IPv4 address.
+    pub(crate) ipv6: BTreeMap<Ipv4Addr, Ipv6Addr>,
 }
 
 // === impl Assignment ===
@@ -21,8 +23,14 @@ impl Assignment {
     pub(crate) fn of<'a>(table: &Table, listeners: impl Iterator<Item = &'a Listener>) -> Self {
         let is_virtual =
             |it: &&Listener| !(it.load_balancer.is_empty() || it.is_host_address || it.is_of_names);
-        let served = listeners.filter(is_virtual).filter_map(|it| it.address.parse().ok());
+        let listeners: Vec<&Listener> = listeners.filter(is_virtual).collect();
+        let served = listeners.iter().filter_map(|it| it.address.parse().ok());
+        let ipv6: BTreeMap<&String, Ipv6Addr> =
+            listeners.iter().filter_map(|it| Some((&it.load_balancer, it.address.parse().ok()?))).collect();
+        let pairs =
+            listeners.iter().filter_map(|it| Some((it.address.parse().ok()?, *ipv6.get(&it.load_balancer)?)));
         Self {
+            ipv6: pairs.collect(),
             addresses: table.addresses.iter().filter_map(|text| text.parse().ok()).collect(),
             revision: table.addresses_revision,
             served: served.filter(|address: &Ipv4Addr| !address.is_loopback()).collect(),

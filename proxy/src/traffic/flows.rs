@@ -1,6 +1,6 @@
 //! The table of UDP flows, which all UDP listeners share.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
 
 use lru::LruCache;
@@ -13,7 +13,7 @@ use crate::limits;
 use crate::transport::timeout::IdleTimeout;
 
 /// A client's address, and the local IP address that it sends to.
-pub(crate) type Endpoints = (SocketAddrV4, Ipv4Addr);
+pub(crate) type Endpoints = (SocketAddr, IpAddr);
 
 /// The active UDP flows, keyed by listener port and endpoints. The least recently used flow is evicted first.
 #[derive(Debug)]

@@ -7,17 +7,20 @@ use std::net::{IpAddr, SocketAddr};
 /// addresses.
 pub(crate) const LOCAL: &[u8; 16] = b"\r\n\r\n\0\r\nQUIT\n\x20\x00\x00\x00";
 
-/// The start of a PROXY protocol header: the signature, command PROXY, TCP over IPv4, and the length of the addresses.
-const PROXY: &[u8; 16] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c";
+/// The starts of PROXY protocol headers: the signature, command PROXY, TCP over a family, and the length of the addresses.
+const PROXY_IPV4: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c";
+const PROXY_IPV6: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x21\x00\x24";
 
-/// Builds the PROXY protocol header for a connection from `peer` to `own`. An IPv6 address is sent as 0.0.0.0.
+/// Builds the PROXY protocol header for a connection from `peer` to `own`.
 pub(crate) fn proxy_header(peer: SocketAddr, own: SocketAddr) -> Vec<u8> {
-    let octets = |address: SocketAddr| match address.ip().to_canonical() {
-        IpAddr::V4(address) => address.octets(),
-        IpAddr::V6(_) => [0; 4],
+    let wide = |address: IpAddr| match address {
+        IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
+        IpAddr::V6(address) => address.octets(),
     };
-    let mut text = PROXY.to_vec();
-    text.extend(octets(peer).into_iter().chain(octets(own)));
+    let mut text = match (peer.ip(), own.ip()) {
+        (IpAddr::V4(from), IpAddr::V4(to)) => [PROXY_IPV4, &from.octets(), &to.octets()].concat(),
+        (from, to) => [PROXY_IPV6, &wide(from), &wide(to)].concat(),
+    };
     text.extend(peer.port().to_be_bytes().into_iter().chain(own.port().to_be_bytes()));
     text
 }

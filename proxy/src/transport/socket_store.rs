@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
-use std::net::{self, SocketAddrV4, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::{self as unix, UnixDatagram};
 
 use listenfd::ListenFd;
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use tracing::warn;
 #[derive(Debug, Default)]
 pub struct Sockets {
     /// The listeners inherited from the previous process, by address.
-    inherited: Mutex<BTreeMap<SocketAddrV4, TcpListener>>,
+    inherited: Mutex<BTreeMap<SocketAddr, TcpListener>>,
     /// The connection to systemd's notification socket. `None` if systemd is not available.
     systemd: Option<UnixDatagram>,
 }
@@ -33,10 +33,7 @@ impl Sockets {
     pub fn from_environment() -> Self {
         let mut passed = ListenFd::from_env();
         let all = (0..passed.len()).filter_map(|place| passed.take_tcp_listener(place).ok().flatten());
-        let placed = all.filter_map(|listener| match listener.local_addr().ok()? {
-            net::SocketAddr::V4(at) => Some((at, listener)),
-            net::SocketAddr::V6(_) => None,
-        });
+        let placed = all.filter_map(|listener| Some((listener.local_addr().ok()?, listener)));
         let inherited = Mutex::new(placed.collect());
         let systemd = std::env::var_os("NOTIFY_SOCKET").and_then(|name| {
             let connected = connect(&name);
@@ -55,25 +52,25 @@ impl Sockets {
     }
 
     /// Takes the inherited listener for this address, if there is one.
-    pub(crate) fn take(&self, at: SocketAddrV4) -> Option<TcpListener> {
+    pub(crate) fn take(&self, at: SocketAddr) -> Option<TcpListener> {
         self.inherited.lock().remove(&at)
     }
 
     /// Closes the inherited listeners that are not wanted, so that clients do not wait on a socket that is never
     /// served.
-    pub(crate) fn retain(&self, wanted: impl Fn(SocketAddrV4) -> bool) {
+    pub(crate) fn retain(&self, wanted: impl Fn(SocketAddr) -> bool) {
         for (at, _) in self.inherited.lock().extract_if(.., |at, _| !wanted(*at)) {
             self.remove(at);
         }
     }
 
     /// Adds a listener to systemd's file descriptor store.
-    pub(crate) fn store(&self, at: SocketAddrV4, listener: &impl AsFd) {
+    pub(crate) fn store(&self, at: SocketAddr, listener: &impl AsFd) {
         self.notify(&format!("FDSTORE=1\nFDNAME={}", name(at)), &[listener.as_fd()]);
     }
 
     /// Removes the listener for this address from systemd's file descriptor store.
-    pub(crate) fn remove(&self, at: SocketAddrV4) {
+    pub(crate) fn remove(&self, at: SocketAddr) {
         self.notify(&format!("FDSTOREREMOVE=1\nFDNAME={}", name(at)), &[]);
     }
 
@@ -92,17 +89,21 @@ impl Sockets {
 }
 
 /// Returns a listener's name in systemd's file descriptor store, which does not allow colons.
-fn name(at: SocketAddrV4) -> String {
+fn name(at: SocketAddr) -> String {
     let port = at.port();
-    if at.ip().is_unspecified() { format!("port-{port}") } else { format!("port-{port}-{}", at.ip()) }
+    if at.is_ipv4() && at.ip().is_unspecified() {
+        format!("port-{port}")
+    } else {
+        format!("port-{port}-{}", at.ip()).replace(':', "_")
+    }
 }
 
 /// Connects to systemd's notification socket. A name that starts with `@` is an abstract socket address, not a path.
 fn connect(name: &OsStr) -> io::Result<UnixDatagram> {
     let socket = UnixDatagram::unbound()?;
     let address = match name.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(name)?,
+        Some(name) => unix::SocketAddr::from_abstract_name(name)?,
+        None => unix::SocketAddr::from_pathname(name)?,
     };
     socket.connect_addr(&address)?;
     Ok(socket)

@@ -127,6 +127,10 @@ impl TrackedBody {
         whole
     }
 
+    pub(crate) fn timeout(&self) -> &IdleTimeout {
+        &self.timeout
+    }
+
     fn count(&self, bytes: usize) {
         if let Some(counted) = &self.counted {
             counted.fetch_add(u64::try_from(bytes).unwrap_or(0), Ordering::Relaxed);

@@ -25,6 +25,7 @@ use crate::traffic::Traffic;
 use crate::traffic::assignment::Assignment;
 use crate::virtual_ip::arp::{ArpSocket, MacAddress, Packet};
 use crate::virtual_ip::conflict::{Conflicts, Reaction};
+use crate::virtual_ip::ipv6::Ipv6Addresses;
 use crate::virtual_ip::takeover::Takeover;
 
 /// How long the kernel keeps a virtual IP that is not renewed. The proxy renews it every `RENEWAL_INTERVAL`.
@@ -67,6 +68,7 @@ struct Host {
     kernel: Handle,
     arp: ArpSocket,
     held: BTreeMap<Ipv4Addr, HeldAddress>,
+    ipv6: Ipv6Addresses,
     conflicts: Conflicts,
     takeover: Takeover,
     /// The virtual IPs that this proxy has taken over since it lost its controller session.
@@ -80,6 +82,8 @@ struct Host {
 struct HeldAddress {
     /// Whether another host has sent an ARP probe for the address since its last renewal.
     is_probed: bool,
+    /// Whether another host has claimed the address since its last renewal.
+    is_contested: bool,
     link: u32,
     renewals: u32,
 }
@@ -110,6 +114,7 @@ pub(crate) async fn maintain(traffic: Traffic, token: CancellationToken) -> io::
         kernel,
         arp: ArpSocket::open()?,
         held: BTreeMap::new(),
+        ipv6: Ipv6Addresses::default(),
         conflicts: Conflicts::default(),
         takeover: Takeover::default(),
         taken: BTreeSet::new(),
@@ -213,6 +218,7 @@ impl Host {
                 self.warn_throttled(&format!("cannot remove {address}: {error}"));
             }
         }
+        let mut ipv6 = BTreeMap::new();
         for address in wanted {
             let Some(link) = links.iter().find(|link| link.reaches(address)) else {
                 self.warn_throttled(&format!("no network interface is in the subnet of {address}"));
@@ -224,14 +230,21 @@ impl Host {
             }
             let held = self.held.entry(address).or_default();
             held.link = link.index();
+            let is_contested = std::mem::take(&mut held.is_contested);
             let times = &mut held.renewals;
             if *times == 0 {
                 info!(%address, link = link.name, "acquired a virtual IP");
             }
             *times += 1;
-            if std::mem::take(&mut held.is_probed) || is_announced(*times, self.revision().is_some()) {
+            let is_due =
+                std::mem::take(&mut held.is_probed) || is_announced(*times, self.revision().is_some());
+            if is_due {
                 self.announce(link, address);
             }
+            ipv6.extend(self.wanted.borrow().ipv6.get(&address).map(|own| (*own, is_due || is_contested)));
+        }
+        if let Err(reason) = self.ipv6.set(&self.kernel, &ipv6, lifetime).await {
+            self.warn_throttled(&reason);
         }
     }
 
@@ -275,6 +288,8 @@ impl Host {
             Reaction::Defend => {
                 self.warn_throttled(&format!("another host also claims {address}"));
                 self.announce(link, address);
+                // The next renewal then advertises the IPv6 address too.
+                self.held.entry(address).and_modify(|held| held.is_contested = true);
             }
             Reaction::Ignore => {}
         }

@@ -77,6 +77,11 @@ def first_day() -> None:
     has(curl("http://shop.example.com/a?b=c"), " 301 ", "https://shop.example.com:443/a?b=c")
     has(berth("domain list"), "ACTIVE", "FOUND", "ACME", "(in 89d)")
 
+    assert "AAAA" not in berth("domain list")
+    berth("acme set --public-addresses 2001:DB8::1")
+    has(berth("domain list"), "Missing DNS record: shop.example.com AAAA 2001:db8::1")
+    berth("acme set --public-addresses ''")
+
     has(berth("domain add web *.example.test", fails=True), "--dns-zone")
     berth(f"{RFC_2136} tsig.secret")
     berth("domain add web *.example.test")

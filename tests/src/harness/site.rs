@@ -152,6 +152,18 @@ impl Site {
         output(self.script("public").arg(CLIENT).args(&self.hosts)).map(drop)
     }
 
+    /// Gives all machines a link with both families, such as 192.168.6.11 and 2001:db8::11 for `m1`. Hosts may claim
+    /// further addresses on it.
+    pub fn add_dualstack_links(&self) -> Result<()> {
+        output(self.script("dualstack").arg(CLIENT).args(&self.hosts)).map(drop)
+    }
+
+    /// Runs a program of the test's machine in the client's network. It runs lines on machines with
+    /// `$SITE_RUN NAME LINE`.
+    pub fn run_beside_client(&self, program: &Path, argument: &str) -> Result<String> {
+        output(self.script("beside").arg(CLIENT).arg(program).arg(argument))
+    }
+
     /// Kills all processes of these hosts at once. What they wrote stays, also if they did not sync it.
     pub fn power_off(&self, hosts: &[&str]) -> Result<()> {
         output(self.script("off").args(hosts)).map(drop)

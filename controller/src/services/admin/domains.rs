@@ -106,7 +106,11 @@ async fn check(
     deadline: Instant,
 ) {
     for record in &mut domain.records {
-        let kind = if record.r#type == "A" { Rtype::A } else { Rtype::CNAME };
+        let kind = match record.r#type.as_str() {
+            "A" => Rtype::A,
+            "AAAA" => Rtype::AAAA,
+            _ => Rtype::CNAME,
+        };
         let result = timeout_at(deadline, resolver.lookup(&record.name, kind)).await;
         match result {
             Ok(Ok(found)) => validate::judge(record, found, addresses),
@@ -114,6 +118,7 @@ async fn check(
             Err(_) => record.error = format!("no response within {DNS_CHECK_TIMEOUT:?}"),
         }
     }
+    domain.records.retain(validate::is_relevant);
 }
 
 fn seal(shared: &Shared, request: &pb::UpdateAcmeSettingsRequest) -> Result<SealedSecrets, ApiError> {

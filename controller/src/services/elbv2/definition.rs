@@ -49,6 +49,7 @@ request_scope! {
     SetIpAddressTypeRequest,
     DescribeAccountLimitsRequest,
     DescribeCapacityReservationRequest,
+    ModifyCapacityReservationRequest,
     DescribeListenerAttributesRequest,
     ModifyListenerAttributesRequest,
     ModifyTargetGroupRequest,

@@ -40,7 +40,10 @@ pub(super) fn declare(operations: &mut Operations) {
     });
     declare!(
         operations,
-        DeleteLoadBalancerRequest | ModifyLoadBalancerAttributesRequest | SetIpAddressTypeRequest,
+        DeleteLoadBalancerRequest
+            | ModifyLoadBalancerAttributesRequest
+            | SetIpAddressTypeRequest
+            | ModifyCapacityReservationRequest,
         |request, needs| needs.on(resource(request.load_balancer_arn(), needs.view))
     );
     declare!(operations, ModifyListenerRequest, |request, needs| {

@@ -138,6 +138,18 @@ pub(super) struct ExposedPort {
     /// The host addresses to listen on. Empty means all addresses.
     #[serde(skip)]
     pub(super) host_addresses: Vec<String>,
+    #[serde(skip)]
+    pub(super) families: Families,
+}
+
+/// The address families on which a port is published, from the narrowest choice to the widest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Families {
+    Ipv4,
+    /// Both for a new port. An existing port does not gain IPv6, because its firewall rules may cover only IPv4.
+    #[default]
+    Unspecified,
+    Both,
 }
 
 /// A service's auto scaling settings: the range of its task count, and the target values to track.

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2 as elb;
 
-use super::manifest::{ExposedPort, checksum};
-use crate::cmd::load_balancer;
+use super::manifest::{ExposedPort, Families, checksum};
+use crate::cmd::load_balancer::{self, dualstack};
 use crate::cmd::service::unique_name;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -17,6 +17,7 @@ use crate::names::short;
 use crate::owner;
 use crate::view::load_balancer::address;
 
+mod families;
 mod group;
 
 use group::Group;
@@ -45,6 +46,7 @@ struct Balancer {
     message: elb::LoadBalancer,
     listeners: Vec<elb::Listener>,
     groups: Vec<elb::TargetGroup>,
+    tags: Vec<elb::Tag>,
 }
 
 // === impl Ports ===
@@ -59,7 +61,8 @@ impl<'a> Ports<'a> {
         let attached = known.map(|known| known.load_balancers.as_slice()).unwrap_or_default();
         let mut ports = Self { service, desired: assign(service, exposed), attached, balancers: Vec::new() };
         let own = ports.owner(session);
-        for (message, owner) in with_owners(session).await? {
+        for (message, tags) in with_tags(session).await? {
+            let owner = tags.iter().find(|tag| tag.key() == SERVICE).and_then(|tag| tag.value.clone());
             let name = message.load_balancer_name();
             let is_wanted = ports.desired.iter().any(|(wanted, _)| wanted == name);
             if let Some(other) = owner.as_ref().filter(|owner| **owner != own) {
@@ -87,7 +90,7 @@ impl<'a> Ports<'a> {
                 let request =
                     elb::DescribeTargetGroupsRequest { load_balancer_arn: arn(), ..Default::default() };
                 let groups = session.client.call(request).await?.target_groups;
-                ports.balancers.push(Balancer { message, listeners, groups });
+                ports.balancers.push(Balancer { message, listeners, groups, tags });
             }
         }
         Ok(ports)
@@ -95,7 +98,11 @@ impl<'a> Ports<'a> {
 
     /// Returns the service's `loadBalancers` entries for its ports, or `None` if a load balancer has to change.
     pub(super) fn attachments(&self, definition: &ecs::TaskDefinition) -> Option<Vec<ecs::LoadBalancer>> {
-        if !self.balancers.iter().all(|balancer| self.keeps(balancer)) {
+        if !self
+            .balancers
+            .iter()
+            .all(|balancer| self.keeps(balancer) && self.new_address_type(balancer).is_none())
+        {
             return None;
         }
         let attachment = |(name, port): &(String, &ExposedPort)| {
@@ -135,6 +142,7 @@ impl<'a> Ports<'a> {
         // ports are open, because opening a new port fails if it is already taken.
         let is_reused = |at: i32| self.desired.iter().any(|(_, port)| i32::from(port.at) == at);
         self.release(session, is_reused).await?;
+        self.set_address_types(session).await?;
         let mut attachments = Vec::new();
         for ((name, _), wanted) in self.desired.iter().zip(&groups) {
             let (group, before) = match self.serving_group(name, wanted) {
@@ -214,16 +222,21 @@ impl<'a> Ports<'a> {
                 .await?;
             known.message.clone()
         } else {
-            let request = elb::CreateLoadBalancerRequest {
+            let mut request = elb::CreateLoadBalancerRequest {
                 name: Some(name.to_owned()),
                 r#type: port.is_plain.then(|| "network".to_owned()),
                 host_addresses: port.host_addresses.clone(),
                 tags: [tags, owner::elb(session)].concat(),
                 ..Default::default()
             };
-            client.call(request).await?.load_balancers.pop().unwrap_or_default()
+            if port.families == Families::Ipv4 {
+                request.tags.push(families::tag(families::IPV4));
+                client.call(request).await?.load_balancers.pop().unwrap_or_default()
+            } else {
+                dualstack::create(session, request).await?
+            }
         };
-        if balancer.host_addresses != port.host_addresses {
+        if balancer.host_addresses.is_empty() != port.host_addresses.is_empty() {
             return Err(Failure::rejected("the controllers do not support host addresses in ports")
                 .hint("upgrade them, then apply again"));
         }
@@ -274,21 +287,20 @@ impl<'a> Ports<'a> {
     }
 }
 
-async fn with_owners(session: &Session) -> Result<Vec<(elb::LoadBalancer, Option<String>)>, Failure> {
+async fn with_tags(session: &Session) -> Result<Vec<(elb::LoadBalancer, Vec<elb::Tag>)>, Failure> {
     let all = session.client.call(elb::DescribeLoadBalancersRequest::default()).await?.load_balancers;
-    let mut owners = BTreeMap::new();
+    let mut tags = BTreeMap::new();
     for some in all.chunks(RESOURCES_PER_DESCRIBE_TAGS) {
         let resource_arns = some.iter().map(|one| one.load_balancer_arn().to_owned()).collect();
         for found in session.client.call(elb::DescribeTagsRequest { resource_arns }).await?.tag_descriptions {
-            let owner = found.tags.into_iter().find(|tag| tag.key() == SERVICE).and_then(|tag| tag.value);
-            owners.insert(found.resource_arn, owner);
+            tags.insert(found.resource_arn, found.tags);
         }
     }
     Ok(all
         .into_iter()
         .map(|one| {
-            let owner = owners.remove(&one.load_balancer_arn).flatten();
-            (one, owner)
+            let own = tags.remove(&one.load_balancer_arn).unwrap_or_default();
+            (one, own)
         })
         .collect())
 }
@@ -313,7 +325,7 @@ fn assign<'a>(service: &str, exposed: &'a [ExposedPort]) -> Vec<(String, &'a Exp
         if index < MAX_DEDICATED_BALANCERS || !port.is_plain {
             assigned.push((port_name(service, port.at.into()), port));
         } else {
-            shared.entry(&port.host_addresses).or_default().push(port);
+            shared.entry((&port.host_addresses, port.families)).or_default().push(port);
         }
     }
     for ports in shared.values().flat_map(|ports| ports.chunks(MAX_LISTENERS)) {

@@ -64,7 +64,12 @@ fn record_advice(record: &DomainRecord) -> Option<String> {
     Some(match record.status.as_str() {
         "FOUND" => return None,
         "MISSING" => format!("Missing DNS record: {wanted}"),
-        "DIFFERENT" if record.r#type == "A" => format!(
+        "DIFFERENT" if !record.ipv4_only_load_balancer.is_empty() => format!(
+            "{} has the AAAA record {found}, but its gateway accepts only IPv4. Remove the record, or run `aws elbv2 \
+             set-ip-address-type --ip-address-type dualstack --load-balancer-arn {}`.",
+            record.name, record.ipv4_only_load_balancer
+        ),
+        "DIFFERENT" if record.r#type != "CNAME" => format!(
             "Expected DNS record: {wanted}, but found {found}. If that reaches the hosts, as with NAT, set it with \
              `berth acme set --public-addresses`."
         ),

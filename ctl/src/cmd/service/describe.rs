@@ -99,7 +99,7 @@ fn forwards_to(rule: &elb::Rule, groups: &BTreeSet<String>) -> bool {
 
 fn address(balancer: &elb::LoadBalancer, listener: &elb::Listener, rule: &elb::Rule) -> String {
     let host = rule.conditions.iter().find_map(|it| it.host_header_config.as_ref()?.values.first());
-    let host = host.map_or_else(|| view::load_balancer::address(balancer), String::as_str);
+    let host = host.map_or_else(|| view::load_balancer::address(balancer), String::clone);
     let path = rule.conditions.iter().find_map(|it| it.path_pattern_config.as_ref()?.values.first());
     let path = path.map_or("", |path| path.trim_start_matches('/').trim_end_matches('*'));
     let scheme = listener.protocol().to_lowercase();

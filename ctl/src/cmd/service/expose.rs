@@ -79,8 +79,7 @@ impl Expose {
             tags: owner::elb(session),
             ..CreateLoadBalancerRequest::default()
         };
-        let made = session.client.call(balancer).await?.load_balancers;
-        let balancer = made.into_iter().next().unwrap_or_default();
+        let balancer = crate::cmd::load_balancer::dualstack::create(session, balancer).await?;
         let forward = Action {
             r#type: Some("forward".to_owned()),
             target_group_arn: group.clone(),

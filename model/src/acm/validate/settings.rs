@@ -1,6 +1,6 @@
 //! Validates changes to the ACME settings.
 
-use core::net::{IpAddr, Ipv4Addr, SocketAddr};
+use core::net::{IpAddr, SocketAddr};
 
 use berth_proto::admin::v1 as pb;
 
@@ -158,8 +158,8 @@ fn check_dns(Settings { spec, sealed_tsig_secret, .. }: &Settings) -> Result<(),
         "The resolver must be an IP address, with an optional port.",
     )?;
     require(
-        spec.public_addresses.iter().all(|text| text.parse::<Ipv4Addr>().is_ok()),
-        "The public addresses must be IPv4 addresses.",
+        spec.public_addresses.iter().all(|text| text.parse::<IpAddr>().is_ok()),
+        "The public addresses must be IP addresses.",
     )?;
     let (zone, has_server, has_program) =
         (&spec.dns_zone, !spec.dns_server.is_empty(), !spec.dns_program.is_empty());

@@ -22,7 +22,7 @@ use crate::validate::{Admission, MaybeAccepted, check_names};
 mod render;
 mod route;
 
-pub use render::{judge, list};
+pub use render::{is_relevant, judge, list};
 
 /// The infrastructure role of a gateway that is created for a domain. It is only displayed.
 const ROLE: &str = "role/ecsInfrastructureRole";

@@ -152,13 +152,17 @@ pub(super) fn ensure_gateway(
         return Ok(());
     }
     if draft.view().gateways().gateway(SHARED).is_none() {
+        let mut own = pb::HostSharedAlbConfiguration::default();
+        if admission.installation.level() >= crate::elbv2::ipv6::LEVEL {
+            own.network_configuration
+                .get_or_insert_default()
+                .set_ip_address_type(pb::GatewayElbIpAddressType::Dualstack);
+        }
         let mut request = pb::CreateGatewayRequest {
             name: Some(SHARED.to_owned()),
             infrastructure_role_arn: Some(role.to_owned()),
             deletion_protection: Some(false),
-            configuration: Some(pb::GatewayConfiguration {
-                host_shared_alb: Some(pb::HostSharedAlbConfiguration::default()),
-            }),
+            configuration: Some(pb::GatewayConfiguration { host_shared_alb: Some(own.clone()) }),
             ..pb::CreateGatewayRequest::default()
         };
         let mut made = draft.decide(&request, admission, gateway::create);
@@ -166,7 +170,7 @@ pub(super) fn ensure_gateway(
             if made.is_ok() {
                 break;
             }
-            let own = pb::HostSharedAlbConfiguration { port: Some(port), ..Default::default() };
+            let own = pb::HostSharedAlbConfiguration { port: Some(port), ..own.clone() };
             request.configuration = Some(pb::GatewayConfiguration { host_shared_alb: Some(own) });
             made = draft.decide(&request, admission, gateway::create);
         }

@@ -106,10 +106,7 @@ fn configuration(
     let mut network = given.network_configuration.clone().unwrap_or_default();
     let address_type =
         enums::member::<pb::GatewayElbIpAddressType>("ipAddressType", network.ip_address_type)?;
-    if address_type.is_some_and(|kind| kind != pb::GatewayElbIpAddressType::Ipv4) {
-        return Err(unsupported("A gateway with an ipAddressType other than ipv4"));
-    }
-    network.ip_address_type = Some(pb::GatewayElbIpAddressType::Ipv4.into());
+    network.ip_address_type = Some(address_type.unwrap_or(pb::GatewayElbIpAddressType::Ipv4).into());
     let scheme = enums::member::<pb::GatewayElbScheme>("scheme", given.scheme)?;
     let protocol = enums::member::<pb::GatewayAlbProtocol>("protocol", given.protocol)?;
     let by_itself = || match given.port == Some(TLS_PORT) || load_balancer::has_certificate(view, admission) {

@@ -8,7 +8,7 @@
 //! A planner run inspects only the target groups and services that have changed. The planner's own state is only a
 //! cache: a new planner makes the same decisions.
 
-use core::net::SocketAddrV4;
+use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -78,13 +78,8 @@ impl Planner {
         for arn in groups {
             services.extend(self.members.services(&arn).cloned());
             let group = view.elb().group(&arn, view.scope()).filter(|_| self.has_verdicts);
-            if let Some(mut note) = group.and_then(|group| self.health_changes(view, group, &arn)) {
-                while note.verdicts.len() > VERDICTS_PER_UPDATE {
-                    let verdicts = note.verdicts.split_off(note.verdicts.len() - VERDICTS_PER_UPDATE);
-                    let (group, checkers) = (note.group.clone(), note.checkers.clone());
-                    notes.push(HealthUpdate { group, id: note.id, checkers, verdicts });
-                }
-                notes.push(note);
+            if let Some(changes) = group.and_then(|group| self.health_changes(view, group, &arn)) {
+                notes.extend(changes);
                 self.groups.insert(arn);
             }
         }
@@ -111,7 +106,7 @@ impl Planner {
             let stored = view.elb().group(arn, view.scope()).and_then(|group| view.elb().health(&group.name));
             for (address, ballot) in targets {
                 let results = ballot.values().filter(|(health, _)| *health != TargetHealth::Draining);
-                let verdict = stored.and_then(|stored| stored.verdicts.get(address));
+                let verdict = stored.and_then(|stored| stored.at(*address));
                 let count = results.clone().count();
                 let decision = verdict.map(|verdict| verdict.failure.as_deref().map_or(Ok(()), Err));
                 let (health, detail) = match decision.or_else(|| majority(count, results)) {
@@ -161,7 +156,7 @@ impl Planner {
     }
 
     /// Returns the changes to a target group's stored checkers and verdicts, or `None` if they are up to date.
-    fn health_changes(&self, view: &State, group: &TargetGroup, arn: &str) -> Option<HealthUpdate> {
+    fn health_changes(&self, view: &State, group: &TargetGroup, arn: &str) -> Option<Vec<HealthUpdate>> {
         let stored = view.elb().health(&group.name);
         let mut checkers = self.rings.checkers(arn);
         if checkers.is_empty() {
@@ -179,19 +174,27 @@ impl Planner {
                         decided.err().map(|detail| detail[..detail.floor_char_boundary(200)].to_owned());
                     verdicts.push((*address, Some(Verdict { task: *task, failure })));
                 }
-                None if known.is_none() && stored.is_some_and(|it| it.verdicts.contains_key(address)) => {
+                None if known.is_none() && stored.is_some_and(|it| it.at(*address).is_some()) => {
                     verdicts.push((*address, None));
                 }
                 None => {}
             }
         }
-        let gone = stored.iter().flat_map(|it| it.verdicts.keys()).filter(|at| !targets.contains_key(*at));
-        verdicts.extend(gone.map(|address| (*address, None)));
-        let is_new = !verdicts.is_empty() || stored.is_none_or(|stored| stored.checkers != checkers);
-        is_new.then(|| HealthUpdate { group: group.name.clone(), id: group.id, checkers, verdicts })
+        let gone = stored.iter().flat_map(|it| it.addresses()).filter(|at| !targets.contains_key(at));
+        verdicts.extend(gone.map(|address| (address, None)));
+        if verdicts.is_empty() {
+            let is_new = stored.is_none_or(|stored| stored.checkers != checkers);
+            return is_new.then(|| vec![HealthUpdate::new(group, &checkers, &[])]);
+        }
+        Some(
+            verdicts
+                .chunks(VERDICTS_PER_UPDATE)
+                .map(|some| HealthUpdate::new(group, &checkers, some))
+                .collect(),
+        )
     }
 
-    fn decide(&self, checkers: &[String], arn: &str, address: SocketAddrV4) -> Option<Result<(), &str>> {
+    fn decide(&self, checkers: &[String], arn: &str, address: SocketAddr) -> Option<Result<(), &str>> {
         let ballot = self.votes.ballot(arn, address)?;
         let results: Vec<_> = checkers.iter().filter_map(|id| ballot.get(id.as_str())).collect();
         majority(checkers.len(), results.into_iter())

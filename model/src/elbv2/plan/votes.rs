@@ -1,7 +1,7 @@
 //! The health check results that a region's proxies have reported, indexed by target, and the majority rule that turns
 //! them into a verdict.
 
-use core::net::SocketAddrV4;
+use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub struct Votes {
     /// The live proxies, keyed by id. The value is `None` until the proxy has reported.
     pub(super) proxies: BTreeMap<Arc<str>, Option<Proxy>>,
     /// The health check results, keyed by target group ARN and then by target address.
-    pub(super) groups: BTreeMap<String, BTreeMap<SocketAddrV4, Ballot>>,
+    pub(super) groups: BTreeMap<String, BTreeMap<SocketAddr, Ballot>>,
     /// For each proxy, the target groups for which it may have reported health check results.
     reported: BTreeMap<Arc<str>, BTreeSet<String>>,
     /// The target groups whose results have changed since the last plan.
@@ -119,7 +119,7 @@ impl Votes {
         self.proxies.is_empty()
     }
 
-    pub(super) fn ballot(&self, arn: &str, address: SocketAddrV4) -> Option<&Ballot> {
+    pub(super) fn ballot(&self, arn: &str, address: SocketAddr) -> Option<&Ballot> {
         self.groups.get(arn)?.get(&address)
     }
 

@@ -17,7 +17,7 @@ const MAX_WEIGHT: i32 = 999;
 const STICKY_S: std::ops::RangeInclusive<i32> = 1..=604_800;
 /// The maximum length of a redirect's host, path or query. Source: ELB API, `RedirectActionConfig`.
 const PART_LENGTH: usize = 128;
-/// The maximum length of a fixed response's body, in bytes. Source: ELB API, `FixedResponseActionConfig`.
+/// The maximum length of a fixed response's body, in characters. Source: ELB API, `FixedResponseActionConfig`.
 const BODY_LENGTH: usize = 1_024;
 const CONTENT_TYPES: [&str; 5] =
     ["text/plain", "text/css", "text/html", "application/javascript", "application/json"];
@@ -215,8 +215,8 @@ fn fixed_response(action: &pb::Action) -> Result<pb::Action, ApiError> {
         let text = format!("Content type '{}' must be one of {all}", config.content_type());
         return Err(ApiError::invalid(text));
     }
-    if config.message_body().len() > BODY_LENGTH {
-        return Err(ApiError::invalid(format!("A message body can have at most {BODY_LENGTH} bytes")));
+    if config.message_body().chars().count() > BODY_LENGTH {
+        return Err(ApiError::invalid(format!("A message body can have at most {BODY_LENGTH} characters")));
     }
     Ok(pb::Action { fixed_response_config: Some(config), ..pb::Action::default() })
 }

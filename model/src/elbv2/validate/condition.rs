@@ -147,9 +147,11 @@ fn check(field: &str, condition_values: &ConditionValues) -> Result<(), ApiError
         return Err(ApiError::invalid("A condition value must be specified"));
     }
     let is_plain = |value: &String| value.bytes().all(|byte| (0x20..=0x7e).contains(&byte));
-    if let Some(wrong) = all().find(|value| value.len() > VALUE_LENGTH || !is_plain(value)) {
+    // The value of a query string condition is a key and a value here, and the limit applies to each.
+    let most = if field == "query-string" { 2 * VALUE_LENGTH } else { VALUE_LENGTH };
+    if let Some(wrong) = all().find(|value| value.len() > most || !is_plain(value)) {
         return Err(ApiError::invalid(format!(
-            "The value '{wrong}' of condition {field} must have at most {VALUE_LENGTH} printable characters"
+            "The value '{wrong}' of condition {field} must have at most {most} printable characters"
         )));
     }
     condition_values.expressions.iter().try_for_each(|expression| check_expression(expression))

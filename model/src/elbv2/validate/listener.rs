@@ -68,7 +68,7 @@ pub fn create(
         settings,
         ..Listener::default()
     });
-    Ok(((next.name.clone(), id), Some(put_checked(next)?)))
+    Ok(((next.name.clone(), id), Some(put_checked(next, view)?)))
 }
 
 /// Returns the next generation of `balancer`, with a new HTTP listener, or an HTTPS listener if `certificate` is given.
@@ -166,7 +166,7 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Lis
         }
         (listener.port, listener.spec, listener.sealed_secret) = (port, spec, secret);
     });
-    Ok(((next.name.clone(), known.id), put_checked(next)?))
+    Ok(((next.name.clone(), known.id), put_checked(next, view)?))
 }
 
 /// Validates DeleteListener, which also deletes the listener's rules.

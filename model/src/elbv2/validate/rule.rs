@@ -1,9 +1,12 @@
 //! Validates the requests for listener rules.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use berth_proto::elb::v2 as pb;
 
 use super::listener::{changed, find as find_listener};
-use super::{action, condition, login, paged, put_checked, tag, too_many};
+use super::{action, condition, login, next_generation, paged, put, put_checked, tag, too_many};
+use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::limits::RULES_PER_BALANCER;
 use crate::core::wire::Wire;
@@ -39,7 +42,7 @@ pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Adm
     let rule = Rule { id: admission.ids.short(), spec: Wire::new(spec), sealed_secret, settings };
     let arn = balancer.rule_arn(listener, rule.id, view.scope());
     let next = changed(balancer, listener.id, |listener| drop(listener.rules.insert(priority, rule)));
-    Ok((arn, put_checked(next)?))
+    Ok((arn, put_checked(next, view)?))
 }
 
 /// Returns the result of DescribeRules: all rules of a listener, including its default rule, or the rules with the
@@ -97,7 +100,7 @@ pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String>
             known.sealed_secret.clone_from(&secret);
         }
     });
-    Ok((arn.to_owned(), put_checked(next)?))
+    Ok((arn.to_owned(), put_checked(next, view)?))
 }
 
 /// Validates DeleteRule.
@@ -105,36 +108,35 @@ pub fn delete(request: &pb::DeleteRuleRequest, view: &State) -> Accepted<()> {
     let (balancer, listener, rule) = find_non_default(request.rule_arn(), "deleted", view)?;
     let next =
         changed(balancer, listener.id, |listener| listener.rules.retain(|_, known| known.id != rule.id));
-    Ok(((), put_checked(next)?))
+    Ok(((), put_checked(next, view)?))
 }
 
 /// Validates SetRulePriorities, and returns the ARNs of the rules in the request. All priorities change at once, so
 /// rules can swap them.
 pub fn set_priorities(request: &pb::SetRulePrioritiesRequest, view: &State) -> Accepted<Vec<String>> {
-    let first = request.rule_priorities.first().map(|pair| pair.rule_arn().to_owned());
-    let first = first.ok_or_else(|| ApiError::invalid("A rule priority must be specified"))?;
-    let (balancer, listener, _) = find_non_default(&first, "given a priority", view)?;
-    let (mut moved, mut rules) = (Vec::new(), listener.rules.clone());
+    let mut balancers: BTreeMap<&str, LoadBalancer> = BTreeMap::new();
+    let (mut moved, mut seen) = (Vec::new(), BTreeSet::new());
     for pair in &request.rule_priorities {
-        let (_, of, rule) = find_non_default(pair.rule_arn(), "given a priority", view)?;
-        if of.id != listener.id {
-            return Err(ApiError::invalid("All rules must belong to the same listener"));
-        }
-        let before = rules.len();
-        rules.retain(|_, known| known.id != rule.id);
-        if rules.len() == before {
+        let (balancer, listener, rule) = find_non_default(pair.rule_arn(), "given a priority", view)?;
+        if !seen.insert(pair.rule_arn()) {
             return Err(ApiError::invalid(format!("Rule '{}' is specified more than once", pair.rule_arn())));
         }
-        moved.push((priority(pair.priority)?, rule.clone()));
+        let next = balancers.entry(&balancer.name).or_insert_with(|| next_generation(balancer));
+        for own in next.listeners.iter_mut().filter(|own| own.id == listener.id) {
+            own.rules.retain(|_, known| known.id != rule.id);
+        }
+        moved.push((balancer.name.as_str(), listener.id, priority(pair.priority)?, rule));
     }
-    for (priority, rule) in moved {
-        if rules.insert(priority, rule).is_some() {
+    for (name, id, priority, rule) in moved {
+        let own = balancers.get_mut(name).and_then(|next| next.listeners.iter_mut().find(|own| own.id == id));
+        if own.is_some_and(|own| own.rules.insert(priority, rule.clone()).is_some()) {
             return Err(in_use(priority));
         }
     }
-    let next = changed(balancer, listener.id, |listener| listener.rules = rules);
+    let mut commands: Vec<Command> = balancers.into_values().map(put).collect();
+    let command = if commands.len() > 1 { Some(Command::Together(commands)) } else { commands.pop() };
     let arns = request.rule_priorities.iter().map(|pair| pair.rule_arn().to_owned()).collect();
-    Ok((arns, put_checked(next)?))
+    Ok((arns, command.ok_or_else(|| ApiError::invalid("A rule priority must be specified"))?))
 }
 
 /// Returns the settings (tags) of a rule. For a default rule, returns those of its listener.

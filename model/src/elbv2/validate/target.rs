@@ -1,6 +1,6 @@
 //! Validates the manual registration of targets, and reports the health of all targets of a target group.
 
-use core::net::{Ipv4Addr, SocketAddrV4};
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -34,7 +34,8 @@ pub fn register(request: &pb::RegisterTargetsRequest, view: &State) -> Accepted<
         return Err(too_many(Exception::TooManyTargets, "targets per target group", TARGETS_PER_GROUP));
     }
     let next = TargetGroup { targets, ..group.clone() };
-    let mut lost = registered(view, &next).filter(|(_, address)| address.is_none());
+    let is_given = |target: &Target| request.targets.iter().any(|given| canonical(given.id()) == target.id);
+    let mut lost = registered(view, &next).filter(|(target, address)| address.is_none() && is_given(target));
     if let Some((target, _)) = lost.next() {
         return Err(ApiError::new(
             Exception::InvalidTarget,
@@ -78,12 +79,25 @@ fn target(given: &pb::TargetDescription, group: &TargetGroup) -> Result<Target, 
     let port = given.port.unwrap_or_else(|| group.spec.port());
     let port = u16::try_from(port).ok().filter(|port| *port > 0);
     let port = port.ok_or_else(|| ApiError::invalid("The port of a target must be from 1 to 65535"))?;
-    let id = given.id();
-    if group.spec.target_type() == "ip" && id.parse::<Ipv4Addr>().is_err() {
+    let id = canonical(given.id());
+    if group.is_ipv6() && !id.parse().is_ok_and(is_ipv6_target) {
+        let text = format!("The IP address '{id}' is not a valid IPv6 address of a target");
+        return Err(ApiError::new(Exception::InvalidTarget, text));
+    }
+    if group.spec.target_type() == "ip" && !group.is_ipv6() && id.parse::<Ipv4Addr>().is_err() {
         let text = format!("The IP address '{id}' is not a valid IPv4 address");
         return Err(ApiError::new(Exception::InvalidTarget, text));
     }
-    Ok(Target { id: id.to_owned(), port, zone: given.availability_zone().to_owned() })
+    Ok(Target { id, port, zone: given.availability_zone().to_owned() })
+}
+
+/// Returns a target's id as it is stored: an IPv6 address has many spellings.
+fn canonical(id: &str) -> String {
+    id.parse::<Ipv6Addr>().map_or_else(|_| id.to_owned(), |address| address.to_string())
+}
+
+fn is_ipv6_target(address: Ipv6Addr) -> bool {
+    super::address_type::is_host_address(address.into())
 }
 
 /// A member of a target group: a service's task, or a manually registered target.
@@ -92,7 +106,7 @@ struct GroupMember<'a> {
     id: String,
     port: u16,
     zone: Option<String>,
-    address: Option<SocketAddrV4>,
+    address: Option<SocketAddr>,
     /// The task behind the target, or `None` for a manually registered target.
     task: Option<&'a Task>,
     /// Whether the target is draining: it receives no new requests, but earlier ones may still be in flight.
@@ -154,10 +168,10 @@ pub(crate) fn candidate_services<'a>(
 
 /// Returns the entry for a manually deregistered target at `address`, to which a proxy still has requests in flight.
 fn draining_member<'a>(address: &str, group: &TargetGroup, view: &State) -> Option<GroupMember<'a>> {
-    let address: SocketAddrV4 = address.parse().ok()?;
+    let address: SocketAddr = address.parse().ok()?;
     let host = view.instances().find(|host| {
         let own = host.address.or_else(|| host.network.map(|place| place.address));
-        group.spec.target_type() == "instance" && own == Some(*address.ip())
+        group.spec.target_type() == "instance" && own.map(IpAddr::V4) == Some(address.ip())
     });
     let id = host.map(|host| host.spec.ec2_instance_id.clone().unwrap_or_else(|| host.id.to_string()));
     Some(GroupMember {
@@ -220,7 +234,7 @@ pub(super) fn health_in(
     }
     let requested = |given: &pb::TargetDescription| {
         let port = given.port.and_then(|port| u16::try_from(port).ok());
-        let found = known.iter().find(|one| one.matches(given.id(), port));
+        let found = known.iter().find(|one| one.matches(&canonical(given.id()), port));
         found.map(describe).unwrap_or_else(|| {
             let port = port.or_else(|| u16::try_from(group.spec.port()).ok()).unwrap_or(0);
             let id = given.id().to_owned();

@@ -10,11 +10,12 @@ use crate::core::error::{ApiError, Exception};
 use crate::core::wire::Wire;
 use crate::ec2::view::vpc;
 use crate::elbv2::attribute::{Attributes, STICKY};
+use crate::elbv2::ipv6::{IPV4, IPV6};
 use crate::elbv2::limits::TARGET_GROUPS;
-use crate::elbv2::view::table::{GRPC_CODES, HTTP_CODES, codes};
+use crate::elbv2::view::table::{GRPC_CODES, HTTP_CODES, NETWORK_HTTP_CODES, codes};
 use crate::elbv2::{self, Settings, TargetGroup, in_use, is_http};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted};
+use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, unsupported};
 
 /// The allowed health check intervals, in seconds. Source for this and the following limits: ELB API,
 /// `CreateTargetGroup`.
@@ -84,7 +85,7 @@ fn spec(request: &pb::CreateTargetGroupRequest, view: &State) -> Result<pb::Targ
         port: Some(port),
         vpc_id: Some(vpc),
         target_type: Some(target_type.to_owned()),
-        ip_address_type: Some("ipv4".to_owned()),
+        ip_address_type: Some(if request.ip_address_type() == IPV6 { IPV6 } else { IPV4 }.to_owned()),
         ..checked
     })
 }
@@ -139,7 +140,10 @@ fn check(request: &pb::CreateTargetGroupRequest) -> Result<(), ApiError> {
             "A protocol version can be specified for HTTP and HTTPS target groups only",
         ));
     }
-    check_choice("IP address type", request.ip_address_type(), &["ipv4"], &["ipv6"])
+    if request.ip_address_type() == IPV6 && request.target_type() != "ip" {
+        return Err(unsupported("An ipv6 target group with a target type other than ip"));
+    }
+    check_choice("IP address type", request.ip_address_type(), &[IPV4, IPV6], &[])
 }
 
 /// Returns `before` with the health check settings of the request applied. Settings that the request omits are
@@ -234,12 +238,14 @@ fn matcher(given: &pb::ModifyTargetGroupRequest, before: &pb::TargetGroup) -> Re
     if !given.grpc_code().is_empty() {
         return Err(ApiError::invalid("A matcher with a GRPC code needs the protocol version GRPC"));
     }
-    let default = if is_http(before.protocol()) { "200" } else { "200-399" };
+    let (default, allowed) =
+        if is_http(before.protocol()) { ("200", HTTP_CODES) } else { ("200-399", NETWORK_HTTP_CODES) };
+    let last = *allowed.end();
     let http_code = code(given.http_code, known.http_code).or_else(|| Some(default.to_owned()));
-    if http_code.as_deref().is_none_or(|text| codes(text, HTTP_CODES).is_none()) {
-        return Err(ApiError::invalid(
-            "Health check matcher HTTP code must be from 200 to 499, as in '200,202' or '200-299'",
-        ));
+    if http_code.as_deref().is_none_or(|text| codes(text, allowed).is_none()) {
+        return Err(ApiError::invalid(format!(
+            "Health check matcher HTTP code must be from 200 to {last}, as in '200,202' or '200-299'"
+        )));
     }
     Ok(pb::Matcher { http_code, grpc_code: None })
 }

@@ -19,6 +19,7 @@ use crate::validate::tests::world::{World, verdict, with};
 use crate::validate::{Admission, MaybeAccepted};
 
 mod classic;
+mod ipv6;
 mod network;
 mod regions;
 pub(crate) mod rules;

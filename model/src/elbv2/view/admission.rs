@@ -80,6 +80,7 @@ fn of_target(
     let groups: Vec<&SecurityGroup> = named.filter_map(|name| view.security_group(name)).collect();
     let first = &groups.first()?.id;
     let spec = &target_group.spec;
+    let is_ipv6 = target_group.is_ipv6() && task.ipv6_address().is_some();
     let checked = spec.health_check_port().parse().unwrap_or(port);
     let needed = [
         (spec.protocol() != "UDP" || checked != port).then_some(("health checks", Protocol::Tcp, checked)),
@@ -90,7 +91,7 @@ fn of_target(
         let admits = |rule: &Rule| {
             [Protocol::Any, *protocol].contains(&rule.protocol)
                 && rule.ports.is_none_or(|(from, to)| (from..=to).contains(port))
-                && includes_host(view, task, &rule.peer)
+                && includes_host(view, task, &rule.peer, is_ipv6)
         };
         let port_group = if *protocol == Protocol::Udp {
             format!("{}{port}", connect::UDP_PORT_GROUP)
@@ -111,7 +112,7 @@ fn of_target(
         names.join(" or "),
         target_group.name,
         protocol.as_str(),
-        source.as_deref().unwrap_or("0.0.0.0/0"),
+        source.as_deref().unwrap_or(if is_ipv6 { "::/0" } else { "0.0.0.0/0" }),
     ))
 }
 
@@ -127,11 +128,18 @@ pub(crate) fn source_groups(view: &State, balancer: &LoadBalancer) -> Vec<String
 }
 
 /// Returns whether the source of an inbound rule includes the task's host.
-fn includes_host(view: &State, task: &Task, peer: &Peer) -> bool {
+fn includes_host(view: &State, task: &Task, peer: &Peer, is_ipv6: bool) -> bool {
     match peer {
         Peer::Group(id) => view.elb().balancers().any(|balancer| source_groups(view, balancer).contains(id)),
-        Peer::Addresses(block) => block.prefix() == 0 || block_includes_host(view, task, *block),
-        Peer::Ipv6(_) | Peer::PrefixList(_) => false,
+        Peer::Addresses(block) => {
+            !is_ipv6 && (block.prefix() == 0 || block_includes_host(view, task, *block))
+        }
+        Peer::Ipv6(block) => {
+            let zones = view.elb().balancers().flat_map(|balancer| &balancer.spec.availability_zones);
+            let mut subnets = zones.filter_map(|zone| vpc::subnet(view, zone.subnet_id())?.ipv6_cidr);
+            is_ipv6 && (block.prefix() == 0 || subnets.any(|subnet| block.contains_block(subnet)))
+        }
+        Peer::PrefixList(_) => false,
     }
 }
 

@@ -4,7 +4,7 @@
 //! Each update compares the new view with the previous one. The tables are persistent maps, so the comparison skips the
 //! nodes that both views share.
 
-use core::net::{Ipv4Addr, SocketAddrV4};
+use core::net::{Ipv4Addr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(crate) struct Members {
     /// The ARNs of the target groups that a listener forwards to.
     used: BTreeSet<String>,
     /// The address and id of the running tasks in each target group, grouped by service.
-    groups: BTreeMap<String, BTreeMap<ServiceKey, Vec<(SocketAddrV4, TaskId)>>>,
+    groups: BTreeMap<String, BTreeMap<ServiceKey, Vec<(SocketAddr, TaskId)>>>,
     /// For each service, the target groups in which its tasks are indexed.
     services: BTreeMap<ServiceKey, BTreeSet<String>>,
 }
@@ -85,12 +85,12 @@ impl Members {
     }
 
     /// Returns the address and id of each running task in the target group `arn`.
-    pub(super) fn tasks(&self, arn: &str) -> impl Iterator<Item = (SocketAddrV4, TaskId)> {
+    pub(super) fn tasks(&self, arn: &str) -> impl Iterator<Item = (SocketAddr, TaskId)> {
         self.groups.get(arn).into_iter().flat_map(BTreeMap::values).flatten().copied()
     }
 
     /// Returns all targets of a target group, each with its task, or with `None` if it was registered manually.
-    pub(crate) fn targets(&self, group: &TargetGroup, arn: &str) -> BTreeMap<SocketAddrV4, Option<TaskId>> {
+    pub(crate) fn targets(&self, group: &TargetGroup, arn: &str) -> BTreeMap<SocketAddr, Option<TaskId>> {
         let manual = registered(&self.view, group).filter_map(|(_, address)| Some((address?, None)));
         manual.chain(self.tasks(arn).map(|(address, task)| (address, Some(task)))).collect()
     }

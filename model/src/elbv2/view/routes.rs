@@ -177,7 +177,9 @@ impl Routes {
     fn render_balancer(&mut self, view: &State, name: &str) {
         let balancer = view.elb.balancers.get(name);
         let listeners = balancer.map(|balancer| table::listeners(view, balancer)).unwrap_or_default();
-        let is_restricted = listeners.iter().any(|listener| listener.is_restricted);
+        // An IPv6 listener is left out while it admits nobody.
+        let is_restricted = listeners.iter().any(|listener| listener.is_restricted)
+            || balancer.is_some_and(|it| it.is_dualstack() && !it.spec.security_groups.is_empty());
         if is_restricted && balancer.is_some_and(|balancer| may_admit_tasks(view, balancer)) {
             self.dynamic.insert(name.to_owned());
         } else {

@@ -7,16 +7,18 @@ use std::ops::RangeInclusive;
 use berth_proto::elb::v2 as pb;
 use berth_proto::traffic::v1 as wire;
 
+use super::families::{on_ipv4, on_ipv6};
 use super::{login, mutual_tls};
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule as GroupRule};
 use crate::ec2::view::network;
+use crate::ecs::task::Task;
 use crate::elbv2::{
     Listener, LoadBalancer, TargetGroup, attribute, group_weights, is_http, is_secure, tls_policy,
 };
 use crate::state::State;
 
-/// Renders the listeners of a load balancer, one for each transport (TCP or UDP) and host address.
+/// Renders the listeners of a load balancer, one for each transport (TCP or UDP) and address.
 pub(super) fn listeners(view: &State, balancer: &LoadBalancer) -> Vec<wire::Listener> {
     let reach = AllowedSources::of(view, balancer);
     let mut all = Vec::new();
@@ -27,7 +29,9 @@ pub(super) fn listeners(view: &State, balancer: &LoadBalancer) -> Vec<wire::List
             _ => &[false],
         };
         for is_datagram in transports {
-            all.extend(on_host_addresses(balancer, listener(balancer, one, &reach, *is_datagram)));
+            let common = listener(balancer, one, &reach, *is_datagram);
+            let ipv6 = on_ipv6(balancer, &common, || reach.ipv6_sources(one.port, *is_datagram));
+            all.extend(on_ipv4(balancer, common).into_iter().chain(ipv6));
         }
     }
     login::protect(view, balancer, &mut all);
@@ -87,7 +91,7 @@ impl<'a> AllowedSources<'a> {
         rules.map(|rule| &rule.peer)
     }
 
-    /// Returns the CIDR blocks that may connect to a port, or `None` if any address may.
+    /// Returns the IPv4 blocks that may connect to a port, or `None` if any address may.
     pub(crate) fn sources(&self, port: u16, is_datagram: bool) -> Option<Vec<String>> {
         self.ingress.as_ref()?;
         let mut sources = BTreeSet::new();
@@ -95,8 +99,27 @@ impl<'a> AllowedSources<'a> {
             match peer {
                 Peer::Addresses(block) if block.prefix() == 0 => return None,
                 Peer::Addresses(block) => sources.extend(self.addresses(*block).iter().map(Block::to_string)),
-                Peer::Group(id) => sources.extend(self.members(id)),
+                Peer::Group(id) => sources.extend(
+                    self.members(id).filter_map(|task| Some(format!("{}/32", task.observed.address?))),
+                ),
                 Peer::Ipv6(_) | Peer::PrefixList(_) => {}
+            }
+        }
+        Some(sources.into_iter().collect())
+    }
+
+    /// Like [`Self::sources`], for IPv6. No IPv4 block admits an IPv6 client, not even 0.0.0.0/0.
+    fn ipv6_sources(&self, port: u16, is_datagram: bool) -> Option<Vec<String>> {
+        self.ingress.as_ref()?;
+        let mut sources = BTreeSet::new();
+        for peer in self.peers(port, is_datagram) {
+            match peer {
+                Peer::Ipv6(block) if block.prefix() == 0 => return None,
+                Peer::Ipv6(block) => sources.extend([block.to_string()]),
+                Peer::Group(id) => sources.extend(
+                    self.members(id).filter_map(|task| Some(format!("{}/128", task.ipv6_address()?))),
+                ),
+                Peer::Addresses(_) | Peer::PrefixList(_) => {}
             }
         }
         Some(sources.into_iter().collect())
@@ -113,14 +136,14 @@ impl<'a> AllowedSources<'a> {
         blocks
     }
 
-    /// Returns the addresses of the tasks in a security group.
-    fn members(&self, id: &str) -> impl Iterator<Item = String> {
+    /// Returns the tasks in a security group.
+    fn members(&self, id: &str) -> impl Iterator<Item = &Task> {
         let is_it = move |named: &String| self.view.security_group(named).is_some_and(|group| group.id == id);
         let tasks = self.view.tasks().filter(|task| !task.is_stopped());
         let inside = tasks.filter(move |task| {
             task.network.as_ref().is_some_and(|network| network.security_groups.iter().any(is_it))
         });
-        inside.filter_map(|task| Some(Block::containing(task.observed.address?, 32).to_string()))
+        inside.map(AsRef::as_ref)
     }
 }
 
@@ -160,22 +183,9 @@ fn listener(
         barred: Vec::new(),
         is_passage: false,
         is_host_address: false,
+        connect_log: None,
         load_balancer: balancer.arn(allowed_sources.view.scope()),
     }
-}
-
-/// Returns a copy of `listener` for each host address that the load balancer is bound to, or just `listener` if it is
-/// bound to none.
-fn on_host_addresses(balancer: &LoadBalancer, listener: wire::Listener) -> Vec<wire::Listener> {
-    if balancer.address.is_some() || balancer.spec.host_addresses.is_empty() {
-        return vec![listener];
-    }
-    let bound = |address: &String| wire::Listener {
-        address: address.clone(),
-        is_host_address: true,
-        ..listener.clone()
-    };
-    balancer.spec.host_addresses.iter().map(bound).collect()
 }
 
 fn tls(balancer: &LoadBalancer, listener: &Listener) -> wire::Tls {
@@ -274,7 +284,7 @@ fn health_check(group: &pb::TargetGroup) -> wire::HealthCheck {
     let expected = match protocol(group) {
         wire::Protocol::Grpc => codes(matcher.grpc_code(), GRPC_CODES),
         wire::Protocol::Http1 | wire::Protocol::Http2 | wire::Protocol::Tcp | wire::Protocol::Unspecified => {
-            codes(matcher.http_code(), HTTP_CODES)
+            codes(matcher.http_code(), NETWORK_HTTP_CODES)
         }
     };
     wire::HealthCheck {
@@ -414,6 +424,8 @@ fn condition(condition: &pb::RuleCondition) -> wire::Condition {
 
 /// The HTTP status codes that a health check may expect. Source: ELB API, `Matcher`.
 pub const HTTP_CODES: RangeInclusive<u32> = 200..=499;
+/// The same for the target groups of Network Load Balancers.
+pub const NETWORK_HTTP_CODES: RangeInclusive<u32> = 200..=599;
 /// The gRPC status codes that a health check may expect. Source: ELB API, `Matcher`.
 pub const GRPC_CODES: RangeInclusive<u32> = 0..=99;
 

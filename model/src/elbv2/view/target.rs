@@ -1,6 +1,6 @@
 //! Resolves the addresses of targets: the tasks of services, and manually registered targets.
 
-use core::net::{Ipv4Addr, SocketAddrV4};
+use core::net::{IpAddr, SocketAddr, SocketAddrV4};
 
 use berth_proto::ecs::v1 as ecs;
 
@@ -11,7 +11,7 @@ use crate::servicediscovery::view::connect;
 use crate::state::State;
 
 /// A target's location: the ARN of its target group, and its address.
-pub type TargetEndpoint = (String, SocketAddrV4);
+pub type TargetEndpoint = (String, SocketAddr);
 
 /// Returns the target groups and addresses, as far as they are known, at which a service's task receives traffic from
 /// load balancers and Service Connect.
@@ -21,7 +21,9 @@ pub fn target_endpoints(view: &State, service: &Service, task: &Task) -> Vec<Tar
         let is_udp = group.is_some_and(|group| group.spec.protocol() == "UDP");
         let port = u16::try_from(given.container_port()).ok()?;
         let address = container_address(view, task, (given.container_name(), port), Some(is_udp))?;
-        Some((arn.to_owned(), address))
+        // A task on a host without IPv6 still serves, at its IPv4 address.
+        let ipv6 = task.ipv6_address().filter(|_| group.is_some_and(TargetGroup::is_ipv6));
+        Some((arn.to_owned(), ipv6.map_or(SocketAddr::V4(address), |own| (own, port).into())))
     };
     let balanced = service.balancers_of(task).filter(|(_, arn)| !arn.is_empty()).filter_map(place);
     let classic =
@@ -41,7 +43,7 @@ fn classic_endpoints<'a>(
         let port = u16::try_from(view.elb().group(arn, view.scope())?.spec.port()).ok()?;
         let mut bindings = task.observed.containers.iter().flat_map(|container| &container.bindings);
         bindings.find(|binding| binding.host_port == port && !binding.udp)?;
-        Some((arn.to_owned(), SocketAddrV4::new(view.address_of(task)?, port)))
+        Some((arn.to_owned(), SocketAddr::from((view.address_of(task)?, port))))
     })
 }
 
@@ -68,17 +70,18 @@ pub fn container_address(
 pub fn registered<'a>(
     view: &'a State,
     group: &'a TargetGroup,
-) -> impl Iterator<Item = (&'a Target, Option<SocketAddrV4>)> {
+) -> impl Iterator<Item = (&'a Target, Option<SocketAddr>)> {
     group.targets.iter().map(move |target| {
-        let address = target.id.parse::<Ipv4Addr>().ok().or_else(|| {
+        let literal = target.id.parse::<IpAddr>().ok().filter(|it| it.is_ipv6() == group.is_ipv6());
+        let address = literal.or_else(|| {
             let is_it = |id: &str| id == target.id;
             let mut hosts = view.instances().filter(|host| host.connected);
             let host = hosts.find(|host| {
                 host.spec.ec2_instance_id.as_deref().is_some_and(is_it) || is_it(&host.id.to_string())
             })?;
-            host.address.or_else(|| host.network.map(|place| place.address))
+            host.address.or_else(|| host.network.map(|place| place.address)).map(IpAddr::V4)
         });
-        (target, address.map(|address| SocketAddrV4::new(address, target.port)))
+        (target, address.map(|address| SocketAddr::new(address, target.port)))
     })
 }
 

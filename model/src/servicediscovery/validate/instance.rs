@@ -10,7 +10,7 @@ use crate::core::error::{ApiError, Exception};
 use crate::core::page::Page;
 use crate::servicediscovery::limits::{INSTANCE_ATTRIBUTES, INSTANCES_PER_SERVICE};
 use crate::servicediscovery::view::instances::{
-    self, ADDRESS, ADDRESS_V6, ALIAS, DiscoveredInstance, INITIAL_HEALTH, PORT,
+    self, ADDRESS, ADDRESS_V6, ALIAS, BALANCER, DiscoveredInstance, INITIAL_HEALTH, PORT,
 };
 use crate::servicediscovery::{Change, CloudMapService, Instance};
 use crate::state::State;
@@ -259,8 +259,11 @@ fn check_attributes(
     attributes: &BTreeMap<String, String>,
     cloud_map_service: &CloudMapService,
 ) -> Result<(), ApiError> {
-    if attributes.len() > INSTANCE_ATTRIBUTES {
-        return Err(invalid(format!("An instance can have at most {INSTANCE_ATTRIBUTES} attributes.")));
+    let standard = [ADDRESS, ADDRESS_V6, ALIAS, BALANCER, INITIAL_HEALTH, PORT];
+    if attributes.keys().filter(|key| !standard.contains(&key.as_str())).count() > INSTANCE_ATTRIBUTES {
+        return Err(invalid(format!(
+            "An instance can have at most {INSTANCE_ATTRIBUTES} custom attributes."
+        )));
     }
     let is_printable =
         |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte));
@@ -271,8 +274,8 @@ fn check_attributes(
         }
     }
     let given = |cloud_map_service: &str| attributes.get(cloud_map_service).map(String::as_str);
-    if given("AWS_ALIAS_DNS_NAME").is_some() || given("AWS_EC2_INSTANCE_ID").is_some() {
-        return Err(unsupported("An instance with AWS_ALIAS_DNS_NAME or AWS_EC2_INSTANCE_ID"));
+    if given("AWS_EC2_INSTANCE_ID").is_some() {
+        return Err(unsupported("An instance with AWS_EC2_INSTANCE_ID"));
     }
     let reads = |cloud_map_service: &str, is_right: bool| match given(cloud_map_service) {
         Some(text) if !is_right => Err(invalid(format!("{cloud_map_service} cannot be {text:?}."))),
@@ -286,6 +289,16 @@ fn check_attributes(
         INITIAL_HEALTH,
         given(INITIAL_HEALTH).is_some_and(|text| ["HEALTHY", "UNHEALTHY"].contains(&text)),
     )?;
+    reads(BALANCER, given(BALANCER).is_some_and(super::is_domain))?;
+    if given(BALANCER).is_some() {
+        // Source: Cloud Map API, `RegisterInstance.Attributes`.
+        let fits = cloud_map_service.records.as_ref().is_some_and(|records| {
+            records.is_weighted && records.ttls_s.keys().all(|kind| kind == "A" || kind == "AAAA")
+        });
+        let text =
+            format!("{BALANCER} needs a service with A or AAAA records and the routing policy WEIGHTED.");
+        return if fits { Ok(()) } else { Err(invalid(text)) };
+    }
     let needs = |kind: &str| match kind {
         "A" => ADDRESS,
         "AAAA" => ADDRESS_V6,

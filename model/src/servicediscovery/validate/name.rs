@@ -50,9 +50,6 @@ pub fn create(
             Some(records(&config.dns_records, config.routing_policy())?)
         }
         Some(_) => return Err(invalid("A service of the type HTTP cannot have a DnsConfig.")),
-        None if namespace.kind.has_records() && request.r#type() != "HTTP" => {
-            return Err(invalid("A service must have a DnsConfig or be of the type HTTP."));
-        }
         None => None,
     };
     let tables = view.discovery();

@@ -127,7 +127,7 @@ pub fn task_targets(view: &State, service: &Service, task: &Task) -> Vec<TargetE
         let port = u16::try_from(mapping.container_port?).ok()?;
         let address = container_address(view, task, (container, port), Some(false))?;
         let group = group(&service.key, discovery_name(given));
-        Some((if is_next { next_group(&group) } else { group }, address))
+        Some((if is_next { next_group(&group) } else { group }, address.into()))
     };
     service.connect_ports_of(task).iter().filter_map(place).collect()
 }
@@ -280,6 +280,7 @@ impl Endpoint<'_> {
             http: Some(http),
             stream_idle_timeout_s: if is_tcp { idle_s } else { 0 },
             is_of_names: true,
+            connect_log: super::access_log::settings(self.service).filter(|_| !is_tcp),
             barred: restricted_tasks.blocked_addresses(
                 view,
                 self,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use berth_proto::agent::v1 as wire;
 
-use super::instances::{self, ALIAS, DiscoveredInstance, Source};
+use super::instances::{self, ALIAS, BALANCER, DiscoveredInstance, Source};
 use super::{alias, connect};
 use crate::elbv2::LoadBalancer;
 use crate::servicediscovery::connect_network;
@@ -85,11 +85,15 @@ pub(super) fn registry_entry(
     let records = cloud_map_service.records.as_ref()?;
     let namespace =
         view.discovery().namespace(&cloud_map_service.namespace).filter(|it| it.kind.has_records())?;
+    let is_balancer = |one: &DiscoveredInstance<'_>| matches!(one.source, Source::Manual(it) if it.attributes.contains_key(BALANCER));
+    // A load balancer's addresses depend on the client's host, so it is published as a CNAME record, which must be alone.
+    let has_balancer = found.iter().any(is_balancer);
+    let ttls_s = records.ttls_s.iter().map(|(kind, ttl_s)| (kind.clone(), capped(*ttl_s))).collect();
     Some(wire::Name {
         name: full_name(cloud_map_service, namespace),
         is_weighted: records.is_weighted,
-        ttls_s: records.ttls_s.iter().map(|(kind, ttl_s)| (kind.clone(), capped(*ttl_s))).collect(),
-        instances: found.iter().map(instance).collect(),
+        ttls_s: if has_balancer { max_ttls("CNAME") } else { ttls_s },
+        instances: found.iter().filter(|one| is_balancer(one) == has_balancer).map(instance).collect(),
         ..wire::Name::default()
     })
 }
@@ -133,12 +137,20 @@ pub fn names_of_balancers<'a>(
 /// Builds the DNS entry by which tasks reach a load balancer: its virtual IP if it has one, otherwise the proxy on the
 /// task's host.
 fn balancer_entry(name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
-    let reported = wire::Name { name, ttls_s: max_ttls("A"), ..wire::Name::default() };
+    let mut reported = wire::Name { name, ttls_s: max_ttls("A"), ..wire::Name::default() };
+    if !balancer.ipv6_listen_addresses().is_empty() {
+        reported.ttls_s.extend(max_ttls("AAAA"));
+    }
     match balancer.address {
         // A task cannot reach a loopback address of the host, because each container has its own loopback interface.
         Some(own) if own.is_loopback() => None,
         Some(own) => {
-            let instance = wire::NamedInstance { address: own.to_string(), ..wire::NamedInstance::default() };
+            let address_v6 = balancer.address_v6.map(|address| address.to_string()).unwrap_or_default();
+            let instance = wire::NamedInstance {
+                address: own.to_string(),
+                address_v6,
+                ..wire::NamedInstance::default()
+            };
             Some(wire::Name { instances: vec![instance], ..reported })
         }
         None => Some(wire::Name { endpoint: connect_network::PROXY.to_string(), ..reported }),
@@ -204,7 +216,11 @@ fn capped(ttl_s: u32) -> u32 {
 
 fn instance(discovered_instance: &DiscoveredInstance<'_>) -> wire::NamedInstance {
     let alias = match discovered_instance.source {
-        Source::Manual(instance) => instance.attributes.get(ALIAS).map(|name| canonical(name)),
+        Source::Manual(instance) => {
+            let balancer =
+                instance.attributes.get(BALANCER).map(|name| name.trim_start_matches("dualstack."));
+            balancer.or_else(|| instance.attributes.get(ALIAS).map(String::as_str)).map(canonical)
+        }
         Source::Task(..) => None,
     };
     wire::NamedInstance {

@@ -1,7 +1,7 @@
 //! Lists the instances of a Cloud Map service: the tasks of ECS services that use it as their registry, and instances
 //! registered with `RegisterInstance`.
 
-use core::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
+use core::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::ecs::v1 as ecs;
@@ -23,6 +23,8 @@ pub const ADDRESS_V6: &str = "AWS_INSTANCE_IPV6";
 pub const PORT: &str = "AWS_INSTANCE_PORT";
 /// The instance attribute that holds the target of a CNAME record.
 pub const ALIAS: &str = "AWS_INSTANCE_CNAME";
+/// The instance attribute that holds the DNS name of a load balancer.
+pub const BALANCER: &str = "AWS_ALIAS_DNS_NAME";
 /// The instance attribute that holds the initial health status, which applies until a status is reported.
 pub const INITIAL_HEALTH: &str = "AWS_INIT_HEALTH_STATUS";
 
@@ -104,6 +106,7 @@ fn endpoint_instances<'a>(view: &'a State, endpoint: &connect::Endpoint<'a>) -> 
     let found = |task: &'a std::sync::Arc<Task>| {
         let places = connect::task_targets(view, service, task);
         let (_, place) = places.into_iter().find(|(group, _)| *group == endpoint.group())?;
+        let SocketAddr::V4(place) = place else { return None };
         Some(of_task(view, (service, task), *place.ip(), Some(place.port())))
     };
     there.filter_map(found).collect()
@@ -183,7 +186,7 @@ fn of_task<'a>(
     DiscoveredInstance {
         id: task.id.to_string(),
         address: Some(address),
-        address_v6: None,
+        address_v6: task.ipv6_address(),
         port,
         is_unhealthy,
         source,
@@ -246,6 +249,7 @@ impl DiscoveredInstance<'_> {
         let first = if self.is_unhealthy { "UNHEALTHY" } else { "HEALTHY" };
         let all = [
             (ADDRESS, self.address.map(|address| address.to_string())),
+            (ADDRESS_V6, self.address_v6.map(|address| address.to_string())),
             (PORT, self.port.map(|port| port.to_string())),
             ("AVAILABILITY_ZONE", host.map(|host| host.zone().to_owned())),
             ("REGION", Some(view.scope().region.clone())),

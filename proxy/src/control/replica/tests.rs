@@ -64,7 +64,7 @@ async fn an_update_rebuilds_only_the_changed_entries() {
     let mut removal = update(vec![group(3, &[4], true)]);
     removal.update.as_mut().unwrap().replaced_buckets = vec![2];
     replica.apply(removal, &traffic);
-    let (after, at) = (traffic.routes(), |port| std::net::SocketAddrV4::new([0; 4].into(), port));
+    let (after, at) = (traffic.routes(), |port| std::net::SocketAddr::from(([0; 4], port)));
     assert_eq!(after.groups.keys().collect::<Vec<_>>(), ["1", "3"]);
     let is_same = |port| Arc::ptr_eq(before.find(at(port)).unwrap(), after.find(at(port)).unwrap());
     assert_eq!([101, 102].map(is_same), [true, false]);

@@ -15,7 +15,6 @@ use crate::limits::{CHUNK_METADATA_BYTES, HEADERS};
 #[derive(Debug)]
 pub(crate) struct Decoder {
     state: State,
-    extension_bytes: usize,
 }
 
 /// The part of the body that the decoder expects next. A variant's number is the count of remaining bytes, and is never
@@ -41,7 +40,7 @@ impl Decoder {
             Framing::Chunked => State::ChunkSize,
             Framing::UntilClose => State::UntilClose,
         };
-        Self { state, extension_bytes: 0 }
+        Self { state }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -75,7 +74,7 @@ impl Decoder {
                 State::Length(left) | State::Chunk(left) => return Ok(Some(self.data(left, unread))),
                 State::ChunkSize => {
                     let Some(end) = within_limit(memchr(b'\n', unread), unread)? else { break };
-                    let size = self.size(&unread[..end]).ok_or_else(|| invalid("invalid chunk size"))?;
+                    let size = Self::size(&unread[..end]).ok_or_else(|| invalid("invalid chunk size"))?;
                     self.state = if size == 0 { State::Trailers } else { State::Chunk(size) };
                     unread.advance(end + 1);
                 }
@@ -109,16 +108,15 @@ impl Decoder {
     }
 
     /// Parses a chunk's size line, given without its line feed. Chunk extensions are dropped.
-    fn size(&mut self, line: &[u8]) -> Option<u64> {
+    fn size(line: &[u8]) -> Option<u64> {
         let line = line.strip_suffix(b"\r")?;
         let (digits, rest) = line.split_at(line.iter().take_while(|byte| byte.is_ascii_hexdigit()).count());
         match &rest[rest.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count()..] {
             [] => {}
-            [b';', extension @ ..] if !extension.contains(&b'\r') => self.extension_bytes += extension.len(),
+            [b';', extension @ ..] if !extension.contains(&b'\r') => {}
             _ => return None,
         }
-        let size = u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?;
-        (self.extension_bytes < CHUNK_METADATA_BYTES).then_some(size)
+        u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
     }
 }
 

@@ -98,11 +98,7 @@ impl Peer {
         // If the body was cut off, the client still gets the part that arrived.
         self.flush(&mut out).await?;
         copied?;
-        Ok(if is_upgrade || framing == Framing::UntilClose {
-            AfterResponse::Close
-        } else {
-            AfterResponse::KeepAlive
-        })
+        Ok(if is_upgrade { AfterResponse::Close } else { AfterResponse::KeepAlive })
     }
 
     /// Copies a response body to the client, leaving the last bytes in `out` for the caller to flush. Trailers are

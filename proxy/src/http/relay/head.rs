@@ -145,19 +145,16 @@ pub(crate) fn write_response(
     (method, length): (&Method, Option<u64>),
     clock: &Clock,
 ) -> Framing {
-    let is_old = head.version == Version::HTTP_10;
     let reason = match &spelling.reason {
         Some(reason) => &spelling.head[reason.clone()],
         None => head.status.canonical_reason().unwrap_or("<none>").as_bytes(),
     };
-    let version = if is_old { b"HTTP/1.0 " } else { b"HTTP/1.1 " };
-    append(out, [version, head.status.as_str().as_bytes(), b" ", reason, b"\r\n"]);
+    append(out, [b"HTTP/1.1 ", head.status.as_str().as_bytes(), b" ", reason, b"\r\n"]);
     let is_head = method == Method::HEAD;
     let has_body = !is_head && allows_body(head.status);
     let framing = match length {
         _ if !has_body => Framing::Length(0),
         Some(length) => Framing::Length(length),
-        None if is_old => Framing::UntilClose,
         None => Framing::Chunked,
     };
     let (mut digits, mut has_length, mut has_date) = (itoa::Buffer::new(), false, false);
@@ -169,7 +166,7 @@ pub(crate) fn write_response(
                 digits.format(length).as_bytes()
             }
             (&CONTENT_LENGTH | &TRANSFER_ENCODING, _) => continue,
-            (&TRAILER, _) if is_old || !has_body => continue,
+            (&TRAILER, _) if !has_body => continue,
             _ => value.as_bytes(),
         };
         has_length |= name == CONTENT_LENGTH;

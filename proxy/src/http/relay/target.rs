@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use http::{Method, Response, StatusCode};
+use http::{HeaderMap, Method, Response, StatusCode};
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::task::unconstrained;
@@ -38,6 +38,7 @@ pub(crate) async fn send(
     stream: Stream,
     method: &Method,
     request: Vec<u8>,
+    on_interim: impl Fn(StatusCode, &HeaderMap),
 ) -> io::Result<Response<Exchange>> {
     let mut exchange = Exchange {
         stream: Some(stream),
@@ -47,7 +48,7 @@ pub(crate) async fn send(
         keeps_alive: false,
         header_case: HeaderCase::default(),
     };
-    let reply = poll_fn(|context| exchange.poll_head(context)).await?;
+    let reply = poll_fn(|context| exchange.poll_head(context, &on_interim)).await?;
     exchange.decoder = Decoder::new(reply.framing(method)?);
     exchange.keeps_alive = reply.keeps_alive();
     exchange.header_case = reply.header_case;
@@ -73,7 +74,11 @@ impl Exchange {
         self.stream.take_if(|_| is_clean && self.keeps_alive)
     }
 
-    fn poll_head(&mut self, context: &mut Context<'_>) -> Poll<io::Result<ResponseHead>> {
+    fn poll_head(
+        &mut self,
+        context: &mut Context<'_>,
+        on_interim: &impl Fn(StatusCode, &HeaderMap),
+    ) -> Poll<io::Result<ResponseHead>> {
         loop {
             let seen = self.unread.len();
             if seen >= RESPONSE_HEAD_BYTES {
@@ -91,6 +96,7 @@ impl Exchange {
                 if !status.is_informational() || status == StatusCode::SWITCHING_PROTOCOLS {
                     return Poll::Ready(Ok(reply));
                 }
+                on_interim(status, &reply.head.headers);
             }
         }
     }
@@ -134,7 +140,12 @@ impl Body for Exchange {
     }
 }
 
-fn poll_send(stream: &mut Stream, context: &mut Context<'_>, unsent: &mut Vec<u8>) -> Poll<io::Result<()>> {
+/// Writes and flushes `unsent`, removing what has been written.
+pub(crate) fn poll_send(
+    stream: &mut Stream,
+    context: &mut Context<'_>,
+    unsent: &mut Vec<u8>,
+) -> Poll<io::Result<()>> {
     while !unsent.is_empty() {
         match ready!(Pin::new(&mut *stream).poll_write(context, unsent))? {
             0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),

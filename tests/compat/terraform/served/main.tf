@@ -253,6 +253,7 @@ resource "aws_lb" "web" {
   subnets         = local.subnets
   security_groups = [aws_security_group.lb.id]
   idle_timeout    = 60 * var.step
+  ip_address_type = var.step == 1 ? "ipv4" : "dualstack"
 }
 
 resource "aws_lb" "strict" {
@@ -267,6 +268,7 @@ resource "aws_lb" "strict" {
 resource "aws_lb" "net" {
   name                             = "net"
   load_balancer_type               = "network"
+  ip_address_type                  = "dualstack"
   enable_cross_zone_load_balancing = true
   subnets                          = local.subnets
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
-use super::super::manifest::{DesiredService, ExposedPort, Transport, checksum};
+use super::super::manifest::{DesiredService, ExposedPort, Families, Transport, checksum};
 use super::{Scope, items, text};
 
 /// The maximum number of published ports per service. It equals the controller's limit on target groups for a service
@@ -112,19 +112,21 @@ fn port(scope: &mut Scope<'_>, given: &Value, is_free: impl Fn(u16) -> bool) -> 
         (first, last) => (number(first)?, number(last)?),
     };
     let host = text(&given["host_ip"]);
-    let host_addresses = match host.parse::<IpAddr>() {
-        _ if host.is_empty() => Vec::new(),
-        Ok(address) if address.is_unspecified() => Vec::new(),
-        Ok(IpAddr::V4(address)) => vec![address.to_string()],
+    let (host_addresses, families) = match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        _ if host.is_empty() => (Vec::new(), Families::Unspecified),
+        Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => (Vec::new(), Families::Ipv4),
+        Ok(IpAddr::V4(address)) => (vec![address.to_string()], Families::Ipv4),
+        Ok(address) if address.is_unspecified() => (Vec::new(), Families::Both),
         Ok(address) if address.is_loopback() => {
-            scope.note("ports on ::1 are published on 127.0.0.1");
-            vec![Ipv4Addr::LOCALHOST.to_string()]
+            scope.note("ports on ::1 are published on 127.0.0.1 too");
+            (vec![Ipv4Addr::LOCALHOST.to_string(), address.to_string()], Families::Both)
         }
-        _ => return Err(format!("the host address {host} in `ports` is not supported: use an IPv4 address")),
+        Ok(address) => (vec![address.to_string()], Families::Both),
+        Err(_) => return Err(format!("the host address {host} in `ports` is not an IP address")),
     };
     let at = (first..=last).find(|at| is_free(*at)).unwrap_or(first);
     let is_plain = given["app_protocol"] != "http" || transport == Transport::Udp;
-    Ok(ExposedPort { port, at, health_path: String::new(), is_plain, transport, host_addresses })
+    Ok(ExposedPort { port, at, health_path: String::new(), is_plain, transport, host_addresses, families })
 }
 
 fn collides(one: &ExposedPort, other: &ExposedPort) -> bool {
@@ -147,6 +149,15 @@ fn merge(published: &mut Vec<ExposedPort>, new: ExposedPort) -> Result<(), Strin
             new.at
         ));
     }
+    // One load balancer serves both entries, and must not open IPv6 wider than either asks for.
+    known.families = match (known.host_addresses.is_empty(), new.host_addresses.is_empty()) {
+        _ if known.transport != new.transport && known.transport != Transport::Both => {
+            known.families.min(new.families)
+        }
+        (true, false) => known.families,
+        (false, true) => new.families,
+        _ => known.families.max(new.families),
+    };
     if known.transport != new.transport {
         (known.transport, known.is_plain) = (Transport::Both, true);
     } else if known.host_addresses.is_empty() || new.host_addresses.is_empty() {

@@ -65,6 +65,24 @@ fn ports_are_published_but_expose_is_not() {
 }
 
 #[test]
+fn an_ipv4_host_address_keeps_a_port_off_ipv6() {
+    for (ports, expected) in [
+        ("'80:80'", "Unspecified "),
+        ("'0.0.0.0:80:80'", "Ipv4 "),
+        ("'127.0.0.1:80:80'", "Ipv4 127.0.0.1"),
+        ("'[::1]:80:80'", "Both 127.0.0.1,::1"),
+        ("'[fd00::1]:80:80'", "Both fd00::1"),
+        ("'0.0.0.0:80:80', '[::]:80:80'", "Both "),
+        ("'0.0.0.0:80:80', '[::1]:80:80'", "Ipv4 "),
+        ("'0.0.0.0:80:80', '80:80/udp'", "Ipv4 "),
+    ] {
+        let manifest = mapped(&format!("services: {{a: {{image: a, ports: [{ports}]}}}}"));
+        let port = &manifest.services[0].exposed[0];
+        assert_eq!(format!("{:?} {}", port.families, port.host_addresses.join(",")), expected, "{ports}");
+    }
+}
+
+#[test]
 fn a_service_on_a_shared_network_mixes_host_ports_and_load_balancers() {
     let yaml = "
 services:

@@ -1,5 +1,6 @@
 //! Describes domains: their status, their certificates and the DNS records that they need.
 
+use core::net::Ipv6Addr;
 use std::collections::BTreeSet;
 
 use berth_proto::admin::v1 as pb;
@@ -18,7 +19,7 @@ use crate::state::{Installation, State};
 /// How many of the hosts' addresses are suggested for an A record.
 const SUGGESTED_ADDRESSES: usize = 8;
 
-/// Serves ListDomains, without looking up the records. Also returns all addresses that are right for an A record.
+/// Serves ListDomains, without looking up the records. Also returns all addresses that are right for a record.
 pub fn list(
     request: &pb::ListDomainsRequest,
     (whole, view): (&Installation, &State),
@@ -31,8 +32,9 @@ pub fn list(
         name => Some(&service::find(Some(&request.cluster), Some(name), view)?.key),
     };
     let addresses = addresses(view, acme);
+    let (ipv6, ipv4): (Vec<String>, Vec<String>) = addresses.iter().cloned().partition(|it| is_ipv6(it));
     // A private address is wrong advice for a public name, so it is suggested only if the operator has set it.
-    let suggested = addresses.iter().filter(|it| !acme.public_addresses.is_empty() || !is_private(it));
+    let suggested = ipv4.iter().filter(|it| acme.public_addresses.contains(it) || !is_private(it));
     let suggested: Vec<String> = suggested.take(SUGGESTED_ADDRESSES).cloned().collect();
     let is_wanted =
         |it: &&Domain| it.service.cluster == *cluster && only.is_none_or(|key| it.service == *key);
@@ -41,6 +43,9 @@ pub fn list(
         let (status, status_reason) = status(domain, view, acme, now);
         let address =
             (!is_localhost(&domain.name)).then(|| record(domain.name.clone(), "A", suggested.clone()));
+        // ACME servers and clients try an AAAA record first, so a check also looks for one that nobody has asked for.
+        let ipv6 = Some(ipv6_record(domain, &ipv6, view))
+            .filter(|it| address.is_some() && (request.check_dns || !it.values.is_empty()));
         let request = certificate.and_then(|it| it.request.as_ref()).filter(|_| acme.enabled);
         let delegated = request.into_iter().flat_map(|request| request.delegated_names(&acme.dns_zone));
         let validation = delegated.map(|name| {
@@ -60,7 +65,7 @@ pub fn list(
             certificate_arn: domain.certificate.clone(),
             certificate_source: certificate.map_or("", source).to_owned(),
             expires_at: certificate.and_then(|it| it.spec.not_after),
-            records: address.into_iter().chain(validation).collect(),
+            records: address.into_iter().chain(validation).chain(ipv6).collect(),
             from_file: domain.is_from_file,
             dns_validation: domain.has_dns_validation,
         }
@@ -72,13 +77,17 @@ pub fn list(
 /// Records the result of a lookup. Every value must be right, because a client may pick any of them. Hosts that
 /// are known only by private addresses, as rented ones usually are, may have any public address.
 pub fn judge(record: &mut pb::DomainRecord, found: Vec<String>, addresses: &BTreeSet<String>) {
-    let is_public_unknown = record.r#type == "A" && addresses.iter().all(|it| is_private(it));
+    let is_public_unknown = match record.r#type.as_str() {
+        "A" => addresses.iter().all(|it| is_private(it) || is_ipv6(it)),
+        "AAAA" => record.values.is_empty(),
+        _ => false,
+    };
     let is_right = |value: &String| {
         record.values.contains(value)
             || addresses.contains(value)
             || (is_public_unknown && !is_private(value))
     };
-    let status = match found.iter().all(is_right) {
+    let status = match record.ipv4_only_load_balancer.is_empty() && found.iter().all(is_right) {
         _ if found.is_empty() => "MISSING",
         true => "FOUND",
         false => "DIFFERENT",
@@ -86,17 +95,40 @@ pub fn judge(record: &mut pb::DomainRecord, found: Vec<String>, addresses: &BTre
     (record.status, record.found) = (status.to_owned(), found);
 }
 
+/// Returns whether a checked record is worth showing. An optional record that does not exist is not.
+pub fn is_relevant(record: &pb::DomainRecord) -> bool {
+    record.r#type != "AAAA" || !record.values.is_empty() || !record.found.is_empty()
+}
+
+fn ipv6_record(domain: &Domain, addresses: &[String], view: &State) -> pb::DomainRecord {
+    let mut record = record(domain.name.clone(), "AAAA", Vec::new());
+    match view.gateways().route_of(domain).and_then(|route| view.gateway_balancer(&route.gateway)) {
+        Some(balancer) if !balancer.is_dualstack() => {
+            record.ipv4_only_load_balancer = balancer.arn(view.scope())
+        }
+        _ => record.values = addresses.iter().take(SUGGESTED_ADDRESSES).cloned().collect(),
+    }
+    record
+}
+
+fn is_ipv6(address: &str) -> bool {
+    address.contains(':')
+}
+
 fn is_private(address: &str) -> bool {
     address.parse().is_ok_and(|it| Audience::Internal.may_reach(it) || Audience::Loopback.may_reach(it))
 }
 
 fn addresses(view: &State, acme: &pb::AcmeSettings) -> BTreeSet<String> {
-    if !acme.public_addresses.is_empty() {
-        return acme.public_addresses.iter().cloned().collect();
+    let canonical =
+        |text: &String| text.parse::<Ipv6Addr>().map_or_else(|_| text.clone(), |it| it.to_string());
+    let given = acme.public_addresses.iter().map(canonical);
+    if !acme.public_addresses.iter().all(|it| is_ipv6(it)) {
+        return given.collect();
     }
     let hosts = view.instances().filter(|host| host.status != InstanceStatus::Inactive);
     let addresses = hosts.filter_map(|host| host.address.or_else(|| host.network.map(|place| place.address)));
-    addresses.map(|address| address.to_string()).collect()
+    addresses.map(|address| address.to_string()).chain(given).collect()
 }
 
 fn record(name: String, kind: &str, values: Vec<String>) -> pb::DomainRecord {

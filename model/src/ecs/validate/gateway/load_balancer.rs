@@ -17,7 +17,7 @@ use crate::elbv2::attribute::{
 use crate::elbv2::validate::{
     create_balancer, listener, modify_balancer_attributes, put, rule, set_security_groups,
 };
-use crate::elbv2::{Listener, LoadBalancer, is_secure};
+use crate::elbv2::{Listener, LoadBalancer, ipv6, is_secure};
 use crate::servicediscovery::view::connect::TEST_HEADER;
 use crate::state::State;
 use crate::validate::Admission;
@@ -200,7 +200,13 @@ fn create(gateway: &Gateway, draft: &mut Draft, admission: &mut Admission) -> Re
     let with_tags = gateway.spec.propagate_tags() == pb::PropagateGatewayTags::Gateway;
     let tag = |tag: &pb::Tag| elb::Tag { key: tag.key.clone(), value: tag.value.clone() };
     let label = label(&gateway.name, MAX_LABEL_LENGTH);
+    let address_type = match network.ip_address_type() {
+        pb::GatewayElbIpAddressType::Dualstack => ipv6::DUALSTACK,
+        pb::GatewayElbIpAddressType::DualstackWithoutPublicIpv4 => ipv6::WITHOUT_PUBLIC_IPV4,
+        pb::GatewayElbIpAddressType::Ipv4 | pb::GatewayElbIpAddressType::Unspecified => ipv6::IPV4,
+    };
     let request = elb::CreateLoadBalancerRequest {
+        ip_address_type: Some(address_type.to_owned()),
         name: Some(format!("ecs-gw-{label}-{:08x}", admission.ids.short() & 0xffff_ffff)),
         subnets: network.subnets,
         security_groups: network.inbound_security_group.into_iter().collect(),

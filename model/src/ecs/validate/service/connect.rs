@@ -14,6 +14,8 @@ use crate::servicediscovery::{Change, CloudMapService, Namespace, Tables, next_g
 use crate::state::State;
 use crate::validate::{Admission, unsupported};
 
+mod access_log;
+
 /// The maximum length of a discovery name. Source: ECS API, `ServiceConnectService`.
 const NAME_LENGTH: usize = 64;
 const ALIASES: usize = 1;
@@ -22,7 +24,7 @@ const NETWORK_ALIASES: usize = 250;
 /// The maximum length of a DNS name. Source: RFC 1035, section 2.3.4.
 const DOMAIN_LENGTH: usize = 255;
 
-/// The Service Connect configuration to store, and the commands that create its discovery names.
+/// The Service Connect configuration to store, and the commands that create its discovery names and log group.
 #[derive(Default)]
 pub(super) struct ConnectSetup {
     pub(super) configuration: Option<pb::ServiceConnectConfiguration>,
@@ -44,11 +46,8 @@ pub(super) fn check(
     let Some(definition) = definition else {
         return Err(unsupported("serviceConnectConfiguration of a service with task sets"));
     };
-    if given.access_log_configuration.is_some() {
-        return Err(unsupported("accessLogConfiguration of serviceConnectConfiguration"));
-    }
     let namespace = namespace(given.namespace(), &key.cluster, view)?;
-    let mut names = Vec::new();
+    let mut names = Vec::from_iter(access_log::check(given, view, admission)?);
     // Add each new name to a copy of the tables, so that no two names get the same virtual IP.
     let mut tables = view.discovery().clone();
     for one in &given.services {

@@ -168,7 +168,13 @@ impl Shop {
             }
             _ => {
                 let (checkers, id) = (vec![format!("h{one}")], tables.groups["web"].id);
-                let note = HealthUpdate { group: "web".to_owned(), id, checkers, verdicts: Vec::new() };
+                let note = HealthUpdate {
+                    group: "web".to_owned(),
+                    id,
+                    checkers,
+                    verdicts: Vec::new(),
+                    verdicts_v6: Vec::new(),
+                };
                 Command::Elb(elbv2::Command::NoteHealth(vec![note]))
             }
         };

@@ -151,3 +151,17 @@ fn a_public_address_is_wrong_only_if_the_right_ones_are_known() {
         assert_eq!(record.status, status, "{host} {found}");
     }
 }
+
+#[test]
+fn an_aaaa_record_is_wrong_if_the_gateway_has_no_ipv6() {
+    for (balancer, status) in [("", "FOUND"), ("arn", "DIFFERENT")] {
+        let mut record = pb::DomainRecord {
+            r#type: "AAAA".into(),
+            ipv4_only_load_balancer: balancer.into(),
+            ..Default::default()
+        };
+        assert!(!domain::is_relevant(&record));
+        domain::judge(&mut record, vec!["2001:db8::1".into()], &["192.0.2.1".to_owned()].into());
+        assert!(record.status == status && domain::is_relevant(&record), "{record:?}");
+    }
+}
