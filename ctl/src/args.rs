@@ -146,6 +146,8 @@ pub(crate) enum Command {
     Env(cmd::env::Env),
     /// List which resources of a Terraform plan are supported
     Check(cmd::check::Check),
+    /// Read a running ECS cluster into files for `berth apply`
+    Import(cmd::import::Import),
     /// Show the health of controllers, hosts, services, disks and certificates
     Status(cmd::status::Status),
     /// List tasks and their hosts

@@ -32,6 +32,7 @@ pub(crate) mod finding;
 pub(crate) mod host;
 pub(crate) mod iam;
 pub(crate) mod image;
+pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod install;
 pub(crate) mod instance;
@@ -86,6 +87,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Run(run) => Box::pin(run.run(context)).await,
         Command::Apply(apply) => Box::pin(apply.run(context)).await,
         Command::Compose(compose) => Box::pin(compose.run(context)).await,
+        Command::Import(import) => Box::pin(import.run(context)).await,
         Command::Env(env) => Box::pin(env.run(context)).await,
         Command::Check(check) => check.run(context),
         Command::Status(status) => Box::pin(status.run(context)).await,

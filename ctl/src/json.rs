@@ -57,7 +57,7 @@ fn aws_spelling(value: &EnumValueDescriptor) -> String {
 }
 
 /// Returns whether the message is written in JSON as a plain array, which holds the items of its only field.
-fn is_bare_list(message: &MessageDescriptor) -> bool {
+pub(crate) fn is_bare_list(message: &MessageDescriptor) -> bool {
     message.options().get_extension(&SCHEMA.bare_list).as_bool() == Some(true)
 }
 

@@ -36,6 +36,11 @@ pub struct Template {
     sections: Map<String, Value>,
 }
 
+/// Reads JSON or YAML that may be only a part of a template. Short forms such as `!Ref` are spelled out.
+pub fn parse_document(text: &str) -> Result<Value, String> {
+    document::parse(text)
+}
+
 /// Whether a value is or contains a function that has not been evaluated.
 pub fn is_unknown(value: &Value) -> bool {
     match value {

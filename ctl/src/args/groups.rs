@@ -20,6 +20,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "profile",
             "env",
             "check",
+            "import",
             "completion",
         ],
     ),

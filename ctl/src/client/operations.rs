@@ -122,6 +122,7 @@ mod login;
 mod monitor;
 mod notify;
 mod rules;
+mod stack_support;
 
 fn safe<R>(_: &R) -> RetrySafety {
     RetrySafety::Safe

@@ -25,6 +25,7 @@ mod domain;
 mod execute;
 mod expose;
 mod fingerprint;
+pub(super) mod imported;
 mod manifest;
 mod namespace;
 mod network;
@@ -37,12 +38,14 @@ mod scaling;
 mod secret;
 mod selection;
 mod service;
+mod stack;
 mod stopped;
 mod storage;
 mod tarball;
 mod volume;
 
-pub(super) use compose::load::env_file;
+pub(super) use compose::load::{env_file, items, text};
+pub(super) use manifest::{checksum, plain_name};
 
 use change::{Kind, Step};
 use compose::load;
@@ -60,7 +63,9 @@ Examples:
   berth apply -f compose.yaml -f production.yaml --wait
   berth apply -f shop.yaml --dry-run
   berth apply -f shop.yaml --prune       deletes the services that the file no longer has
-  berth apply --env test                 the Copilot workspace in ./copilot")]
+  berth apply --env test                 the Copilot workspace in ./copilot
+  berth apply --env test --delete        deletes that Copilot environment
+  berth apply -f shop/                   the folder that `berth import` wrote")]
 pub(crate) struct Apply {
     /// A file, or - for standard input; later Compose files override earlier ones [default: compose.yaml]
     #[arg(short, long, value_name = "FILE")]
@@ -83,6 +88,15 @@ pub(crate) struct Apply {
     /// Delete services of the project that are no longer in the file
     #[arg(long)]
     prune: bool,
+    /// Delete the Copilot environment, or what was deployed from an imported folder
+    #[arg(long, conflicts_with_all = ["prune", "print_config"])]
+    delete: bool,
+    /// Allow the deletion of objects, secrets and other data in the addons of a Copilot workspace
+    #[arg(long)]
+    delete_data: bool,
+    /// Create the buckets of Copilot addons without versioning, which Berth does not offer
+    #[arg(long)]
+    unversioned_buckets: bool,
     /// Deploy the `image` of services that also have `build`
     #[arg(long)]
     no_build: bool,
@@ -109,6 +123,15 @@ impl Apply {
         if let Some(workspace) = copilot::Workspace::find(&self.file, self.env.is_some())? {
             self.selection.check_unused()?;
             return Box::pin(copilot::run(&self, context, &workspace)).await;
+        }
+        if let Some(dir) = imported::find(&self.file) {
+            self.selection.check_unused()?;
+            return Box::pin(imported::run(&self, context, &dir)).await;
+        }
+        if self.delete || self.delete_data || self.unversioned_buckets {
+            let flags = "--delete, --delete-data and --unversioned-buckets";
+            return Err(Failure::usage(format!("{flags} do not apply to Compose files or manifests"))
+                .hint("`berth compose down` deletes a Compose project"));
         }
         let stdin = self.file.iter().any(|file| file == "-").then(|| input::read_text("-")).transpose()?;
         let text = match self.file.as_slice() {
@@ -178,6 +201,20 @@ impl Apply {
         archive::pack(&session, &mut wanted)?;
         Box::pin(expose::add(&session, &mut wanted, &target.storage)).await?;
         self.apply(context, &session, &wanted, images, &target.storage).await
+    }
+
+    /// Rejects the options that do not apply to `input`, which is deployed as stacks.
+    fn check_for_stacks(&self, input: &str) -> Result<(), Failure> {
+        let given = [
+            (!self.compose_profile.is_empty(), "--compose-profile"),
+            (!self.env_file.is_empty(), "--env-file"),
+            (!self.capacity_provider.is_empty(), "--capacity-provider"),
+            (self.no_build, "--no-build"),
+        ];
+        match given.iter().find(|(is_given, _)| *is_given) {
+            Some((_, flag)) => Err(Failure::usage(format!("{flag} is not supported for {input}"))),
+            None => Ok(()),
+        }
     }
 
     fn set_capacity(&self, manifest: &mut Manifest) {

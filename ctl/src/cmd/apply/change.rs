@@ -30,6 +30,7 @@ pub(super) enum Kind {
 pub(super) enum Resource {
     Image,
     Secret,
+    Parameter,
     Files,
     Namespace,
     Network,
@@ -208,6 +209,7 @@ impl Step {
         match self.resource {
             Resource::Image => "image",
             Resource::Secret => "secret",
+            Resource::Parameter => "parameter",
             Resource::Files => "files",
             Resource::Namespace => "namespace",
             Resource::Network => "network",

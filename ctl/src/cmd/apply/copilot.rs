@@ -8,21 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use berth_proto::cloudformation::v1::Stack;
 use berth_proto::elb::v2::DescribeRulesRequest;
 use berth_proto::jobs::v1 as jobs;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::change::{Kind, Resource, Step};
+use super::stack::{self, Data, DesiredStack, Stacks, output, tag};
 use super::{Apply, deployed};
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::image::{self, Architecture, Build, Dockerfile, Mode};
 
-mod stack;
+mod delete;
+mod references;
 mod template;
 mod workspace;
 
-use stack::{DesiredStack, Stacks, output, tag};
 use template::{
-    APPLICATION_TAG, ENVIRONMENT_TAG, Job, PRIORITY_RANGE_SIZE, SERVICE_TAG, Scheme, Target, Workload,
+    ADDONS_STACK, APPLICATION_TAG, ENVIRONMENT_TAG, Job, PRIORITY_RANGE_SIZE, SERVICE_TAG, Scheme, Target,
+    Workload,
 };
 use workspace::Manifests;
 pub(super) use workspace::Workspace;
@@ -31,8 +33,12 @@ pub(super) use workspace::Workspace;
 const FROM_MANIFEST: &str = "FromManifest";
 /// The placeholder expression of a disabled schedule.
 const UNUSED_EXPRESSION: &str = "rate(1 day)";
+/// Source: EventBridge Scheduler API, `CreateSchedule.Name`.
+const SCHEDULE_NAME_LENGTH: usize = 64;
 
 type StacksByName = BTreeMap<String, Stack>;
+/// The images to build, each with the index of its workload and the name of its container.
+type Builds = Vec<(usize, String, Build)>;
 
 /// One run that deploys a Copilot workspace to an environment.
 struct Run<'a> {
@@ -41,11 +47,16 @@ struct Run<'a> {
     session: Session,
     stacks: Stacks<'a>,
     existing: StacksByName,
+    /// The data of the pruned workloads.
+    pruned: Data,
 }
 
 pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspace) -> Result<Exit, Failure> {
     check_options(options, workspace)?;
-    let mut loaded = workspace.load(options.name.as_deref(), options.env.as_deref())?;
+    if options.delete {
+        return Box::pin(delete::run(options, context, workspace)).await;
+    }
+    let mut loaded = workspace.load(options)?;
     let notes = loaded
         .workloads
         .iter()
@@ -60,58 +71,107 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
         context.output.note(&note);
     }
     if options.print_config {
-        let all = [environment(&loaded, &StacksByName::new())?]
-            .into_iter()
-            .chain(loaded.workloads.iter().map(|one| desired_stack(&loaded, one)));
-        return super::print(context, &all.map(|stack| (stack.name, stack.template)).collect::<Value>());
-    }
-    let session = context.connect()?;
-    let mode = if options.dry_run { Mode::DryRun } else { Mode::Push };
-    let mut steps = build(context, &session, (workspace, &mut loaded), mode).await?;
-    let stacks = Stacks::new(context, &session, options.wait.timeout);
-    let is_own = |stack: &&Stack| tags(&loaded).iter().all(|(key, value)| tag(stack, key) == Some(value));
-    let mut existing = stacks.all().await?;
-    if !options.dry_run && existing.values().filter(is_own).any(stack::is_busy) {
-        for busy in existing.values().filter(is_own).filter(|stack| stack::is_busy(stack)) {
-            stacks.wait_until_idle(busy.stack_id()).await?;
+        let mut all = json!({});
+        for stack in desired_stacks(context, &loaded, &StacksByName::new())? {
+            if let Some(addons) = stack.nested {
+                all[format!("{}-{ADDONS_STACK}", stack.name)] = addons;
+            }
+            all[stack.name] = stack.template;
         }
-        existing = stacks.all().await?;
+        return super::print(context, &all);
     }
-    let shared = environment(&loaded, &existing)?;
+    let (session, builds) = (context.connect()?, builds(workspace, &loaded)?);
+    Box::pin(check(options, context, &session, &loaded)).await?;
+    let mode = if options.dry_run { Mode::DryRun } else { Mode::Push };
+    let mut steps = build(context, &session, (builds, &mut loaded), mode).await?;
+    let stacks = Stacks::new(context, &session, options.wait.timeout);
+    let existing = stacks.all_when_idle(|stack| !options.dry_run && is_own(&loaded, stack)).await?;
+    let (shared, _) = environment(&loaded, &existing)?;
     let workloads: Vec<(&Workload, DesiredStack)> =
         loaded.workloads.iter().map(|one| (one, desired_stack(&loaded, one))).collect();
     let is_gone = |stack: &&Stack| {
         tag(stack, SERVICE_TAG).is_some_and(|name| workloads.iter().all(|(one, _)| one.name != name))
     };
-    let gone: Vec<Stack> =
-        existing.values().filter(is_own).filter(is_gone).filter(|_| options.prune).cloned().collect();
+    let gone: Vec<Stack> = existing
+        .values()
+        .filter(|stack| options.prune && is_own(&loaded, stack))
+        .filter(is_gone)
+        .cloned()
+        .collect();
+    let pruned = Data::of_deleted(&session, &gone).await?;
     let step = |kind, name: &str| Step { kind, resource: Resource::Stack, name: name.to_owned() };
     for stack in [&shared].into_iter().chain(workloads.iter().map(|(_, stack)| stack)) {
         steps.push(step(stack.compare(existing.get(&stack.name))?, &stack.name));
     }
     steps.extend(gone.iter().map(|stack| step(Kind::Removed, stack.stack_name())));
-    super::show(context, &steps, &[])?;
+    super::show(context, &steps, &pruned.confirm(options.delete_data)?)?;
     if !options.dry_run {
-        let run = Run { context, session: session.in_cluster(&shared.name), stacks, existing };
+        let run = Run { context, session: session.in_cluster(&shared.name), stacks, existing, pruned };
         Box::pin(run.deploy(&shared, &workloads, &gone)).await?;
     }
     Ok(Exit::Success)
 }
 
 fn check_options(options: &Apply, workspace: &Workspace) -> Result<(), Failure> {
-    let given = [
-        (!options.compose_profile.is_empty(), "--compose-profile"),
-        (!options.env_file.is_empty(), "--env-file"),
-        (!options.capacity_provider.is_empty(), "--capacity-provider"),
-        (options.no_build, "--no-build"),
-    ];
-    if let Some((_, flag)) = given.iter().find(|(is_given, _)| *is_given) {
-        return Err(Failure::usage(format!("{flag} is not supported for a Copilot workspace")));
-    }
-    if options.prune && !workspace.selects_all() {
-        return Err(Failure::usage("--prune needs the whole workspace, not single manifests"));
+    options.check_for_stacks("a Copilot workspace")?;
+    if (options.prune || options.delete) && !workspace.selects_all() {
+        let flag = if options.prune { "--prune" } else { "--delete" };
+        return Err(Failure::usage(format!("{flag} needs the whole workspace, not single manifests")));
     }
     Ok(())
+}
+
+/// Finds what would stop the deployment, before anything is built.
+async fn check(
+    options: &Apply,
+    context: &Context,
+    session: &Session,
+    manifests: &Manifests,
+) -> Result<(), Failure> {
+    let existing = Stacks::new(context, session, options.wait.timeout).all().await?;
+    let (desired, mut dropped) = (desired_stacks(context, manifests, &existing)?, Data::default());
+    for stack in &desired {
+        let Some(known) = existing.get(&stack.name) else { continue };
+        if stack.compare(Some(known))? == Kind::New {
+            dropped.add(session, known.stack_id(), &Value::Null).await?;
+            continue;
+        }
+        dropped.add(session, known.stack_id(), &stack.template).await?;
+        let is_addons =
+            |one: &&Stack| one.parent_id == known.stack_id && one.stack_name().contains(ADDONS_STACK);
+        if let Some((deployed, next)) = existing.values().find(is_addons).zip(stack.nested.as_ref()) {
+            dropped.add(session, deployed.stack_id(), next).await?;
+        }
+    }
+    dropped.check_buckets_are_empty()?;
+    for note in
+        [dropped.confirm(options.delete_data)?, references::check(session, &desired, &existing).await?]
+            .concat()
+    {
+        context.output.note(&note);
+    }
+    Ok(())
+}
+
+/// Returns the stacks of the environment and the workloads, and prints the notes on the environment's patches.
+fn desired_stacks(
+    context: &Context,
+    manifests: &Manifests,
+    existing: &StacksByName,
+) -> Result<Vec<DesiredStack>, Failure> {
+    let (shared, notes) = environment(manifests, existing)?;
+    for note in notes {
+        context.output.note(&format!("{}: {note}", manifests.environment_name));
+    }
+    Ok([shared]
+        .into_iter()
+        .chain(manifests.workloads.iter().map(|one| desired_stack(manifests, one)))
+        .collect())
+}
+
+/// Nested stacks inherit the tags, but are managed through their parents.
+fn is_own(manifests: &Manifests, stack: &Stack) -> bool {
+    stack.parent_id.is_none() && tags(manifests).iter().all(|(key, value)| tag(stack, key) == Some(value))
 }
 
 fn tags(manifests: &Manifests) -> Vec<(&'static str, String)> {
@@ -121,9 +181,12 @@ fn tags(manifests: &Manifests) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Returns the desired stack of the environment. Existing load balancers are retained, because workloads of other
+/// Returns the desired stack of the environment, and notes. Existing load balancers are retained, because workloads of other
 /// workspaces may use them.
-fn environment(manifests: &Manifests, stacks_by_name: &StacksByName) -> Result<DesiredStack, Failure> {
+fn environment(
+    manifests: &Manifests,
+    stacks_by_name: &StacksByName,
+) -> Result<(DesiredStack, Vec<String>), Failure> {
     let (variables, read) = (&BTreeMap::new(), &|_: &str| Ok(String::new()));
     let target = Target {
         application: &manifests.application,
@@ -149,55 +212,82 @@ fn environment(manifests: &Manifests, stacks_by_name: &StacksByName) -> Result<D
     let sides: BTreeSet<Scheme> =
         manifests.workloads.iter().filter_map(|one| one.scheme).chain(existing).collect();
     let mut template = manifests.environment.template(target, &sides);
+    let notes = manifests.extensions.extend_environment(&mut template, target, &manifests.environment);
+    let notes = notes.map_err(|error| Failure::usage(format!("copilot/environments: {error}")))?;
     if manifests.has_environment {
-        template["Outputs"][FROM_MANIFEST]["Value"] = "true".into();
+        template["Outputs"][FROM_MANIFEST] = json!({"Value": "true"});
     }
-    Ok(DesiredStack::new(name, template, tags(manifests), ""))
+    let nested = link_addons(&name, &mut template, &manifests.extensions.addons.template);
+    Ok((DesiredStack { nested, ..DesiredStack::new(name, template, tags(manifests), "") }, notes))
 }
 
 fn desired_stack(manifests: &Manifests, workload: &Workload) -> DesiredStack {
     let name = format!("{}-{}-{}", manifests.application, manifests.environment_name, workload.name);
     let tags = [tags(manifests), vec![(SERVICE_TAG, workload.name.clone())]].concat();
-    DesiredStack::new(
-        name,
-        workload.template.clone(),
-        tags,
-        &format!("{:?} {:?}", workload.job, workload.priorities),
-    )
+    let (mut template, beside) =
+        (workload.template.clone(), format!("{:?} {:?}", workload.job, workload.priorities));
+    let nested = link_addons(&name, &mut template, &workload.addons);
+    DesiredStack { nested, ..DesiredStack::new(name, template, tags, &beside) }
 }
 
-/// Builds and pushes the images. Nothing is deployed unless every build succeeds.
-async fn build(
-    context: &Context,
-    session: &Session,
-    (workspace, loaded): (&Workspace, &mut Manifests),
-    mode: Mode,
-) -> Result<Vec<Step>, Failure> {
+/// Points the nested stack at the template of the addons, and returns that, if there is one.
+fn link_addons(name: &str, template: &mut Value, addons: &Value) -> Option<Value> {
+    let properties = template["Resources"].get_mut(ADDONS_STACK)?.get_mut("Properties")?.as_object_mut()?;
+    properties.insert("TemplateURL".to_owned(), stack::nested_url(name, addons));
+    Some(addons.clone())
+}
+
+fn image_name(application: &str, workload: &str, container: &str) -> String {
+    let sidecar = if container == workload { String::new() } else { format!("-{container}") };
+    format!("{application}-{workload}{sidecar}")
+}
+
+/// Returns the name of a job's schedule: that of its stack, shortened with a checksum if necessary.
+fn schedule_name(stack: &Stack) -> String {
+    match stack.stack_name() {
+        name if name.len() <= SCHEDULE_NAME_LENGTH => name.to_owned(),
+        name => format!("{name:.kept$}-{:.8}", super::checksum(name), kept = SCHEDULE_NAME_LENGTH - 9),
+    }
+}
+
+/// Deletes the job's schedule, if the stack belongs to a Copilot job.
+async fn delete_job(session: &Session, stack: &Stack) -> Result<(), Failure> {
+    if output(stack, "SecurityGroups").is_some() {
+        deployed::find(session, jobs::DeleteJobRequest { name: schedule_name(stack) }).await?;
+    }
+    Ok(())
+}
+
+fn builds(workspace: &Workspace, loaded: &Manifests) -> Result<Builds, Failure> {
     let mut all = Vec::new();
     for (index, workload) in loaded.workloads.iter().enumerate() {
         let platform =
             workload.architecture().and_then(|name| Architecture::parse(&name.to_ascii_lowercase()).ok());
         for one in &workload.builds {
             let build = Build {
-                context: workspace.root().join(&one.context),
-                dockerfile: Dockerfile::Path(workspace.root().join(&one.dockerfile)),
+                context: workspace.resolve(&one.context),
+                dockerfile: Dockerfile::Path(workspace.resolve(&one.dockerfile)),
                 architectures: platform.into_iter().collect(),
                 flags: one.flags.clone(),
                 variables: Vec::new(),
             };
             build.check().map_err(|problem| Failure::usage(format!("{}: {problem}", workload.name)))?;
-            let sidecar =
-                if one.container == workload.name { String::new() } else { format!("-{}", one.container) };
-            all.push((
-                index,
-                one.container.clone(),
-                format!("{}-{}{sidecar}", loaded.application, workload.name),
-                build,
-            ));
+            all.push((index, one.container.clone(), build));
         }
     }
+    Ok(all)
+}
+
+/// Builds and pushes the images. Nothing is deployed unless every build succeeds.
+async fn build(
+    context: &Context,
+    session: &Session,
+    (builds, loaded): (Builds, &mut Manifests),
+    mode: Mode,
+) -> Result<Vec<Step>, Failure> {
     let mut steps = Vec::new();
-    for (index, container, name, build) in all {
+    for (index, container, build) in builds {
+        let name = image_name(&loaded.application, &loaded.workloads[index].name, &container);
         let built = Box::pin(image::build(context, session, &name, &build, mode)).await?;
         let architecture =
             built.architecture.map(|it| if it == Architecture::Arm64 { "ARM64" } else { "X86_64" });
@@ -219,18 +309,21 @@ impl Run<'_> {
         gone: &[Stack],
     ) -> Result<(), Failure> {
         for stack in gone {
-            self.delete_job(stack).await?;
-            self.stacks.delete(stack).await?;
+            delete_job(&self.session, stack).await?;
         }
+        self.stacks.delete_all(gone, &self.pruned).await?;
         let id = self.start(shared, BTreeMap::new()).await?;
         let environment = self.finish(shared, id).await?;
         let (mut taken, mut started) = (self.priorities(&environment).await?, Vec::new());
         for (workload, stack) in workloads {
             let parameters = self.parameters(workload, self.existing.get(&stack.name), &mut taken).await?;
-            started.push(self.start(stack, parameters).await);
+            started.push((self.start(stack, parameters.clone()).await, workload, stack, parameters));
         }
+        // A rejected stack gets another attempt at the end, because it may import an export of another workload.
+        started.sort_by_key(|(id, ..)| id.is_err());
         let mut failures = Vec::new();
-        for ((workload, stack), id) in workloads.iter().zip(started) {
+        for (id, workload, stack, parameters) in started {
+            let id = if id.is_ok() { id } else { self.start(stack, parameters).await };
             let completed = async { self.complete(workload, &self.finish(stack, id?).await?).await };
             failures.extend(Box::pin(completed).await.err());
         }
@@ -316,7 +409,7 @@ impl Run<'_> {
         }
         match (&workload.job, self.existing.get(stack.stack_name())) {
             (Some(job), _) => self.put_job(job, stack).await,
-            (None, Some(before)) => self.delete_job(before).await,
+            (None, Some(before)) => delete_job(&self.session, before).await,
             (None, None) => Ok(()),
         }
     }
@@ -335,7 +428,7 @@ impl Run<'_> {
             ..Default::default()
         };
         let request = jobs::PutJobRequest {
-            name: stack.stack_name().to_owned(),
+            name: schedule_name(stack),
             expression: job.expression.as_deref().unwrap_or(UNUSED_EXPRESSION).to_owned(),
             description: "Copilot job".to_owned(),
             task: Some(task),
@@ -353,14 +446,5 @@ impl Run<'_> {
             message: format!("{}: {}", stack.stack_name(), failure.message),
             ..failure
         })
-    }
-
-    /// Deletes the job's schedule, if the stack belongs to a Copilot job.
-    async fn delete_job(&self, stack: &Stack) -> Result<(), Failure> {
-        if output(stack, "SecurityGroups").is_some() {
-            deployed::find(&self.session, jobs::DeleteJobRequest { name: stack.stack_name().to_owned() })
-                .await?;
-        }
-        Ok(())
     }
 }

@@ -176,13 +176,13 @@ fn root() -> String {
 }
 
 /// Returns a checksum of `text`, as 32 hexadecimal digits.
-pub(super) fn checksum(text: &str) -> String {
+pub(in crate::cmd) fn checksum(text: &str) -> String {
     berth_process::backup::checksum(text.as_bytes())[..32].to_owned()
 }
 
 /// Converts `text` to a valid service, cluster or namespace name: lowercase letters, digits and hyphens. Falls back to
 /// `app` if nothing remains.
-pub(super) fn plain_name(text: &str) -> String {
+pub(in crate::cmd) fn plain_name(text: &str) -> String {
     let plain = |letter: char| if letter.is_ascii_alphanumeric() { letter.to_ascii_lowercase() } else { '-' };
     let name: String = text.chars().map(plain).collect();
     let name = name.trim_matches('-');

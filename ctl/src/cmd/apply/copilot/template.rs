@@ -11,20 +11,27 @@ use std::path::PathBuf;
 
 use serde_json::{Map, Value, json};
 
+mod addons;
 mod balancer;
 mod container;
 mod document;
 mod environment;
+mod extensions;
 mod job;
+mod names;
 mod node;
 mod overrides;
+mod patches;
 mod service;
 mod task;
 
+pub(crate) use addons::ADDONS_STACK;
 pub(crate) use balancer::PRIORITY_RANGE_SIZE;
 pub(crate) use environment::{Environment, Scheme, environment};
+pub(crate) use extensions::Extensions;
 pub(crate) use job::Job;
 use node::{Node, Report};
+pub(crate) use patches::patches;
 
 /// The tags with which Copilot marks its stacks.
 pub(crate) const APPLICATION_TAG: &str = "copilot-application";
@@ -50,6 +57,10 @@ pub(crate) struct Target<'a> {
 pub(crate) struct Workload {
     pub(crate) name: String,
     pub(crate) template: Value,
+    /// The template of its addons, or null.
+    pub(crate) addons: Value,
+    /// The variables that only an `env_file` sets.
+    file_variables: BTreeSet<String>,
     pub(crate) builds: Vec<Build>,
     /// Which of the environment's two load balancers the workload uses, if any.
     pub(crate) scheme: Option<Scheme>,
@@ -166,6 +177,12 @@ pub(crate) fn workload(
     Ok(Workload { template, notes, ..draft.workload })
 }
 
+/// Returns the container definitions of a workload's template, which patches may have given any shape.
+pub(crate) fn containers(template: &mut Value) -> impl Iterator<Item = &mut Value> {
+    let list = template.pointer_mut("/Resources/TaskDefinition/Properties/ContainerDefinitions");
+    list.and_then(Value::as_array_mut).into_iter().flatten().filter(|one| one.is_object())
+}
+
 // === impl Target ===
 
 impl Target<'_> {
@@ -195,12 +212,14 @@ impl Target<'_> {
 impl Workload {
     /// Sets a container's image to the built image `uri`. `architecture` uses ECS's spelling.
     pub(crate) fn set_image(&mut self, container: &str, uri: &str, architecture: Option<&str>) {
-        let definition = &mut self.template["Resources"]["TaskDefinition"]["Properties"];
-        let containers = definition["ContainerDefinitions"].as_array_mut().into_iter().flatten();
-        for one in containers.filter(|one| one["Name"] == container) {
+        for one in
+            containers(&mut self.template).filter(|one| one["Name"] == container && one["Image"].is_null())
+        {
             one["Image"] = uri.into();
         }
-        if let Some(architecture) = architecture {
+        let definition =
+            self.template.pointer_mut("/Resources/TaskDefinition/Properties").filter(|it| it.is_object());
+        if let Some((definition, architecture)) = definition.zip(architecture) {
             definition["RuntimePlatform"] =
                 json!({"OperatingSystemFamily": "LINUX", "CpuArchitecture": architecture});
         }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::template::{self, Environment, Target, Workload};
+use super::template::{self, Environment, Extensions, Target, Workload};
+use crate::cmd::apply::Apply;
 use crate::cmd::apply::compose::load::read_file;
 use crate::failure::{Failure, OrUsage as _};
 
@@ -26,6 +27,8 @@ pub(super) struct Manifests {
     pub(super) application: String,
     pub(super) environment_name: String,
     pub(super) environment: Environment,
+    /// The addons and patches of the environment.
+    pub(super) extensions: Extensions,
     /// Whether the workspace has a manifest for the environment.
     pub(super) has_environment: bool,
     pub(super) workloads: Vec<Workload>,
@@ -78,8 +81,20 @@ impl Workspace {
     }
 
     /// Returns the directory that paths in manifests are relative to.
-    pub(super) fn root(&self) -> &Path {
+    fn root(&self) -> &Path {
         self.dir.parent().unwrap_or(&self.dir)
+    }
+
+    /// Resolves a path of a manifest. As on Windows and macOS, a name may differ in case from the only file that matches.
+    pub(super) fn resolve(&self, relative: &Path) -> PathBuf {
+        relative.iter().fold(self.root().to_owned(), |dir, name| {
+            let is_similar =
+                |path: &PathBuf| path.file_name().is_some_and(|own| own.eq_ignore_ascii_case(name));
+            match Vec::from_iter(files(&dir).into_iter().filter(is_similar)).as_slice() {
+                [only] => only.clone(),
+                _ => dir.join(name),
+            }
+        })
     }
 
     pub(super) fn selects_all(&self) -> bool {
@@ -87,13 +102,9 @@ impl Workspace {
     }
 
     /// Reads the manifests, and reports the errors of all of them.
-    pub(super) fn load(
-        &self,
-        application: Option<&str>,
-        environment: Option<&str>,
-    ) -> Result<Manifests, Failure> {
-        let (application, environment_name) =
-            (self.application(application)?, self.environment(environment)?);
+    pub(super) fn load(&self, options: &Apply) -> Result<Manifests, Failure> {
+        let application = self.application(options.name.as_deref())?;
+        let environment_name = self.environment(options.env.as_deref())?;
         for (what, name) in [("application", &application), ("environment", &environment_name)] {
             template::check_name(name)
                 .map_err(|error| Failure::usage(format!("the name of the {what}: {error}")))?;
@@ -101,7 +112,7 @@ impl Workspace {
         let variables: BTreeMap<String, String> = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
             .collect();
-        let read_own = |path: &str| read(&self.root().join(path));
+        let read_own = |path: &str| read(&self.resolve(Path::new(path)));
         let target = Target {
             application: &application,
             environment: &environment_name,
@@ -112,8 +123,9 @@ impl Workspace {
         let path = environments.join(&environment_name).join(MANIFEST);
         let text = path.exists().then(|| read(&path)).transpose().map_err(Failure::usage)?;
         let environment = template::environment(text.as_deref(), target);
-        let environment = self.record(&path, environment, &mut errors).unwrap_or_default();
-        errors.extend(self.extensions(&environments));
+        let mut environment = self.record(&path, environment, &mut errors).unwrap_or_default();
+        let (extensions, notes) = self.extensions(&environments, options, &mut errors);
+        environment.notes.extend(notes);
         let mut workloads: Vec<Workload> = Vec::new();
         let all =
             || with_manifests(&self.dir).into_iter().map(|name| self.dir.join(name).join(MANIFEST)).collect();
@@ -121,14 +133,16 @@ impl Workspace {
             let workload = read(&path)
                 .map_err(|error| vec![error])
                 .and_then(|text| template::workload(&text, target, &environment));
-            let workload = workload.and_then(|workload| {
+            let (own, notes) = self.extensions(path.parent().unwrap_or(&path), options, &mut errors);
+            let workload = workload.and_then(|mut workload| {
+                workload.notes.extend(notes);
+                own.extend_workload(&mut workload, target, &environment).map_err(|error| vec![error])?;
                 match workloads.iter().any(|other| other.name == workload.name) {
                     true => Err(vec![format!("another workload is also named {}", workload.name)]),
                     false => Ok(workload),
                 }
             });
             workloads.extend(self.record(&path, workload, &mut errors));
-            errors.extend(path.parent().into_iter().flat_map(|dir| self.extensions(dir)));
         }
         match errors.as_slice() {
             [] => Ok(Manifests {
@@ -136,6 +150,7 @@ impl Workspace {
                 application,
                 environment_name,
                 environment,
+                extensions,
                 workloads,
             }),
             [only] => Err(Failure::usage(only)),
@@ -147,7 +162,7 @@ impl Workspace {
         }
     }
 
-    fn application(&self, given: Option<&str>) -> Result<String, Failure> {
+    pub(super) fn application(&self, given: Option<&str>) -> Result<String, Failure> {
         let path = self.dir.join(SUMMARY);
         match given {
             Some(name) => Ok(name.to_owned()),
@@ -171,12 +186,36 @@ impl Workspace {
         }
     }
 
-    /// Returns an error for each unsupported directory with which Copilot would extend or override a stack.
-    fn extensions(&self, dir: &Path) -> Vec<String> {
-        let has_files = |path: &PathBuf| path.read_dir().is_ok_and(|mut entries| entries.next().is_some());
-        let found = ["addons", "overrides"].map(|name| dir.join(name)).into_iter().filter(has_files);
-        let instead = "deploy other resources as a stack of their own, and refer to them with `from_cfn`";
-        found.map(|path| format!("{} is not supported: {instead}", self.display_path(&path))).collect()
+    /// Reads the addons and patches in `dir`, and returns them with notes for the user.
+    fn extensions(&self, dir: &Path, options: &Apply, errors: &mut Vec<String>) -> (Extensions, Vec<String>) {
+        let mut found = Extensions::default();
+        for path in [files(&dir.join("addons")), files(&dir.join("overrides"))].concat() {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let result = match (path.starts_with(dir.join("addons")), &*name) {
+                (true, name) if name.ends_with(".yml") || name.ends_with(".yaml") => {
+                    read(&path).and_then(|text| found.addons.add(name, &text))
+                }
+                (false, "cfn.patches.yml" | "cfn.patches.yaml") => read(&path)
+                    .and_then(|text| template::patches(&text))
+                    .map(|patches| found.patches.extend(patches)),
+                (false, "cdk.json") => {
+                    Err("CDK overrides are not supported: write them as cfn.patches.yml".to_owned())
+                }
+                (false, name) if name.ends_with(".yml") => {
+                    Err("patches must be in cfn.patches.yml".to_owned())
+                }
+                _ => Ok(()),
+            };
+            self.record(&path, result.map_err(|error| vec![error]), errors);
+        }
+        let buckets = if options.unversioned_buckets { found.addons.remove_versioning() } else { Vec::new() };
+        (
+            found,
+            buckets
+                .iter()
+                .map(|id| format!("the bucket {id} keeps no earlier versions of its objects"))
+                .collect(),
+        )
     }
 
     fn record<T>(&self, path: &Path, result: Result<T, Vec<String>>, errors: &mut Vec<String>) -> Option<T> {
@@ -200,6 +239,14 @@ fn with_manifests(dir: &Path) -> Vec<String> {
         entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
     names
+}
+
+/// Returns the sorted entries of a directory, which need not exist.
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> =
+        dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
 }
 
 fn read(path: &Path) -> Result<String, String> {

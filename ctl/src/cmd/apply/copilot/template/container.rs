@@ -1,7 +1,7 @@
 //! The containers of a workload: the main one, its sidecars and the log router.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde_json::{Map, Value, json};
 
@@ -152,8 +152,9 @@ fn location(container: &str, image: &Node<'_>, template_builder: &mut TemplateBu
 }
 
 /// Strips leading slashes, because Copilot resolves even an absolute path against the root of the workspace.
+/// On Windows, it writes backslashes.
 fn relative(path: &str) -> PathBuf {
-    Path::new(path.trim_start_matches('/')).to_owned()
+    path.replace('\\', "/").trim_start_matches('/').into()
 }
 
 fn credentials(given: &Node<'_>, template_builder: &mut TemplateBuilder<'_>) -> Value {
@@ -182,17 +183,28 @@ fn texts(given: &Node<'_>) -> Map<String, Value> {
 }
 
 /// Returns a container's environment variables. As in ECS, `variables` take precedence over `env_file`.
-fn environment(given: &Node<'_>, common: Variables, template_builder: &TemplateBuilder<'_>) -> Vec<Value> {
+fn environment(
+    given: &Node<'_>,
+    common: Variables,
+    template_builder: &mut TemplateBuilder<'_>,
+) -> Vec<Value> {
     let (file, mut all) = (given.get("env_file"), Variables::new());
-    match file.text().map(|path| (template_builder.target.read)(path.trim_start_matches('/'))) {
+    match file.text().map(|path| (template_builder.target.read)(&relative(path).to_string_lossy())) {
         Some(Ok(text)) => {
-            let lines = text.lines().map(str::trim_start).filter(|line| !line.starts_with('#'));
+            let lines = text
+                .trim_start_matches('\u{feff}')
+                .lines()
+                .map(str::trim_start)
+                .filter(|line| !line.starts_with('#'));
             let pairs = lines.filter_map(|line| line.split_once('=')).filter(|(name, _)| !name.is_empty());
             all.extend(pairs.map(|(name, value)| (name.to_owned(), value.into())));
         }
         Some(Err(error)) => file.error(&format!("cannot be read: {error}")),
         None => {}
     }
+    let only_here =
+        all.keys().filter(|name| !common.contains_key(*name) && !given.get("variables").get(name).is_set());
+    template_builder.workload.file_variables.extend(only_here.cloned());
     all.extend(common);
     all.extend(
         given

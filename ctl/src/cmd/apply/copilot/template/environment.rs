@@ -133,6 +133,9 @@ impl Environment {
         stack.export("VpcId", attribute(GROUP, "VpcId"));
         stack.export(GROUP, attribute(GROUP, "GroupId"));
         stack.export("ServiceDiscoveryNamespaceID", attribute("Namespace", "Id"));
+        for (side, subnets) in self.subnets() {
+            stack.export(&format!("{side}Subnets"), subnets.join(",").into());
+        }
         for side in sides {
             self.add_balancer(*side, &mut stack);
         }
@@ -147,6 +150,20 @@ impl Environment {
             stack.resources,
             stack.outputs,
         )
+    }
+
+    /// Returns the subnets for addons, which expect two of each kind. An unknown subnet means the default VPC.
+    pub(super) fn subnets(&self) -> [(&'static str, Vec<String>); 2] {
+        [("Public", &self.public_subnets), ("Private", &self.private_subnets)].map(|(side, own)| {
+            (
+                side,
+                if own.is_empty() {
+                    vec!["default-1".to_owned(), "default-2".to_owned()]
+                } else {
+                    own.clone()
+                },
+            )
+        })
     }
 
     pub(super) fn has_https(&self, scheme: Scheme) -> bool {
@@ -200,6 +217,9 @@ impl Environment {
                 "DefaultActions": [{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "404"}}],
             }));
             stack.export(&format!("{listener}Arn"), reference(&listener));
+            if scheme == Scheme::Public {
+                stack.export(&format!("{protocol}ListenerArn"), reference(&listener));
+            }
         }
         for (index, certificate) in certificates.iter().enumerate().skip(1) {
             let more = json!({"ListenerArn": reference(&format!("{prefix}HTTPSListener")), "Certificates": [certificate]});
@@ -221,6 +241,12 @@ impl Environment {
             );
             stack.export("InternalWorkloadsHostedZoneID", reference("InternalZone"));
             stack.export("InternalLoadBalancerHostedZone", attribute(&id, "CanonicalHostedZoneID"));
+            stack
+                .export("InternalLoadBalancerCanonicalHostedZoneID", attribute(&id, "CanonicalHostedZoneID"));
+            stack.export("InternalLoadBalancerSecurityGroup", reference(&group));
+            stack.export("InternalWorkloadsHostedZoneName", stack.target.internal_zone().into());
+        } else {
+            stack.export("CanonicalHostedZoneID", attribute(&id, "CanonicalHostedZoneID"));
         }
     }
 }

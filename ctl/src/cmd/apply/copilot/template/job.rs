@@ -24,8 +24,9 @@ pub(super) fn add(manifest: &Node<'_>, template_builder: &mut TemplateBuilder<'_
     let (subnets, groups) = template_builder.network(manifest);
     let schedule = manifest.get("on").get("schedule");
     let expected = "five cron fields, @hourly, @daily, @weekly, @monthly, @yearly, @every with whole minutes, cron(…), rate(…) or none";
-    let expression =
-        (schedule.required_text() != "none").then(|| schedule.parse(expected, expression)).flatten();
+    let expression = (!schedule.required_text().eq_ignore_ascii_case("none"))
+        .then(|| schedule.parse(expected, expression))
+        .flatten();
     let timeout = manifest.get("timeout").parse("whole seconds, such as 90s or 1h", |text| {
         let timeout =
             duration(text).ok().filter(|timeout| timeout.subsec_nanos() == 0 && !timeout.is_zero())?;

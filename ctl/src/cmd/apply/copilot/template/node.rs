@@ -182,6 +182,10 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn duration(&self) -> Option<Duration> {
+        if let Some(seconds) = self.text()?.parse::<u32>().ok().filter(|seconds| *seconds > 0) {
+            self.note("has no unit, and is read as seconds");
+            return Some(Duration::from_secs(seconds.into()));
+        }
         self.parse("a duration such as 30s or 1h30m", |text| duration(text).ok())
     }
 

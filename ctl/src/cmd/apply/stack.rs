@@ -14,6 +14,13 @@ use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::wait::POLL;
 
+mod data;
+mod upload;
+
+pub(super) use data::{Data, deployed_template};
+pub(super) use upload::nested_url;
+
+const CAPABILITIES: [&str; 3] = ["CAPABILITY_IAM", "CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"];
 /// The name of the stack output that holds a checksum of the deployed template. A rollback restores it with the rest of
 /// the template.
 const CHECKSUM: &str = "Checksum";
@@ -22,6 +29,8 @@ const CHECKSUM: &str = "Checksum";
 pub(super) struct DesiredStack {
     pub(super) name: String,
     pub(super) template: Value,
+    /// The template of its nested stack, which it names by [`nested_url`].
+    pub(super) nested: Option<Value>,
     pub(super) tags: Vec<(&'static str, String)>,
 }
 
@@ -48,7 +57,7 @@ pub(super) fn was_never_created(stack: &pb::Stack) -> bool {
     )
 }
 
-pub(super) fn is_busy(stack: &pb::Stack) -> bool {
+fn is_busy(stack: &pb::Stack) -> bool {
     stack.stack_status().ends_with("_IN_PROGRESS") && stack.stack_status() != "REVIEW_IN_PROGRESS"
 }
 
@@ -64,7 +73,7 @@ impl DesiredStack {
         beside: &str,
     ) -> Self {
         template["Outputs"][CHECKSUM] = json!({"Value": checksum(&format!("{template}{beside}"))});
-        Self { name, template, tags }
+        Self { name, template, nested: None, tags }
     }
 
     /// Returns the change that the existing stack `known` needs. Returns an error if its tags show that it belongs to
@@ -120,22 +129,31 @@ impl<'a> Stacks<'a> {
             key: Some((*key).to_owned()),
             value: Some(value.clone()),
         };
-        let request = pb::CreateStackRequest {
+        let mut request = pb::CreateStackRequest {
             stack_name: Some(desired_stack.name.clone()),
             template_body: Some(desired_stack.template.to_string()),
             parameters: parameters.into_iter().map(parameter).collect(),
-            capabilities: vec!["CAPABILITY_IAM".to_owned()],
+            capabilities: CAPABILITIES.map(str::to_owned).into(),
             tags: desired_stack.tags.iter().map(tag).collect(),
             client_request_token: Some(format!("apply-{}", crate::cmd::task::client_token())),
             ..Default::default()
         };
         if let Some(failed) = known.filter(|known| was_never_created(known)) {
-            self.delete(failed).await?;
+            self.start_deletion(failed).await?;
+            self.finish_deletion(failed).await?;
+        }
+        if let Some(nested) = &desired_stack.nested {
+            upload::put(&self.session, &desired_stack.name, nested).await?;
+        }
+        if request.template_body.take_if(|body| body.len() > berth_stack::limits::BODY_BYTES).is_some() {
+            request.template_url =
+                Some(upload::put(&self.session, &desired_stack.name, &desired_stack.template).await?);
         }
         let id = if known.is_some_and(|known| !was_never_created(known)) {
             let pb::CreateStackRequest {
                 stack_name,
                 template_body,
+                template_url,
                 parameters,
                 capabilities,
                 client_request_token,
@@ -144,6 +162,7 @@ impl<'a> Stacks<'a> {
             let request = pb::UpdateStackRequest {
                 stack_name,
                 template_body,
+                template_url,
                 parameters,
                 capabilities,
                 client_request_token,
@@ -166,17 +185,56 @@ impl<'a> Stacks<'a> {
         self.ensure_status(stack, &["CREATE_COMPLETE", "UPDATE_COMPLETE"]).await
     }
 
-    pub(super) async fn delete(&self, stack: &pb::Stack) -> Result<(), Failure> {
-        self.session
-            .client
-            .call(pb::DeleteStackRequest { stack_name: stack.stack_id.clone(), ..Default::default() })
-            .await?;
-        let stack = self.wait_until_idle(stack.stack_id()).await?;
-        self.ensure_status(stack, &["DELETE_COMPLETE"]).await.map(drop)
+    /// Deletes stacks side by side. Those that fail are tried again while others succeed, because one may import
+    /// another's export, and at least once, because tasks may write to a bucket until they stop.
+    pub(super) async fn delete_all(&self, stacks: &[pb::Stack], data: &Data) -> Result<(), Failure> {
+        let (mut remaining, mut is_retry) = (Vec::from_iter(stacks), false);
+        while !remaining.is_empty() {
+            data.empty_buckets(&self.session).await?;
+            let (count, mut started, mut last) = (remaining.len(), Vec::new(), Ok(()));
+            for stack in std::mem::take(&mut remaining) {
+                started.push((stack, self.start_deletion(stack).await));
+            }
+            for (stack, start) in started {
+                let result = if start.is_ok() { self.finish_deletion(stack).await } else { start };
+                if result.is_err() {
+                    remaining.push(stack);
+                    last = result;
+                }
+            }
+            if is_retry && remaining.len() == count {
+                return last;
+            }
+            is_retry = true;
+        }
+        Ok(())
+    }
+
+    async fn start_deletion(&self, stack: &pb::Stack) -> Result<(), Failure> {
+        let request = pb::DeleteStackRequest { stack_name: stack.stack_id.clone(), ..Default::default() };
+        self.session.client.call(request).await.map(drop)
+    }
+
+    async fn finish_deletion(&self, stack: &pb::Stack) -> Result<(), Failure> {
+        self.ensure_status(self.wait_until_idle(stack.stack_id()).await?, &["DELETE_COMPLETE"]).await?;
+        // A caller whose stacks have no templates in S3 needs no access to it.
+        let _ = upload::remove(&self.session, stack.stack_name()).await;
+        Ok(())
+    }
+
+    /// Like [`Self::all`], after the operations of the selected stacks have ended.
+    pub(super) async fn all_when_idle(
+        &self,
+        select: impl Fn(&pb::Stack) -> bool,
+    ) -> Result<BTreeMap<String, pb::Stack>, Failure> {
+        for busy in self.all().await?.values().filter(|stack| select(stack) && is_busy(stack)) {
+            self.wait_until_idle(busy.stack_id()).await?;
+        }
+        self.all().await
     }
 
     /// Waits until the stack has no operation in progress.
-    pub(super) async fn wait_until_idle(&self, id: &str) -> Result<pb::Stack, Failure> {
+    async fn wait_until_idle(&self, id: &str) -> Result<pb::Stack, Failure> {
         let mut progress = None;
         loop {
             let request = pb::DescribeStacksRequest { stack_name: Some(id.to_owned()), next_token: None };

@@ -1,0 +1,202 @@
+//! Checks a workspace's templates before anything is built: their resources, and what they name outside themselves.
+//!
+//! Only a definite "not found" is an error. A caller may deploy a reference that they are not allowed to read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use berth_proto::acm::v1::DescribeCertificateRequest;
+use berth_proto::admin::v1::WhoAmIRequest;
+use berth_proto::ec2::v1::DescribeVpcsRequest;
+use berth_proto::secretsmanager::v1::DescribeSecretRequest;
+use berth_proto::ssm::v1::GetParameterRequest;
+use berth_stack::blueprint::{Blueprint, Inputs, Lookup, Scope};
+use berth_stack::template::{Argument, Template};
+use serde_json::Value;
+
+use super::StacksByName;
+use super::template::ADDONS_STACK;
+use crate::client::Operation;
+use crate::cmd::apply::stack::DesiredStack;
+use crate::context::Session;
+use crate::failure::Failure;
+
+/// What the templates need and provide. Each need comes with the name of its stack.
+#[derive(Default)]
+struct Findings {
+    errors: Vec<String>,
+    imports: BTreeMap<String, String>,
+    exports: BTreeSet<String>,
+    /// Whether the name of an export is known only during the deployment.
+    has_unknown_export: bool,
+    creates_secrets: bool,
+    /// Values by their property, such as `CertificateArn`, with whether their stack starts tasks.
+    references: BTreeMap<(String, String), (bool, String)>,
+}
+
+/// Lets resource types check their properties without a controller, which checks the nested ones later.
+struct Offline;
+
+/// Returns notes for the user, or all errors.
+pub(super) async fn check(
+    session: &Session,
+    stacks: &[DesiredStack],
+    existing: &StacksByName,
+) -> Result<Vec<String>, Failure> {
+    let caller = session.client.call(WhoAmIRequest {}).await?;
+    let part = |index| caller.arn.split(':').nth(index).unwrap_or_default().to_owned();
+    let scope =
+        Scope { partition: part(1), account: part(4), region: caller.region.clone(), ..Scope::default() };
+    let mut found = Findings::default();
+    for stack in stacks {
+        let scope = Scope { stack_name: stack.name.clone(), ..scope.clone() };
+        found.add(&stack.template, &Value::Null, scope.clone());
+        if let Some(addons) = &stack.nested {
+            found.add(addons, &stack.template["Resources"][ADDONS_STACK]["Properties"]["Parameters"], scope);
+        }
+    }
+    found
+        .exports
+        .extend(existing.values().flat_map(|stack| &stack.outputs).filter_map(|it| it.export_name.clone()));
+    for (name, stack) in &found.imports {
+        if !found.exports.contains(name) && !found.has_unknown_export {
+            found.errors.push(format!("{stack}: no stack exports {name}"));
+        }
+    }
+    let mut notes = Vec::new();
+    for ((property, value), (starts_tasks, stack)) in &found.references {
+        let Some((noun, remedy)) = missing(session, property, value).await else { continue };
+        let may_come_later =
+            matches!(noun, "secret" | "parameter") && (found.creates_secrets || !starts_tasks);
+        let list = if may_come_later { &mut notes } else { &mut found.errors };
+        list.push(format!("{stack}: the {noun} {value} does not exist here; {remedy}"));
+    }
+    if found.errors.is_empty() {
+        return Ok(notes);
+    }
+    let mut failure = Failure::rejected(format!(
+        "the Copilot workspace cannot be deployed:\n  {}",
+        found.errors.join("\n  ")
+    ));
+    if failure.message.contains("Versioning") {
+        failure = failure.hint("`--unversioned-buckets` creates the buckets of addons without versioning");
+    }
+    Err(failure)
+}
+
+// === impl Findings ===
+
+impl Findings {
+    /// Evaluates a template. `given` holds the parameters of a nested one.
+    fn add(&mut self, document: &Value, given: &Value, scope: Scope) {
+        let stack = scope.stack_name.clone();
+        let template = match Template::parse(&document.to_string()) {
+            Ok(template) => template,
+            Err(problem) => return self.errors.push(format!("{stack}: {problem}")),
+        };
+        let (mut inputs, mut is_exact) = (Inputs::default(), true);
+        for (name, parameter) in &template.parameters {
+            let value = match &given[name] {
+                _ if parameter.type_name.starts_with("AWS::SSM") => None,
+                // These are the priorities and the desired count, on which nothing else depends.
+                Value::Null => parameter.default.clone().or_else(|| Some("1".to_owned())),
+                value => value.as_str().map(str::to_owned),
+            };
+            is_exact &= value.is_some();
+            inputs
+                .arguments
+                .insert(name.clone(), Argument { value: value.unwrap_or_default(), ..Argument::default() });
+        }
+        self.creates_secrets |= ["AWS::SecretsManager::Secret", "AWS::SSM::Parameter"]
+            .iter()
+            .any(|kind| document["Resources"].to_string().contains(kind));
+        let blueprint = Blueprint::new(Arc::new(template), inputs, scope);
+        // Without the values of all parameters, only what is never supported is certain.
+        let is_certain = |problem: &String| is_exact || problem.contains("not supported");
+        self.errors.extend(
+            blueprint.check(&Offline).into_iter().filter(is_certain).map(|it| format!("{stack}: {it}")),
+        );
+        for output in blueprint.outputs(&|_, _| Ok(None)).unwrap_or_default() {
+            self.exports.extend(output.export);
+        }
+        if !is_exact {
+            self.has_unknown_export = true;
+            return;
+        }
+        for lookup in blueprint.missing() {
+            if let Lookup::Export(name) = lookup {
+                self.imports.insert(name.clone(), stack.clone());
+            }
+        }
+        let count = &document["Resources"]["Service"]["Properties"]["DesiredCount"];
+        let user = (!count.is_null() && *count != 0, stack);
+        for (property, value) in blueprint.resources().iter().flat_map(|node| &node.declared.properties) {
+            self.collect(property, value, &user);
+        }
+    }
+
+    fn collect(&mut self, property: &str, value: &Value, user: &(bool, String)) {
+        match value {
+            Value::Object(members) => {
+                members.iter().for_each(|(key, member)| self.collect(key, member, user))
+            }
+            Value::Array(items) => items.iter().for_each(|item| self.collect(property, item, user)),
+            Value::String(text)
+                if matches!(property, "CertificateArn" | "VpcId" | "ValueFrom" | "CredentialsParameter")
+                    && !text.contains("{{") =>
+            {
+                let known = self.references.entry((property.to_owned(), text.clone())).or_default();
+                *known = user.clone().max(known.clone());
+            }
+            _ => {}
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl berth_stack::Api for Offline {
+    async fn call(&self, _: &str, operation: &str, _: Value) -> Result<Value, berth_stack::Failure> {
+        Err(berth_stack::Failure::new(format!("A check cannot call {operation}.")))
+    }
+
+    fn unknown_fields(&self, _: &str, _: &str, _: &Value) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn request_fields(&self, _: &str, _: &str) -> Option<Vec<String>> {
+        None
+    }
+
+    async fn last_log_lines(&self, _: &str, _: &str, _: u32) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+/// Returns the kind of resource and a remedy, if `value` names one that does not exist.
+async fn missing(session: &Session, property: &str, value: &str) -> Option<(&'static str, &'static str)> {
+    match property {
+        "CertificateArn" => {
+            is_missing(session, DescribeCertificateRequest { certificate_arn: Some(value.to_owned()) })
+                .await
+                .then_some(("certificate", "name one from Berth's `aws acm request-certificate`"))
+        }
+        "VpcId" => {
+            is_missing(session, DescribeVpcsRequest { vpc_ids: vec![value.to_owned()], ..Default::default() })
+                .await
+                .then_some(("VPC", "remove `network.vpc.id` to use the default VPC"))
+        }
+        _ if value.contains(":secretsmanager:") => {
+            let secret_id = Some(Vec::from_iter(value.split(':').take(7)).join(":"));
+            is_missing(session, DescribeSecretRequest { secret_id })
+                .await
+                .then_some(("secret", "see `berth secret`"))
+        }
+        _ => is_missing(session, GetParameterRequest { name: Some(value.to_owned()), with_decryption: None })
+            .await
+            .then_some(("parameter", "create it with `berth parameter put`")),
+    }
+}
+
+async fn is_missing(session: &Session, request: impl Operation) -> bool {
+    matches!(crate::cmd::apply::deployed::find(session, request).await, Ok(None))
+}
