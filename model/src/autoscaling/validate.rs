@@ -23,6 +23,7 @@ pub mod refresh;
 pub mod scaling;
 mod settings;
 pub mod tag;
+pub mod warm_pool;
 
 pub use launch::referenced_template;
 

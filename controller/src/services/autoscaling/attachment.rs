@@ -1,8 +1,8 @@
-//! The handlers for lifecycle hooks, warm pools, load balancers and notifications of Auto Scaling groups. Berth has
-//! none of these, but Terraform lists them.
+//! The handlers for lifecycle hooks, warm pools, load balancers and notifications of Auto Scaling groups. None of
+//! these has an effect in Berth, but Terraform reads them.
 
 use berth_model::autoscaling::validate::balancer::{self, List};
-use berth_model::autoscaling::validate::{bounds, find};
+use berth_model::autoscaling::validate::{bounds, find, warm_pool};
 use berth_proto::asg::v1 as pb;
 use berth_proto::asg::v1::attachments_server::Attachments;
 use tonic::Request;
@@ -21,14 +21,38 @@ impl Attachments for Handlers {
         response.await
     }
 
+    async fn put_warm_pool(
+        &self,
+        request: Request<pb::PutWarmPoolRequest>,
+    ) -> RpcResult<pb::PutWarmPoolResponse> {
+        let changed = self.change(
+            request,
+            |request, view, _| warm_pool::put(request, view),
+            |(), _| Ok(pb::PutWarmPoolResponse {}),
+        );
+        changed.await
+    }
+
+    async fn delete_warm_pool(
+        &self,
+        request: Request<pb::DeleteWarmPoolRequest>,
+    ) -> RpcResult<pb::DeleteWarmPoolResponse> {
+        let changed = self.change(
+            request,
+            |request, view, _| warm_pool::delete(request, view),
+            |(), _| Ok(pb::DeleteWarmPoolResponse {}),
+        );
+        changed.await
+    }
+
     async fn describe_warm_pool(
         &self,
         request: Request<pb::DescribeWarmPoolRequest>,
     ) -> RpcResult<pb::DescribeWarmPoolResponse> {
         let response = self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
-            find(request.auto_scaling_group_name(), view)?;
-            Ok(pb::DescribeWarmPoolResponse::default())
+            let pool = &find(request.auto_scaling_group_name(), view)?.spec.warm_pool_configuration;
+            Ok(pb::DescribeWarmPoolResponse { instances: Vec::new(), warm_pool_configuration: pool.clone() })
         });
         response.await
     }

@@ -51,6 +51,8 @@ request_scope! {
     CancelInstanceRefreshRequest,
     DescribeInstanceRefreshesRequest,
     DescribeLifecycleHooksRequest,
+    PutWarmPoolRequest,
+    DeleteWarmPoolRequest,
     DescribeWarmPoolRequest,
     DescribeTrafficSourcesRequest,
     DescribeLoadBalancersRequest,

@@ -93,6 +93,8 @@ fn groups(operations: &mut Operations) {
         SetDesiredCapacityRequest
             | SuspendProcessesRequest
             | ResumeProcessesRequest
+            | PutWarmPoolRequest
+            | DeleteWarmPoolRequest
             | EnableMetricsCollectionRequest
             | DisableMetricsCollectionRequest
             | CancelInstanceRefreshRequest

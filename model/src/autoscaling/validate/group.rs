@@ -187,6 +187,7 @@ fn as_update(request: &pb::CreateAutoScalingGroupRequest) -> pb::UpdateAutoScali
         instance_maintenance_policy: request.instance_maintenance_policy,
         availability_zone_distribution: request.availability_zone_distribution,
         deletion_protection: request.deletion_protection,
+        capacity_reservation_specification: request.capacity_reservation_specification,
     }
 }
 
