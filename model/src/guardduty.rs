@@ -178,3 +178,6 @@ impl Tables {
         last.is_some_and(|last| last.0 == stream && last.1 >= sequence)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,6 +14,7 @@ mod coverage;
 mod errors;
 mod events;
 mod federation;
+mod guardduty;
 mod iam;
 mod limits;
 mod manual;

@@ -45,6 +45,7 @@ struct Host {
     has_session: bool,
     outbound: Option<UnboundedSender<pb::AgentMessage>>,
     is_cut_off: bool,
+    detections_ack: Option<u64>,
 }
 
 // === impl Agent ===
@@ -168,6 +169,15 @@ impl Agent {
             .count()
     }
 
+    pub(crate) fn send(&self, message: Up) {
+        self.host.borrow().send(message);
+    }
+
+    /// Returns the sequence number of the last batch of detections that was acknowledged since the previous call.
+    pub(crate) fn take_detections_ack(&self) -> Option<u64> {
+        self.host.borrow_mut().detections_ack.take()
+    }
+
     pub(crate) fn has_session(&self) -> bool {
         self.host.borrow().has_session
     }
@@ -213,6 +223,7 @@ impl Host {
                 assert_eq!(delta.from_generation, self.generation, "a manifest delta leaves a gap");
                 self.apply(delta.to_generation, &delta.tasks, delta.removed_task_ids);
             }
+            Some(Down::DetectionsAck(ack)) => self.detections_ack = Some(ack.sequence),
             Some(Down::StopConfirmation(confirmed)) => {
                 self.tasks.retain(|id, _| !confirmed.task_ids.contains(id));
             }

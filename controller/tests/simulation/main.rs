@@ -10,6 +10,7 @@ mod clocks;
 mod divergence;
 mod external;
 mod failover;
+mod guardduty;
 mod isolation;
 mod jobs;
 mod outages;

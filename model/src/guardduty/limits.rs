@@ -27,6 +27,8 @@ pub const DETECTIONS: usize = 32;
 pub const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an agent may take to restart before a coverage event reports the gap.
 pub const RESTART_GRACE: Duration = Duration::from_secs(60);
+/// How long a host may be silent before it is a gap in coverage, if it is not declared lost sooner.
+pub const SILENCE: Duration = Duration::from_secs(15);
 /// The shortest time from an Unhealthy coverage event to the Healthy one.
 pub const SHORTEST_GAP: Duration = Duration::from_secs(30);
 // Not in the manual.

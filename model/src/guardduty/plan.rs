@@ -1,10 +1,13 @@
 //! Plans what follows from time and coverage: events for repeats and gaps, and the deletion of old findings.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::limits::{EVENTS_PER_COMMAND, RETENTION, SHORTEST_GAP};
+use super::limits::{EVENTS_PER_COMMAND, RETENTION, SHORTEST_GAP, SILENCE};
 use super::view::coverage::{self, Status};
-use super::{Action, CoverageChange};
+use super::view::needs_sensor;
+use super::{Action, CoverageChange, SensorStatus};
+use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::plan::Plan;
 use crate::state::State;
@@ -30,6 +33,24 @@ pub fn plan(view: &State, now: Timestamp) -> Plan {
         plan.commands.push(Action::SetCoverage(changes).on(detector));
     }
     plan
+}
+
+/// Records that the sensors of `silent` hosts are out of reach. The state alone would not show it, because no host is
+/// declared lost while all are silent. The agent's next session replaces the status.
+pub fn silence(view: &State, silent: &BTreeMap<InstanceId, Duration>) -> Plan {
+    let Some(detector) = view.guardduty().monitoring() else { return Plan::default() };
+    let status = SensorStatus { failure: Some(coverage::DISCONNECTED.to_owned()), ..SensorStatus::default() };
+    let hosts = silent.iter().filter(|(_, since)| **since >= SILENCE).map(|(id, _)| *id);
+    let hosts = hosts.filter(|id| {
+        view.instance(*id).is_some_and(|instance| instance.has_agent())
+            && view.guardduty().sensor_status(*id) != Some(&status)
+            && needs_sensor(view, *id)
+    });
+    let report = |instance| {
+        Action::Report { instance, status: Some(status.clone()), batch: None, occurrences: Vec::new() }
+            .on(detector)
+    };
+    Plan { commands: hosts.take(EVENTS_PER_COMMAND).map(report).collect(), ..Plan::default() }
 }
 
 fn coverage_changes(view: &State, now: Timestamp) -> Vec<CoverageChange> {

@@ -322,6 +322,11 @@ Schedule:
     FlexibleTimeWindow: {Mode: 'OFF'}
     Target: {Arn: {Fn::GetAtt: [Cluster, Arn]}, RoleArn: *role, EcsParameters: {TaskDefinitionArn: *definition, NetworkConfiguration: *network}}
 
+Detector: [GuardDuty::Detector, {Enable: true, FindingPublishingFrequency+: ONE_HOUR, Features+: [{Name: RUNTIME_MONITORING, Status: ENABLED}], Tags+: *tags}]
+Suppression:
+  - GuardDuty::Filter
+  - {DetectorId: {Ref: Detector}, Name: low, FindingCriteria: {Criterion: {severity: {Lt: 4}}}, Action+: ARCHIVE, Rank+: 2, Description+: low, Tags+: *tags}
+
 # What CDK adds. tests/compat/cdk.sh has the drain hook.
 Metadata: [CDK::Metadata, {Analytics: v2}]
 Function: [Lambda::Function, {Code: {S3Bucket: assets, S3Key: code.zip}, Role: *role}]

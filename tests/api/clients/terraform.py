@@ -46,6 +46,7 @@ LISTS = [
     ("elbv2", "describe_target_groups", "TargetGroups[].TargetGroupName"),
     ("elbv2", "describe_trust_stores", "TrustStores[].Name"),
     ("events", "list_rules", "Rules[].Name"),
+    ("guardduty", "list_detectors", "DetectorIds"),
     ("iam", "list_instance_profiles", "InstanceProfiles[].InstanceProfileName"),
     ("iam", "list_policies", "Policies[].Arn"),
     ("iam", "list_roles", "Roles[].RoleName"),
@@ -152,6 +153,10 @@ if os.environ.get("WITH_CHANGE") and ('variable "step"' in source or 'variable "
     assert "No changes" not in tofu("change", "apply", "-auto-approve", "-parallelism=30")
     serves(2)
     tofu("the plan after the change is empty", "plan", "-detailed-exitcode")
+
+if STACK == "guardduty":
+    CLIENTS[STACK].delete_detector(DetectorId=CLIENTS[STACK].list_detectors()["DetectorIds"][0])
+    assert "5 added, 0 changed, 0 destroyed" in tofu("a deleted detector is created again", "apply", "-auto-approve")
 
 import_again()
 tofu("destroy", "destroy", "-auto-approve", "-parallelism=30")

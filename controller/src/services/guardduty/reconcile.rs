@@ -19,7 +19,13 @@ pub(super) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     let keys =
         |state: &State| if state.guardduty().is_empty() { Vec::new() } else { vec!["detector".to_owned()] };
     Box::new(Detectors(
-        row("guardduty", RESYNC, keys, context, |_, state, _, now| plan::plan(state, now)).start(shutdown),
+        row("guardduty", RESYNC, keys, context, |context, state, _, now| {
+            let (silent, _) = (context.liveness)(state);
+            let mut plan = plan::plan(state, now);
+            plan.merge(plan::silence(state, &silent));
+            plan
+        })
+        .start(shutdown),
     ))
 }
 

@@ -12,6 +12,8 @@ use crate::guardduty::detector::CLUSTER_TAG;
 use crate::guardduty::limits::{ISSUES, RESTART_GRACE};
 use crate::state::State;
 
+pub(crate) const DISCONNECTED: &str = "The agent is not connected.";
+
 /// The coverage of a cluster or a host.
 pub(crate) struct Resource<'a> {
     pub(crate) arn: String,
@@ -136,10 +138,9 @@ impl Resource<'_> {
 fn host<'a>(instance: &'a ContainerInstance, view: &State, now: Timestamp) -> Resource<'a> {
     let is_restarting = instance.agent_ended_at.is_some_and(|at| now.since(at) < RESTART_GRACE);
     let (status, issue) = match view.guardduty.sensor_status(instance.id) {
-        _ if !instance.has_agent() => (
-            if is_restarting { Status::Starting } else { Status::Gap },
-            "The agent is not connected.".to_owned(),
-        ),
+        _ if !instance.has_agent() => {
+            (if is_restarting { Status::Starting } else { Status::Gap }, DISCONNECTED.to_owned())
+        }
         None => (Status::Starting, "The sensor has not started yet.".to_owned()),
         Some(sensor) => match (&sensor.failure, sensor.lost_events) {
             (Some(failure), _) => (Status::Gap, failure.clone()),
