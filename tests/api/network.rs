@@ -1,7 +1,7 @@
 //! Tests of VPC networking between running tasks, and of Route 53.
 
-use berth_tests::harness::fleet::Fleet;
-use berth_tests::harness::{require_aws_clients, require_hosts};
+use berth_tests::harness::fleet::{Builder, Fleet};
+use berth_tests::harness::{require_aws_clients, require_hosts, require_wireguard};
 
 use crate::clients::Clients;
 
@@ -23,5 +23,40 @@ async fn vpcs_give_addresses_and_names_and_are_isolated() {
     }
     Clients::new(&python, &fleet).run("vpc_traffic.py").await;
     drop(proxies);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ipv6_blocks_are_added_to_vpcs_and_stacks() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(1).simulated().start().await;
+    Clients::new(&python, &fleet).run("ipv6_vpcs.py").await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ipv6_is_routed_and_filtered() {
+    ipv6_traffic(Fleet::builder()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ipv6_crosses_a_narrow_overlay() {
+    ipv6_traffic(Fleet::builder().controller_flag("--task-network-overlay").agent_flag("--network-mtu=1280")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ipv6_crosses_wireguard() {
+    if require_wireguard() {
+        ipv6_traffic(Fleet::builder().controller_flag("--task-network-encryption")).await;
+    }
+}
+
+async fn ipv6_traffic(builder: Builder) {
+    let Some(python) = require_aws_clients() else { return };
+    if !require_hosts() {
+        return;
+    }
+    let fleet = builder.controllers(1).agents(2).zones(&["a"]).on_hosts().start().await;
+    Clients::new(&python, &fleet).run("ipv6_traffic.py").await;
     fleet.finish().await;
 }

@@ -11,6 +11,7 @@ import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 
 from berth import client, definition, until
+from namespaces import pid_of
 
 ecs, ec2, elb, route53, acm = map(client, ["ecs", "ec2", "elbv2", "route53", "acm"])
 scratch = tempfile.TemporaryDirectory()
@@ -94,17 +95,6 @@ class Task:
 
     def is_in(self, block):
         return ipaddress.ip_address(self.address) in ipaddress.ip_network(block)
-
-
-def pid_of(container):
-    """A process of the container, as this PID namespace knows it."""
-    for path in pathlib.Path("/proc").glob("[0-9]*/cgroup"):
-        try:
-            if container in path.read_text():
-                return path.parent.name
-        except OSError:
-            continue
-    raise AssertionError(f"{container} has no process")
 
 
 def start(host, network):
