@@ -131,7 +131,7 @@ impl Vpcs {
     fn update_layout(&mut self, region: &State) -> bool {
         let balanced = region.elb().balancers().flat_map(|balancer| balancer_listeners(region, balancer));
         let listeners = balanced.chain(self.served.values().flatten().cloned()).collect();
-        let layout = pb::VpcLayout { subnets: subnets(region), listeners };
+        let layout = pb::VpcLayout { subnets: subnets(region), listeners, ipv6_listeners: Vec::new() };
         let digest = checksum::hash(&layout.written());
         if digest == self.layout_digest {
             return false;
