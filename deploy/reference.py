@@ -29,7 +29,7 @@ LIMITED = {
     "autoscaling.DescribeLifecycleHooks": EMPTY,
     "autoscaling.DescribeNotificationConfigurations": EMPTY,
     "autoscaling.DescribeTrafficSources": EMPTY,
-    "autoscaling.DescribeWarmPool": EMPTY,
+    "autoscaling.PutWarmPool": "The pool is stored, and never has instances",
     "ecr.DescribeImageScanFindings": NO_SCANNER,
     "ecr.StartImageScan": NO_SCANNER,
     "ecs.SubmitContainerStateChange": NO_CHANGE,

@@ -114,6 +114,8 @@ pub enum Rule {
     Track(TargetTracking),
     /// Step scaling: adjusts the desired count in steps when an alarm fires.
     Step(StepScaling),
+    /// Predictive scaling, which has no effect.
+    Predictive,
 }
 
 /// The parameters of a target tracking policy, which holds a metric near a target value.

@@ -19,6 +19,8 @@ use crate::ecs::service::event::ACTION_LEVEL;
 use crate::servicediscovery::view::access_log;
 use crate::state::Installation;
 
+mod tuning;
+
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
 pub const SUPPORTED: u32 = 23;
@@ -144,6 +146,7 @@ impl Command {
     /// Returns the lowest feature level at which the command may be written to the log.
     pub fn level(&self) -> u32 {
         match self {
+            _ if tuning::is_in(self) => tuning::LEVEL,
             Self::EndAgent(_) => 1,
             Self::ResetTime(_) => 18,
             Self::Archive(_) => crate::archive::LEVEL,

@@ -29,6 +29,12 @@ impl Fault {
     pub(crate) fn not_served(operation: &str) -> Self {
         match operation {
             "" => Self::new(error::UNKNOWN_OPERATION, "Unknown operation."),
+            // Terraform's AWS provider before version 5 asks this of every VPC. It accepts only the error of a region
+            // without EC2-Classic.
+            "DescribeVpcClassicLink" | "DescribeVpcClassicLinkDnsSupport" => Self::new(
+                "UnsupportedOperation",
+                "The functionality you requested is not available in this region.",
+            ),
             _ => Self::new(
                 error::UNKNOWN_OPERATION,
                 format!("Berth does not support the operation {operation}."),

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _};
 use crate::table::{Cell, Table, Tone, Visibility};
 
+mod arguments;
 mod plan;
 mod providers;
 
@@ -18,6 +19,7 @@ use providers::Skipped;
 /// The maximum size of a Terraform plan. A plan contains the configuration and two Terraform states, so it is far
 /// larger than the CLI's other input files.
 const PLAN_BYTES: u64 = 256 << 20;
+const HINT: &str = "run `tofu plan -out plan`, then `tofu show -json plan`";
 
 /// List which resources of a Terraform plan are supported
 #[derive(Debug, Args)]
@@ -40,22 +42,25 @@ pub(crate) struct Check {
     include_provider: Vec<String>,
 }
 
+/// Reads JSON that Terraform printed. `hint` says how to get it.
+pub(super) fn read_json(file: &str, hint: &'static str) -> Result<Value, Failure> {
+    let name = input_name(file);
+    let invalid = |problem: String| Failure::usage(format!("{name}: {problem}")).hint(hint);
+    let bytes = read(file).or_usage(|| format!("reading {name}"))?;
+    if bytes.len() as u64 > PLAN_BYTES {
+        return Err(invalid(format!("it is larger than {} MiB", PLAN_BYTES >> 20)));
+    }
+    let json = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes);
+    serde_json::from_slice(json).map_err(|error| invalid(format!("it is not JSON: {error}")))
+}
+
 // === impl Check ===
 
 impl Check {
     pub(crate) fn run(&self, context: &Context) -> Result<Exit, Failure> {
-        let name = if self.file == "-" { "standard input" } else { &self.file };
-        let invalid = |problem: &str| {
-            Failure::usage(format!("{name}: {problem}"))
-                .hint("run `tofu plan -out plan`, then `tofu show -json plan`")
-        };
-        let bytes = self.read().or_usage(|| format!("reading {name}"))?;
-        if bytes.len() as u64 > PLAN_BYTES {
-            return Err(invalid(&format!("it is larger than {} MiB", PLAN_BYTES >> 20)));
-        }
-        let json = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes);
-        let document: Value =
-            serde_json::from_slice(json).map_err(|error| invalid(&format!("it is not JSON: {error}")))?;
+        let name = input_name(&self.file);
+        let invalid = |problem: &str| Failure::usage(format!("{name}: {problem}")).hint(HINT);
+        let document = read_json(&self.file, HINT)?;
         let skipped = Skipped::of(&document, &self.skip_provider, &self.include_provider)
             .map_err(|problem| Failure::usage(format!("{name}: {problem}")))?;
         let findings = plan::review(&document, &skipped).map_err(invalid)?;
@@ -74,17 +79,18 @@ impl Check {
         }
         Ok(if failing().next().is_some() { Exit::Rejected } else { Exit::Success })
     }
+}
 
-    fn read(&self) -> std::io::Result<Vec<u8>> {
-        let source: Box<dyn Read> = if self.file == "-" {
-            Box::new(std::io::stdin())
-        } else {
-            Box::new(std::fs::File::open(&self.file)?)
-        };
-        let mut bytes = Vec::new();
-        source.take(PLAN_BYTES + 1).read_to_end(&mut bytes)?;
-        Ok(bytes)
-    }
+fn input_name(file: &str) -> &str {
+    if file == "-" { "standard input" } else { file }
+}
+
+fn read(file: &str) -> std::io::Result<Vec<u8>> {
+    let source: Box<dyn Read> =
+        if file == "-" { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(file)?) };
+    let mut bytes = Vec::new();
+    source.take(PLAN_BYTES + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn table(findings: &[Finding]) -> Table {

@@ -12,6 +12,7 @@ use crate::failure::{Exit, Failure, OrUsage as _};
 use crate::profile::{Profiles, write_private};
 
 mod services;
+mod terraform;
 
 /// Print the environment for Terraform, the CDK, the AWS CLI and the SDKs
 #[derive(Debug, Args)]
@@ -22,6 +23,7 @@ would send requests to AWS.
 Examples:
   eval \"$(berth env)\"
   eval \"$(berth env --services)\"
+  tofu providers schema -json | berth env --terraform - >berth_override.tf
   berth env --shell fish | source
   berth env --profile prod --region eu-west-1 -o json
   eval \"$(berth env --unset)\"")]
@@ -39,6 +41,12 @@ pub(crate) struct Env {
     /// Print the commands that remove the variables
     #[arg(long, conflicts_with = "url")]
     unset: bool,
+    /// Print a Terraform override file instead, for this output of `tofu providers schema -json`, or - for standard input
+    #[arg(long, value_name = "SCHEMA.json", conflicts_with_all = ["unset", "services", "shell"])]
+    terraform: Option<String>,
+    /// Also override the provider blocks with these aliases
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', requires = "terraform")]
+    alias: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -84,6 +92,18 @@ const DEFAULT_REGION: &str = "us-east-1";
 
 impl Env {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        if let Some(schema) = &self.terraform {
+            let text = self
+                .variables(context)
+                .await
+                .and_then(|all| terraform::override_file(schema, &self.alias, &all));
+            // An empty file would be valid, and would leave the provider pointed at AWS.
+            if text.is_err() && !std::io::stdout().is_terminal() {
+                context.output.line("berth env failed, so this file is invalid on purpose.")?;
+            }
+            context.output.verbatim().text(&text?)?;
+            return Ok(Exit::Success);
+        }
         let variables = if self.unset { Ok(unset(&context.home)) } else { self.variables(context).await };
         // On failure, print the shell command `false`. Otherwise `eval` would succeed on empty output, and the user's
         // next command would go to the real AWS.

@@ -20,3 +20,6 @@ pub const STEPS_PER_POLICY: usize = 20;
 
 /// The shortest idle time of a service that sleeps, in seconds. A shorter one is rejected.
 pub const MIN_IDLE_SECONDS: u32 = 5;
+
+/// The maximum size of a predictive scaling policy. A larger one is rejected.
+pub const PREDICTIVE_POLICY_BYTES: usize = 16 * 1024;

@@ -72,7 +72,7 @@ impl Scaler<'_> {
     fn track_targets(&self, (samples, source): (&[Sample], &dyn Source), ids: &mut Ids) -> Option<Scaling> {
         let tracked = self.target.policies.iter().filter_map(|(name, policy)| match &policy.rule {
             Rule::Track(tracking) => Some((name, policy, tracking)),
-            Rule::Step(_) => None,
+            Rule::Step(_) | Rule::Predictive => None,
         });
         let tracked: Vec<_> = tracked.collect();
         let desired = self.service.desired_count;

@@ -19,6 +19,7 @@ use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
 pub mod policy;
+pub(crate) mod predictive;
 pub mod schedule;
 
 /// The page size if the request does not set `MaxResults`.

@@ -75,6 +75,8 @@ pub enum Rule {
     Step(StepScaling),
     /// A `SimpleScaling` policy, represented as one step without bounds.
     Simple(StepScaling),
+    /// A `PredictiveScaling` policy, which has no effect.
+    Predictive,
 }
 
 /// A scheduled action. It is removed after its last run.
@@ -190,7 +192,7 @@ impl Policy {
     pub fn pause(&self, group: &Group) -> Duration {
         let own = match self.rule {
             Rule::Simple(_) => self.spec.cooldown,
-            Rule::Track(_) | Rule::Step(_) => {
+            Rule::Track(_) | Rule::Step(_) | Rule::Predictive => {
                 let of_group = group.spec.default_instance_warmup.filter(|seconds| *seconds >= 0);
                 self.spec.estimated_instance_warmup.or(of_group)
             }

@@ -120,7 +120,7 @@ for call, field in [
     assert call(**WEB)[field] == []
     invalid("not found", call, AutoScalingGroupName="other")
 assert asg.describe_notification_configurations(AutoScalingGroupNames=["web"])["NotificationConfigurations"] == []
-fails("InvalidAction", "PutWarmPool", asg.put_warm_pool, **WEB)
+fails("InvalidAction", "PutLifecycleHook", asg.put_lifecycle_hook, **WEB, LifecycleHookName="drain")
 
 # Tags, filters and pages. Terraform writes tags in parallel.
 ODD = "a&<b>"

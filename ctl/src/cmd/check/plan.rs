@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::arguments;
 use super::providers::Skipped;
 
 const TYPES: &str = include_str!("types.txt");
@@ -116,38 +117,16 @@ fn classify(resource: &Value, values: &Value) -> Finding {
 }
 
 fn look_up(kind: &str, values: &Value) -> (Support, String) {
-    let (mut support, mut reasons) = (Support::NotOffered, Vec::new());
-    for line in TYPES.lines().filter(|line| line.contains(kind)) {
-        let (words, reason) = line.split_once(" : ").unwrap_or((line, ""));
-        match words.split(' ').collect::<Vec<_>>().as_slice() {
-            ["supported", kinds @ ..] if kinds.contains(&kind) => support = Support::Supported,
-            ["no-effect", kinds @ ..] if kinds.contains(&kind) => {
-                return (Support::NoEffect, reason.to_owned());
-            }
-            ["rejected", own, path, part @ ..]
-                if *own == kind && is_set(values, path, part.first().copied()) =>
-            {
-                support = Support::Rejected;
-                reasons.push(match part.first() {
-                    Some(part) => format!("{path} cannot be {}.", part.trim_matches([':', '-'])),
-                    None => format!("{path} is not supported."),
-                });
-            }
-            _ => {}
-        }
+    let Some(line) = TYPES.lines().find(|line| line.split(' ').any(|word| word == kind)) else {
+        return (Support::NotOffered, String::new());
+    };
+    let verdict = arguments::judge(kind, values);
+    if !verdict.rejected.is_empty() {
+        return (Support::Rejected, verdict.rejected.join(" "));
     }
-    (support, reasons.join(" "))
-}
-
-/// Returns whether the Terraform argument at `path` is set. If `part` is given, the argument's value must also contain
-/// that text. Nested blocks are lists, and a match in any item counts.
-fn is_set(value: &Value, path: &str, part: Option<&str>) -> bool {
-    let (step, rest) = path.split_once('.').unwrap_or((path, ""));
-    match value {
-        Value::Array(items) => items.iter().any(|item| is_set(item, path, part)),
-        _ if !path.is_empty() => is_set(&value[step], rest, part),
-        Value::String(text) => part.map_or(!text.is_empty(), |part| text.contains(part)),
-        other => !other.is_null() && *other != false && part.is_none(),
+    match line.split_once(" : ").map(|(_, reason)| reason).or(verdict.no_effect) {
+        Some(reason) => (Support::NoEffect, reason.to_owned()),
+        None => (Support::Supported, verdict.notes.join(" ")),
     }
 }
 
@@ -200,9 +179,6 @@ mod tests {
             match line.split(' ').collect::<Vec<_>>().as_slice() {
                 ["supported", ..] => {}
                 ["no-effect", ..] => assert!(line.contains(" : "), "{line}"),
-                ["rejected", kind, _] | ["rejected", kind, _, _] => {
-                    assert_eq!(look_up(kind, &Value::Null).0, Support::Supported)
-                }
                 _ => panic!("{line}"),
             }
         }

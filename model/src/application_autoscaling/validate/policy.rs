@@ -5,6 +5,7 @@ use std::time::Duration;
 use berth_proto::autoscaling::v1 as pb;
 use berth_proto::cloudwatch::v1 as watch;
 
+use super::predictive::{self, PREDICTIVE};
 use super::{find, invalid, matching_targets, missing, next_generation, paginate, put};
 use crate::application_autoscaling::limits::{POLICIES_PER_TARGET, STEPS_PER_POLICY};
 use crate::application_autoscaling::step::{self, Adjustment, Aggregation, Step, StepScaling};
@@ -44,7 +45,11 @@ pub fn put_policy(
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     let rule = rule(request, target, view)?;
-    let kind = if matches!(rule, Rule::Step(_)) { STEP_SCALING } else { TARGET_TRACKING };
+    let kind = match rule {
+        Rule::Track(_) => TARGET_TRACKING,
+        Rule::Step(_) => STEP_SCALING,
+        Rule::Predictive => PREDICTIVE,
+    };
     let policy = Policy {
         id: known.map_or_else(|| uuid(admission.ids.number()), |known| known.id.clone()),
         created_at: known.map_or(admission.now, |known| known.created_at),
@@ -54,6 +59,7 @@ pub fn put_policy(
             target_tracking_scaling_policy_configuration: request
                 .target_tracking_scaling_policy_configuration
                 .clone(),
+            predictive_scaling_policy_configuration: request.predictive_scaling_policy_configuration.clone(),
             ..pb::ScalingPolicy::default()
         }),
         rule,
@@ -69,18 +75,26 @@ pub fn put_policy(
 
 fn rule(request: &pb::PutScalingPolicyRequest, target: &Target, view: &State) -> Result<Rule, ApiError> {
     let tracking = request.target_tracking_scaling_policy_configuration.as_ref();
-    match (request.policy_type(), tracking, &request.step_scaling_policy_configuration) {
-        ("" | TARGET_TRACKING, Some(tracking), None) => {
+    let forecast = request.predictive_scaling_policy_configuration.as_ref();
+    match (request.policy_type(), tracking, &request.step_scaling_policy_configuration, forecast) {
+        ("" | PREDICTIVE, None, None, Some(given)) => {
+            predictive::check(given).map(|()| Rule::Predictive).map_err(invalid)
+        }
+        (PREDICTIVE, ..) | (.., Some(_)) => Err(invalid(format!(
+            "The PolicyType {PREDICTIVE} and a PredictiveScalingPolicyConfiguration require each other, and allow no \
+             other configuration."
+        ))),
+        ("" | TARGET_TRACKING, Some(tracking), None, None) => {
             self::tracking(tracking, target, view).map(Rule::Track)
         }
-        ("" | STEP_SCALING, None, Some(given)) => steps(given).map(Rule::Step),
+        ("" | STEP_SCALING, None, Some(given), None) => steps(given).map(Rule::Step),
         (TARGET_TRACKING | STEP_SCALING | "", ..) => Err(invalid(format!(
             "A {TARGET_TRACKING} policy requires a TargetTrackingScalingPolicyConfiguration, and a {STEP_SCALING} policy \
              a StepScalingPolicyConfiguration."
         ))),
-        (other, ..) => {
-            Err(invalid(format!("PolicyType must be {TARGET_TRACKING} or {STEP_SCALING}, not {other:?}.")))
-        }
+        (other, ..) => Err(invalid(format!(
+            "PolicyType must be {TARGET_TRACKING}, {STEP_SCALING} or {PREDICTIVE}, not {other:?}."
+        ))),
     }
 }
 
@@ -135,9 +149,6 @@ pub(crate) fn steps(given: &pb::StepScalingPolicyConfiguration) -> Result<StepSc
         .map_err(|error| invalid(error.to_string()))?;
     let least = u32::try_from(given.min_adjustment_magnitude());
     let least = least.map_err(|_| invalid("MinAdjustmentMagnitude can not be negative."))?;
-    if least > 0 && adjustment != Adjustment::Percent {
-        return Err(invalid("MinAdjustmentMagnitude requires the AdjustmentType PercentChangeInCapacity."));
-    }
     let cooldown = cooldown("Cooldown", given.cooldown)?;
     Ok(StepScaling { adjustment, steps, least, cooldown, aggregation })
 }

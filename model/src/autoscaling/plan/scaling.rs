@@ -224,7 +224,7 @@ impl Scaler<'_> {
                 let wanted = steps.apply(desired, 0.0);
                 Some(if self.is_cooling_down(policy, wanted) { desired } else { wanted })
             }
-            Rule::Track(_) => None,
+            Rule::Track(_) | Rule::Predictive => None,
         }
     }
 

@@ -93,16 +93,25 @@ fn with_defaults(
     group: &Group,
 ) -> Result<pb::RefreshPreferences, ApiError> {
     let rejected = [
-        ("CheckpointPercentages", given.checkpoint_percentages.iter().any(|percent| *percent != 100)),
+        // Earlier checkpoints are only pauses, but the last one limits how many machines are replaced.
+        (
+            "CheckpointPercentages with a last value other than 100",
+            given.checkpoint_percentages.last().is_some_and(|percent| *percent != 100),
+        ),
         ("AutoRollback", given.auto_rollback()),
         ("AlarmSpecification", given.alarm_specification.as_ref().is_some_and(|it| !it.alarms.is_empty())),
-        ("BakeTime", given.bake_time() != 0),
     ];
     if let Some((field, _)) = rejected.into_iter().find(|(_, is_used)| *is_used) {
         return Err(unsupported(format_args!("The preference {field}")));
     }
     number("CheckpointDelay", given.checkpoint_delay(), 0..=172_800)?;
-    given.checkpoint_percentages.truncate(1);
+    number("BakeTime", given.bake_time(), 0..=172_800)?;
+    given.checkpoint_percentages.dedup();
+    if !given.checkpoint_percentages.is_sorted()
+        || given.checkpoint_percentages.iter().any(|percent| *percent < 1)
+    {
+        return Err(ApiError::invalid("CheckpointPercentages must be from 1 to 100, in ascending order."));
+    }
     let protected = given.scale_in_protected_instances.get_or_insert_with(|| "Wait".to_owned());
     one_of("ScaleInProtectedInstances", protected, &["Refresh", "Ignore", "Wait"])?;
     let standby = given.standby_instances.get_or_insert_with(|| "Wait".to_owned());

@@ -19,6 +19,8 @@ const CLEAR: i32 = -1;
 
 const HEALTH_CHECKS: [&str; 4] = ["EC2", "EBS", "ELB", "VPC_LATTICE"];
 const PROTECTIONS: [&str; 3] = ["none", "prevent-force-deletion", "prevent-all-deletion"];
+const RESERVATIONS: [&str; 4] =
+    ["default", "none", "capacity-reservations-first", "capacity-reservations-only"];
 const TERMINATION_POLICIES: [(&str, Option<TerminationPolicy>); 7] = [
     ("Default", None),
     ("OldestInstance", Some(TerminationPolicy::Oldest)),
@@ -143,6 +145,11 @@ fn change_choices(
         .is_some_and(|it| !matches!(it.capacity_distribution_strategy(), "" | "balanced-best-effort"))
     {
         return Err(unsupported("A CapacityDistributionStrategy other than balanced-best-effort"));
+    }
+    if let Some(reservation) = &request.capacity_reservation_specification {
+        let preference = reservation.capacity_reservation_preference.as_deref().unwrap_or("default");
+        one_of("CapacityReservationPreference", preference, &RESERVATIONS)?;
+        spec.capacity_reservation_specification = Some(reservation.clone());
     }
     if let Some(role) = &request.service_linked_role_arn {
         spec.service_linked_role_arn = given(role);

@@ -14,6 +14,7 @@ pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>
         load_balancers: then.load_balancers,
         service_registries: then.service_registries,
         service_connect_configuration: then.service_connect_configuration,
+        monitoring: then.monitoring,
         platform_version: then.platform_version,
         platform_family: then.platform_family,
         volume_configurations: then.volume_configurations,

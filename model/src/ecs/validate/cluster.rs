@@ -192,7 +192,10 @@ fn configuration(
     configuration: Option<&pb::ClusterConfiguration>,
 ) -> Result<Option<pb::ClusterConfiguration>, ApiError> {
     let Some(given) = configuration else { return Ok(None) };
-    if given.managed_storage_configuration.is_some() {
+    let storage = given.managed_storage_configuration.as_ref();
+    if storage.is_some_and(|it| {
+        !it.kms_key_id().is_empty() || !it.fargate_ephemeral_storage_kms_key_id().is_empty()
+    }) {
         return Err(unsupported("managedStorageConfiguration"));
     }
     let Some(execute) = &given.execute_command_configuration else { return Ok(Some(given.clone())) };

@@ -30,6 +30,7 @@ mod deployment;
 mod hook;
 pub mod lifetime;
 pub(super) mod load_balancer;
+mod monitoring;
 mod rebalancing;
 pub(super) mod registry;
 mod strategy;

@@ -159,7 +159,7 @@ fn a_service_registry_must_exist_and_match_the_task_definition() {
     let rows = [
         (json!({"registryArn": "arn:x"}), refused("The service registry arn:x does not exist.")),
         (
-            json!({"containerName": "web"}),
+            json!({"containerPort": 8080}),
             refused("containerName and containerPort of a service registry must be specified together."),
         ),
         (

@@ -18,7 +18,7 @@ const TEMPLATE_COUNT: &str = "_DesiredCount";
 /// The properties whose change starts a deployment.
 const DEPLOYMENT_PROPERTIES: &str = "CapacityProviderStrategy ForceNewDeployment GatewayConnectors LoadBalancers \
     NetworkConfiguration PlatformVersion ServiceConnectConfiguration ServiceRegistries TaskDefinition \
-    VolumeConfigurations";
+    VolumeConfigurations Monitoring";
 
 const FIND: Find = Find::ByName(Read::Select(
     Call("DescribeServices", |r| json!({"cluster": r["Cluster"], "services": [r.name()]})),
@@ -46,6 +46,9 @@ pub(super) const SERVICE: Spec = Spec {
         PropagateTags ServiceConnectConfiguration ServiceRegistries Tags TaskDefinition VolumeConfigurations",
     immutable: "Cluster DeploymentController LaunchType SchedulingStrategy",
     no_effect: "Role",
+    note: |properties| {
+        properties.get("Monitoring").map(|_| "Monitoring has no effect: metrics have one value a minute.")
+    },
     updates_in_place: |property, old, new| match property {
         // Removing `LaunchType` needs no replacement: a capacity provider strategy takes over.
         "LaunchType" => new.is_null(),
@@ -83,7 +86,7 @@ const UPDATE: Call = Call("UpdateService", |r| {
         "gatewayConnectors": list("GatewayConnectors"),
         "healthCheckGracePeriodSeconds": r.changed("HealthCheckGracePeriodSeconds", 0),
         "loadBalancers": list("LoadBalancers"),
-        "monitoring": r.changed("Monitoring", Value::Null),
+        "monitoring": r.changed("Monitoring", json!({})),
         "networkConfiguration": r.changed("NetworkConfiguration", json!({})),
         "placementConstraints": list("PlacementConstraints"),
         "placementStrategy": list("PlacementStrategies"),

@@ -70,6 +70,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         created_by: text(&service.created_by),
         tags: shown.filter(spec.tags.clone()),
         service_connect_configuration: None,
+        monitoring: None,
         volume_configurations: Vec::new(),
         ..spec
     }

@@ -135,6 +135,7 @@ pub(crate) fn revision(
         service_registries: spec.service_registries,
         network_configuration: spec.network_configuration,
         service_connect_configuration: spec.service_connect_configuration,
+        monitoring: spec.monitoring,
         volume_configurations: spec.volume_configurations,
         container_images: containers.into_iter().map(image).collect(),
         guard_duty_enabled: Some(berth_model::guardduty::view::is_monitored(view, &key.cluster)),

@@ -382,10 +382,10 @@ fn invalid_policies_and_actions_are_rejected() {
     let policies = [
         (predefined("ASGAverageNetworkIn"), "PredefinedMetricType"),
         (tracking(Default::default()), "either"),
-        (pb::PutScalingPolicyRequest { policy_type: text("PredictiveScaling"), ..simple(1) }, "PolicyType"),
+        (pb::PutScalingPolicyRequest { policy_type: text("Other"), ..simple(1) }, "PolicyType"),
         (pb::PutScalingPolicyRequest { scaling_adjustment: None, ..simple(1) }, "ScalingAdjustment"),
         (pb::PutScalingPolicyRequest { adjustment_type: text("ExactCapacity"), ..simple(-1) }, "negative"),
-        (pb::PutScalingPolicyRequest { cooldown: Some(60), ..stepwise() }, "Cooldown for StepScaling"),
+        (pb::PutScalingPolicyRequest { cooldown: Some(-1), ..stepwise() }, "Cooldown"),
         (pb::PutScalingPolicyRequest { step_adjustments: Vec::new(), ..stepwise() }, "at least one"),
     ];
     for (request, expected) in policies {

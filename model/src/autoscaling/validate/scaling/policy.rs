@@ -8,6 +8,7 @@ use berth_proto::autoscaling::v1 as application;
 use super::{check_name, listed, log_command, page_key};
 use crate::application_autoscaling::step::StepScaling;
 use crate::application_autoscaling::validate::policy as shared;
+use crate::application_autoscaling::validate::predictive::{self, PREDICTIVE};
 use crate::application_autoscaling::{Metric, TargetTracking};
 use crate::autoscaling::plan::scaling::Scaler;
 use crate::autoscaling::scaling::{
@@ -58,6 +59,7 @@ pub fn put(
             .or_else(|| (kind == STEP).then(|| "Average".to_owned())),
         estimated_instance_warmup: request.estimated_instance_warmup,
         target_tracking_configuration: request.target_tracking_configuration.clone(),
+        predictive_scaling_configuration: request.predictive_scaling_configuration.clone(),
         enabled: request.enabled.or(Some(true)),
         ..pb::ScalingPolicy::default()
     };
@@ -119,6 +121,7 @@ pub fn execute(request: &pb::ExecutePolicyRequest, view: &State, admission: &Adm
             return Err(unsupported(format_args!("MetricValue or BreachThreshold for {SIMPLE}")));
         }
         (Rule::Track(_), ..) => return Err(unsupported(format_args!("ExecutePolicy for {TRACKING}"))),
+        (Rule::Predictive, ..) => return Err(unsupported(format_args!("ExecutePolicy for {PREDICTIVE}"))),
     };
     Ok(((), scaler.scale(name, wanted, "A user request").map(log_command)))
 }
@@ -180,10 +183,13 @@ fn named<'a>(
 }
 
 fn rule(kind: &str, request: &pb::PutScalingPolicyRequest) -> Result<Rule, ApiError> {
-    one_of("PolicyType", kind, &[SIMPLE, STEP, TRACKING])?;
+    one_of("PolicyType", kind, &[SIMPLE, STEP, TRACKING, PREDICTIVE])?;
     let misplaced = [
         ("ScalingAdjustment", request.scaling_adjustment.is_some_and(|value| value != 0) && kind != SIMPLE),
-        ("Cooldown", request.cooldown() != 0 && kind != SIMPLE),
+        (
+            "PredictiveScalingConfiguration",
+            request.predictive_scaling_configuration.is_some() && kind != PREDICTIVE,
+        ),
         ("StepAdjustments", !request.step_adjustments.is_empty() && kind != STEP),
         ("TargetTrackingConfiguration", request.target_tracking_configuration.is_some() && kind != TRACKING),
     ];
@@ -197,6 +203,13 @@ fn rule(kind: &str, request: &pb::PutScalingPolicyRequest) -> Result<Rule, ApiEr
             let scaling_adjustment = Some(required("ScalingAdjustment", request.scaling_adjustment)?);
             let step = application::StepAdjustment { scaling_adjustment, ..Default::default() };
             steps(request, vec![step]).map(Rule::Simple)
+        }
+        PREDICTIVE => {
+            let given = required(
+                "PredictiveScalingConfiguration",
+                request.predictive_scaling_configuration.as_ref(),
+            )?;
+            predictive::check(given).map(|()| Rule::Predictive).map_err(ApiError::invalid)
         }
         STEP => steps(request, request.step_adjustments.clone()).map(Rule::Step),
         _ => {

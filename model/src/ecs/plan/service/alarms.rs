@@ -26,6 +26,8 @@ pub(super) enum Verdict {
     Firing(String),
     /// The named alarm was already firing when the deployment began, so all alarms are ignored.
     Ignored(String),
+    /// No alarm is firing, but the named one does not exist.
+    Missing(String),
 }
 
 // === impl Planner ===
@@ -44,7 +46,12 @@ impl Planner<'_, '_> {
             return Verdict::Ignored(before.name.clone());
         }
         let rings = self.watched().find(|alarm| alarm.standing.state == AlarmState::Alarm);
-        rings.map_or(Verdict::Clear, |alarm| Verdict::Firing(alarm.name.clone()))
+        if let Some(alarm) = rings {
+            return Verdict::Firing(alarm.name.clone());
+        }
+        let mut names = self.service.settings.alarms.iter().flat_map(|alarms| &alarms.names);
+        let missing = names.find(|name| self.view.cloudwatch().alarm(name).is_none());
+        missing.cloned().map_or(Verdict::Clear, Verdict::Missing)
     }
 
     /// Returns the end of the alarm bake time. An otherwise finished deployment waits until then, so that its alarms

@@ -64,6 +64,14 @@ pub(super) fn alarms_ignored(service: &Service, deployment: DeploymentId, alarm:
     )
 }
 
+/// Returns the service event for a deployment alarm that does not exist.
+pub(super) fn alarm_missing(service: &Service, deployment: DeploymentId, alarm: &str) -> String {
+    let name = &service.key.name;
+    format!(
+        "(service {name}) (deployment {deployment}) cannot watch the alarm {alarm:.255}: it does not exist."
+    )
+}
+
 /// Returns the reason given when a deployment cannot start because a listener rule already splits traffic between both
 /// target groups.
 pub(super) fn traffic_already_split(rule: &str, [one, other]: [&str; 2], share: u32) -> String {

@@ -116,20 +116,19 @@ impl Planner<'_, '_> {
             }
             None => {}
         }
-        match self.alarms() {
+        let warning = match self.alarms() {
             Verdict::Firing(alarm) => {
                 let goes_back = self.service.settings.alarms.as_ref().is_some_and(|alarms| alarms.rollback);
                 return self.fail_deployment(&events::alarm(&alarm), goes_back);
             }
-            Verdict::Ignored(alarm) => {
-                let text = events::alarms_ignored(self.service, self.target.id, &alarm);
-                if events::is_new(self.service, self.target, self.now, &text) {
-                    let advance = AdvanceService { events: vec![text.into()], ..advance(self.service) };
-                    self.plan.commands.push(Command::AdvanceService(advance));
-                    return true;
-                }
-            }
-            Verdict::Clear => {}
+            Verdict::Ignored(alarm) => Some(events::alarms_ignored(self.service, self.target.id, &alarm)),
+            Verdict::Missing(alarm) => Some(events::alarm_missing(self.service, self.target.id, &alarm)),
+            Verdict::Clear => None,
+        };
+        if let Some(text) = warning.filter(|text| events::is_new(self.service, self.target, self.now, text)) {
+            let advance = AdvanceService { events: vec![text.into()], ..advance(self.service) };
+            self.plan.commands.push(Command::AdvanceService(advance));
+            return true;
         }
         if let Some(breaker) = self.service.settings.breaker {
             let threshold = breaker.threshold.of(self.service.desired_count);

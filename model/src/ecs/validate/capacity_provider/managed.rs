@@ -166,6 +166,14 @@ fn checked(mut settings: pb::ManagedInstancesProvider) -> Result<pb::ManagedInst
     member::<pb::ManagedInstancesMonitoringOptions>("monitoring", template.monitoring)?;
     member::<pb::CapacityOptionType>("capacityOptionType", template.capacity_option_type)?;
     template.capacity_option_type.get_or_insert(pb::CapacityOptionType::OnDemand as i32);
+    if let Some(storage) = &template.storage_configuration {
+        if [storage.iops, storage.throughput_mibps].into_iter().flatten().any(|value| value < 1) {
+            return Err(ApiError::invalid("iops and throughputMiBps must be at least 1."));
+        }
+        if !matches!(storage.volume_type(), "" | "gp2" | "gp3" | "io1" | "io2" | "sc1" | "st1" | "standard") {
+            return Err(ApiError::invalid("volumeType must be an EBS volume type, such as gp3."));
+        }
+    }
     if template.fips_enabled() {
         return Err(unsupported("fipsEnabled"));
     }

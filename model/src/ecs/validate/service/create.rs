@@ -186,7 +186,6 @@ fn extras(request: &pb::CreateServiceRequest) -> Extras<'_> {
         scheduling: request.scheduling_strategy,
         controller: request.deployment_controller.as_ref(),
         lattice: &request.vpc_lattice_configurations,
-        monitoring: request.monitoring.as_ref(),
         grace_period_seconds: request.health_check_grace_period_seconds,
     }
 }
@@ -275,6 +274,7 @@ fn build(
         network_configuration: launch::echo(request.network_configuration.as_ref()),
         load_balancers: request.load_balancers.clone(),
         service_registries: request.service_registries.clone(),
+        monitoring: super::monitoring::parse(request.monitoring.as_ref())?,
         role_arn: role_arn(request.role(), &admission.installation)?,
         service_connect_configuration: connected,
         restart_policy: restart_policy(request.restart_policy, !is_daemon && controller == Controller::Ecs)?,

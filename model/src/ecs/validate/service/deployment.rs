@@ -48,7 +48,7 @@ pub(super) fn parse(
             echo.early_success_criteria = Some(*early);
         }
         if let Some(alarms) = &given.alarms {
-            settings.alarms = parse_alarms(alarms, view)?;
+            settings.alarms = parse_alarms(alarms)?;
             echo.alarms = Some(alarms.clone());
         }
         settings.hooks = hook::parse(&given.lifecycle_hooks, settings.shifting.is_some(), view)?;
@@ -104,15 +104,14 @@ fn parse_breaker(given: &pb::DeploymentCircuitBreaker) -> Result<Option<CircuitB
     Ok(given.enable().then_some(breaker))
 }
 
-fn parse_alarms(given: &pb::DeploymentAlarms, view: &State) -> Result<Option<Alarms>, ApiError> {
+/// The alarms need not exist yet: one on the service's own metrics is created after it. Source: CDK,
+/// `DeploymentAlarmOptions`.
+fn parse_alarms(given: &pb::DeploymentAlarms) -> Result<Option<Alarms>, ApiError> {
     if !given.enable() {
         return Ok(None);
     }
     if given.alarm_names.is_empty() {
         return Err(ApiError::invalid("alarmNames of alarms cannot be empty when they are enabled."));
-    }
-    if let Some(lost) = given.alarm_names.iter().find(|name| view.cloudwatch().alarm(name).is_none()) {
-        return Err(ApiError::invalid(format!("The alarm {lost} in alarms does not exist.")));
     }
     Ok(Some(Alarms { names: given.alarm_names.clone(), rollback: given.rollback() }))
 }

@@ -50,7 +50,9 @@ fn check_one(given: &pb::ServiceRegistry, definition: &TaskDefinition, view: &St
     let message = &definition.definition;
     let has_address = message.network_mode() == pb::NetworkMode::Awsvpc;
     let (container, container_port) = (given.container_name(), given.container_port());
-    if container.is_empty() != (container_port == 0) {
+    // A name without a port is checked below: only SRV records and the modes bridge and host need the pair. Source: ECS
+    // API, `ServiceRegistry`.
+    if container.is_empty() && container_port != 0 {
         return refuse(
             "containerName and containerPort of a service registry must be specified together.".to_owned(),
         );

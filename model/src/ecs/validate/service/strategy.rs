@@ -13,7 +13,6 @@ use crate::ecs::service::shifting::{ShiftStrategy, Steps};
 use crate::elbv2::validate::target_group;
 use crate::elbv2::view::weight;
 use crate::state::State;
-use crate::validate::unsupported;
 
 /// The minimum step percentage, default step percentage and default bake time in minutes, for linear and canary
 /// deployments. Source: ECS API, `LinearConfiguration` and `CanaryConfiguration`.
@@ -33,6 +32,7 @@ pub(super) fn parse(
     }
     let strategy = shown.strategy();
     let (is_linear, is_canary) = (strategy == Strategy::Linear, strategy == Strategy::Canary);
+    // Source: ECS API, `DeploymentConfiguration`: each is "only valid" with its strategy.
     for (is_given, fits, what) in [
         (given.linear_configuration.is_some(), is_linear, "linearConfiguration requires the strategy LINEAR"),
         (given.canary_configuration.is_some(), is_canary, "canaryConfiguration requires the strategy CANARY"),
@@ -42,11 +42,9 @@ pub(super) fn parse(
         }
     }
     if matches!(strategy, Strategy::Rolling | Strategy::Unspecified) {
-        if given.bake_time_in_minutes() != 0 {
-            return Err(unsupported("bakeTimeInMinutes with the strategy ROLLING"));
-        }
         (shown.linear_configuration, shown.canary_configuration) = (None, None);
-        shown.bake_time_in_minutes = Some(0);
+        // It has no effect here: a rolling deployment keeps no old tasks to return to.
+        shown.bake_time_in_minutes = Some(minutes("bakeTimeInMinutes", given.bake_time_in_minutes, 0)?);
         return Ok(None);
     }
     if given.early_success_criteria.is_some_and(|early| early.enable()) {
@@ -127,14 +125,10 @@ pub(super) fn check(spec: &pb::Service, settings: &DeploymentSettings, view: &St
             "The strategy {strategy} is only supported for REPLICA services."
         )));
     }
-    let connected = spec.service_connect_configuration.as_ref().filter(|connect| connect.enabled());
-    let has_names = connected.is_some_and(|connect| !connect.services.is_empty());
-    if (spec.load_balancers.is_empty() && !has_names)
-        || spec.load_balancers.iter().any(|balancer| balancer.advanced_configuration.is_none())
-    {
+    if spec.load_balancers.iter().any(|balancer| balancer.advanced_configuration.is_none()) {
         return Err(ApiError::invalid(format!(
-            "The strategy {strategy} needs loadBalancers, each with an advancedConfiguration that names \
-             alternateTargetGroupArn and productionListenerRule, or a Service Connect port."
+            "The strategy {strategy} needs an advancedConfiguration for each of the loadBalancers, with \
+             alternateTargetGroupArn and productionListenerRule."
         )));
     }
     Ok(())

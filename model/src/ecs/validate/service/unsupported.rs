@@ -12,7 +12,6 @@ pub(super) struct Extras<'a> {
     pub(super) scheduling: Option<i32>,
     pub(super) controller: Option<&'a pb::DeploymentController>,
     pub(super) lattice: &'a [pb::VpcLatticeConfiguration],
-    pub(super) monitoring: Option<&'a pb::MonitoringConfiguration>,
     pub(super) grace_period_seconds: Option<i32>,
 }
 
@@ -27,16 +26,10 @@ impl Extras<'_> {
         if self.grace_period_seconds.is_some_and(|seconds| seconds < 0) {
             return Err(ApiError::invalid("healthCheckGracePeriodSeconds must not be negative."));
         }
-        let requested = [
-            (!self.lattice.is_empty(), "A service with vpcLatticeConfigurations"),
-            (
-                self.monitoring.is_some_and(|monitoring| !monitoring.metric_configurations.is_empty()),
-                "A service with monitoring",
-            ),
-        ];
-        match requested.into_iter().find(|(requested, _)| *requested) {
-            Some((_, what)) => Err(unsupported(what)),
-            None => Ok(()),
+        if self.lattice.is_empty() {
+            Ok(())
+        } else {
+            Err(unsupported("A service with vpcLatticeConfigurations"))
         }
     }
 }

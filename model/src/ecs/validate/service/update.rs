@@ -32,7 +32,7 @@ use crate::volume;
 
 /// Validates UpdateService. A deployment starts if `forceNewDeployment` or `platformVersion` is set, or if the task
 /// definition, network configuration, volumes, `atMostOne`, capacity provider strategy, load balancers, service
-/// registries or Service Connect configuration change.
+/// registries, monitoring or Service Connect configuration change.
 pub fn update(
     request: &pb::UpdateServiceRequest,
     view: &State,
@@ -202,7 +202,6 @@ fn extras(request: &pb::UpdateServiceRequest) -> Extras<'_> {
         scheduling: None,
         controller: request.deployment_controller.as_ref(),
         lattice: items(request.vpc_lattice_configurations.as_ref(), |list| &list.items),
-        monitoring: request.monitoring.as_ref(),
         grace_period_seconds: request.health_check_grace_period_seconds,
     }
 }
@@ -260,6 +259,9 @@ fn spec(
     if request.restart_policy.is_some() {
         let is_supported = !service.is_daemon() && service.controller == Controller::Ecs;
         spec.restart_policy = restart_policy(request.restart_policy, is_supported)?;
+    }
+    if request.monitoring.is_some() {
+        spec.monitoring = super::monitoring::parse(request.monitoring.as_ref())?;
     }
     if request.enable_ecs_managed_tags.is_some() {
         spec.enable_ecs_managed_tags = request.enable_ecs_managed_tags;
@@ -321,6 +323,8 @@ fn starts_deployment(
         // `atMostOne` takes effect only when a task starts, so changing it needs new tasks.
         || spec.deployment_configuration.as_ref().is_some_and(|it| it.at_most_one() != service.settings.at_most_one)
         || spec.capacity_provider_strategy != service.spec.capacity_provider_strategy
+        // Only revisions show `monitoring`, so a change needs a new one.
+        || (spec.monitoring != service.spec.monitoring && !service.uses_codedeploy())
         || spec.load_balancers != service.spec.load_balancers
         || spec.service_registries != service.spec.service_registries
         || spec.service_connect_configuration != service.spec.service_connect_configuration

@@ -284,7 +284,10 @@ fn unsupported_features_are_rejected_only_when_enabled() {
             json!({"volumeConfigurations": [{"name": "v", "managedEBSVolume": {"snapshotId": "snap-1"}}]}),
             "A managedEBSVolume with a snapshotId",
         ),
-        (deployment(json!({"bakeTimeInMinutes": 1})), "bakeTimeInMinutes with the strategy ROLLING"),
+        (
+            json!({"vpcLatticeConfigurations": [{"portName": "web"}]}),
+            "A service with vpcLatticeConfigurations",
+        ),
     ];
     let texts: Vec<(Json, String)> = rows
         .into_iter()
@@ -292,11 +295,8 @@ fn unsupported_features_are_rejected_only_when_enabled() {
         .collect();
     check_create(texts.iter().map(|(change, text)| (change.clone(), text.as_str())).collect());
     check_create(vec![
-        (
-            deployment(json!({"strategy": "BLUE_GREEN"})),
-            "The strategy BLUE_GREEN needs loadBalancers, each with an advancedConfiguration that names \
-             alternateTargetGroupArn and productionListenerRule, or a Service Connect port.",
-        ),
+        (deployment(json!({"strategy": "BLUE_GREEN"})), "ok"),
+        (deployment(json!({"bakeTimeInMinutes": 1})), "ok"),
         (breaker(false), "ok"),
         (breaker(true), "ok"),
         (json!({"healthCheckGracePeriodSeconds": 1}), "ok"),

@@ -1,0 +1,40 @@
+//! Finds commands with the settings of cost and timing that level 23 added. They have no effect, but an older controller
+//! could not read them, or would drop them from its state.
+
+use crate::autoscaling::scaling;
+use crate::command::Command;
+use crate::{application_autoscaling, autoscaling};
+
+pub(super) const LEVEL: u32 = 23;
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other command has these settings")]
+pub(super) fn is_in(command: &Command) -> bool {
+    match command {
+        Command::CreateService(service) => service.spec.monitoring.is_some(),
+        Command::UpdateService(update) => update.spec.as_ref().is_some_and(|spec| spec.monitoring.is_some()),
+        Command::PutCapacityProvider(provider) => {
+            let managed = provider.spec.managed_instances_provider.as_ref();
+            managed
+                .and_then(|it| it.instance_launch_template.as_ref()?.storage_configuration.as_ref())
+                .is_some_and(|it| {
+                    it.volume_type.is_some() || it.iops.is_some() || it.throughput_mibps.is_some()
+                })
+        }
+        Command::Autoscaling(command) => is_in_target(command),
+        Command::Asg(command) => is_in_group(command),
+        _ => false,
+    }
+}
+
+fn is_in_target(command: &application_autoscaling::Command) -> bool {
+    let application_autoscaling::Command::PutTarget(target) = command else { return false };
+    target.policies.values().any(|policy| policy.rule == application_autoscaling::Rule::Predictive)
+}
+
+fn is_in_group(command: &autoscaling::Command) -> bool {
+    if let autoscaling::Command::Scaling(scaling::Command::SetPolicy { policy: Some(policy), .. }) = command {
+        return policy.rule == scaling::Rule::Predictive;
+    }
+    let autoscaling::Command::PutGroup(group) = command else { return false };
+    group.spec.warm_pool_configuration.is_some() || group.spec.capacity_reservation_specification.is_some()
+}
