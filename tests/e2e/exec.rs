@@ -218,7 +218,7 @@ async fn session_output_is_logged_as_the_cluster_configures() {
 }
 
 /// Runs `program` in a pseudo-terminal, and plays the scenario of `terminal.py` that `way` names.
-async fn run_in_pty(way: &str, program: &std::process::Command) {
+pub(super) async fn run_in_pty(way: &str, program: &std::process::Command) {
     let mut terminal = std::process::Command::new("python3");
     terminal.arg(TERMINAL).arg(way).arg(program.get_program()).args(program.get_args());
     for (name, value) in program.get_envs() {
@@ -324,7 +324,7 @@ async fn the_aws_cli_forwards_ports_with_its_own_plugin() {
 }
 
 /// Returns a command that runs the AWS CLI with its Session Manager plugin, as the fleet's administrator.
-fn aws_cli(fleet: &Fleet, python: &Path, plugin: &Path) -> std::process::Command {
+pub(super) fn aws_cli(fleet: &Fleet, python: &Path, plugin: &Path) -> std::process::Command {
     let mut aws = std::process::Command::new(python.with_file_name("aws"));
     let path = std::env::var("PATH").unwrap_or_default();
     aws.env("PATH", format!("{}:{path}", plugin.display()))

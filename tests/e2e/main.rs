@@ -63,6 +63,7 @@ mod rotation;
 mod scale;
 mod scaling;
 mod scheduling;
+mod sensor;
 mod shared_resources;
 mod shop;
 mod sleeping;

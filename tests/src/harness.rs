@@ -18,6 +18,7 @@ pub mod http;
 pub mod identity_provider;
 pub mod log_scan;
 pub mod machines;
+pub mod monitoring;
 pub mod oci;
 pub mod package;
 pub mod port;

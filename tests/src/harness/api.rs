@@ -79,6 +79,7 @@ pub struct Api {
     pub discovery_services: Box<discovery::services_client::ServicesClient<SignedChannel>>,
     /// The client for Cloud Map instances.
     pub discovery_instances: Box<discovery::instances_client::InstancesClient<SignedChannel>>,
+    pub tags: Box<ecs::tags_client::TagsClient<SignedChannel>>,
     pub tasks: TasksClient<SignedChannel>,
     pub instances: ContainerInstancesClient<SignedChannel>,
     pub metrics: MetricsClient<SignedChannel>,
@@ -118,6 +119,7 @@ impl Api {
             task_definitions: TaskDefinitionsClient::with_interceptor(channel.clone(), signer.clone()),
             services: ServicesClient::with_interceptor(channel.clone(), signer.clone()),
             service_deployments: ServiceDeploymentsClient::with_interceptor(channel.clone(), signer.clone()),
+            tags: Box::new(ecs::tags_client::TagsClient::with_interceptor(channel.clone(), signer.clone())),
             task_sets: TaskSetsClient::with_interceptor(channel.clone(), signer.clone()),
             capacity_providers: CapacityProvidersClient::with_interceptor(channel.clone(), signer.clone()),
             capacity: CapacityClient::with_interceptor(channel.clone(), signer.clone()),

@@ -33,6 +33,7 @@ pub struct Daemon {
     program: PathBuf,
     arguments: Vec<String>,
     variables: Vec<(String, String)>,
+    prefix: &'static [&'static str],
     is_frozen: bool,
     log: PathBuf,
     ready_file: PathBuf,
@@ -68,6 +69,7 @@ impl Daemon {
             program,
             arguments,
             variables: Vec::new(),
+            prefix: &[],
             is_frozen: false,
             log: dir.join("log"),
             ready_file: dir.join("ready.json"),
@@ -142,6 +144,11 @@ impl Daemon {
         values.skip(1).take(1).for_each(|old| value.clone_into(old));
     }
 
+    /// Sets a command that executes the program, such as `setpriv`. Takes effect at the next start.
+    pub fn set_prefix(&mut self, prefix: &'static [&'static str]) {
+        self.prefix = prefix;
+    }
+
     /// Starts the process, without waiting until it is ready.
     pub fn spawn(&mut self, namespaces: &Namespaces) -> Result<()> {
         self.spawn_with(namespaces, &[])
@@ -157,6 +164,7 @@ impl Daemon {
             super::timing::prepare_controller(&mut command);
         }
         command
+            .args(self.prefix)
             .arg(&self.program)
             .args(&self.arguments)
             .args(flags)
