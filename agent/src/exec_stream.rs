@@ -152,7 +152,8 @@ impl ExecStreams {
         let caller = Caller { principal: request.principal.clone(), session_id: request.request_id.clone() };
         match target {
             Some(Target::Command(wanted)) => {
-                command::run(wanted, caller, runtime, id, inputs, output_sender).await
+                let wanted = wire::ExtendedCommand { command: Some(wanted.clone()), ..Default::default() };
+                command::run_extended(&wanted, caller, runtime, id, inputs, output_sender).await
             }
             Some(Target::ExtendedCommand(wanted)) => {
                 command::run_extended(wanted, caller, runtime, id, inputs, output_sender).await

@@ -15,20 +15,19 @@ use crate::runtime::Runtime;
 use crate::runtime::access::{self, AttachedExec, ExecOptions, TerminalSize};
 use crate::runtime::observer::Caller;
 
-/// Runs a command until it exits. If the client disconnects first, the command is terminated.
+/// Runs a command of Berth's own until it exits. If the client disconnects first, the command is terminated.
 pub(super) async fn run(
     wanted: &wire::Command,
-    caller: Caller,
     runtime: &dyn Runtime,
     runtime_id: &str,
     inputs: &mut Inputs,
     output_sender: &OutputSender,
 ) -> StreamResult {
     let wanted = wire::ExtendedCommand { command: Some(wanted.clone()), ..Default::default() };
-    run_extended(&wanted, caller, runtime, runtime_id, inputs, output_sender).await
+    run_extended(&wanted, Caller::default(), runtime, runtime_id, inputs, output_sender).await
 }
 
-/// Like [`run`], with further settings.
+/// Like [`run`], for a caller and with further settings.
 pub(super) async fn run_extended(
     wanted: &wire::ExtendedCommand,
     caller: Caller,

@@ -128,6 +128,7 @@ impl Sensor {
         };
         let namespace = std::fs::metadata("/proc/self/ns/pid")?.ino();
         maps.numbers.set(AGENT_PID_NAMESPACE, namespace, 0).map_err(Box::new)?;
+        #[expect(deprecated, reason = "the replacement is unsafe, and the ring owns its descriptor for life")]
         let ring = AsyncFd::with_interest(take(&mut object, "events")?, Interest::READABLE)?;
         Ok((Self { _programs: object, ring }, maps))
     }
