@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
-use berth_model::ec2::ipv6::{address, embedded, host_address};
+use berth_model::ec2::ipv6::{HOSTS, address, embedded, host_address};
 use berth_model::ec2::network::Block;
 use berth_model::ec2::security_group::Ipv6Block;
+use berth_model::servicediscovery::connect_network;
 use berth_proto::agent::v1 as wire;
 
 use super::filter::TABLE;
@@ -21,6 +22,9 @@ use super::{Failure, Member, Network, State};
 pub(super) mod routes;
 pub(super) mod sysctl;
 
+/// The address at which tasks reach the load balancers of their own host's proxy.
+pub(super) const PROXY: Ipv6Addr = address(HOSTS, connect_network::PROXY);
+
 /// The IPv6 parts of the region's VPC configuration.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Layout {
@@ -28,6 +32,8 @@ pub(super) struct Layout {
     pub(super) subnets: BTreeMap<String, Subnet>,
     /// The addresses of tasks, each with its host's block unless that contains the task's IPv4 address.
     pub(super) tasks: BTreeMap<Ipv6Addr, Option<Block>>,
+    /// The listeners of dual-stack load balancers, each with its parsed address.
+    pub(super) listeners: Vec<(Ipv6Addr, wire::VpcListener)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -53,7 +59,9 @@ impl Layout {
             Some((it.subnet_id.clone(), subnet))
         };
         let task = |it: &wire::VpcTask| Some((it.ipv6_address.parse().ok()?, it.via_block.parse().ok()));
+        let listeners = message.vpcs.iter().flat_map(|layout| &layout.ipv6_listeners);
         Self {
+            listeners: listeners.filter_map(|it| Some((it.address.parse().ok()?, it.clone()))).collect(),
             subnets: message.vpcs.iter().flat_map(|layout| &layout.subnets).filter_map(subnet).collect(),
             tasks: message.vpc_tasks.iter().filter_map(task).collect(),
         }

@@ -24,8 +24,8 @@ pub fn vpc_block(random: u64) -> Ipv6Block {
 }
 
 /// Returns the address in `block` that belongs to an IPv4 address.
-pub fn address(block: Ipv6Block, ipv4: Ipv4Addr) -> Ipv6Addr {
-    Ipv6Addr::from_bits(block.first().to_bits() | u128::from(ipv4.to_bits()))
+pub const fn address(block: Ipv6Block, ipv4: Ipv4Addr) -> Ipv6Addr {
+    Ipv6Addr::from_bits(block.first().to_bits() | ipv4.to_ipv6_compatible().to_bits())
 }
 
 /// Returns the address of the host that has this block of the task network.

@@ -180,7 +180,13 @@ fn rule(message: &agent::SecurityGroupRule, view: &State) -> Result<Rule, ApiErr
     })?;
     let peer = match (message.cidr.as_str(), message.group_id.as_str()) {
         ("", "") => return Err(ApiError::invalid("A rule needs a CIDR block or a security group.")),
-        (cidr, "") => permission::addresses(cidr)?,
+        (cidr, "") => match permission::addresses(cidr)? {
+            // Host bits are more likely a typing error than a wish to admit the whole block.
+            Peer::Addresses(block) if cidr.parse() != Ok(block) => {
+                return Err(ApiError::invalid(format!("CIDR block {cidr} is malformed")));
+            }
+            peer @ (Peer::Addresses(_) | Peer::Ipv6(_) | Peer::Group(_) | Peer::PrefixList(_)) => peer,
+        },
         ("", group) => Peer::Group(find_group(group, view)?.id.clone()),
         _ => return Err(ApiError::invalid("A rule can have a CIDR block or a security group, not both.")),
     };

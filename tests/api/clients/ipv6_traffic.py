@@ -1,5 +1,6 @@
 """Real containers in dual-stack subnets on two hosts. Only the first host has IPv6, from router advertisements of the switch."""
 
+import errno
 import ipaddress
 import itertools
 import json
@@ -13,6 +14,7 @@ from namespaces import Namespace, pid_of
 ecs, ec2, elb = map(client, ["ecs", "ec2", "elbv2"])
 # The switch has the first two, and the first host the others.
 PUBLIC, PRIVATE, HOST, HOST_LINK_LOCAL = "2001:db8::1", "fd59::1", "2001:db8::2", "fe80::59"
+PROXY = "fdbe:27be::169.254.176.0"
 ports = itertools.count(10_000)
 
 
@@ -142,7 +144,7 @@ assert plain.address is None and near.ipv6_state() == before[0]
 assert not near.run(f"ip -6 address show {plain.link}"), "no link-local address leads to the host"
 
 balancing = shop.group("balancer", rule("tcp", 81, "::/0"))
-balancer = elb.create_load_balancer(Name="shop", Scheme="internal", Subnets=[shop.subnets[2]], SecurityGroups=[balancing])
+balancer = elb.create_load_balancer(Name="shop", Scheme="internal", IpAddressType="dualstack", Subnets=[shop.subnets[2]], SecurityGroups=[balancing])
 action = {"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "200", "ContentType": "text/plain"}}
 elb.create_listener(LoadBalancerArn=balancer["LoadBalancers"][0]["LoadBalancerArn"], Protocol="HTTP", Port=81, DefaultActions=[action])
 sources = {1: shop.open, 2: shop.blocks[1], 3: balancing, 4: shop.blocks[2]}
@@ -179,6 +181,7 @@ ALLOWED = {
     "a load balancer's group and subnet admit proxies": lambda: all(arrives(host, picky, port) for host in (near, far) for port in (3, 4)),
     "the way out is masqueraded": lambda: arrives(public, switch, to=PUBLIC) == HOST and transfers(fargate, switch, PUBLIC),
     "private networks and the own host": lambda: arrives(public, switch, 81, PRIVATE) and arrives(public, near, 81, HOST),
+    "the VPC's load balancer, without a route": lambda: arrives(closed, near, 81, PROXY) and arrives(fargate, near, 81, PROXY),
     "the same from another VPC": lambda: arrives(twin1, switch, to=PRIVATE) and arrives(twin1, near, to=HOST),
 }
 for what, check in ALLOWED.items():
@@ -202,8 +205,9 @@ BLOCKED = {
     "no route, to the own host": lambda: arrives(closed, near, to=HOST),
     "another VPC": lambda: arrives(twin1, public),
     "another VPC on another host": lambda: arrives(public, twin2),
-    "another VPC's internal load balancer": lambda: arrives(twin1, near, 81, HOST),
+    "another VPC's internal load balancer": lambda: arrives(twin1, near, 81, HOST) or arrives(twin1, near, 81, PROXY),
     "the same on another machine": lambda: arrives(twin1, switch, 81, PRIVATE),
+    "another port of the proxy's address": lambda: arrives(public, near, to=PROXY),
     "a forged source": lambda: arrives(twin1, switch, to=PUBLIC, source=forged),
     "an outsider": lambda: arrives(switch, public, source=PUBLIC),
     "an outsider with an address of the VPC": lambda: arrives(switch, public, source=forged),
@@ -214,6 +218,9 @@ BLOCKED = {
 with ThreadPoolExecutor(len(BLOCKED)) as pool:
     passed = [what for what, did in zip(BLOCKED, pool.map(lambda check: check(), BLOCKED.values()), strict=True) if did]
 assert not passed, passed
+with closed.open(socket.SOCK_STREAM) as attempt:
+    attempt.settimeout(60)
+    assert attempt.connect_ex((PUBLIC, 80)) == errno.ECONNREFUSED, "the client need not wait before it tries IPv4"
 
 far.run("nft delete table ip6 berth")
 far.run("ip -6 route flush proto 190")

@@ -25,6 +25,8 @@ of_vpc = [{"Name": "vpc-id", "Values": [vpc]}]
 explicit = ec2.create_security_group(GroupName="explicit", Description="Only IPv4", VpcId=vpc)["GroupId"]
 ec2.revoke_security_group_egress(GroupId=explicit, IpPermissions=EVERYWHERE)
 ec2.authorize_security_group_egress(GroupId=explicit, IpPermissions=EVERYWHERE)
+[added] = ec2.authorize_security_group_ingress(GroupId=explicit, IpProtocol="-1", CidrIp="10.0.0.1/16")["SecurityGroupRules"]
+assert added["CidrIpv4"] == "10.0.0.0/16"
 association = ec2.associate_vpc_cidr_block(VpcId=vpc, AmazonProvidedIpv6CidrBlock=True)["Ipv6CidrBlockAssociation"]
 whole = association["Ipv6CidrBlock"]
 ec2.create_security_group(GroupName="later", Description="Both", VpcId=vpc)

@@ -8,19 +8,20 @@ use std::fmt::Write as _;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use berth_model::ec2::ipv6::{HOSTS, RANGE, embedded, host_address};
-use berth_model::servicediscovery::connect_network;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::vpc_listener::Scope;
 
 use super::isolation::{braced, write_chain};
 use super::{EGRESS, Entry, Filter, INGRESS, TABLE, named_group, set_name, traffic, write_set};
 use crate::network::fleet::{Fleet, Remote, Rule};
-use crate::network::ipv6::Subnet;
+use crate::network::ipv6::{PROXY, Subnet};
 use crate::network::link::{OVERLAY, TUNNEL, TaskLink};
-use crate::network::vpc::Listener;
 
 /// Matches for this host and for unique local addresses, where private networks and the metadata services of clouds are.
-const PRIVATE: [&str; 2] = ["fib daddr type local", "ip6 daddr fc00::/7"];
+const PRIVATE: [&str; 2] = ["fib daddr type { local, anycast }", "ip6 daddr fc00::/7"];
+const TRANSPORT: &str = "meta l4proto { tcp, udp }";
+/// Answers with an error, so that a client that also knows an IPv4 address tries it at once.
+const REFUSE: &str = "goto refuse";
 
 /// What the IPv6 rules need besides the rest of the filter. Empty if no task of this host has an IPv6 address.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,8 +31,7 @@ pub(super) struct Inputs {
     subnets: BTreeMap<String, Subnet>,
     /// The addresses of all known tasks and hosts.
     known: BTreeSet<Ipv6Addr>,
-    /// The listeners of internal load balancers.
-    internal: Vec<Listener>,
+    listeners: Vec<(Ipv6Addr, wire::VpcListener)>,
 }
 
 // === impl Inputs ===
@@ -51,12 +51,7 @@ impl Inputs {
         let hosts = fleet.peers.iter().map(|peer| peer.block).chain(fleet.block).map(host_address);
         let own = tasks.values().map(|(address, _)| *address);
         let known = hosts.chain(own).chain(layout.tasks.keys().copied()).collect();
-        let is_internal = |it: &&Listener| {
-            it.scope == Scope::Unspecified
-                && !it.address.is_some_and(|own| connect_network::RANGE.contains(own))
-        };
-        let internal = fleet.vpcs.listeners.iter().filter(is_internal).cloned().collect();
-        Self { tasks, subnets: layout.subnets.clone(), known, internal }
+        Self { tasks, subnets: layout.subnets.clone(), known, listeners: layout.listeners.clone() }
     }
 
     /// Returns the subnets of the VPC that `own` is in.
@@ -64,26 +59,38 @@ impl Inputs {
         self.subnets.values().filter(move |subnet| subnet.vpc_id == own.vpc_id)
     }
 
-    /// Returns the rules that drop what a task must not send, whatever its security groups allow.
+    /// Returns the rules that decide which of a task's connections go on to its security groups.
     fn outbound(&self, task: &Entry, subnet: &Subnet, vpc: &str) -> Vec<String> {
-        let outside = format!("ip6 daddr != {{ {vpc} }}");
-        // The route to a new task is about to arrive. Without an error, the sender tries again.
-        let mut rules = vec![format!("ip6 daddr {RANGE} ip6 daddr != @known drop")];
-        if !subnet.has_default_route {
-            rules.push(format!("{outside} drop"));
-            return rules;
+        let pass = format!("goto egress_{}", task.link);
+        let mut rules = vec![format!("ip6 daddr {{ {vpc} }} {pass}")];
+        let admits = |it: &wire::VpcListener| match it.scope() {
+            Scope::Unspecified => it.vpc_id == subnet.vpc_id,
+            Scope::Outside => subnet.has_default_route,
+            Scope::Hosts => true,
+        };
+        // Internal load balancers listen on the private addresses of all hosts, which are unknown here.
+        let places = [
+            (true, pass.as_str(), vec![format!("ip6 daddr {PROXY}")]),
+            (false, REFUSE, PRIVATE.map(str::to_owned).to_vec()),
+        ];
+        // A listener on a specific address takes precedence, as in the kernel.
+        let mut everywhere = Vec::new();
+        for (is_admitted, verdict, hosts) in places {
+            let listeners = self.listeners.iter().filter(|(_, it)| admits(it) == is_admitted);
+            let (wildcard, addressed): (Vec<_>, Vec<_>) = listeners.partition(|(at, _)| at.is_unspecified());
+            let pairs = braced(addressed.iter().map(|(at, it)| format!("{at} . {}", it.port)));
+            rules.extend(pairs.map(|pairs| format!("{TRANSPORT} ip6 daddr . th dport {pairs} {verdict}")));
+            if let Some(ports) = braced(wildcard.iter().map(|(_, it)| it.port.to_string())) {
+                everywhere
+                    .extend(hosts.iter().map(|to| format!("{to} {TRANSPORT} th dport {ports} {verdict}")));
+            }
         }
-        rules.push(format!("{outside} ip6 daddr {{ {RANGE}, fe80::/10, ff00::/8 }} drop"));
-        rules.push("fib daddr type anycast drop".to_owned());
-        // The IPv6 addresses of other hosts are unknown, so these ports are closed at every private address.
-        let foreign = self.internal.iter().filter(|listener| listener.vpc_id != subnet.vpc_id);
+        rules.extend(everywhere);
+        rules.push(format!("ip6 daddr {{ {RANGE}, fe80::/10, ff00::/8 }} {REFUSE}"));
         if task.is_host_isolated {
-            rules.extend(PRIVATE.map(|to| format!("{outside} {to} drop")));
-        } else if let Some(ports) = braced(foreign.map(|listener| listener.port.to_string())) {
-            rules.extend(
-                PRIVATE.map(|to| format!("{outside} {to} meta l4proto {{ tcp, udp }} th dport {ports} drop")),
-            );
+            rules.extend(PRIVATE.map(|to| format!("{to} {REFUSE}")));
         }
+        rules.push(if subnet.has_default_route { pass } else { REFUSE.to_owned() });
         rules
     }
 }
@@ -107,8 +114,12 @@ impl Filter {
             let subnet = self.ipv6.tasks.get(&task.link).and_then(|(_, id)| self.ipv6.subnets.get(id));
             let Some(subnet) = subnet else { continue };
             let vpc = Vec::from_iter(self.ipv6.beside(subnet).map(|it| it.cidr.to_string())).join(", ");
-            let mut outbound = self.ipv6.outbound(task, subnet, &vpc);
-            outbound.extend(self.group_rules(task, subnet, EGRESS.address));
+            let outbound = self.ipv6.outbound(task, subnet, &vpc);
+            write_chain(
+                text,
+                &format!("egress_{}", task.link),
+                &self.group_rules(task, subnet, EGRESS.address),
+            )?;
             write_chain(text, &format!("sender_{}", task.link), &outbound)?;
             let mut inbound = vec![format!("ip6 saddr != {{ {HOSTS}, {vpc} }} drop")];
             inbound.extend(self.group_rules(task, subnet, INGRESS.address));
@@ -129,7 +140,7 @@ impl Filter {
         let Inputs { tasks, known, .. } = &self.ipv6;
         let addresses = tasks.iter().map(|(link, (address, _))| format!("{link:?} . {address}"));
         write_set(text, "addresses", "ifname . ipv6_addr", addresses)?;
-        write_set(text, "known", "ipv6_addr", known.iter().map(ToString::to_string))?;
+        write_set(text, "known", "ipv6_addr", known.iter().chain([&PROXY]).map(ToString::to_string))?;
         let rules =
             self.groups.values().flat_map(|it| [&it.ingress, &it.egress, &it.ipv6_ingress, &it.ipv6_egress]);
         for id in rules.flatten().filter_map(named_group).collect::<BTreeSet<&String>>() {
@@ -167,7 +178,7 @@ impl Filter {
                 );
             }
         }
-        rules.extend((!task.groups.is_empty()).then(|| "drop".to_owned()));
+        rules.extend((!task.groups.is_empty()).then(|| if is_ingress { "drop" } else { REFUSE }.to_owned()));
         rules
     }
 }

@@ -14,7 +14,7 @@ use rtnetlink::packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, N
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
 use rtnetlink::{Error, Handle, RouteMessageBuilder};
 
-use super::{failure, sysctl};
+use super::{PROXY, failure, sysctl};
 use crate::network::Failure;
 use crate::network::kernel::{PROTOCOL, index, is_not_found};
 use crate::network::link::{HOST_MAC, OVERLAY};
@@ -160,31 +160,30 @@ async fn prune(
     let routes: BTreeSet<Ipv6Block> = links.values().flat_map(|link| link.routes.keys().copied()).collect();
     let neighbours: BTreeSet<Ipv6Addr> =
         links.values().flat_map(|link| link.neighbours.keys().copied()).collect();
-    set_host_address(handle, own).await.map_err(failed("the host's address"))?;
+    set_host_addresses(handle, own).await.map_err(failed("the host's addresses"))?;
     Ok(Found {
         routes: prune_routes(handle, &routes).await.map_err(failed("routes"))?,
         neighbours: prune_neighbours(handle, &neighbours).await.map_err(failed("neighbours"))?,
     })
 }
 
-async fn set_host_address(handle: &Handle, own: Option<Ipv6Addr>) -> Result<(), Error> {
-    let (link, mut missing) = (index(handle, LOOPBACK).await?, own);
+async fn set_host_addresses(handle: &Handle, own: Option<Ipv6Addr>) -> Result<(), Error> {
+    let link = index(handle, LOOPBACK).await?;
+    let mut missing: BTreeSet<Ipv6Addr> = own.into_iter().flat_map(|own| [own, PROXY]).collect();
     let all: Vec<_> = handle.address().get().set_link_index_filter(link).execute().try_collect().await?;
     for entry in all {
         let found = entry.attributes.iter().find_map(|attribute| match attribute {
             AddressAttribute::Address(IpAddr::V6(found)) if HOSTS.contains(*found) => Some(*found),
             _ => None,
         });
-        if found == own {
-            missing = None;
-        } else if found.is_some() {
+        if found.is_some_and(|found| !missing.remove(&found)) {
             handle.address().del(entry).execute().await?;
         }
     }
-    match missing {
-        Some(own) => add_address(handle, link, own).await,
-        None => Ok(()),
+    for own in missing {
+        add_address(handle, link, own).await?;
     }
+    Ok(())
 }
 
 async fn add_address(handle: &Handle, link: u32, own: Ipv6Addr) -> Result<(), Error> {

@@ -209,8 +209,9 @@ pub(super) fn check_unused(group: &SecurityGroup, view: &State) -> Result<(), Ap
     Ok(())
 }
 
+/// Parses a CIDR block. As on AWS, host bits are cleared.
 pub(super) fn addresses(cidr: &str) -> Result<Peer, ApiError> {
-    let peer = cidr.parse().map(Peer::Addresses).ok().or_else(|| cidr.parse().map(Peer::Ipv6).ok());
+    let peer = super::vpc::cidr(cidr).map(Peer::Addresses).ok().or_else(|| cidr.parse().map(Peer::Ipv6).ok());
     peer.ok_or_else(|| ApiError::invalid(format!("CIDR block {cidr} is malformed")))
 }
 

@@ -279,7 +279,7 @@ fn one_of(name: &str, given: &str, allowed: &[&'static str]) -> Result<&'static 
 }
 
 /// Parses a CIDR block. As on AWS, host bits are cleared: `10.0.0.7/16` means `10.0.0.0/16`.
-fn cidr(text: &str) -> Result<Cidr, ApiError> {
+pub(super) fn cidr(text: &str) -> Result<Cidr, ApiError> {
     match crate::core::cidr::parse(text) {
         Some(IpNet::V4(block)) => Ok(Cidr::containing(block.addr(), block.prefix_len())),
         _ => Err(ApiError::invalid(format!("'{text:.64}' is not a valid IPv4 CIDR block."))),

@@ -131,7 +131,15 @@ impl Vpcs {
     fn update_layout(&mut self, region: &State) -> bool {
         let balanced = region.elb().balancers().flat_map(|balancer| balancer_listeners(region, balancer));
         let listeners = balanced.chain(self.served.values().flatten().cloned()).collect();
-        let layout = pb::VpcLayout { subnets: subnets(region), listeners, ipv6_listeners: Vec::new() };
+        let ipv6 = region.elb().balancers().flat_map(|balancer| {
+            listeners_at(
+                &Vec::from_iter(balancer.ipv6_listen_addresses().iter().map(ToString::to_string)),
+                region,
+                balancer,
+            )
+        });
+        let ipv6_listeners = ipv6.collect();
+        let layout = pb::VpcLayout { subnets: subnets(region), listeners, ipv6_listeners };
         let digest = checksum::hash(&layout.written());
         if digest == self.layout_digest {
             return false;
@@ -360,12 +368,15 @@ fn balancer_listeners(region: &State, balancer: &LoadBalancer) -> Vec<pb::VpcLis
     let addresses = match balancer.address {
         Some(own) => vec![own.to_string()],
         None if balancer.spec.host_addresses.is_empty() => vec![String::new()],
-        None => balancer.spec.host_addresses.clone(),
+        None => balancer.spec.host_addresses.iter().filter(|it| !it.contains(':')).cloned().collect(),
     };
+    listeners_at(&addresses, region, balancer)
+}
+
+fn listeners_at(addresses: &[String], region: &State, balancer: &LoadBalancer) -> Vec<pb::VpcListener> {
     let scope = if balancer.spec.scheme() == "internal" { Scope::Unspecified } else { Scope::Outside };
     let listener = |address: &String, port: u16| pb::VpcListener {
-        // Agents would read an IPv6 address as every IPv4 address. For IPv6 they need only the port.
-        address: if address.contains(':') { Ipv4Addr::UNSPECIFIED.to_string() } else { address.clone() },
+        address: address.clone(),
         port: port.into(),
         scope: scope.into(),
         vpc_id: wire_id(region, balancer.spec.vpc_id()),

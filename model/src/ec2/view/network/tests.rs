@@ -6,7 +6,7 @@ use super::*;
 use crate::command::{Command, Outcome};
 use crate::core::id::InstanceId;
 use crate::ec2::network::{Addressing, AwsvpcConfig, InstanceNetwork, VPC_CAPABILITY};
-use crate::ec2::vpc::{Association, Kind, Resource};
+use crate::ec2::vpc::{Association, Ipv6Association, Kind, Resource};
 use crate::ecs::command::StartTasks;
 use crate::fixture::{self, Machine};
 use crate::task_network::update::merge;
@@ -25,6 +25,9 @@ fn machine() -> Machine {
         if number < 3 {
             host.attributes.put(VPC_CAPABILITY, None);
             host.attributes.put(HOST_NETWORKS, Some("172.17.0.0/16 192.168.0.0/24"));
+        }
+        if number == 1 {
+            host.attributes.put(CAPABILITY, None);
         }
         machine.register(host);
     }
@@ -118,4 +121,22 @@ fn a_host_is_sent_a_vpcs_tasks_only_while_it_runs_one() {
     assert_eq!(heard(&machine), ["100.64.1.0/24", "100.64.2.0/24"]);
     machine.end(TaskId::new(2));
     assert!(heard(&machine).is_empty());
+}
+
+#[test]
+fn only_a_host_that_filters_ipv6_gives_a_task_an_ipv6_address() {
+    let mut machine = machine();
+    let mut subnet = machine.state.vpcs.get::<Subnet>("subnet-a").unwrap().clone();
+    subnet.ipv6.block =
+        Some(Ipv6Association { id: String::new(), cidr: "fdbe:27be:0:100::/64".parse().unwrap() });
+    put(&mut machine, "a", subnet);
+    start(&mut machine, 1, 1, "a");
+    start(&mut machine, 2, 2, "a");
+    let sent = Fleet::of(&machine.state, Addressing::ORIGINAL).snapshot(None, InstanceId::new(1)).unwrap();
+    assert_eq!(
+        Vec::from_iter(sent.vpc_tasks.iter().map(|task| task.ipv6_address.as_str())),
+        ["fdbe:27be:0:100::a00:5", ""]
+    );
+    let interface = machine.state.task(TaskId::new(2)).unwrap().scheduling.interface.clone().unwrap();
+    assert!(matches!(&interface.ipv6, Some(Ipv6Source::Unavailable(reason)) if reason.contains(CAPABILITY)));
 }
