@@ -184,6 +184,7 @@ fn listener(
         is_passage: false,
         is_host_address: false,
         connect_log: None,
+        connection_log: String::new(),
         load_balancer: balancer.arn(allowed_sources.view.scope()),
     }
 }
@@ -221,6 +222,7 @@ fn http(balancer: &LoadBalancer, listener: &Listener) -> wire::HttpSettings {
         response_headers: responses.headers().map(header).collect(),
         hides_server: !responses.flag(attribute::SERVER),
         request_timeout_s: 0,
+        tls_headers: Vec::new(),
         reserved_headers: mutual_tls::reserved_headers(balancer),
     }
 }
