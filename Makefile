@@ -41,6 +41,7 @@ compat: build images ## run the tests with large outside tools: OpenTofu, CDK an
 	@deploy/setup.sh tests
 	@tests/run.sh --compat
 	@tests/compat/terraform.sh
+	@tests/compat/terraform-versions.sh
 	@tests/compat/with-aws.sh
 	@tests/compat/capacity.sh
 	@tests/compat/cdk.sh

@@ -49,3 +49,14 @@ async fn a_stack_written_for_aws_is_applied_serves_requests_and_is_destroyed() {
 async fn documents_read_back_unchanged_and_other_services_fail_at_once() {
     super::run("read_back.py").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tuning_settings_are_stored_and_the_check_agrees_with_the_api() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(0).test_driver().start().await;
+    let berth = binary::path("berth").unwrap().display().to_string();
+    for program in ["tuning.py", "check_agrees.py"] {
+        Clients::new(&python, &fleet).with("BERTH", &berth).run(program).await;
+    }
+    fleet.finish().await;
+}

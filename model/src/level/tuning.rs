@@ -38,3 +38,22 @@ fn is_in_group(command: &autoscaling::Command) -> bool {
     let autoscaling::Command::PutGroup(group) = command else { return false };
     group.spec.warm_pool_configuration.is_some() || group.spec.capacity_reservation_specification.is_some()
 }
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::asg::v1 as pb;
+
+    use super::*;
+    use crate::core::wire::Wire;
+
+    #[test]
+    fn only_a_group_with_new_settings_needs_the_level() {
+        for (warm_pool_configuration, level) in
+            [(None, autoscaling::LEVEL), (Some(pb::WarmPoolConfiguration::default()), LEVEL)]
+        {
+            let spec = Wire::new(pb::AutoScalingGroup { warm_pool_configuration, ..Default::default() });
+            let group = autoscaling::Group { spec, ..Default::default() };
+            assert_eq!(Command::from(autoscaling::Command::PutGroup(Box::new(group))).level(), level);
+        }
+    }
+}

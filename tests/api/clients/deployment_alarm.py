@@ -44,3 +44,9 @@ assert service()["taskDefinition"].endswith("watched:1"), service()["taskDefinit
 [told] = ecs.describe_service_deployments(serviceDeploymentArns=[deployments()[0]["serviceDeploymentArn"]])["serviceDeployments"]
 assert told["alarms"]["triggeredAlarmNames"] == ["errors"], told["alarms"]
 watch.delete_alarms(AlarmNames=["errors"])
+
+# An alarm may be created after its service, and a blue/green deployment needs no load balancer.
+ecs.update_service(service="watched", taskDefinition="watched:2", deploymentConfiguration=watched | {"strategy": "BLUE_GREEN"})
+until("it is deployed", lambda: deployments()[0]["status"] == "SUCCESSFUL")
+assert [one["runningCount"] for one in service()["deployments"] if one["taskDefinition"].endswith(":2")] == [2], service()
+assert any("cannot watch the alarm errors" in event["message"] for event in service()["events"]), service()["events"]

@@ -18,6 +18,10 @@ pub(super) fn judge(kind: &str, values: &Value) -> Verdict {
     let mut verdict = Verdict::default();
     for line in RULES.lines().filter(|line| line.contains(kind)) {
         let (words, reason) = line.split_once(" : ").unwrap_or((line, ""));
+        let (words, condition) = words.split_once(" if ").unwrap_or((words, ""));
+        if condition.split_once(' ').is_some_and(|(path, text)| !holds(values, path, &[text])) {
+            continue;
+        }
         let words: Vec<&str> = words.split(' ').collect();
         let [rule, kinds, rest @ ..] = words.as_slice() else { continue };
         let Some((_, block)) = kinds.split(',').map(first_step).find(|(own, _)| *own == kind) else {

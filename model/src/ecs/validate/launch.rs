@@ -112,7 +112,10 @@ impl Launch<'_> {
             return Err(launch_type_and_strategy());
         }
         if !self.strategy.is_empty() {
-            return strategy::check_for_cluster(self.strategy, &available_in(view, self.cluster), view);
+            // The Fargate providers need no association: widdix/aws-cf-templates uses them in clusters that have none.
+            let mut providers = available_in(view, self.cluster);
+            providers.extend(crate::ecs::capacity_provider::BUILT_IN.map(str::to_owned));
+            return strategy::check_for_cluster(self.strategy, &providers, view);
         }
         Ok(if requested.is_none() {
             default_strategy(self.cluster, definition, view).to_vec()

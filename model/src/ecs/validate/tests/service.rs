@@ -244,8 +244,7 @@ fn fargate_services_have_the_same_restrictions_as_on_aws() {
             fargate(
                 json!({"launchType": null, "capacityProviderStrategy": [{"capacityProvider": "FARGATE"}]}),
             ),
-            "The specified capacity provider strategy cannot contain a capacity provider that is not associated with the cluster. \
-             Associate the capacity provider with the cluster or specify a valid capacity provider and try again.",
+            "ok",
         ),
     ]);
 }
