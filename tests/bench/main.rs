@@ -16,6 +16,7 @@ mod isolation;
 mod launch;
 mod logs;
 mod metrics;
+mod monitoring;
 mod names;
 mod network;
 mod peers;
@@ -88,6 +89,9 @@ async fn main() {
     }
     if is_wanted("backup") && require_hosts() {
         Box::pin(backup::measure()).await;
+    }
+    if is_wanted("monitoring") {
+        Box::pin(monitoring::measure()).await;
     }
     if is_wanted("install") {
         install::measure().await;

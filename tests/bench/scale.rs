@@ -5,7 +5,7 @@
 //! `BERTH_SCALE_HOSTS` lists the fleet sizes (default 100,1000), `BERTH_SCALE_IDLE_SECONDS` is the length of the idle
 //! phase (default 60), and `BERTH_SCALE_TIMEOUT_SECONDS` limits each step (default 300).
 
-mod meter;
+pub(crate) mod meter;
 
 use std::time::Duration;
 

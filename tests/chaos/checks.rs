@@ -4,4 +4,5 @@
 pub(crate) mod durability;
 pub(crate) mod exclusive;
 pub(crate) mod leaks;
+pub(crate) mod monitoring;
 pub(crate) mod recovery;

@@ -13,6 +13,7 @@ use berth_tests::harness::software::{POSTGRES, REDIS};
 use tokio::task::JoinSet;
 
 use crate::changes::job_request;
+use crate::checks::monitoring::finding_ids;
 use crate::checks::recovery::Roles;
 use crate::clients::{Clients, durable_name, key_name, put_request};
 use crate::cluster::{Cluster, VOLUME};
@@ -23,7 +24,7 @@ use crate::violation::{Check, Violation};
 const LEAKS: [&str; 9] =
     ["task:", "container:", "volume:", "link:", "address:", "route:", "rule:", "cgroup:", "reservation:"];
 
-pub(crate) const PLANTED_BUGS: [PlantedBug; 10] = [
+pub(crate) const PLANTED_BUGS: [PlantedBug; 11] = [
     PlantedBug { name: "lost-write", bug: Bug::LostWrite, check: Check::Writes, evidence: &[] },
     PlantedBug { name: "lost-row", bug: Bug::LostRow, check: Check::Rows, evidence: &[] },
     PlantedBug {
@@ -47,6 +48,12 @@ pub(crate) const PLANTED_BUGS: [PlantedBug; 10] = [
     },
     PlantedBug { name: "leaks", bug: Bug::Leaks, check: Check::Leaks, evidence: &LEAKS },
     PlantedBug { name: "lost-backup", bug: Bug::LostBackup, check: Check::Backups, evidence: &["damaged"] },
+    PlantedBug {
+        name: "intruder",
+        bug: Bug::Intruder,
+        check: Check::Monitoring,
+        evidence: &["UnauthorizedExec"],
+    },
     PlantedBug { name: "crash", bug: Bug::Crash, check: Check::Crash, evidence: &["proxy"] },
     PlantedBug {
         name: "no-recovery",
@@ -72,6 +79,8 @@ pub(crate) struct Undo {
     /// The shell scripts to run, each with the index of its host.
     scripts: Vec<(usize, String)>,
     parameter: Option<u64>,
+    statement: Option<String>,
+    has_findings: bool,
     task: Option<String>,
     replays: JoinSet<()>,
 }
@@ -87,6 +96,7 @@ enum Bug {
     Leaks,
     LostBackup,
     NoRecovery,
+    Intruder,
     Crash,
 }
 
@@ -111,10 +121,13 @@ impl PlantedBug {
             }
             Bug::LostRow => {
                 let id = clients.records().orders.first().copied().context("no order was acknowledged")?;
-                let database = named(cluster, "db")?;
-                let psql = format!("docker exec {} psql --username shop --command", database.id);
-                let delete = format!("{psql} 'DELETE FROM orders WHERE id = {id}'");
-                script(database.host, &delete, &format!("{psql} 'INSERT INTO orders VALUES ({id})'"))?;
+                run_sql(cluster, &format!("DELETE FROM orders WHERE id = {id}"))?;
+                undo.statement = Some(format!("INSERT INTO orders VALUES ({id})"));
+            }
+            Bug::Intruder => {
+                let queue = named(cluster, "queue")?;
+                with_docker(cluster, queue.host, &format!("docker exec {} redis-cli --version", queue.id))?;
+                undo.has_findings = true;
             }
             Bug::ReplayedWrite => drop(undo.replays.spawn(replay(clients.clone()))),
             Bug::TwoWriters => {
@@ -179,6 +192,10 @@ impl Undo {
     pub(crate) async fn apply(mut self, cluster: &Cluster, clients: &Clients) -> Result<()> {
         self.replays.shutdown().await;
         self.scripts.iter().try_for_each(|(host, script)| with_docker(cluster, *host, script))?;
+        self.statement.iter().try_for_each(|statement| run_sql(cluster, statement))?;
+        if self.has_findings {
+            output(cluster.berth()?.args(["finding", "archive"]).args(finding_ids(cluster)?.lines()))?;
+        }
         if let Some(value) = self.parameter {
             clients.controllers[0]
                 .clone()
@@ -191,6 +208,12 @@ impl Undo {
         }
         Ok(())
     }
+}
+
+/// Uses `berth exec`, because `docker exec` would also raise a finding.
+fn run_sql(cluster: &Cluster, statement: &str) -> Result<()> {
+    let psql = "exec --force shop-db -- psql --username shop --command".split(' ');
+    output(cluster.berth()?.args(psql).arg(statement)).map(drop)
 }
 
 fn with_docker(cluster: &Cluster, host: usize, script: &str) -> Result<()> {

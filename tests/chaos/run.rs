@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::changes;
 use crate::checks::exclusive::{GRACE, Watcher};
 use crate::checks::recovery::{self, Roles};
-use crate::checks::{durability, leaks};
+use crate::checks::{durability, leaks, monitoring};
 use crate::clients::Clients;
 use crate::cluster::{Cluster, VOLUME};
 use crate::faults::{self, ActiveFault};
@@ -85,6 +85,7 @@ async fn play(cluster: &mut Cluster, options: Options, plants: &[PlantedBug]) ->
     let is_checked =
         async |_: &Cluster| clients.has_checked(last_key).then_some(()).context("a history is incomplete");
     run.cluster.require(Check::Recovery, DEADLINE, is_checked).await?;
+    monitoring::check(run.cluster, DEADLINE).await?;
     run.cluster.alarm.check()?;
     let summary = Summary {
         counts: clients.records().counts.clone(),
@@ -265,6 +266,7 @@ impl Run<'_> {
         cluster
             .require(Check::Leaks, deadline(Check::Leaks), async |it| Box::pin(leaks::check(it)).await)
             .await?;
+        monitoring::check(cluster, DEADLINE).await?;
         if let Some(panic) = cluster.panics().first() {
             return Err(Check::Crash.violated(panic).into());
         }

@@ -18,6 +18,7 @@ pub(crate) enum Check {
     Recovery,
     Crash,
     Backups,
+    Monitoring,
 }
 
 #[derive(Clone, Debug)]

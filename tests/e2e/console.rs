@@ -16,6 +16,7 @@ use crate::SOON;
 const QUESTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/questions.py");
 const DEPLOYMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/deployment.py");
 const APPLICATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/applications.py");
+const FINDINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/findings.py");
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/pages.py");
 const STACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/stacks.py");
 
@@ -140,6 +141,13 @@ async fn a_project_is_shown_and_its_variables_secrets_and_domains_are_edited() {
 #[tokio::test(flavor = "multi_thread")]
 async fn traffic_backups_and_sleep_are_shown_and_every_page_fits_a_phone() {
     Box::pin(browse_with_commands(PAGES)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn findings_are_shown_as_text_and_archived() {
+    if berth_tests::harness::monitoring::require_sensor() {
+        Box::pin(browse_with_commands(FINDINGS)).await;
+    }
 }
 
 /// Runs a browser script against one host with a proxy, and runs the commands that the script prints: `berth` as the

@@ -56,6 +56,7 @@ mod names;
 mod placement;
 mod ports;
 mod pull;
+mod quarantine;
 mod queue;
 mod recovery;
 mod rollback;

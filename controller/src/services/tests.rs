@@ -27,6 +27,7 @@ mod policies;
 mod protection;
 mod pull;
 mod pull_through_cache;
+mod quarantine;
 mod scheduler;
 mod sealed_urls;
 mod service;

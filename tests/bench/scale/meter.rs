@@ -83,7 +83,7 @@ impl Usage {
 
 /// Returns a process's user and system time, including that of threads that have exited. Returns zero for a process
 /// that was killed.
-fn cpu_seconds(pid: Option<u32>) -> Result<f64> {
+pub(crate) fn cpu_seconds(pid: Option<u32>) -> Result<f64> {
     let Some(pid) = pid else { return Ok(0.0) };
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let fields = stat.rsplit_once(") ").context("a process name in /proc/PID/stat")?.1.split(' ');

@@ -113,6 +113,7 @@ impl Cluster {
             Ok(())
         })
         .await?;
+        output(self.berth()?.args(["monitor", "enable", "--timeout", "3m"]))?;
         let store = self.backup_store();
         fs::create_dir(&store)?;
         output(self.berth()?.args(["backup", "enable", "--every", "5m"]).arg(store))?;

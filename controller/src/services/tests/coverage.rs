@@ -43,6 +43,7 @@ const PACKAGES: [(&str, &str); 4] = [
 /// Operations that need no test of a rejected request, because they have no input to reject.
 const NO_REJECTION_CASE: &[&str] = &[
     "admin.DescribeFederation",
+    "admin.DescribeQuarantine",
     "admin.DescribeAcmeSettings",
     "admin.ListLostContent",
     "admin.ListControllers",
@@ -87,6 +88,7 @@ fn every_operation_has_a_success_and_a_rejection_case() {
         super::daemon::COVERED,
         super::login::COVERED,
         super::domain::COVERED,
+        super::quarantine::COVERED,
         super::missing_gateways::COVERED,
     ]
     .into_iter()
