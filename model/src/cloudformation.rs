@@ -18,12 +18,15 @@ use serde::{Deserialize, Serialize};
 pub use command::{Begin, Command, Edit, Origin, Source};
 pub use resource::{PhysicalResource, Policy, Resource, ResourceStatus, RetireReason, Stage, Step, Verb};
 pub use stack::{
-    ChangeSet, Definition, Event, OnFailure, Operation, Output, Phase, PlannedChange, Replacement, Sealed,
-    Stack, Status,
+    Cause, ChangeSet, Definition, Event, OnFailure, Operation, Output, Phase, PlannedChange, Replacement,
+    Sealed, Stack, Status,
 };
 
 /// The feature level that stacks require.
 pub const LEVEL: u32 = 16;
+/// The feature level of the causes and values of changes, of change sets that await exports, and of the parameters of
+/// deleted stacks.
+pub const DETAILS_LEVEL: u32 = 23;
 
 /// The stacks of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

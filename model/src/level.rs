@@ -194,7 +194,7 @@ impl Command {
             }
             Self::Volume(_) => 12,
             Self::Host(_) => 13,
-            Self::Stack(_) => crate::cloudformation::LEVEL,
+            Self::Stack(command) => command.level(),
             Self::Vpc(command) => command.level(),
             Self::PutSecurityGroup(group) if group.has_icmpv6() => crate::ec2::ipv6::LEVEL,
             Self::PutSecurityGroup(group) if group.needs_vpcs() => crate::ec2::vpc::LEVEL,

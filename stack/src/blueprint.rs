@@ -5,6 +5,7 @@
 
 mod build;
 mod evaluate;
+mod explain;
 mod graph;
 mod ipv6;
 mod logic;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use self::evaluate::{Evaluator, size};
+pub use self::explain::Expression;
 use crate::api::Api;
 use crate::limits::{OUTPUT_BYTES, PROPERTY_BYTES};
 use crate::nested::{self, NestedStack};
@@ -85,6 +87,7 @@ pub struct Node {
     pub replace_policy: Policy,
     pub update_policy: Option<Value>,
     source: Value,
+    metadata: Value,
 }
 
 /// A `DeletionPolicy` or `UpdateReplacePolicy`.

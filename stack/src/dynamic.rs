@@ -1,4 +1,4 @@
-//! Dynamic references, such as `{{resolve:ssm:NAME}}`. They are resolved just before a call, and their values are never stored.
+//! Dynamic references, such as `{{resolve:ssm:NAME}}`. They are resolved just before a call, and secret values are never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +10,7 @@ use crate::resource::Properties;
 use crate::template::text;
 
 const OPEN: &str = "{{resolve:";
+const PLAIN: &str = "ssm:";
 const CLOSE: &str = "}}";
 
 /// A resource's properties with their dynamic references resolved.
@@ -22,10 +23,28 @@ pub struct ResolvedProperties {
 
 /// Resolves the dynamic references in all strings of `properties`.
 pub async fn resolve(api: &dyn Api, properties: &Properties) -> Result<ResolvedProperties, Failure> {
+    resolve_matching(api, properties, "").await
+}
+
+/// Whether a text has a reference that [`resolve_plain`] resolves.
+pub fn has_plain(text: &str) -> bool {
+    text.contains(&format!("{OPEN}{PLAIN}"))
+}
+
+/// Resolves only the references to plain parameters. It is for outputs, which must not reveal a secret.
+pub async fn resolve_plain(api: &dyn Api, values: &Properties) -> Result<Properties, Failure> {
+    Ok(resolve_matching(api, values, PLAIN).await?.properties)
+}
+
+async fn resolve_matching(
+    api: &dyn Api,
+    properties: &Properties,
+    prefix: &str,
+) -> Result<ResolvedProperties, Failure> {
     let (mut properties, mut references) = (properties.clone(), BTreeSet::new());
     for value in properties.values_mut() {
         replace(value, &mut |reference| {
-            references.insert(reference.to_owned());
+            references.extend(reference.starts_with(prefix).then(|| reference.to_owned()));
             format!("{OPEN}{reference}{CLOSE}")
         });
     }
@@ -40,11 +59,13 @@ pub async fn resolve(api: &dyn Api, properties: &Properties) -> Result<ResolvedP
             message: format!("{OPEN}{reference}{CLOSE} cannot be resolved: {}", failure.message),
             ..failure
         })?;
-        secrets.extend((!reference.starts_with("ssm:")).then(|| value.clone()));
+        secrets.extend((!reference.starts_with(PLAIN)).then(|| value.clone()));
         values.insert(reference, value);
     }
     for value in properties.values_mut() {
-        replace(value, &mut |reference| values.get(reference).cloned().unwrap_or_default());
+        replace(value, &mut |reference| {
+            values.get(reference).cloned().unwrap_or_else(|| format!("{OPEN}{reference}{CLOSE}"))
+        });
     }
     Ok(ResolvedProperties { properties, secrets })
 }

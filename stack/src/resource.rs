@@ -30,6 +30,7 @@ mod json;
 mod lifecycle;
 mod limits;
 mod logs;
+mod no_effect;
 mod order;
 mod route53;
 mod s3;
@@ -64,6 +65,7 @@ const TYPES: &[&[spec::Spec]] = &[
     guardduty::TYPES,
     iam::TYPES,
     logs::TYPES,
+    no_effect::TYPES,
     route53::TYPES,
     s3::TYPES,
     scheduler::TYPES,
@@ -122,8 +124,8 @@ pub struct Context<'a> {
 pub struct PhysicalResource {
     /// The `PhysicalResourceId`. It is also the value of `Ref`, unless there is an attribute named `Ref`.
     pub id: String,
-    /// The values of `Fn::GetAtt`. Names that start with `_` hold the resource type's internal state. Must not contain
-    /// secrets.
+    /// The values of `Fn::GetAtt`. Names that start with `_` hold the resource type's internal state. The only secret
+    /// among them is an access key's `SecretAccessKey`.
     pub attributes: BTreeMap<String, Value>,
 }
 

@@ -2,6 +2,8 @@
 
 mod document;
 mod parameter;
+mod pattern;
+mod serverless;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +24,7 @@ const SECTIONS: [&str; 10] = [
     "Rules",
     "Transform",
 ];
-/// The only supported transform. Its functions also work if a template does not declare it.
+/// The functions of this transform also work if a template does not declare it.
 const EXTENSIONS: &str = "AWS::LanguageExtensions";
 /// The properties by which IAM resources get custom names.
 const IAM_NAMES: [&str; 5] =
@@ -90,10 +92,13 @@ impl Template {
             return Err("A template must be a JSON or YAML object.".to_owned());
         };
         sections.retain(|_, section| !section.is_null());
-        if let Some(name) = sections.keys().find(|name| !SECTIONS.contains(&name.as_str())) {
+        let mut template = Self { parameters: BTreeMap::new(), sections };
+        if template.transforms().iter().any(|name| name == serverless::TRANSFORM) {
+            serverless::transform(&mut template.sections)?;
+        }
+        if let Some(name) = template.sections.keys().find(|name| !SECTIONS.contains(&name.as_str())) {
             return Err(format!("Invalid template property or properties [{name}]"));
         }
-        let mut template = Self { parameters: BTreeMap::new(), sections };
         template.check_sections()?;
         let parsed = template.section("Parameters").map(|(name, declaration)| {
             let parameter = check_name(name).and_then(|()| Parameter::parse(declaration));
@@ -104,8 +109,15 @@ impl Template {
     }
 
     fn check_sections(&self) -> Result<(), String> {
-        if let Some(other) = self.transforms().iter().find(|name| *name != EXTENSIONS) {
-            return Err(format!("The transform {other} is not supported. Only {EXTENSIONS} is."));
+        if let Some(other) = self
+            .transforms()
+            .iter()
+            .find(|name| ![EXTENSIONS, serverless::TRANSFORM].contains(&name.as_str()))
+        {
+            return Err(format!(
+                "The transform {other} is not supported. Only {EXTENSIONS} and {} are.",
+                serverless::TRANSFORM
+            ));
         }
         let limits =
             [("Parameters", ENTRIES), ("Mappings", ENTRIES), ("Outputs", ENTRIES), ("Resources", RESOURCES)];
@@ -122,6 +134,20 @@ impl Template {
             return Err("At least one Resources member must be defined.".to_owned());
         }
         Ok(())
+    }
+
+    /// Rejects mappings that do not have two levels of keys, as AWS does. Parsing accepts them, because stored templates
+    /// must stay readable.
+    pub fn check_mappings(&self) -> Result<(), String> {
+        let has_values =
+            |entry: &Value| entry.as_object().is_some_and(|it| !it.values().any(Value::is_object));
+        let is_valid = |mapping: &Value| mapping.as_object().is_some_and(|it| it.values().all(has_values));
+        match self.section("Mappings").find(|(_, mapping)| !is_valid(mapping)) {
+            Some((name, _)) => Err(format!(
+                "Template format error: The mapping {name} must have two levels of keys, and strings or lists as values."
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Returns the entries of a template section, with their names.

@@ -1,6 +1,8 @@
 //! The handlers of CloudFormation. Requests are validated here and not in the model, because validation calls other
 //! services.
 
+use std::sync::Arc;
+
 use berth_model::cloudformation::Command;
 use berth_model::cloudformation::limits::REASON_BYTES;
 use berth_model::cloudformation::view::invalid;
@@ -14,6 +16,7 @@ use tonic::{Request, Response};
 
 use self::data_key::compute;
 use self::session::Session;
+use crate::api::authorization::probe::Probe;
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult};
 use crate::api::scope::ScopedRequest;
@@ -23,6 +26,7 @@ mod data_key;
 pub(super) mod definition;
 mod describe;
 mod engine;
+mod explain;
 mod find;
 mod operation;
 mod permissions;
@@ -33,6 +37,10 @@ mod secrets;
 mod session;
 mod source;
 mod stack_client;
+
+/// The maximum size of the list of problems in an error message. It is small because gRPC sends the message twice, both
+/// times in headers.
+const ERROR_BYTES: usize = 2500;
 
 /// Truncates a status reason to the length that the state stores.
 fn truncate_reason(text: &str) -> String {
@@ -57,6 +65,16 @@ fn format_problems(problems: &[String], limit: usize) -> String {
 
 async fn parse(text: String) -> Result<Template, ApiError> {
     compute(move || Template::parse(&text)).await?.map_err(invalid)
+}
+
+/// Whether the caller may read the template of a stack or change set, and therefore the values that come from it.
+fn may_read_template<Q>(request: &Request<Q>, stack: &str, change_set: &str) -> bool {
+    let wanted = pb::GetTemplateRequest {
+        stack_name: Some(stack.to_owned()),
+        change_set_name: Some(change_set.to_owned()),
+    };
+    let probe = request.extensions().get::<Probe>();
+    probe.is_some_and(|probe| probe.allows("/berth.cloudformation.v1.Stacks/GetTemplate", &wanted))
 }
 
 // === impl Handlers ===
@@ -184,7 +202,11 @@ impl Stacks for Handlers {
         &self,
         request: Request<pb::DescribeStackResourceRequest>,
     ) -> RpcResult<pb::DescribeStackResourceResponse> {
-        self.read(request, |request, view| describe::resource(request, view)).await
+        let has_metadata = may_read_template(&request, request.get_ref().stack_name(), "");
+        let (request, view) =
+            self.read(request, |request, view| Ok((request.clone(), Arc::clone(view)))).await?.into_inner();
+        let response = describe::resource(&request, has_metadata, &view, self.shared()).await;
+        Ok(Response::new(response.map_err(Error::from)?))
     }
 
     async fn describe_stack_resources(
@@ -214,14 +236,25 @@ impl Stacks for Handlers {
         &self,
         request: Request<pb::DescribeChangeSetRequest>,
     ) -> RpcResult<pb::DescribeChangeSetResponse> {
-        self.read(request, |request, view| describe::change_set(request, view, self.shared())).await
+        let given = request.get_ref();
+        let has_values = given.include_property_values()
+            && may_read_template(&request, given.stack_name(), given.change_set_name());
+        self.read(request, |request, view| describe::change_set(request, has_values, view, self.shared()))
+            .await
     }
 
     async fn execute_change_set(
         &self,
         request: Request<pb::ExecuteChangeSetRequest>,
     ) -> RpcResult<pb::ExecuteChangeSetResponse> {
-        self.change_stack(request, change_set::execute, |()| pb::ExecuteChangeSetResponse {}).await
+        let session = Session::of(self, &request)?;
+        let completed = Box::pin(change_set::with_exports(request.get_ref(), &session)).await?;
+        self.change_stack(
+            request,
+            |request, view, session| change_set::execute(request, completed.as_ref(), view, session),
+            |()| pb::ExecuteChangeSetResponse {},
+        )
+        .await
     }
 
     async fn delete_change_set(
@@ -280,7 +313,9 @@ impl Stacks for Handlers {
         let text =
             source::text(self.shared(), request.get_ref().template_body(), request.get_ref().template_url())
                 .await?;
-        Ok(Response::new(render::validation(&parse(text).await.map_err(Error::from)?)))
+        let template = parse(text).await.map_err(Error::from)?;
+        template.check_mappings().map_err(|problem| Error::from(invalid(problem)))?;
+        Ok(Response::new(render::validation(&template)))
     }
 
     async fn list_exports(

@@ -9,7 +9,7 @@ use super::limits::{CHANGE_SETS, DELETED_STACKS, EVENTS, EVENTS_PER_RESOURCE, ST
 use super::view::{export_conflicts, exports_of, invalid};
 use super::{
     Begin, ChangeSet, Command, Definition, Edit, Event, Operation, Origin, Phase, Resource, RetireReason,
-    Source, Stack, Status, Tables, Verb,
+    Sealed, Source, Stack, Status, Tables, Verb,
 };
 use crate::apply::{APPLIED, Context, gone};
 use crate::command::{Rejection, Reply};
@@ -105,10 +105,12 @@ fn exceeded(message: String) -> Rejection {
 /// Reduces a deleted stack to the parts that are retained for describing it.
 fn strip_deleted(stack: Stack) -> Stack {
     let events = stack.events.skip(stack.events.len().saturating_sub(EVENTS));
-    let (definition, stable, sealed_key) = (None, None, Vec::new());
+    let definition = stack.definition.clone().filter(|definition| definition.template.is_empty());
+    // A key rotation does not re-seal this key, so the parameters can be read only until then.
+    let sealed_key = if definition.is_some() { stack.sealed_key.clone() } else { Vec::new() };
     Stack {
         definition,
-        stable,
+        stable: None,
         sealed_key,
         events,
         outputs: Arc::default(),
@@ -157,6 +159,12 @@ impl StackEditor<'_> {
             Edit::Protect(is_on) => self.stack.is_protected = *is_on,
             Edit::AddChangeSet(set) => self.add_change_set(set)?,
             Edit::RemoveChangeSet(name) => drop(self.stack.change_sets.remove(name)),
+            Edit::DropTemplate(inputs) => {
+                if let Some(definition) = self.stack.definition.as_mut().map(Arc::make_mut) {
+                    (definition.template, definition.inputs) = (Sealed::new(), inputs.clone());
+                    definition.imports.clear();
+                }
+            }
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::resource::{Resource, RetireReason};
-use super::stack::{ChangeSet, Definition, Event, OnFailure, Operation, Output, Phase, Status};
+use super::stack::{ChangeSet, Definition, Event, OnFailure, Operation, Output, Phase, Sealed, Status};
 use crate::core::id::Generation;
 
 /// A list of edits to one stack.
@@ -71,6 +71,8 @@ pub enum Edit {
     AddChangeSet(Arc<ChangeSet>),
     /// Removes the change set with this name.
     RemoveChangeSet(String),
+    /// Drops the template of a stack whose deletion ends, and keeps these inputs to describe it with.
+    DropTemplate(Sealed),
 }
 
 /// The parameters for starting a stack operation.
@@ -92,4 +94,19 @@ pub enum Source {
     Given(Arc<Definition>),
     /// The stack definition stored in the change set with this ARN.
     ChangeSet(String),
+}
+
+// === impl Command ===
+
+impl Command {
+    pub(crate) fn level(&self) -> u32 {
+        let has_details = self.edits.iter().any(|edit| match edit {
+            Edit::AddChangeSet(set) => {
+                set.awaits_exports
+                    || set.changes.iter().any(|it| it.values.is_some() || !it.causes.is_empty())
+            }
+            other => matches!(other, Edit::DropTemplate(_)),
+        });
+        if has_details { super::DETAILS_LEVEL } else { super::LEVEL }
+    }
 }

@@ -21,3 +21,7 @@ pub const EVENTS: usize = 200;
 pub const EVENTS_PER_RESOURCE: usize = 6;
 /// The maximum length of a status reason. A longer reason is truncated.
 pub const REASON_BYTES: usize = 4096;
+/// The maximum size of the property values that a change set shows. Further changes are listed without their values.
+pub const CHANGE_VALUE_BYTES: usize = 256 << 10;
+/// The maximum size of the parameters that a deleted stack retains. A stack with more retains none.
+pub const DELETED_PARAMETER_BYTES: usize = 32 << 10;

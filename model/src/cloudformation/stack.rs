@@ -81,7 +81,7 @@ pub enum Status {
 /// A template together with all inputs of its evaluation, so that a rollback evaluates the template to the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
-    /// The template as the caller submitted it.
+    /// The template as the caller submitted it. Empty in a deleted stack.
     pub template: Sealed,
     /// The parameter values and the results of the template's lookups, as JSON.
     pub inputs: Sealed,
@@ -207,6 +207,9 @@ pub struct ChangeSet {
     pub failure: Option<String>,
     /// The id of the stack operation that executes the change set.
     pub executed_by: Option<String>,
+    /// Whether the template imports values that were not exported yet. They are read when the change set is executed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_exports: bool,
 }
 
 /// The change that a change set would make to one resource.
@@ -225,6 +228,25 @@ pub struct PlannedChange {
     pub has_new_tags: bool,
     /// Whether the old resource is retained when it is removed or replaced.
     pub is_retained: bool,
+    /// Why properties change, by name. A property without an entry was edited in the template.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub causes: Vec<(String, Cause)>,
+    /// The properties before and after the change, as a JSON pair in which secrets are masked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub values: Option<Sealed>,
+}
+
+/// Why a property changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// It was edited in the template.
+    Template,
+    /// This parameter changes.
+    Parameter(String),
+    /// The resource with this logical id is replaced.
+    Resource(String),
+    /// This attribute may change. It is named `LOGICALID.ATTRIBUTE`.
+    Attribute(String),
 }
 
 /// Whether a property change requires replacing the resource.
@@ -255,7 +277,8 @@ impl Stack {
     pub fn stored_bytes(&self) -> usize {
         let pending = self.change_sets.values().filter(|set| set.executed_by.is_none());
         let all = self.definition.iter().chain(&self.stable).chain(pending.map(|set| &set.definition));
-        all.map(|definition| definition.stored_bytes()).sum()
+        let values = self.change_sets.values().flat_map(|set| &set.changes).flat_map(|change| &change.values);
+        all.map(|definition| definition.stored_bytes()).chain(values.map(Sealed::len)).sum()
     }
 }
 

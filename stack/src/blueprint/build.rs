@@ -25,16 +25,22 @@ const ATTRIBUTES: [&str; 10] = [
     "Version",
 ];
 
+/// The properties that `Fn::GetAtt` cannot read, because they hold secrets.
+const WRITE_ONLY: [&str; 3] = ["AuthParameters", "GenerateSecretString", "SecretString"];
+
 struct Builder<'a> {
     evaluator: Evaluator<'a>,
     problems: Vec<String>,
     /// The types of the resources whose condition is true.
     types: BTreeMap<String, String>,
+    /// The logical id and the name of each property that `Fn::GetAtt` can read.
+    readable: BTreeSet<(String, String)>,
 }
 
 pub(super) fn build(template: Arc<Template>, inputs: Inputs, scope: Scope) -> Blueprint {
     let evaluator = Evaluator::new(&template, &inputs, &scope, &|_, _| Ok(None));
-    let mut builder = Builder { evaluator, problems: Vec::new(), types: BTreeMap::new() };
+    let mut builder =
+        Builder { evaluator, problems: Vec::new(), types: BTreeMap::new(), readable: BTreeSet::new() };
     builder.conditions_and_rules();
     let resources = builder.resources();
     let outputs = builder.outputs();
@@ -108,6 +114,9 @@ impl Builder<'_> {
         for (id, entry) in &all {
             if self.record_problem(id, |this| this.is_enabled(entry)) != Some(false) {
                 self.types.insert(id.clone(), text(&entry["Type"]).unwrap_or_default());
+                let names = entry["Properties"].as_object().into_iter().flat_map(Map::keys);
+                let names = names.filter(|name| !WRITE_ONLY.contains(&name.as_str()));
+                self.readable.extend(names.map(|name| (id.clone(), name.clone())));
             }
         }
         let (mut nodes, mut graph) = (BTreeMap::new(), Graph::new());
@@ -164,6 +173,7 @@ impl Builder<'_> {
             update_policy: Some(self.evaluator.value(&entry["UpdatePolicy"])?)
                 .filter(|policy| !policy.is_null()),
             source: entry["Properties"].clone(),
+            metadata: entry["Metadata"].clone(),
         })
     }
 
@@ -178,6 +188,7 @@ impl Builder<'_> {
             };
             if let Some((attribute, kind)) = attribute.zip(type_of(type_name))
                 && !kind.has_attribute(&attribute)
+                && !self.readable.contains(&(id.clone(), attribute.clone()))
             {
                 self.problems.push(format!("{subject}: {id} ({type_name}) has no attribute {attribute}."));
             }

@@ -34,6 +34,8 @@ pub(super) struct Evaluator<'a> {
     pub(super) missing: BTreeSet<Lookup>,
     /// The resources and attributes that the evaluated expressions referred to.
     pub(super) used: BTreeSet<(String, Option<String>)>,
+    /// The parameters that they referred to.
+    pub(super) parameters: BTreeSet<String>,
     spent: usize,
     depth: usize,
 }
@@ -89,8 +91,8 @@ impl<'a> Evaluator<'a> {
         scope: &'a Scope,
         resolve: Resolve<'a>,
     ) -> Self {
-        let (conditions, missing, used) = Default::default();
-        Self { template, inputs, scope, conditions, resolve, missing, used, spent: 0, depth: 0 }
+        let (conditions, missing, used, parameters) = Default::default();
+        Self { template, inputs, scope, conditions, resolve, missing, used, parameters, spent: 0, depth: 0 }
     }
 
     pub(super) fn spend(&mut self, bytes: usize) -> Result<(), String> {
@@ -238,6 +240,7 @@ impl<'a> Evaluator<'a> {
         if let Some((parameter, argument)) =
             self.template.parameters.get(name).zip(self.inputs.arguments.get(name))
         {
+            self.parameters.insert(name.to_owned());
             return Ok(parameter.value_of(argument));
         }
         Ok(match name {
@@ -268,14 +271,20 @@ impl<'a> Evaluator<'a> {
 
     fn select(&mut self, argument: &Value) -> EvalResult {
         let [index, list] = arguments("Fn::Select", argument)?;
+        let is_zone = matches!(function(list), Some(("Fn::GetAZs", _)));
         let (index, list) = (self.value(index)?, self.value(list)?);
         if is_unknown(&index) || function(&list).is_some() {
             return Ok(unknown(&json!([index, list])));
         }
         let items = list.as_array().ok_or("Fn::Select takes an index and a list.")?;
         let index = string("Fn::Select", &index)?;
-        let item = index.parse::<usize>().ok().and_then(|index| items.get(index));
-        item.cloned().ok_or_else(|| format!("Fn::Select cannot select nonexistent value at index {index}."))
+        // A region of AWS has up to six zones, and the API accepts a zone letter that it does not list.
+        let zone = |index| {
+            Some(json!(format!("{}{}", self.scope.region, ('a'..='f').nth(index).filter(|_| is_zone)?)))
+        };
+        let item =
+            index.parse::<usize>().ok().and_then(|index| items.get(index).cloned().or_else(|| zone(index)));
+        item.ok_or_else(|| format!("Fn::Select cannot select nonexistent value at index {index}."))
     }
 
     fn find_in_map(&mut self, argument: &Value) -> EvalResult {

@@ -10,6 +10,16 @@ fn is_equal(left: &Value, right: &Value) -> bool {
     text(left).zip(text(right)).map_or_else(|| left == right, |(left, right)| left == right)
 }
 
+/// Whether a rule reads the account's VPCs, subnets or security groups. The resources that use those check them.
+fn reads_account(value: &Value) -> bool {
+    match (function(value), value) {
+        (Some(("Fn::RefAll" | "Fn::ValueOf" | "Fn::ValueOfAll", _)), _) => true,
+        (Some((_, argument)), _) => reads_account(argument),
+        (None, Value::Array(items)) => items.iter().any(reads_account),
+        (None, _) => false,
+    }
+}
+
 // === impl Evaluator ===
 
 impl Evaluator<'_> {
@@ -28,7 +38,7 @@ impl Evaluator<'_> {
         let (none, mut violations) = (Map::new(), Vec::new());
         if rule["RuleCondition"].is_null() || self.evaluate_bool(&rule["RuleCondition"], &none)? {
             for assertion in rule["Assertions"].as_array().ok_or("A rule needs a list of Assertions.")? {
-                if !self.evaluate_bool(&assertion["Assert"], &none)? {
+                if !reads_account(&assertion["Assert"]) && !self.evaluate_bool(&assertion["Assert"], &none)? {
                     violations.push(
                         text(&assertion["AssertDescription"])
                             .unwrap_or_else(|| "An assertion failed.".to_owned()),

@@ -59,6 +59,7 @@ fn functions_have_cloudformations_results() {
         ("!Join [':', [a, 1, !Ref AWS::Region]]", json!("a:1:here")),
         ("!Select [1, !Split ['/', !Ref Other]]", json!("id")),
         ("!Select ['0', !GetAZs '']", json!("a")),
+        ("!Select [3, !GetAZs '']", json!("hered")),
         ("!FindInMap [Sizes, !Ref Env, Cpu]", json!(512)),
         ("!FindInMap [Sizes, dev, Cpu, {DefaultValue: 256}]", json!(256)),
         ("!Base64 hi", json!("aGk=")),
@@ -167,7 +168,7 @@ fn templates_that_explode_are_rejected() {
         (json!({"Resources": many}).to_string(), "501 Resources"),
         (format!("Resources: {}", "[".repeat(100_000)), "nested"),
         ("Resources: {A: &a {Type: T}, B: *a}".to_owned(), "aliases"),
-        ("Transform: AWS::Serverless-2016-10-31\nResources: {A: {Type: T}}".to_owned(), "AWS::Serverless"),
+        ("Transform: Macro\nResources: {A: {Type: T}}".to_owned(), "transform Macro"),
         ("{\"Resources\": {\"A\": }".to_owned(), "JSON not well-formed"),
         ("x".repeat(2_000_000), "limit is 1000000"),
         (String::new(), "empty"),
@@ -219,15 +220,15 @@ Resources: {A: {Type: T}}",
 
 #[test]
 fn the_patterns_of_a_template_share_one_budget() {
-    let checked = |pattern: &str| {
+    let checked = |pattern: &str, value: &str| {
         let text = format!(
             "Parameters: {{P: {{Type: String, AllowedPattern: '{pattern}'}}}}\nResources: {{A: {{Type: T}}}}"
         );
         let (template, mut budget) = (Template::parse(&text).unwrap(), Default::default());
-        (0..200).take_while(|_| template.parameters["P"].check("web", &mut budget).is_ok()).count()
+        (0..200).take_while(|_| template.parameters["P"].check(value, &mut budget).is_ok()).count()
     };
-    assert_eq!(checked(r"[\w+=,.@-]{1,64}"), 200);
-    assert!(checked(r"\p{L}{1,1000}") < 20);
+    assert_eq!(checked(r"[\w+=,.@-]{1,64}", "web"), 200);
+    assert!(checked(r"\p{L}{1,1000}", "wéb") < 20);
 }
 
 fn expressions() -> impl Strategy<Value = Value> {

@@ -10,7 +10,7 @@ use super::step::Step;
 use super::{Progress, limits, tag};
 use crate::api::Failure;
 
-pub(super) const TYPES: &[Spec] = &[CERTIFICATE];
+pub(super) const TYPES: &[Spec] = &[CERTIFICATE, CDK_CERTIFICATE];
 
 const CERTIFICATE: Spec = Spec {
     name: "AWS::CertificateManager::Certificate",
@@ -43,6 +43,37 @@ const CERTIFICATE: Spec = Spec {
     delete: Delete::Once(Call("DeleteCertificate", |r| json!({"CertificateArn": r.id()}))),
     ..BASE
 };
+
+/// CDK's `DnsValidatedCertificate`. [`super::cdk::check_across_resources`] rejects other custom resources of this type.
+pub(super) const CDK_CERTIFICATE: Spec = Spec {
+    name: "AWS::CloudFormation::CustomResource",
+    mutable: "Region RemovalPolicy ServiceToken Tags",
+    immutable: "DomainName SubjectAlternativeNames",
+    no_effect: "CertificateTransparencyLoggingPreference CleanupRecords HostedZoneId Route53Endpoint",
+    required: "",
+    check: |r| {
+        let is_elsewhere = r["Region"].as_str().is_some_and(|it| ![it, ""].contains(&r.context.region));
+        let problem = is_elsewhere.then(|| "The certificate must be in the region of the stack.".to_owned());
+        problem.or_else(|| (CERTIFICATE.check)(r))
+    },
+    create: Some(Read::At(
+        Call("RequestCertificate", |r| {
+            let more = json!({"IdempotencyToken": r.token(), "Tags": r.tags(), "ValidationMethod": "DNS"});
+            r.only("DomainName SubjectAlternativeNames", more)
+        }),
+        "CertificateArn",
+    )),
+    attributes: &[("Arn", Id)],
+    delete: Delete::Steps(|r| Box::pin(delete_unless_retained(r))),
+    ..CERTIFICATE
+};
+
+async fn delete_unless_retained(r: Step<'_>) -> Result<Progress, Failure> {
+    if r.or("RemovalPolicy", "destroy") == "destroy" {
+        r.call("DeleteCertificate", json!({"CertificateArn": r.id()})).await?;
+    }
+    Ok(Progress::Done)
+}
 
 /// Waits until the certificate is issued, because a listener cannot use it before then.
 async fn wait(r: Step<'_>) -> Result<Progress, Failure> {

@@ -65,9 +65,11 @@ const PUT_POLICY: Call = Call("PutScalingPolicy", |r| r.except("ScalingTargetId"
 
 const SCALING_POLICY: Spec = Spec {
     name: "AWS::ApplicationAutoScaling::ScalingPolicy",
-    mutable: "PolicyType StepScalingPolicyConfiguration TargetTrackingScalingPolicyConfiguration",
+    mutable: "PolicyType PredictiveScalingPolicyConfiguration StepScalingPolicyConfiguration \
+        TargetTrackingScalingPolicyConfiguration",
     immutable: "PolicyName ResourceId ScalableDimension ScalingTargetId ServiceNamespace",
     required: "PolicyName PolicyType",
+    note: super::autoscaling::predictive_note,
     find: Find::ByName(Read::At(
         Call("DescribeScalingPolicies", |r| merged(target(r), &json!({"PolicyNames": [r["PolicyName"]]}))),
         "ScalingPolicies/0",

@@ -7,7 +7,7 @@ use super::spec::Part::{Always, Items, Update};
 use super::spec::Source::{Id, Name, Path};
 use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, Tagging, has, named, reusable_name};
 use super::step::Step;
-use super::{PhysicalResource, Progress, limits, tag};
+use super::{PhysicalResource, Progress, Properties, limits, tag};
 use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] =
@@ -22,6 +22,9 @@ const ACTIVITY: &str = "_Activity";
 
 /// The properties that determine how a group's new instances are launched.
 const LAUNCH_PROPERTIES: &str = "LaunchConfigurationName LaunchTemplate MixedInstancesPolicy";
+
+pub(super) const HOOK_PROBLEM: &str =
+    "Lifecycle hooks cannot notify a target. Berth drains an instance before it terminates it, without one.";
 
 const AUTO_SCALING: Spec = Spec { service: "autoscaling", ..BASE };
 
@@ -38,7 +41,13 @@ const GROUP: Spec = Spec {
         InstanceMaintenancePolicy LaunchConfigurationName LaunchTemplate MaxInstanceLifetime MaxSize MetricsCollection \
         MinSize MixedInstancesPolicy NewInstancesProtectedFromScaleIn ServiceLinkedRoleARN Tags TerminationPolicies \
         VPCZoneIdentifier",
-    no_effect: "LoadBalancerNames SkipZonalShiftValidation TargetGroupARNs",
+    no_effect: "AvailabilityZoneImpairmentPolicy CapacityReservationSpecification Context LifecycleHookSpecificationList \
+        LoadBalancerNames NotificationConfiguration NotificationConfigurations PlacementGroup SkipZonalShiftValidation \
+        TargetGroupARNs TrafficSources",
+    check: |r| {
+        let hooks = r.items("LifecycleHookSpecificationList");
+        hooks.iter().any(|hook| hook.get("NotificationTargetARN").is_some()).then(|| HOOK_PROBLEM.to_owned())
+    },
     required: "MaxSize MinSize",
     find: Find::ByName(DESCRIBE),
     create: Some(Read::At(
@@ -98,22 +107,29 @@ const LAUNCH_CONFIGURATION: Spec = Spec {
     ..AUTO_SCALING
 };
 
-/// An Auto Scaling lifecycle hook. Only the hook with which CDK drains instances is accepted: see
-/// [`super::cdk::check_across_resources`].
+/// An Auto Scaling lifecycle hook. One without a target is only a delay. Of the others, only the hook with which CDK
+/// drains instances is accepted: see [`super::cdk::check_across_resources`].
 const LIFECYCLE_HOOK: Spec = Spec {
     name: "AWS::AutoScaling::LifecycleHook",
     naming: reusable_name("LifecycleHookName", 255),
     no_effect: "*",
-    note: |_| Some("Not created: Berth drains an instance before it terminates it."),
+    note: |_| {
+        Some("Not created: Berth drains an instance before it terminates it, and waits for nothing else.")
+    },
     ..BASE
 };
 
-const PUT_POLICY: Call = Call("PutScalingPolicy", |r| r.except("", json!({"PolicyName": r.name()})));
+const PUT_POLICY: Call = Call("PutScalingPolicy", |r| {
+    // `MinAdjustmentStep` is the former name, which older templates use.
+    let magnitude = r.or("MinAdjustmentMagnitude", r["MinAdjustmentStep"].clone());
+    r.except("MinAdjustmentStep", json!({"PolicyName": r.name(), "MinAdjustmentMagnitude": magnitude}))
+});
 
 const SCALING_POLICY: Spec = Spec {
     name: "AWS::AutoScaling::ScalingPolicy",
-    mutable: "AdjustmentType Cooldown EstimatedInstanceWarmup MetricAggregationType MinAdjustmentMagnitude PolicyType \
-        ScalingAdjustment StepAdjustments TargetTrackingConfiguration",
+    mutable: "AdjustmentType Cooldown EstimatedInstanceWarmup MetricAggregationType MinAdjustmentMagnitude MinAdjustmentStep \
+        PolicyType PredictiveScalingConfiguration ScalingAdjustment StepAdjustments TargetTrackingConfiguration",
+    note: predictive_note,
     immutable: "AutoScalingGroupName",
     required: "AutoScalingGroupName",
     create: Some(Read::At(PUT_POLICY, "PolicyARN")),
@@ -142,6 +158,11 @@ const SCHEDULED_ACTION: Spec = Spec {
     })),
     ..AUTO_SCALING
 };
+
+pub(super) fn predictive_note(policy: &Properties) -> Option<&'static str> {
+    (policy.get("PolicyType")? == "PredictiveScaling")
+        .then_some("Predictive scaling is stored without effect.")
+}
 
 /// Builds a request with all settings of the Auto Scaling group.
 fn settings(r: Step<'_>, more: Value) -> Value {

@@ -16,12 +16,15 @@ use super::step::{Step, or_missing};
 use super::{DeclaredResource, Progress, tag};
 use crate::api::Failure;
 
+mod image_copy;
+
 pub(super) const TYPES: &[Spec] = &[
     METADATA,
     FUNCTION,
     PERMISSION,
     LOG_RESOURCE_POLICY,
     AUTO_DELETE_IMAGES,
+    image_copy::IMAGE_COPY,
     LOG_RETENTION,
     AUTO_DELETE_OBJECTS,
     RESTRICT_DEFAULT_GROUP,
@@ -136,9 +139,10 @@ pub fn check_across_resources(resources: &[DeclaredResource]) -> Vec<(String, St
     };
     let drains: BTreeSet<&str> =
         of(FUNCTION.name).filter(|it| is_drain_function(it)).map(|it| it.logical_id.as_str()).collect();
-    let known = resources
-        .iter()
-        .filter(|it| it.type_name.starts_with("Custom::") && super::lookup(&it.type_name).is_some());
+    let is_known = |it: &&DeclaredResource| {
+        is_certificate(it) || (it.type_name.starts_with("Custom::") && super::lookup(&it.type_name).is_some())
+    };
+    let known = resources.iter().filter(is_known);
     let mut replaced: BTreeSet<&str> =
         known.flat_map(|it| references(property(it, "ServiceToken"))).collect();
     replaced.extend(&drains);
@@ -151,8 +155,11 @@ pub fn check_across_resources(resources: &[DeclaredResource]) -> Vec<(String, St
         reject(
             function,
             "Berth does not run Lambda functions. It replaces only those that CDK adds for VPCs, buckets, \
-             repositories, log groups and draining.",
+             repositories, log groups, certificates, OIDC providers and draining.",
         );
+    }
+    for custom in of(super::acm::CDK_CERTIFICATE.name).filter(|it| !is_certificate(it)) {
+        reject(custom, "Custom resources are not supported, except those that CDK adds.");
     }
     for permission in of(PERMISSION.name).filter(|it| !names_one(it, "FunctionName", &drains)) {
         reject(permission, "Berth does not run Lambda functions, so nothing can invoke one.");
@@ -167,11 +174,9 @@ pub fn check_across_resources(resources: &[DeclaredResource]) -> Vec<(String, St
     }
     for hook in of("AWS::AutoScaling::LifecycleHook") {
         let is_at_end = property(hook, "LifecycleTransition") == "autoscaling:EC2_INSTANCE_TERMINATING";
-        if !is_at_end || !names_one(hook, "NotificationTargetARN", &drain_topics) {
-            reject(
-                hook,
-                "Lifecycle hooks are not supported. Berth drains an instance before it terminates it, without one.",
-            );
+        let is_drain = is_at_end && names_one(hook, "NotificationTargetARN", &drain_topics);
+        if !is_drain && !property(hook, "NotificationTargetARN").is_null() {
+            reject(hook, super::autoscaling::HOOK_PROBLEM);
         }
     }
     problems
@@ -179,6 +184,14 @@ pub fn check_across_resources(resources: &[DeclaredResource]) -> Vec<(String, St
 
 fn property<'a>(resource: &'a DeclaredResource, name: &str) -> &'a Value {
     resource.properties.get(name).unwrap_or(&NULL)
+}
+
+/// Whether this is CDK's `DnsValidatedCertificate`, which has no type name of its own.
+fn is_certificate(resource: &DeclaredResource) -> bool {
+    resource.type_name == super::acm::CDK_CERTIFICATE.name
+        && references(property(resource, "ServiceToken"))
+            .iter()
+            .any(|id| id.contains("CertificateRequestorFunction"))
 }
 
 /// Whether this is the Lambda function that CDK's `addCapacity` adds to delay an instance's termination until its tasks

@@ -197,6 +197,7 @@ const EIP: Spec = Spec {
     name: "AWS::EC2::EIP",
     mutable: "Tags",
     immutable: "Domain",
+    no_effect: "NetworkBorderGroup",
     updates_in_place: |_, _, _| true,
     find: Find::ByToken(Read::At(Call("DescribeAddresses", by_token), "addressesSet/0")),
     create: Some(Read::At(Call("AllocateAddress", |r| r.only("Domain", tagged(r, "elastic-ip"))), "")),
@@ -210,7 +211,7 @@ const NAT_GATEWAY: Spec = Spec {
     name: "AWS::EC2::NatGateway",
     mutable: "Tags",
     immutable: "AllocationId ConnectivityType PrivateIpAddress SubnetId",
-    no_effect: "MaxDrainDurationSeconds",
+    no_effect: "MaxDrainDurationSeconds SecondaryAllocationIds SecondaryPrivateIpAddressCount SecondaryPrivateIpAddresses",
     required: "SubnetId",
     find: Find::ByToken(Read::At(Call("DescribeNatGateways", by_token), "natGatewaySet/0")),
     create: Some(Read::At(

@@ -62,7 +62,7 @@ const LOAD_BALANCER: Spec = Spec {
     mutable: "IpAddressType LoadBalancerAttributes SecurityGroups SubnetMappings Subnets Tags",
     immutable: "Scheme Type",
     no_effect: "EnablePrefixForIpv6SourceNat EnforceSecurityGroupInboundRulesOnPrivateLinkTraffic \
-        MinimumLoadBalancerCapacity",
+        EnableCapacityReservationProvisionStabilize MinimumLoadBalancerCapacity",
     updates_in_place: |_, old, new| {
         [old, new].iter().all(|it| it.is_null() || *it == "internet-facing" || *it == "application")
     },

@@ -57,6 +57,7 @@ const EVENT_BUS: Spec = Spec {
     name: "AWS::Events::EventBus",
     naming: named("Name", 256),
     mutable: "Description Tags",
+    no_effect: "LogConfig",
     required: "Name",
     find: Find::ByName(Read::At(Call("DescribeEventBus", by_name), "Arn")),
     create: Some(Read::At(

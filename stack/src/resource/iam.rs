@@ -75,6 +75,8 @@ macro_rules! inline_policy {
 }
 
 pub(super) const TYPES: &[Spec] = &[
+    ACCESS_KEY,
+    CDK_OIDC_PROVIDER,
     GROUP,
     inline_policy!("Group"),
     INSTANCE_PROFILE,
@@ -259,7 +261,9 @@ const OIDC_PROVIDER: Spec = Spec {
         "",
     )),
     create: Some(Read::At(
-        Call("CreateOpenIDConnectProvider", |r| r.except("", json!({"Tags": r.tags()}))),
+        Call("CreateOpenIDConnectProvider", |r| {
+            r.except("CodeHash RejectUnauthorized ServiceToken", json!({"Tags": r.tags()}))
+        }),
         "",
     )),
     id: Derived(provider_arn),
@@ -274,7 +278,9 @@ const OIDC_PROVIDER: Spec = Spec {
         ),
         Items(Set {
             items: |r| {
-                each(r, "ClientIdList", |id| json!({"OpenIDConnectProviderArn": r.id(), "ClientID": id}))
+                let property =
+                    if r.spec.has_effect("ClientIdList") { "ClientIdList" } else { "ClientIDList" };
+                each(r, property, |id| json!({"OpenIDConnectProviderArn": r.id(), "ClientID": id}))
             },
             key: "",
             add: Edit("AddClientIDToOpenIDConnectProvider", |_, item| item.clone()),
@@ -286,6 +292,37 @@ const OIDC_PROVIDER: Spec = Spec {
         "DeleteOpenIDConnectProvider",
         |r| json!({"OpenIDConnectProviderArn": r.id()}),
     )),
+    ..IAM
+};
+
+/// CDK's `OpenIdConnectProvider`.
+const CDK_OIDC_PROVIDER: Spec = Spec {
+    name: "Custom::AWSCDKOpenIdConnectProvider",
+    mutable: "ClientIDList CodeHash RejectUnauthorized ServiceToken ThumbprintList",
+    attributes: &[(
+        "Thumbprints",
+        Derived(|r, _| json!(r.items("ThumbprintList").iter().map(text).collect::<Vec<_>>().join(","))),
+    )],
+    ..OIDC_PROVIDER
+};
+
+/// A key has no name or tag to find it by, so a creation that is interrupted and repeated can leave a second key, whose
+/// secret nobody has.
+const ACCESS_KEY: Spec = Spec {
+    name: "AWS::IAM::AccessKey",
+    mutable: "Status",
+    immutable: "Serial UserName",
+    required: "UserName",
+    create: Some(Read::At(Call("CreateAccessKey", |r| r.only("UserName", Value::Null)), "AccessKey")),
+    id: Path("AccessKeyId"),
+    attributes: &[("SecretAccessKey", Path("SecretAccessKey"))],
+    parts: &[Part::Setting(
+        "Status",
+        Call("UpdateAccessKey", |r| {
+            r.only("UserName", json!({"AccessKeyId": r.id(), "Status": r.or("Status", "Active")}))
+        }),
+    )],
+    delete: Delete::Once(Call("DeleteAccessKey", |r| r.only("UserName", json!({"AccessKeyId": r.id()})))),
     ..IAM
 };
 

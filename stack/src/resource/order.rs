@@ -32,6 +32,7 @@ const SUPPORTS: &[(&str, &str)] = &[
     ("AWS::IAM::ManagedPolicy", "Roles"),
     ("AWS::IAM::Policy", "Roles"),
     ("AWS::IAM::RolePolicy", "RoleName"),
+    ("Custom::CDKECRDeployment", "DestImage"),
 ];
 
 /// Resource types that need a gateway to be attached or a CIDR block to be associated first. Each entry has the type,

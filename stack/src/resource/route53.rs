@@ -30,6 +30,7 @@ const HOSTED_ZONE: Spec = Spec {
     name: "AWS::Route53::HostedZone",
     naming: reusable_name("Name", 253),
     mutable: "HostedZoneConfig HostedZoneTags VPCs",
+    no_effect: "HostedZoneFeatures",
     required: "Name",
     find: Find::ByToken(Read::Select(
         Call("ListHostedZonesByName", |r| json!({"DNSName": r.name()})),

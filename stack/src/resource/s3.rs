@@ -1,22 +1,26 @@
 //! S3 buckets and their policies, through the calls of `berth.s3.v1`.
 //!
-//! Berth has no object versioning and no KMS, and rejects a template that relies on either. CDK's bootstrap bucket is
-//! accepted, because its objects are named by their hashes and it specifies no KMS key.
+//! Berth has no object versioning and no KMS, and rejects a template that relies on either. The bootstrap buckets of CDK
+//! and SAM are accepted, because their objects are named by their hashes and they specify no KMS key.
 
 use serde_json::{Value, json};
 
-use super::Properties;
 use super::json::{at, find, is_blank, list, text};
-use super::spec::Part::{Optional, Setting};
+use super::spec::Part::{Setting, When};
 use super::spec::Source::{Derived, Property};
 use super::spec::{BASE, Call, Delete, Edit, Find, Read, Spec, Tagging, has, named_in_lowercase};
-use super::step::Step;
+use super::step::{Step, or_missing};
+use super::{Progress, Properties};
+use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] = &[BUCKET, BUCKET_POLICY];
 
 /// The fields of a lifecycle rule that Berth supports.
 const RULE_FIELDS: &str = "AbortIncompleteMultipartUpload ExpirationInDays ExpiredObjectDeleteMarker Id \
     NoncurrentVersionExpiration NoncurrentVersionExpirationInDays Prefix Status";
+
+/// The fields of a lifecycle rule that move objects to cheaper storage. Berth has one storage class.
+const TRANSITIONS: &str = "NoncurrentVersionTransition NoncurrentVersionTransitions Transition Transitions";
 
 const S3: Spec = Spec { service: "s3", ..BASE };
 
@@ -28,6 +32,7 @@ const BUCKET: Spec = Spec {
     naming: named_in_lowercase("BucketName", 63),
     mutable: "AccessControl BucketEncryption LifecycleConfiguration OwnershipControls PublicAccessBlockConfiguration \
         Tags VersioningConfiguration",
+    no_effect: "AccelerateConfiguration AnalyticsConfigurations IntelligentTieringConfigurations MetricsConfigurations",
     check,
     note: |properties| {
         let encryption =
@@ -37,7 +42,10 @@ const BUCKET: Spec = Spec {
                 "Versioning and KMS are left out. Objects are encrypted with Berth's own key, and a deleted one cannot be restored.",
             ),
             (false, true) => Some("Objects are encrypted with Berth's own key instead of a KMS key."),
-            (false, false) => None,
+            (false, false) => list(&properties.get("LifecycleConfiguration")?["Rules"])
+                .iter()
+                .any(has_transition)
+                .then_some("Transitions have no effect: there is one storage class."),
         }
     },
     find: Find::ByName(Read::At(Call("HeadBucket", |r| json!({"bucketName": r.name()})), "")),
@@ -48,6 +56,10 @@ const BUCKET: Spec = Spec {
     attributes: &[
         ("Arn", Derived(|r, _| json!(format!("arn:{}:s3:::{}", r.context.partition, r.id())))),
         ("DomainName", Derived(|r, _| json!(format!("{}.s3.amazonaws.com", r.id())))),
+        (
+            "DualStackDomainName",
+            Derived(|r, _| json!(format!("{}.s3.dualstack.{}.amazonaws.com", r.id(), r.context.region))),
+        ),
         (
             "RegionalDomainName",
             Derived(|r, _| json!(format!("{}.s3.{}.amazonaws.com", r.id(), r.context.region))),
@@ -81,14 +93,7 @@ const BUCKET: Spec = Spec {
                 setting(r, json!({"objectOwnership": ownership.unwrap_or("BucketOwnerEnforced")}))
             }),
         ),
-        Optional(
-            "LifecycleConfiguration",
-            Call("PutBucketLifecycle", |r| {
-                let rules: Value = list(&r["LifecycleConfiguration"]["Rules"]).iter().map(rule).collect();
-                setting(r, json!({"lifecycleRules": rules}))
-            }),
-            Call("DeleteBucketLifecycle", |r| json!({"bucketName": r.id()})),
-        ),
+        When("LifecycleConfiguration", |r, _| Box::pin(set_lifecycle(r))),
     ],
     delete: Delete::Once(Call("DeleteBucket", |r| json!({"bucketName": r.id()}))),
     ..S3
@@ -126,19 +131,45 @@ fn is_versioned(properties: &Properties) -> bool {
 
 fn check(r: Step<'_>) -> Option<String> {
     let rules = &r["LifecycleConfiguration"]["Rules"];
-    let is_bootstrap =
-        r.context.logical_id == "StagingBucket" && !find(rules, "Id", "CleanupOldVersions").is_null();
+    let is_bootstrap = r.context.logical_id == "SamCliSourceBucket"
+        || (r.context.logical_id == "StagingBucket" && !find(rules, "Id", "CleanupOldVersions").is_null());
     let mut members = list(rules).iter().filter_map(Value::as_object).flatten();
     if is_versioned(r.properties) && !is_bootstrap {
         Some("Versioning is not supported: an object that is overwritten or deleted can be restored only from a backup.".to_owned())
     } else if !is_blank(&default_encryption(&r["BucketEncryption"])["KMSMasterKeyID"]) {
         Some("KMS keys are not supported. Every object is encrypted with Berth's own key.".to_owned())
-    } else if !matches!(text(&r["AccessControl"]).as_str(), "" | "Private" | "BucketOwnerFullControl") {
-        Some("AccessControl must be Private or BucketOwnerFullControl. Use a bucket policy.".to_owned())
+    } else if !matches!(
+        text(&r["AccessControl"]).as_str(),
+        "" | "Private" | "BucketOwnerFullControl" | "BucketOwnerRead" | "LogDeliveryWrite"
+    ) {
+        Some("AccessControl cannot grant access to others. Use a bucket policy.".to_owned())
     } else {
-        let unknown = members.find(|(name, value)| !has(RULE_FIELDS, name) && !is_blank(value));
+        let unknown = members
+            .find(|(name, value)| !has(RULE_FIELDS, name) && !has(TRANSITIONS, name) && !is_blank(value));
         unknown.map(|(name, _)| format!("{name} is not supported in a lifecycle rule."))
     }
+}
+
+fn has_transition(rule: &Value) -> bool {
+    TRANSITIONS.split(' ').any(|name| !is_blank(&rule[name]))
+}
+
+/// Sets the lifecycle rules, without those that have only transitions.
+async fn set_lifecycle(r: Step<'_>) -> Result<Progress, Failure> {
+    let deletes = |rule: &Value| {
+        RULE_FIELDS.split(' ').any(|name| !has("Id Prefix Status", name) && !is_blank(&rule[name]))
+    };
+    let rules: Vec<Value> = list(&r["LifecycleConfiguration"]["Rules"])
+        .iter()
+        .filter(|it| deletes(it) || !has_transition(it))
+        .map(rule)
+        .collect();
+    if rules.is_empty() {
+        or_missing(r.call("DeleteBucketLifecycle", json!({"bucketName": r.id()})).await)?;
+    } else {
+        r.call("PutBucketLifecycle", setting(r, json!({"lifecycleRules": rules}))).await?;
+    }
+    Ok(Progress::Done)
 }
 
 fn rule(given: &Value) -> Value {

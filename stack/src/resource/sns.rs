@@ -21,7 +21,7 @@ const TOPIC: Spec = Spec {
     name: "AWS::SNS::Topic",
     naming: named("TopicName", 256),
     mutable: "DisplayName Subscription Tags",
-    no_effect: "SignatureVersion TracingConfig",
+    no_effect: "DeliveryStatusLogging SignatureVersion TracingConfig",
     find: Find::ByName(Read::At(
         Call("GetTopicAttributes", |r| json!({"TopicArn": r.arn_of("sns", &r.name())})),
         "",

@@ -4,6 +4,7 @@ use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::pattern::translate;
 use super::text;
 use crate::limits::PARAMETER_BYTES;
 
@@ -138,23 +139,32 @@ impl PatternBudget {
     /// Compiles an `AllowedPattern`, which has Java's syntax. Returns `None` if it is too large, or uses lookaround or
     /// backreferences, which can take exponential time.
     fn compile(&mut self, pattern: &str, value: &str) -> Result<Option<Regex>, String> {
-        // Unicode mode makes no difference on ASCII text, and classes such as `\w` compile to a thousandth of the size
+        // Unicode mode makes no difference on ASCII text, and classes such as `.` compile to a fraction of the size
         // without it.
         let needs_unicode = !value.is_ascii()
             || !pattern.is_ascii()
             || [r"\p", r"\P", r"\u", r"\x"].iter().any(|it| pattern.contains(it));
+        let translated = translate(pattern, value.is_ascii());
         for size in PATTERN_SIZES {
             self.spent += size + pattern.len() * TEXT_COST;
             if self.spent > PATTERNS_COST {
                 return Err("cannot be checked: the AllowedPatterns of the template are too large".to_owned());
             }
-            match RegexBuilder::new(&format!("^(?:{pattern})$"))
+            match RegexBuilder::new(&format!("^(?:{translated})$"))
                 .unicode(needs_unicode)
                 .size_limit(size)
                 .build()
             {
                 Err(regex::Error::CompiledTooBig(_)) => {}
-                built => return Ok(built.ok()),
+                Ok(regex) => return Ok(Some(regex)),
+                Err(error) => {
+                    let error = error.to_string();
+                    let cause = error.rsplit("error: ").next().unwrap_or_default();
+                    if cause.starts_with("look-around") || cause.starts_with("backreferences") {
+                        break;
+                    }
+                    return Err(format!("cannot be checked against the pattern {pattern}: {cause}"));
+                }
             }
         }
         Ok(None)

@@ -19,12 +19,13 @@ IN_PLACE = {
 }
 # The provider is replaced only for another group, which the schema marks one level down.
 REPLACED = {"AWS::Scheduler::Schedule.GroupName", "AWS::ECS::CapacityProvider.AutoScalingGroupProvider"}
+FORMER = {"AWS::AutoScaling::ScalingPolicy.MinAdjustmentStep"}
 
 
 def problems(name, schema, in_place, replacing, no_effect, attributes):
     properties = schema["properties"]
     for known in in_place + replacing + no_effect:
-        if known not in properties:
+        if known not in properties and f"{name}.{known}" not in FORMER:
             yield f"{name} has no property {known}"
     for known in attributes:
         if known not in schema["attributes"]:
@@ -46,7 +47,7 @@ def main():
     found, count = [], 0
     for line in TABLE.read_text().splitlines():
         cells = line.split("|")[1:-1]
-        if len(cells) != 5 or not cells[0].startswith(" `AWS::") or "AWS::CDK::" in cells[0]:
+        if len(cells) != 5 or not cells[0].startswith(" `AWS::") or re.search("AWS::CDK::|::CustomResource", cells[0]):
             continue
         (name,), *lists = (re.findall(r"`([^`]+)`", cell) for cell in cells)
         if cells[3] == " All ":

@@ -3,18 +3,21 @@
 use std::sync::Arc;
 
 use berth_model::cloudformation::view::{arn, invalid};
-use berth_model::cloudformation::{ChangeSet, Command, Edit, OnFailure, Operation, Source, Status, Verb};
+use berth_model::cloudformation::{
+    ChangeSet, Command, DETAILS_LEVEL, Edit, OnFailure, Operation, Source, Status, Verb,
+};
 use berth_model::core::error::{ApiError, StackError};
 use berth_model::state::State;
 use berth_model::validate::MaybeAccepted;
 use berth_proto::cloudformation::v1 as pb;
 
 use super::operation::Prepared;
-use super::proposal::{StackInput, propose};
+use super::proposal::{self, Purpose, StackInput, propose};
 use super::session::{
     Session, check_name, check_unsupported, check_updatable, command, on_failure, role, start, update_of,
 };
-use super::{find, format_problems};
+use super::{ERROR_BYTES, find, format_problems};
+use crate::api::error::Error;
 
 /// The status reason by which clients recognise an empty change set.
 const NO_CHANGES: &str =
@@ -83,7 +86,12 @@ pub(super) async fn create(
         tags: request.tags.as_ref().map(|tags| tags.items.as_slice()),
         capabilities: &request.capabilities,
     };
-    let proposal = Box::pin(propose(wanted, &subject)).await?;
+    let has_details = session.shared.parts.consensus.view().level() >= DETAILS_LEVEL;
+    let purpose = if has_details { Purpose::Review } else { Purpose::Operation };
+    let proposal = Box::pin(propose(wanted, purpose, &subject)).await?;
+    if proposal.is_malformed {
+        return Err(invalid(format_problems(&proposal.problems, ERROR_BYTES)).into());
+    }
     let problems = (!proposal.problems.is_empty()).then(|| format_problems(&proposal.problems, REASON_BYTES));
     let set = ChangeSet {
         name: name.to_owned(),
@@ -98,6 +106,7 @@ pub(super) async fn create(
         changes: proposal.changes,
         failure: problems.or_else(|| proposal.is_current.then(|| NO_CHANGES.to_owned())),
         executed_by: None,
+        awaits_exports: proposal.awaits_exports,
     };
     let stack = subject.scope.stack_id;
     let response = pb::CreateChangeSetResponse { id: Some(set.id.clone()), stack_id: Some(stack.clone()) };
@@ -109,8 +118,25 @@ pub(super) async fn create(
     Ok((response, Some(Command { stack, origin, edits })))
 }
 
+/// Returns the change set with the exports that it awaited, or `None` if it awaits none.
+pub(super) async fn with_exports(
+    request: &pb::ExecuteChangeSetRequest,
+    session: &Session,
+) -> Result<Option<Arc<ChangeSet>>, Error> {
+    let view = session.view().await?;
+    let (stack, set) = find::change_set(request.stack_name(), request.change_set_name(), &view)?;
+    if !set.awaits_exports || set.failure.is_some() {
+        return Ok(None);
+    }
+    let (subject, _) = session.existing(stack, set.role_arn.as_deref(), &view)?;
+    let definition = Arc::new(proposal::complete(&set.definition, &subject).await?);
+    Ok(Some(Arc::new(ChangeSet { definition, awaits_exports: false, ..ChangeSet::clone(set) })))
+}
+
+/// Starts the operation of a change set. `completed` is the result of [`with_exports`].
 pub(super) fn execute(
     request: &pb::ExecuteChangeSetRequest,
+    completed: Option<&Arc<ChangeSet>>,
     view: &State,
     session: &Session,
 ) -> MaybeAccepted<()> {
@@ -141,13 +167,15 @@ pub(super) fn execute(
         check_updatable(stack)?;
         (update_of(stack, operation, view), Status::UpdateInProgress)
     };
-    Ok((
-        (),
-        Some(command(
-            stack,
-            start(operation, set.role_arn.clone(), Source::ChangeSet(set.id.clone()), status),
-        )),
-    ))
+    let mut edits = Vec::new();
+    if set.awaits_exports {
+        let completed = completed
+            .filter(|it| it.id == set.id)
+            .ok_or_else(|| invalid("The change set was replaced. Try again."))?;
+        edits.extend([Edit::RemoveChangeSet(set.name.clone()), Edit::AddChangeSet(Arc::clone(completed))]);
+    }
+    edits.extend(start(operation, set.role_arn.clone(), Source::ChangeSet(set.id.clone()), status));
+    Ok(((), Some(command(stack, edits))))
 }
 
 pub(super) fn delete(request: &pb::DeleteChangeSetRequest, view: &State) -> MaybeAccepted<()> {

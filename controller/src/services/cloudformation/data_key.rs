@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use berth_model::cloudformation::{Definition, PhysicalResource, Sealed, Stack};
+use berth_model::cloudformation::{Definition, PhysicalResource, Resource, Sealed, Stack};
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::state::State;
 use berth_process::entropy::Entropy;
@@ -110,6 +110,13 @@ impl DataKey {
         let mut opened = self.open_physical(physical_resource).map_err(|error| error.to_string())?;
         let value = opened.attributes.remove(name.unwrap_or("Ref"));
         Ok(value.or_else(|| name.is_none().then(|| opened.id.into())))
+    }
+
+    /// Returns the result of `Ref` or `Fn::GetAtt`. A property stands in for an attribute that the type lacks.
+    pub(super) fn reference(&self, resource: &Resource, name: Option<&str>) -> Result<Option<Value>, String> {
+        let Some(physical) = &resource.physical else { return Ok(None) };
+        let property = || self.open::<resource::Properties>(&resource.properties).ok()?.remove(name?);
+        Ok(self.attribute(physical, name)?.or_else(property))
     }
 
     /// Decrypts a stored stack definition, and returns its evaluated template (a `Blueprint`).

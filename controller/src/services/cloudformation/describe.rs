@@ -1,6 +1,7 @@
 //! The read-only operations of CloudFormation.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use berth_model::cloudformation::view::invalid;
 use berth_model::cloudformation::{Resource, Stack};
@@ -9,8 +10,8 @@ use berth_model::core::page::{self, Page};
 use berth_model::state::State;
 use berth_proto::cloudformation::v1 as pb;
 
-use super::data_key::DataKey;
-use super::{find, render};
+use super::data_key::{DataKey, compute, scope};
+use super::{explain, find, render, secrets};
 use crate::api::handlers::Shared;
 
 /// One page of items, in the order of their keys.
@@ -75,16 +76,32 @@ pub(super) fn events(
     Ok(pb::DescribeStackEventsResponse { stack_events, next_token: page.next_token })
 }
 
-pub(super) fn resource(
+/// Returns the `Metadata` of a resource as JSON, if it has any.
+async fn metadata(stack: &Arc<Stack>, id: &str, view: &State, shared: &Shared) -> Option<String> {
+    let (stack, id, key) = (Arc::clone(stack), id.to_owned(), DataKey::of(stack, shared).ok()?);
+    let blueprint =
+        key.blueprint(stack.definition.as_ref()?, scope(&stack.name, &stack.id, view)).await.ok()?;
+    let evaluate = move || {
+        let resolve = |id: &str, attribute: Option<&str>| explain::current(Some(&stack), &key, id, attribute);
+        let value = blueprint.metadata(blueprint.resource(&id)?, &resolve);
+        (!value.is_null()).then(|| secrets::masked(&value.to_string(), &blueprint))
+    };
+    compute(evaluate).await.ok()?
+}
+
+pub(super) async fn resource(
     request: &pb::DescribeStackResourceRequest,
+    has_metadata: bool,
     view: &State,
+    shared: &Shared,
 ) -> Result<pb::DescribeStackResourceResponse, ApiError> {
     let (stack, id) = (find::stack(request.stack_name(), view)?, request.logical_resource_id());
     let found = resources(stack).find(|resource| resource.logical_id == id);
     let found =
         found.ok_or_else(|| invalid(format!("Resource {id} does not exist for stack {}", stack.name)))?;
+    let metadata = if has_metadata { Box::pin(metadata(stack, id, view, shared)).await } else { None };
     Ok(pb::DescribeStackResourceResponse {
-        stack_resource_detail: Some(render::resource_detail(stack, found, None)),
+        stack_resource_detail: Some(render::resource_detail(stack, found, metadata)),
     })
 }
 
@@ -112,11 +129,12 @@ pub(super) fn resource_summaries(
 
 pub(super) fn change_set(
     request: &pb::DescribeChangeSetRequest,
+    has_values: bool,
     view: &State,
     shared: &Shared,
 ) -> Result<pb::DescribeChangeSetResponse, ApiError> {
     let (stack, set) = find::change_set(request.stack_name(), request.change_set_name(), view)?;
-    Ok(render::change_set(stack, set, &DataKey::of(stack, shared)?))
+    Ok(render::change_set(stack, set, has_values, &DataKey::of(stack, shared)?))
 }
 
 pub(super) fn change_sets(
@@ -143,7 +161,7 @@ pub(super) fn template(
     } else {
         find::change_set(stack, change_set, view).map(|(stack, set)| (stack, Some(&set.definition)))?
     };
-    definition.map_or_else(
+    definition.filter(|definition| !definition.template.is_empty()).map_or_else(
         || Ok(String::new()),
         |definition| DataKey::of(stack, shared)?.open_text(&definition.template),
     )

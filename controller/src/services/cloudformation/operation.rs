@@ -8,16 +8,12 @@ use berth_model::validate::MaybeAccepted;
 use berth_proto::cloudformation::v1 as pb;
 use berth_stack::limits::NESTING;
 
-use super::proposal::{Proposal, StackInput, propose};
+use super::proposal::{Proposal, Purpose, StackInput, propose};
 use super::session::{
     Session, check_unsupported, check_updatable, command, is_repeat, on_failure, role, start, update_of,
 };
-use super::{find, format_problems, source};
+use super::{ERROR_BYTES, find, format_problems, source};
 use crate::api::error::Error;
-
-/// The maximum size of the list of problems in an error message. It is small because gRPC sends the message twice, both
-/// times in headers.
-const ERROR_BYTES: usize = 2500;
 
 /// The ids of a stack and of its operation.
 pub(super) type Started = (String, Option<String>);
@@ -65,9 +61,12 @@ pub(super) async fn create(request: &pb::CreateStackRequest, session: &Session) 
         request.disable_rollback() || deployment.is_some_and(pb::DeploymentConfig::disable_rollback);
     let on_failure = on_failure(request.on_failure(), disables_rollback)?.unwrap_or(OnFailure::Rollback);
     let name = request.stack_name();
-    match view.stacks().stack(name) {
+    let reviewed = match view.stacks().stack(name) {
         Some(stack) if is_repeat(stack, request.client_request_token(), Verb::Create) => {
             return Ok((started(stack), None));
+        }
+        Some(stack) if stack.status == Status::ReviewInProgress && request.parent_id().is_empty() => {
+            Some(stack)
         }
         Some(_) => {
             return Err(ApiError::new(
@@ -76,15 +75,18 @@ pub(super) async fn create(request: &pb::CreateStackRequest, session: &Session) 
             )
             .into());
         }
-        None => {}
-    }
+        None => None,
+    };
     let (role, ancestors) = (role(request.role_arn(), None), ancestors(request.parent_id(), &view)?);
     let capabilities = capabilities(&request.capabilities, &ancestors, &view);
-    let (subject, origin) = session.absent(name, ancestors, role.as_deref(), &view)?;
+    let (subject, origin) = match reviewed {
+        Some(stack) => session.existing(stack, role.as_deref(), &view)?,
+        None => session.absent(name, ancestors, role.as_deref(), &view)?,
+    };
     let template = source::text(&session.shared, request.template_body(), request.template_url()).await?;
     let wanted =
         StackInput { template, parameters: &request.parameters, tags: Some(&request.tags), capabilities };
-    let proposal = Box::pin(propose(wanted, &subject)).await?;
+    let proposal = Box::pin(propose(wanted, Purpose::Operation, &subject)).await?;
     check_problems(&proposal)?;
     let stack = subject.scope.stack_id;
     let operation = Operation {
@@ -124,7 +126,7 @@ pub(super) async fn update(request: &pb::UpdateStackRequest, session: &Session) 
         tags: request.tags.as_ref().map(|tags| tags.items.as_slice()),
         capabilities: capabilities(&request.capabilities, &stack.ancestors, &view),
     };
-    let proposal = Box::pin(propose(wanted, &subject)).await?;
+    let proposal = Box::pin(propose(wanted, Purpose::Operation, &subject)).await?;
     check_problems(&proposal)?;
     if proposal.is_current && role == stack.role_arn {
         return Err(invalid("No updates are to be performed.").into());

@@ -8,11 +8,13 @@ use berth_model::cloudformation::{
     PlannedChange, Policy, Replacement, Resource, ResourceStatus, Stack, Tables, Verb,
 };
 use berth_stack::blueprint::{self, Blueprint, Node, type_of};
+use berth_stack::dynamic;
 use berth_stack::resource::Properties;
 use berth_stack::template::is_unknown;
 use serde_json::Value;
 
 use super::data_key::DataKey;
+use super::explain::{self, Side};
 
 /// The changes that an evaluated template would make to a stack.
 #[derive(Default)]
@@ -67,14 +69,22 @@ fn is_mutable(attribute: &str) -> bool {
     attribute.starts_with("Outputs.") || attribute.ends_with("VersionNumber") || attribute == "Value"
 }
 
+/// Whether a preview has the causes and values of its changes.
+pub(super) enum Detail {
+    None,
+    /// It has them, in comparison with the stack's evaluated template if there is one.
+    Since(Option<Box<Blueprint>>),
+}
+
 pub(super) fn preview(
     blueprint: &Blueprint,
+    detail: &Detail,
     tags: &BTreeMap<String, String>,
     stack: Option<&Stack>,
     key: &DataKey,
     tables: &Tables,
 ) -> Preview {
-    let mut comparison = Comparison { stack, key, changed: BTreeMap::new() };
+    let mut comparison = Comparison { stack, key, changed: BTreeMap::new(), properties: BTreeSet::new() };
     let mut preview = Preview::default();
     for node in blueprint.resources() {
         let id = &node.declared.logical_id;
@@ -84,6 +94,9 @@ pub(super) fn preview(
                 let is_new = change.verb == Verb::Create
                     || change.properties.iter().any(|(_, it)| *it != Replacement::Never);
                 comparison.changed.insert(id.clone(), is_new);
+                comparison
+                    .properties
+                    .extend(change.properties.iter().map(|(name, _)| (id.clone(), name.clone())));
                 preview.changes.push(change);
             }
             Err(problem) => {
@@ -102,11 +115,28 @@ pub(super) fn preview(
     ));
     match blueprint.outputs(&|id, attribute| comparison.resolve(id, attribute)) {
         Ok(outputs) => {
-            let exports: Vec<_> =
-                outputs.iter().filter_map(|it| Some((it.export.as_deref()?, it.value.as_deref()))).collect();
+            let exports: Vec<_> = outputs
+                .iter()
+                .filter_map(|it| {
+                    Some((
+                        it.export.as_deref()?,
+                        it.value.as_deref().filter(|value| !dynamic::has_plain(value)),
+                    ))
+                })
+                .collect();
             preview.problems.extend(export_conflicts(stack, &exports, tables));
         }
         Err(problem) => preview.problems.push(problem),
+    }
+    if let Detail::Since(old) = detail {
+        let resolve = |id: &str, attribute: Option<&str>| comparison.resolve(id, attribute);
+        explain::changes(
+            &mut preview.changes,
+            old.as_deref(),
+            Side { blueprint, resolve: &resolve },
+            stack,
+            key,
+        );
     }
     preview
 }
@@ -120,6 +150,8 @@ fn unchanged(resource: &Resource) -> PlannedChange {
         properties: Vec::new(),
         has_new_tags: false,
         is_retained: false,
+        causes: Vec::new(),
+        values: None,
     }
 }
 
@@ -128,6 +160,8 @@ struct Comparison<'a> {
     key: &'a DataKey,
     /// The resources that change, and whether each gets a new physical resource.
     changed: BTreeMap<String, bool>,
+    /// The logical id and the name of each property that changes.
+    properties: BTreeSet<(String, String)>,
 }
 
 // === impl Comparison ===
@@ -135,8 +169,9 @@ struct Comparison<'a> {
 impl Comparison<'_> {
     fn resolve(&self, id: &str, attribute: Option<&str>) -> Result<Option<Value>, String> {
         let is_open = self.changed.get(id).is_some_and(|is_new| *is_new || attribute.is_some_and(is_mutable));
-        let physical = self.stack.and_then(|stack| stack.resources.get(id)?.physical.as_ref());
-        physical.filter(|_| !is_open).map_or(Ok(None), |physical| self.key.attribute(physical, attribute))
+        let is_edited =
+            attribute.is_some_and(|name| self.properties.contains(&(id.to_owned(), name.to_owned())));
+        if is_open || is_edited { Ok(None) } else { explain::current(self.stack, self.key, id, attribute) }
     }
 
     fn change(
@@ -157,6 +192,8 @@ impl Comparison<'_> {
                 properties: Vec::new(),
                 has_new_tags: false,
                 is_retained: false,
+                causes: Vec::new(),
+                values: None,
             }));
         };
         let old = self.key.open(&resource.properties).map_err(|error| error.to_string())?;

@@ -16,7 +16,7 @@ use berth_stack::{Api as _, Failure, nested};
 use serde_json::{Value, json};
 
 use super::data_key::{DataKey, compute};
-use super::preview::preview;
+use super::preview::{Detail, preview};
 use super::secrets;
 use super::stack_client::StackClient;
 
@@ -52,10 +52,23 @@ pub(super) struct Proposal {
     pub(super) problems: Vec<String>,
     /// Whether the stack has this definition already.
     pub(super) is_current: bool,
+    /// Whether there are problems, and all are mistakes in the template language, such as a reference to nothing.
+    pub(super) is_malformed: bool,
+    /// Whether the template imports values that are not exported yet.
+    pub(super) awaits_exports: bool,
+}
+
+/// What a definition is proposed for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Operation,
+    /// A change set, which explains its changes and can be created before the exports that it imports.
+    Review,
 }
 
 pub(super) async fn propose(
     stack_input: StackInput<'_>,
+    purpose: Purpose,
     target_stack: &TargetStack,
 ) -> Result<Proposal, ApiError> {
     let current = target_stack.stack.as_ref().and_then(|stack| stack.definition.as_ref());
@@ -67,13 +80,19 @@ pub(super) async fn propose(
     };
     let text = stack_input.template.clone();
     let template = Arc::new(compute(move || Template::parse(&text)).await?.map_err(invalid)?);
+    let has_same_text = current.is_some_and(|it| {
+        target_stack.key.open_text(&it.template).is_ok_and(|text| text == stack_input.template)
+    });
+    if !has_same_text {
+        template.check_mappings().map_err(invalid)?;
+    }
     let (declared, given) = (Arc::clone(&template), stack_input.parameters.to_vec());
     let known = previous.arguments.clone();
     let mut arguments = compute(move || arguments(&declared, &given, &known)).await??;
     secrets::inherit(&mut arguments, &previous.arguments);
     resolve_stored(&template, &mut arguments, &target_stack.account).await?;
     let (blueprint, mut problems) =
-        evaluate(template, Inputs { arguments, lookups: Vec::new() }, target_stack).await?;
+        evaluate(template, Inputs { arguments, lookups: Vec::new() }, purpose, target_stack).await?;
     check_capabilities(blueprint.capability(), stack_input.capabilities)?;
     problems.extend(nested_problems(&blueprint, &target_stack.account).await?);
 
@@ -84,9 +103,19 @@ pub(super) async fn propose(
         target_stack.account.clone(),
         target_stack.view.clone(),
     );
+    let detail = match (purpose, current) {
+        (Purpose::Operation, _) => Detail::None,
+        (Purpose::Review, None) => Detail::Since(None),
+        (Purpose::Review, Some(it)) => {
+            Detail::Since(key.blueprint(it, target_stack.scope.clone()).await.ok().map(Box::new))
+        }
+    };
     let evaluated = Arc::clone(&blueprint);
     let (found, preview) = compute(move || {
-        (evaluated.check(&account), preview(&evaluated, &checked, stack.as_deref(), &key, view.stacks()))
+        (
+            evaluated.check(&account),
+            preview(&evaluated, &detail, &checked, stack.as_deref(), &key, view.stacks()),
+        )
     })
     .await?;
     problems.extend(found);
@@ -97,26 +126,58 @@ pub(super) async fn propose(
     let mask = secrets::of(inputs.arguments.values().chain(previous.arguments.values())).mask;
     let problems =
         compute(move || Vec::from_iter(problems.iter().map(|problem| mask.apply(problem)))).await?;
-    let has_same_text = |it: &Definition| {
-        target_stack.key.open_text(&it.template).is_ok_and(|text| text == stack_input.template)
-    };
+    let is_malformed = !problems.is_empty() && problems.len() == blueprint.problems().len();
+    let awaits_exports = purpose == Purpose::Review && !blueprint.missing().is_empty();
     let is_current = preview.changes.is_empty()
         && previous == *inputs
         && target_stack.stack.as_ref().is_some_and(|stack| stack.stable.is_none())
-        && current.is_some_and(|it| it.tags == tags && has_same_text(it));
-    let imports = inputs.lookups.iter().filter_map(|(lookup, value)| match lookup {
-        Lookup::Export(name) => Some((name.clone(), value.as_str()?.to_owned())),
-        Lookup::Output(..) | Lookup::Zones => None,
-    });
+        && current.is_some_and(|it| it.tags == tags && has_same_text);
     let definition = Definition {
         template: target_stack.key.seal_text(&stack_input.template),
         inputs: target_stack.key.seal(inputs),
         description: blueprint.template().description().map(|text| super::truncate_reason(&text)),
         tags,
         capabilities: stack_input.capabilities.to_vec(),
-        imports: imports.collect(),
+        imports: imports(inputs),
     };
-    Ok(Proposal { definition: Arc::new(definition), changes: preview.changes, problems, is_current })
+    Ok(Proposal {
+        definition: Arc::new(definition),
+        changes: preview.changes,
+        problems,
+        is_current,
+        is_malformed,
+        awaits_exports,
+    })
+}
+
+/// Reads the exports that a change set's definition awaited. Its other inputs stay as they were reviewed.
+pub(super) async fn complete(
+    definition: &Definition,
+    target_stack: &TargetStack,
+) -> Result<Definition, ApiError> {
+    let key = &target_stack.key;
+    let template = Arc::new(super::parse(key.open_text(&definition.template)?).await?);
+    let (blueprint, problems) =
+        evaluate(template, key.open(&definition.inputs)?, Purpose::Operation, target_stack).await?;
+    if let Some(problem) = problems.iter().chain(blueprint.problems()).next() {
+        return Err(invalid(super::format_problems(
+            &[secrets::masked(problem, &blueprint)],
+            super::ERROR_BYTES,
+        )));
+    }
+    Ok(Definition {
+        inputs: key.seal(blueprint.inputs()),
+        imports: imports(blueprint.inputs()),
+        ..definition.clone()
+    })
+}
+
+fn imports(inputs: &Inputs) -> BTreeMap<String, String> {
+    let imports = inputs.lookups.iter().filter_map(|(lookup, value)| match lookup {
+        Lookup::Export(name) => Some((name.clone(), value.as_str()?.to_owned())),
+        Lookup::Output(..) | Lookup::Zones => None,
+    });
+    imports.collect()
 }
 
 fn tags_of(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
@@ -220,6 +281,7 @@ async fn resolve_stored(
 async fn evaluate(
     template: Arc<Template>,
     mut inputs: Inputs,
+    purpose: Purpose,
     target_stack: &TargetStack,
 ) -> Result<(Blueprint, Vec<String>), ApiError> {
     for _ in 0..ROUNDS {
@@ -232,10 +294,11 @@ async fn evaluate(
                 Err(failure) if failure.is_transient => {
                     return Err(to_api_error("A lookup failed", &failure));
                 }
+                Err(_) if purpose == Purpose::Review && matches!(lookup, Lookup::Export(_)) => {}
                 Err(failure) => problems.push(failure.message),
             }
         }
-        if blueprint.missing().is_empty() || !problems.is_empty() {
+        if inputs.lookups.len() == blueprint.inputs().lookups.len() || !problems.is_empty() {
             return Ok((blueprint, problems));
         }
     }

@@ -1,15 +1,19 @@
 //! Renders stacks, change sets and templates as API messages.
 
 use berth_model::cloudformation::{
-    ChangeSet, Definition, Event, OnFailure, PlannedChange, Replacement, Resource, Stack, Status, Verb,
+    Cause, ChangeSet, Definition, Event, OnFailure, PlannedChange, Replacement, Resource, Stack, Status, Verb,
 };
 use berth_model::core::mask::MASKED;
 use berth_model::core::time::Timestamp;
 use berth_proto::cloudformation::v1 as pb;
 use berth_stack::blueprint::{Inputs, type_of, unsupported};
 use berth_stack::template::Template;
+use serde_json::{Value, json};
 
 use super::data_key::DataKey;
+
+/// How many causes of one property's change repeat its values. It bounds the size of a response.
+const DETAILS_WITH_VALUES: usize = 8;
 
 fn parameters(definition: &Definition, key: &DataKey) -> Vec<pb::Parameter> {
     let arguments = key.open::<Inputs>(&definition.inputs).unwrap_or_default().arguments;
@@ -158,17 +162,22 @@ pub(super) fn change_set_summary(stack: &Stack, set: &ChangeSet) -> pb::ChangeSe
     }
 }
 
-pub(super) fn change_set(stack: &Stack, set: &ChangeSet, key: &DataKey) -> pb::DescribeChangeSetResponse {
+pub(super) fn change_set(
+    stack: &Stack,
+    set: &ChangeSet,
+    has_values: bool,
+    key: &DataKey,
+) -> pb::DescribeChangeSetResponse {
     let summary = change_set_summary(stack, set);
     let on_failure = set.on_failure.map(|it| match it {
         OnFailure::Rollback => "ROLLBACK",
         OnFailure::DoNothing => "DO_NOTHING",
         OnFailure::Delete => "DELETE",
     });
-    let changes = set
-        .changes
-        .iter()
-        .map(|it| pb::Change { r#type: Some("Resource".to_owned()), resource_change: Some(change(it)) });
+    let changes = set.changes.iter().map(|it| pb::Change {
+        r#type: Some("Resource".to_owned()),
+        resource_change: Some(change(it, has_values.then_some(key))),
+    });
     pb::DescribeChangeSetResponse {
         change_set_name: summary.change_set_name,
         change_set_id: summary.change_set_id,
@@ -188,7 +197,8 @@ pub(super) fn change_set(stack: &Stack, set: &ChangeSet, key: &DataKey) -> pb::D
     }
 }
 
-fn change(change: &PlannedChange) -> pb::ResourceChange {
+/// Renders a change, with its values if the `key` to them is given.
+fn change(change: &PlannedChange, key: Option<&DataKey>) -> pb::ResourceChange {
     let replacement = change.properties.iter().map(|(_, it)| *it).max().unwrap_or(Replacement::Never);
     let (action, replaces, policy) = match (change.verb, replacement, change.is_retained) {
         (Verb::Create, ..) => ("Add", None, None),
@@ -202,8 +212,22 @@ fn change(change: &PlannedChange) -> pb::ResourceChange {
             Some(if is_retained { "ReplaceAndRetain" } else { "ReplaceAndDelete" }),
         ),
     };
-    let properties =
-        change.properties.iter().map(|(name, replacement)| detail("Properties", Some(name), *replacement));
+    let (before, after): (Value, Value) =
+        key.and_then(|key| key.open(change.values.as_ref()?).ok()).unwrap_or_default();
+    let context =
+        |properties: &Value| (!properties.is_null()).then(|| json!({"Properties": properties}).to_string());
+    let properties = change.properties.iter().flat_map(|(name, replacement)| {
+        let plain = detail("Properties", Some(name), *replacement);
+        let causes = change.causes.iter().filter(|(property, _)| property == name);
+        let mut details: Vec<_> = causes.map(|(_, cause)| with_cause(plain.clone(), cause)).collect();
+        if details.is_empty() {
+            details.push(plain);
+        }
+        for detail in details.iter_mut().take(DETAILS_WITH_VALUES) {
+            detail.target = detail.target.take().map(|target| with_values(target, &before, &after));
+        }
+        details
+    });
     let tags = change.has_new_tags.then(|| detail("Tags", None, Replacement::Never));
     let scope = [("Properties", !change.properties.is_empty()), ("Tags", change.has_new_tags)];
     pb::ResourceChange {
@@ -219,7 +243,45 @@ fn change(change: &PlannedChange) -> pb::ResourceChange {
             .map(|(name, _)| (*name).to_owned())
             .collect(),
         details: properties.chain(tags).collect(),
-        ..Default::default()
+        before_context: context(&before),
+        after_context: context(&after),
+    }
+}
+
+fn with_cause(detail: pb::ResourceChangeDetail, cause: &Cause) -> pb::ResourceChangeDetail {
+    let (source, entity) = match cause {
+        Cause::Template => return detail,
+        Cause::Parameter(name) => ("ParameterReference", name),
+        Cause::Resource(id) => ("ResourceReference", id),
+        Cause::Attribute(name) => ("ResourceAttribute", name),
+    };
+    pb::ResourceChangeDetail {
+        change_source: Some(source.to_owned()),
+        causing_entity: Some(entity.clone()),
+        ..detail
+    }
+}
+
+fn with_values(
+    target: pb::ResourceTargetDefinition,
+    before: &Value,
+    after: &Value,
+) -> pb::ResourceTargetDefinition {
+    let text = |all: &Value| {
+        all.get(target.name()).map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned))
+    };
+    let (before_value, after_value) = (text(before), text(after));
+    let kind = match (&before_value, &after_value) {
+        (None, None) => return target,
+        (None, Some(_)) => "Add",
+        (Some(_), None) => "Remove",
+        (Some(_), Some(_)) => "Modify",
+    };
+    pb::ResourceTargetDefinition {
+        before_value,
+        after_value,
+        attribute_change_type: Some(kind.to_owned()),
+        ..target
     }
 }
 

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use berth_model::cloudformation::Stack;
 use berth_stack::blueprint::Blueprint;
 use berth_stack::resource::Properties;
 use berth_stack::template::Argument;
 use serde_json::Value;
 
+use super::data_key::DataKey;
 use crate::api::audit::secrets::CallerSecrets;
 
 pub(super) fn of<'a>(arguments: impl Iterator<Item = &'a Argument>) -> CallerSecrets {
@@ -15,6 +17,16 @@ pub(super) fn of<'a>(arguments: impl Iterator<Item = &'a Argument>) -> CallerSec
         secrets.add(argument.resolved.as_ref().unwrap_or(&argument.value), argument.unresolved.clone());
     }
     secrets
+}
+
+/// Adds the secrets of the access keys that a stack has created.
+pub(super) fn add_access_keys(secrets: &mut CallerSecrets, stack: &Stack, key: &DataKey) {
+    let resources = stack.resources.values().chain(stack.retired.values());
+    for resource in resources.filter(|it| it.type_name == "AWS::IAM::AccessKey") {
+        if let Ok(Some(Value::String(secret))) = key.reference(resource, Some("SecretAccessKey")) {
+            secrets.add(&secret, None);
+        }
+    }
 }
 
 /// Masks the hidden parameters in a problem of a template, which may quote the arguments of its functions.

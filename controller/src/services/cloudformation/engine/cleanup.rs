@@ -4,9 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use berth_model::cloudformation::limits::DELETED_PARAMETER_BYTES;
 use berth_model::cloudformation::{
-    Edit, Phase, Policy, Resource, ResourceStatus, RetireReason, Stage, Status, Step, Verb,
+    DETAILS_LEVEL, Edit, Phase, Policy, Resource, ResourceStatus, RetireReason, Sealed, Stage, Status, Step,
+    Verb,
 };
+use berth_stack::blueprint::Inputs;
+use berth_stack::template::Argument;
 
 use super::super::truncate_reason;
 use super::converge::is_waiting;
@@ -104,6 +108,19 @@ impl Planner<'_> {
             }
             None => self.stack.reason.clone().filter(|_| is_rollback(self.stack.status)),
         };
+        if status == Status::DeleteComplete && self.level >= DETAILS_LEVEL {
+            self.edits.extend(self.public_inputs().map(Edit::DropTemplate));
+        }
         self.edits.extend([Edit::Phase(Phase::Done), Edit::Status(status, reason)]);
+    }
+
+    /// Returns what describing the stack shows of its parameters, so that no secret outlives it.
+    fn public_inputs(&self) -> Option<Sealed> {
+        let mut inputs: Inputs = self.key.open(&self.stack.definition.as_ref()?.inputs).ok()?;
+        inputs.lookups.clear();
+        for argument in inputs.arguments.values_mut().filter(|it| it.is_hidden) {
+            *argument = Argument { is_hidden: true, ..Argument::default() };
+        }
+        Some(self.key.seal(&inputs)).filter(|sealed| sealed.len() <= DELETED_PARAMETER_BYTES)
     }
 }

@@ -13,6 +13,9 @@ use berth_model::cloudformation::{
 use berth_model::core::time::Timestamp;
 use berth_process::entropy::Entropy;
 use berth_stack::blueprint::Blueprint;
+use berth_stack::dynamic;
+use berth_stack::limits::OUTPUT_BYTES;
+use berth_stack::resource::Properties;
 use serde_json::Value;
 
 use super::super::data_key::DataKey;
@@ -36,7 +39,19 @@ pub(super) struct Planner<'a> {
     pub(super) has_calls: bool,
     /// The logical ids of the resources that are known to match the stack's definition in this phase of the operation.
     pub(super) settled: &'a mut BTreeSet<String>,
+    pub(super) references: &'a mut OutputReferences,
+    /// The installation's feature level.
+    pub(super) level: u32,
     pub(super) edits: Vec<Edit>,
+}
+
+/// The values of the outputs that have dynamic references, by name. The planner makes no calls, so the runner resolves them.
+#[derive(Default)]
+pub(super) enum OutputReferences {
+    #[default]
+    Unknown,
+    Wanted(Properties),
+    Resolved(Result<Properties, String>),
 }
 
 /// The status of the parent stack's operation, for a nested stack whose update is part of that operation.
@@ -88,7 +103,7 @@ impl Planner<'_> {
                 self.stop("The parent stack is rolling back.")
             }
             (Phase::Apply, ..)
-                if timeout.is_some_and(|timeout| self.now.since(self.stack.created_at) > timeout) =>
+                if timeout.is_some_and(|timeout| self.now.since(self.started_at()) > timeout) =>
             {
                 self.stop("Stack creation time exceeded the specified timeout.");
             }
@@ -98,6 +113,16 @@ impl Planner<'_> {
                 }
             }
         }
+    }
+
+    /// Returns when the operation began. A stack may have been in review for long before its creation.
+    fn started_at(&self) -> Timestamp {
+        let first = self
+            .stack
+            .events
+            .iter()
+            .find(|it| it.operation.as_ref().is_some_and(|(id, _)| *id == self.operation.id));
+        first.map_or(self.stack.created_at, |event| event.at)
     }
 
     pub(super) fn stop(&mut self, reason: &str) {
@@ -125,8 +150,13 @@ impl Planner<'_> {
 
     /// Returns the `Ref` value or an attribute of the resource with logical id `id`.
     pub(super) fn resolve(&self, id: &str, attribute: Option<&str>) -> Result<Option<Value>, String> {
-        let physical = self.stack.resources.get(id).and_then(|resource| resource.physical.as_ref());
-        let value = physical.map(|physical| self.key.attribute(physical, attribute)).transpose()?.flatten();
+        let value = self
+            .stack
+            .resources
+            .get(id)
+            .map(|resource| self.key.reference(resource, attribute))
+            .transpose()?
+            .flatten();
         value
             .map(Some)
             .ok_or_else(|| format!("The resource {id} has no attribute {}.", attribute.unwrap_or("Ref")))
@@ -186,22 +216,49 @@ impl Planner<'_> {
         self.enter(phase, status, Some(reason));
     }
 
-    fn outputs(&self, blueprint: &Blueprint) -> Result<Vec<Output>, String> {
+    /// Evaluates the outputs. Returns `None` until their dynamic references are resolved.
+    fn outputs(&mut self, blueprint: &Blueprint) -> Result<Option<Vec<Output>>, String> {
         let outputs = blueprint.outputs(&|id, attribute| self.resolve(id, attribute))?.into_iter();
-        let outputs: Vec<_> = outputs
+        let mut outputs: Vec<_> = outputs
             .filter_map(|it| {
                 Some(Output { key: it.key, value: it.value?, description: it.description, export: it.export })
             })
             .collect();
+        // Earlier versions exported the reference itself, and an export cannot change while it is imported.
+        let is_pinned = |output: &Output| {
+            self.stack.outputs.iter().any(|old| old.export == output.export && old.value == output.value)
+                && output.export.as_ref().is_some_and(|name| self.tables.importers(name).next().is_some())
+        };
+        let wanted = outputs.iter().filter(|it| dynamic::has_plain(&it.value) && !is_pinned(it));
+        let wanted: Properties = wanted.map(|it| (it.key.clone(), Value::from(it.value.as_str()))).collect();
+        if let OutputReferences::Resolved(resolved) = &*self.references {
+            let resolved = resolved.clone()?;
+            for output in &mut outputs {
+                match resolved.get(&output.key).and_then(Value::as_str) {
+                    Some(value) if value.len() > OUTPUT_BYTES => {
+                        return Err(format!(
+                            "Output {}: Its Value has more than {OUTPUT_BYTES} bytes.",
+                            output.key
+                        ));
+                    }
+                    Some(value) => output.value = value.to_owned(),
+                    None => {}
+                }
+            }
+        } else if !wanted.is_empty() {
+            *self.references = OutputReferences::Wanted(wanted);
+            return Ok(None);
+        }
         let conflicts = export_conflicts(Some(self.stack), &exports_of(&outputs), self.tables);
-        if conflicts.is_empty() { Ok(outputs) } else { Err(conflicts.join(" ")) }
+        if conflicts.is_empty() { Ok(Some(outputs)) } else { Err(conflicts.join(" ")) }
     }
 
     /// Records the outputs and ends the phase, once all resources match the definition.
     fn complete(&mut self, blueprint: &Blueprint) {
         let (stack, is_rollback) = (self.stack, self.operation.phase == Phase::Rollback);
         match self.outputs(blueprint) {
-            Ok(outputs) => self.edits.push(Edit::Outputs(outputs)),
+            Ok(None) => return,
+            Ok(Some(outputs)) => self.edits.push(Edit::Outputs(outputs)),
             // If the outputs cannot be evaluated in a rollback, retain those of the last successful operation.
             Err(_) if is_rollback => {}
             Err(problem) => return self.stop(&secrets::masked(&problem, blueprint)),

@@ -11,14 +11,16 @@ use berth_model::core::error::ApiError;
 use berth_model::core::id::Region;
 use berth_model::state::RegionView;
 use berth_stack::blueprint::Blueprint;
+use berth_stack::dynamic;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::time::{Instant, sleep};
 
 use super::super::data_key::{DataKey, scope};
-use super::super::stack_client::SERVICE_PRINCIPAL;
-use super::plan::{Planner, is_full};
+use super::super::secrets;
+use super::super::stack_client::{SERVICE_PRINCIPAL, StackClient};
+use super::plan::{OutputReferences, Planner, is_full};
 use super::step::{Call, CallResult};
 use crate::job::{self, Job};
 use crate::proposer::ProposeError;
@@ -51,14 +53,28 @@ pub(super) struct Runner {
     busy: BTreeSet<String>,
     calls: FuturesUnordered<BoxFuture<'static, CallResult>>,
     finished: Vec<CallResult>,
+    references: OutputReferences,
 }
 
 // === impl Runner ===
 
 impl Runner {
     pub(super) fn new(job: Job, region: Option<Region>, id: String) -> Self {
-        let (settled, due, fresh, busy, calls, finished) = Default::default();
-        Self { job, region, id, evaluated: None, pass: None, settled, due, fresh, busy, calls, finished }
+        let (settled, due, fresh, busy, calls, finished, references) = Default::default();
+        Self {
+            job,
+            region,
+            id,
+            evaluated: None,
+            pass: None,
+            settled,
+            due,
+            fresh,
+            busy,
+            calls,
+            finished,
+            references,
+        }
     }
 
     /// Runs the stack's operations, and returns when none is in progress.
@@ -73,6 +89,7 @@ impl Runner {
             let pass = Some((operation.id.clone(), operation.phase));
             if self.pass != pass {
                 (self.pass, self.settled, self.due) = (pass, BTreeSet::new(), BTreeMap::new());
+                self.references = OutputReferences::Unknown;
             }
             let key = DataKey::of(stack, self.job.handlers.shared())?;
             let blueprint = self.blueprint(stack, &key, &view).await;
@@ -87,6 +104,8 @@ impl Runner {
                 now: self.job.now(),
                 has_calls: !self.busy.is_empty(),
                 settled: &mut self.settled,
+                references: &mut self.references,
+                level: self.job.feed.view().level(),
                 edits: Vec::new(),
             };
             let mut results = 0;
@@ -100,6 +119,7 @@ impl Runner {
             let edits = planner.edits;
             if edits.is_empty() && results == 0 {
                 self.call(stack, &key, blueprint.as_ref().ok(), &view);
+                Box::pin(self.resolve_outputs(&operation.actor, blueprint.as_deref().ok())).await;
                 self.wait().await;
             } else if edits.is_empty() || self.write(stack, edits).await {
                 self.release(results);
@@ -120,6 +140,24 @@ impl Runner {
         };
         self.evaluated = Some((Arc::clone(definition), result.clone()));
         result
+    }
+
+    async fn resolve_outputs(&mut self, actor: &str, blueprint: Option<&Blueprint>) {
+        let (OutputReferences::Wanted(wanted), Some(blueprint)) = (&self.references, blueprint) else {
+            return;
+        };
+        let resolved = match self.job.client.resume(actor, SERVICE_PRINCIPAL, self.region.as_ref()) {
+            Ok(caller) => {
+                let secrets = secrets::of(blueprint.inputs().arguments.values());
+                let client = StackClient::new(self.job.client.clone(), caller).hiding(&secrets);
+                dynamic::resolve_plain(&client, wanted).await
+            }
+            Err(failure) => Err(failure),
+        };
+        if !resolved.as_ref().is_err_and(|failure| failure.is_transient) {
+            self.references =
+                OutputReferences::Resolved(resolved.map_err(|failure| format!("Outputs: {failure}")));
+        }
     }
 
     /// Proposes the stack edits, and returns whether they are known to be applied. The stack's API calls keep running

@@ -80,7 +80,8 @@ impl Call {
         // An update also makes calls with the values of the previous definition.
         let definitions = self.stack.definition.iter().chain(&self.stack.stable);
         let inputs: Vec<Inputs> = definitions.filter_map(|it| self.key.open(&it.inputs).ok()).collect();
-        let secrets = secrets::of(inputs.iter().flat_map(|it| it.arguments.values()));
+        let mut secrets = secrets::of(inputs.iter().flat_map(|it| it.arguments.values()));
+        secrets::add_access_keys(&mut secrets, &self.stack, &self.key);
         let mut work = Work { stage: self.step.stage, physical: before.clone(), secrets };
         let result = match opened {
             Ok(_) => Box::pin(self.attempt(&mut work)).await,
