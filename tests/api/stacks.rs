@@ -32,6 +32,16 @@ async fn stacks_nest_export_and_act_with_the_rights_of_their_principal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn change_sets_show_causes_and_values_and_await_exports() {
+    run("stack_review.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_idioms_of_public_templates_deploy() {
+    run("stack_idioms.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_finishes_a_stack_without_creating_anything_twice() {
     let Some(python) = require_aws_clients() else { return };
     let mut fleet = Fleet::builder().controllers(3).agents(0).start().await;

@@ -6,11 +6,15 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use berth_tests::harness::client::read;
+use berth_tests::harness::command::output;
 use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::slot::{Slot, acquire_permit};
 use berth_tests::harness::wait::until;
-use berth_tests::harness::{require_aws_clients, require_hosts};
+use berth_tests::harness::{machines, port, require_aws_clients, require_hosts};
 use tokio::process::Command;
 
+use super::demo::lock_task_network;
+use super::drivers::berth;
 use super::{LATER, SOON};
 
 const TEMPLATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/cloudformation/web.yaml");
@@ -72,4 +76,24 @@ async fn a_template_serves_requests_and_a_crash_fails_its_stack_with_the_reason(
     assert_eq!(fleet.berth(&["load-balancer", "list", "--output", "name"]).await.unwrap().trim(), "");
     drop(proxy);
     fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stack_with_a_load_balancer_completes_on_a_simulated_dev_cluster() {
+    let Some(python) = require_aws_clients() else { return };
+    // Dev clusters prefer the same ports.
+    let _network = lock_task_network();
+    let _turn = acquire_permit().await;
+    let slot = Slot::take().unwrap();
+    output(&mut berth(&slot, "dev --runtime sim --agents 2 --detach")).unwrap();
+    let script = r#"keys=$(berth env); eval "$keys"
+        "$0" -m awscli cloudformation create-stack --endpoint-url "$AWS_ENDPOINT_URL" --stack-name web \
+            --template-body "file://$1" --capabilities CAPABILITY_IAM --parameters "ParameterKey=Port,ParameterValue=$2"
+        timeout 180 berth stack events web --follow >&2"#;
+    let mut deploy = std::process::Command::new("sh");
+    deploy.args(["-euc", script]).arg(python).args([TEMPLATE, &port::reserve().unwrap().to_string()]);
+    let deployed =
+        output(deploy.env("PATH", machines::search_path()).env("BERTH_HOME", slot.dir().join("home")));
+    output(&mut berth(&slot, "dev down")).unwrap();
+    deployed.unwrap();
 }

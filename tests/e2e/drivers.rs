@@ -19,7 +19,7 @@ use super::{LATER, SOON};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-fn berth(slot: &Slot, line: &str) -> Command {
+pub(super) fn berth(slot: &Slot, line: &str) -> Command {
     let mut command = Command::new(binary::path("berth").expect("the CLI is built"));
     command.args(line.split_whitespace()).current_dir(ROOT).env("BERTH_HOME", slot.dir().join("home"));
     command.envs([timing::ELECTION_TIMEOUT]).env("MACHINES", slot.dir().join("example"));

@@ -326,11 +326,27 @@ Detector: [GuardDuty::Detector, {Enable: true, FindingPublishingFrequency+: ONE_
 Suppression:
   - GuardDuty::Filter
   - {DetectorId: {Ref: Detector}, Name: low, FindingCriteria: {Criterion: {severity: {Lt: 4}}}, Action+: ARCHIVE, Rank+: 2, Description+: low, Tags+: *tags}
+# Types that create nothing.
+Reservation: [EC2::CapacityReservation, {InstanceCount: 1}]
+Dhcp: [EC2::DHCPOptions, {DomainNameServers: [AmazonProvidedDNS]}]
+DhcpAssociation: [EC2::VPCDHCPOptionsAssociation, {VpcId: *vpc, DhcpOptionsId: {Ref: Dhcp}}]
+Flows: [EC2::FlowLog, {ResourceId: *vpc}]
+KeyPair: [EC2::KeyPair, {KeyName: hosts}]
+Placement: [EC2::PlacementGroup, {Strategy: cluster}]
+SavedQuery: [Logs::QueryDefinition, {Name: errors}]
+WaitHandle: [CloudFormation::WaitConditionHandle, {}]
+Wait: [CloudFormation::WaitCondition, {Handle: {Ref: WaitHandle}, Count: 0}]
+WarmPool: [AutoScaling::WarmPool, {MinSize: 1}]
+Destroyer: [Custom::AsgDestroyer, {}]
+Trunking: [Custom::CustomEniTrunking, {}]
 
 # What CDK adds. tests/compat/cdk.sh has the drain hook.
 Metadata: [CDK::Metadata, {Analytics: v2}]
 Function: [Lambda::Function, {Code: {S3Bucket: assets, S3Key: code.zip}, Role: *role}]
 Restrict: [Custom::VpcRestrictDefaultSG, {ServiceToken: &token {Fn::GetAtt: [Function, Arn]}, DefaultSecurityGroupId: {Fn::GetAtt: [Vpc, DefaultSecurityGroup]}}]
+CertificateRequestorFunction: [Lambda::Function, {}]
+Validated: [CloudFormation::CustomResource, {ServiceToken: {Fn::GetAtt: [CertificateRequestorFunction, Arn]}, DomainName: cdk.invalid}]
+Issuer: [Custom::AWSCDKOpenIdConnectProvider, {ServiceToken: *token, Url: 'https://cdk.shop.test', ClientIDList: [a], ClientIDList+: [b], ThumbprintList: [aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa]}]
 Retention: [Custom::LogRetention, {ServiceToken: *token, LogGroupName: retained, RetentionInDays+: 3, RemovalPolicy: destroy}]
 Emptied: [S3::Bucket, {BucketName: emptied, Tags: [{Key: aws-cdk:auto-delete-objects, Value: 'true'}]}]
 Objects: [Custom::S3AutoDeleteObjects, {ServiceToken: *token, BucketName: {Ref: Emptied}}]

@@ -17,6 +17,9 @@ use crate::resource::{PhysicalResource, Progress, tag};
 const RULE_FIELDS: &str = "CidrIp CidrIpv6 Description DestinationPrefixListId DestinationSecurityGroupId FromPort \
     IpProtocol SourcePrefixListId SourceSecurityGroupId SourceSecurityGroupName SourceSecurityGroupOwnerId ToPort";
 
+/// The attribute of a rule resource that repeats a rule of the group itself, which it must neither change nor revoke.
+const REPEATS: &str = "_Repeats";
+
 pub(super) const SECURITY_GROUP: Spec = Spec {
     name: "AWS::EC2::SecurityGroup",
     naming: named("GroupName", 255),
@@ -74,9 +77,10 @@ pub(super) const INGRESS: Spec = Spec {
         SourceSecurityGroupName SourceSecurityGroupOwnerId ToPort",
     required: "IpProtocol",
     find: Find::ByToken(Read::With(|r| Box::pin(find_rule(r)))),
-    create: Some(Read::At(Call("AuthorizeSecurityGroupIngress", authorization), "securityGroupRuleSet/0")),
+    create: Some(Read::With(|r| Box::pin(authorize(r)))),
     id: Path("securityGroupRuleId"),
-    attributes: &[("Id", Id)],
+    attributes: &[("Id", Id), (REPEATS, Path(REPEATS))],
+    is_skipped: |r| r.attribute(REPEATS) == true,
     parts: &[Update("Description", Call("UpdateSecurityGroupRuleDescriptionsIngress", own_request))],
     delete: Delete::Once(Call("RevokeSecurityGroupIngress", own_request)),
     ..UNTAGGED
@@ -136,6 +140,35 @@ fn authorization(r: Step<'_>) -> Value {
     )
 }
 
+/// Creates a rule. It may repeat one that is no resource of its own, as CDK's `connections` do. Two rule resources cannot
+/// share a rule, because renaming one would revoke it.
+async fn authorize(r: Step<'_>) -> Result<Value, Failure> {
+    let is_egress = r.spec.name.ends_with("Egress");
+    let operation = if is_egress { "AuthorizeSecurityGroupEgress" } else { "AuthorizeSecurityGroupIngress" };
+    let duplicate = match r.read(Read::At(Call(operation, authorization), "securityGroupRuleSet/0")).await {
+        Err(failure) if failure.code == "InvalidPermission.Duplicate" && !r["GroupId"].is_null() => failure,
+        other => return other,
+    };
+    let of_group = filters(&[("group-id", r["GroupId"].clone())]);
+    let rules = r.all("DescribeSecurityGroupRules", of_group, "securityGroupRuleSet").await?;
+    let is_repeated = |rule: &&Value| {
+        let agrees = |(property, path): (&str, &str)| {
+            !r[property].is_null() && text(&r[property]).eq_ignore_ascii_case(&text(at(rule, path)))
+        };
+        let group = if is_egress { "DestinationSecurityGroupId" } else { "SourceSecurityGroupId" };
+        let peers =
+            [("CidrIp", "cidrIpv4"), ("CidrIpv6", "cidrIpv6"), (group, "referencedGroupInfo/groupId")];
+        (rule["isEgress"] == true) == is_egress
+            && agrees(("IpProtocol", "ipProtocol"))
+            && (number(&r["IpProtocol"]) == -1
+                || (agrees(("FromPort", "fromPort")) && agrees(("ToPort", "toPort"))))
+            && peers.into_iter().any(agrees)
+            && !tag::parse(&rule["tagSet"]).contains_key(tag::TOKEN)
+    };
+    let rule = list(&rules).iter().find(is_repeated).ok_or(duplicate)?;
+    Ok(json!({"securityGroupRuleId": rule["securityGroupRuleId"], REPEATS: true}))
+}
+
 async fn find_rule(r: Step<'_>) -> Result<Value, Failure> {
     Ok(at(&r.all("DescribeSecurityGroupRules", by_token(r), "securityGroupRuleSet").await?, "0").clone())
 }
@@ -155,7 +188,7 @@ async fn create_egress(r: Step<'_>) -> Result<Value, Failure> {
             or_missing(r.call("RevokeSecurityGroupEgress", request(&r["GroupId"], &default)).await)?;
         }
     }
-    r.read(Read::At(Call("AuthorizeSecurityGroupEgress", authorization), "securityGroupRuleSet/0")).await
+    authorize(r).await
 }
 
 /// Removes the default IPv6 rule when the template gives the group its first egress rules.
