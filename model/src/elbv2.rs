@@ -31,6 +31,7 @@ pub mod compatibility;
 pub mod health;
 pub mod ipv6;
 pub mod limits;
+pub mod log;
 pub mod login;
 pub mod plan;
 mod required_level;

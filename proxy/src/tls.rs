@@ -2,7 +2,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod client;
-mod identity;
+pub(crate) mod identity;
 pub(crate) mod server;
 pub(crate) mod tunnel;
 pub(crate) mod upstream;

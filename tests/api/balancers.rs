@@ -61,7 +61,7 @@ async fn dualstack_load_balancers_serve_and_filter_ipv6_clients() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(0).start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
-    let clients = Clients::new(&python, &fleet).with("PORTS", &[(); 5].map(|()| free_port()).join(" "));
+    let clients = Clients::new(&python, &fleet).with("PORTS", &[(); 6].map(|()| free_port()).join(" "));
     clients.run("dualstack.py").await;
     clients.run("balancer_leniency.py").await;
     drop(proxy);

@@ -3,7 +3,7 @@
 use berth_model::core::arn::Scope;
 use berth_model::core::id::Region;
 use berth_model::elbv2::LoadBalancer;
-use berth_model::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS};
+use berth_model::elbv2::log::{self, Log};
 use berth_model::logs::Position;
 use berth_model::logs::limits::{LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
 use berth_model::servicediscovery::view::access_log;
@@ -66,10 +66,10 @@ impl Proxies {
 impl Destination {
     fn of(request: &pb::KeepAccessLogRequest, view: &State) -> Result<Self, Status> {
         let arn = &request.load_balancer;
-        let balancer = view.elb().balancer(arn, view.scope());
-        let balancer = balancer.filter(|balancer| balancer.attributes().flag(ACCESS_LOGS));
-        let of_balancer =
-            balancer.map(|it| (it.attributes().text(ACCESS_LOG_GROUP), stream_prefix(it, view.scope())));
+        let of_balancer = [log::ACCESS, log::CONNECTIONS].into_iter().find_map(|log| {
+            let balancer = view.elb().balancer(arn.strip_prefix(log.marker)?, view.scope())?;
+            Some((log.group_of(balancer)?, stream_prefix(balancer, log, view.scope())))
+        });
         let found = of_balancer.or_else(|| access_log::destination(view, arn));
         let (group, prefix) = found.ok_or_else(|| Status::not_found(format!("{arn} has no access log")))?;
         let known = view.log_group(group).ok_or_else(|| {
@@ -85,12 +85,13 @@ impl Destination {
 
 /// Returns the start of the log stream names, modelled on the path of AWS's log files. Source: ELB user guide,
 /// "Access logs for your Application Load Balancer".
-fn stream_prefix(balancer: &LoadBalancer, scope: &Scope) -> String {
+fn stream_prefix(balancer: &LoadBalancer, log: Log, scope: &Scope) -> String {
     let (account, region) = (&scope.account, &scope.region);
-    let prefix = match balancer.attributes().text(ACCESS_LOG_PREFIX).trim_matches('/') {
+    let prefix = match balancer.attributes().text(log.prefix).trim_matches('/') {
         "" => String::new(),
         prefix => format!("{prefix}/"),
     };
-    let name = format!("app.{}.{:016x}", balancer.name, balancer.id);
+    let kind = if balancer.is_network() { "net" } else { "app" };
+    let name = format!("{}{kind}.{}.{:016x}", log.marker, balancer.name, balancer.id);
     format!("{prefix}AWSLogs/{account}/elasticloadbalancing/{region}/{name}")
 }

@@ -82,6 +82,8 @@ pub const FORWARDED_FOR: &str = "routing.http.xff_header_processing.mode";
 /// The attribute that selects how ambiguous HTTP requests are treated. The proxy always rejects them, even with
 /// `monitor`.
 pub const DESYNC: &str = "routing.http.desync_mitigation_mode";
+/// The attribute that tells targets the client's TLS version and cipher suite.
+pub const TLS_HEADERS: &str = "routing.http.x_amzn_tls_version_and_cipher_suite.enabled";
 /// The attribute that adds a `Server` header to responses.
 pub const SERVER: &str = "routing.http.response.server.enabled";
 /// The attribute that sets how long a deregistered target has to finish its requests.
@@ -126,7 +128,7 @@ const BALANCER: &[Attribute] = &[
     Attribute("zonal_shift.config.enabled", "false", Flag),
     Attribute(IDLE_TIMEOUT, "60", Number(1, 4_000)),
     Attribute(CLIENT_KEEP_ALIVE, "3600", Number(60, 604_800)),
-    Attribute("connection_logs.s3.enabled", "false", DefaultOnly),
+    Attribute("connection_logs.s3.enabled", "false", Flag),
     Attribute("connection_logs.s3.bucket", "", Text(MAX_LOG_NAME_LENGTH)),
     Attribute("connection_logs.s3.prefix", "", Text(MAX_LOG_NAME_LENGTH)),
     Attribute("health_check_logs.s3.enabled", "false", DefaultOnly),
@@ -136,7 +138,7 @@ const BALANCER: &[Attribute] = &[
     Attribute(DROP_INVALID, "false", Flag),
     Attribute(PRESERVE_HOST, "false", Flag),
     Attribute(CLIENT_PORT, "false", Flag),
-    Attribute("routing.http.x_amzn_tls_version_and_cipher_suite.enabled", "false", DefaultOnly),
+    Attribute(TLS_HEADERS, "false", Flag),
     Attribute(FORWARDED_FOR, "append", OneOf(&["append", "preserve", "remove"])),
     Attribute(DESYNC, "defensive", OneOf(&["defensive", "monitor"])),
     Attribute("waf.fail_open.enabled", "false", Flag),
@@ -209,7 +211,6 @@ const LISTENER: &[Attribute] = &[
         "",
         Text(MAX_HEADER_VALUE_LENGTH),
     ),
-    // These attributes rename request headers that Berth never adds, so they have no effect.
     Attribute("routing.http.request.x_amzn_tls_cipher_suite.header_name", "", Text(MAX_HEADER_VALUE_LENGTH)),
     Attribute("routing.http.request.x_amzn_tls_version.header_name", "", Text(MAX_HEADER_VALUE_LENGTH)),
 ];
@@ -238,7 +239,7 @@ const NETWORK_BALANCER: &[Attribute] = &[
     Attribute(DELETION_PROTECTION, "false", Flag),
     // Connections are balanced across all zones, regardless of this attribute.
     Attribute("load_balancing.cross_zone.enabled", "true", Flag),
-    Attribute("access_logs.s3.enabled", "false", DefaultOnly),
+    Attribute(ACCESS_LOGS, "false", Flag),
     Attribute("access_logs.s3.bucket", "", Text(MAX_LOG_NAME_LENGTH)),
     Attribute("access_logs.s3.prefix", "", Text(MAX_LOG_NAME_LENGTH)),
     Attribute(DENY_PUBLIC_IPV6, "false", Flag),

@@ -1,7 +1,7 @@
 //! The feature level that each load balancing command requires.
 
-use super::attribute::ACCESS_LOGS;
-use super::{Command, TargetGroup, health, ipv6, login, trust_store};
+use super::attribute::{ACCESS_LOGS, TLS_HEADERS};
+use super::{Command, LoadBalancer, TargetGroup, health, ipv6, log, login, trust_store};
 
 // === impl Command ===
 
@@ -9,13 +9,7 @@ impl Command {
     /// Returns the feature level that the command requires. See [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         match self {
-            Self::PutBalancer(balancer)
-                if balancer.is_dualstack()
-                    || balancer.capacity_units.is_some()
-                    || balancer.spec.enable_prefix_for_ipv6_source_nat.is_some() =>
-            {
-                ipv6::LEVEL
-            }
+            Self::PutBalancer(balancer) if needs_level_23(balancer) => ipv6::LEVEL,
             Self::CreateGroup(group) | Self::PutGroup(group)
                 if group.is_ipv6() || expects_server_errors(group) =>
             {
@@ -43,6 +37,16 @@ impl Command {
             Self::PutBalancer(_) | Self::CreateGroup(_) | Self::DeleteBalancer(_) | Self::DeleteGroup(_) => 3,
         }
     }
+}
+
+fn needs_level_23(balancer: &LoadBalancer) -> bool {
+    let attributes = balancer.attributes();
+    balancer.is_dualstack()
+        || balancer.capacity_units.is_some()
+        || balancer.spec.enable_prefix_for_ipv6_source_nat.is_some()
+        || attributes.flag(TLS_HEADERS)
+        || attributes.flag(log::CONNECTIONS.enabled)
+        || (balancer.is_network() && attributes.flag(ACCESS_LOGS))
 }
 
 /// Returns whether a health check accepts a 5xx status. An older controller would then accept no status at all.

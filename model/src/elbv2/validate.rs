@@ -15,11 +15,12 @@ use crate::ec2::validate::vpc::usage;
 use crate::ec2::view::subnet::zone_name;
 use crate::ec2::view::zone::Zones;
 use crate::elbv2::address::{Audience, Pool};
-use crate::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOGS, DELETION_PROTECTION};
+use crate::elbv2::attribute::DELETION_PROTECTION;
 use crate::elbv2::limits::{
     BALANCERS, GROUPS_PER_ACTION, GROUPS_PER_BALANCER, LISTENERS_PER_BALANCER, TARGET_GROUPS,
     TARGETS_PER_GROUP, VALUES_PER_RULE, WILDCARDS_PER_RULE,
 };
+use crate::elbv2::log::{self, Log};
 use crate::elbv2::{self, LoadBalancer, Settings};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, ListResult, MaybeAccepted, unsupported};
@@ -255,35 +256,36 @@ pub fn modify_balancer_attributes(
 ) -> Accepted<Vec<pb::Attribute>> {
     let mut next = next_generation(balancer(request.load_balancer_arn(), view)?);
     next.settings.attributes = next.kind().set(&next.settings.attributes, &request.attributes)?;
-    let (shown, log_group) = (next.attributes().to_api(), access_log_group(&next, view, admission)?);
-    let command = match log_group {
-        Some(create) => Command::Together(vec![create, put(next)]),
-        None => put(next),
-    };
-    Ok((shown, command))
+    let (shown, mut commands) = (next.attributes().to_api(), log_groups(&next, view, admission)?);
+    if commands.is_empty() {
+        return Ok((shown, put(next)));
+    }
+    commands.push(put(next));
+    Ok((shown, Command::Together(commands)))
 }
 
-/// Returns the command that creates the log group for access logs, if one is needed. Berth writes access logs to a log
-/// group named after the configured S3 bucket. Stacks written for AWS create only the bucket, so the log group may be
-/// missing.
-fn access_log_group(
+/// Returns the commands that create a load balancer's log groups. Stacks written for AWS create only the S3 bucket of
+/// the same name, so a log group may be missing.
+fn log_groups(
     balancer: &LoadBalancer,
     view: &State,
     admission: &mut Admission,
-) -> Result<Option<Command>, ApiError> {
-    let (attributes, refused) = (balancer.attributes(), Exception::InvalidConfigurationRequest);
-    let name = attributes.text(ACCESS_LOG_GROUP);
-    if !attributes.flag(ACCESS_LOGS) || view.log_group(name).is_some() {
-        return Ok(None);
-    }
+) -> Result<Vec<Command>, ApiError> {
+    let wanted =
+        [log::ACCESS, log::CONNECTIONS].into_iter().filter_map(|log| Some((log.group_of(balancer)?, log)));
+    let missing: BTreeMap<&str, Log> = wanted.filter(|(name, _)| view.log_group(name).is_none()).collect();
+    missing.into_iter().map(|(name, log)| log_group(name, log, view, admission)).collect()
+}
+
+fn log_group(name: &str, log: Log, view: &State, admission: &mut Admission) -> Result<Command, ApiError> {
+    let refused = Exception::InvalidConfigurationRequest;
     if admission.installation.s3().bucket(name).is_ok() {
-        return crate::logs::validate::create_for_container(name, view, admission)
-            .map(|((), create)| Some(create));
+        return crate::logs::validate::create_for_container(name, view, admission).map(|((), create)| create);
     }
     if name.is_empty() {
         return Err(ApiError::new(
             refused,
-            format!("{ACCESS_LOGS} needs {ACCESS_LOG_GROUP}, the name of a log group"),
+            format!("{} needs {}, the name of a log group", log.enabled, log.group),
         ));
     }
     let text = format!(

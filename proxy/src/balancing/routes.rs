@@ -345,6 +345,11 @@ impl Listener {
         self.inputs.config.connect_log.as_ref()
     }
 
+    /// Returns the source under which connections are logged, if they are.
+    pub(crate) fn connection_log(&self) -> Option<&str> {
+        Some(self.inputs.config.connection_log.as_str()).filter(|source| !source.is_empty())
+    }
+
     pub(crate) fn logins(&self) -> impl Iterator<Item = &wire::Login> {
         self.rules.iter().filter_map(|rule| rule.login.as_deref())
     }

@@ -14,12 +14,14 @@ use http::{HeaderMap, Response, Version};
 use rustls::{CipherSuite, ProtocolVersion, ServerConnection};
 use tokio::time::Instant;
 
+use crate::balancing::routes::Listener;
 use crate::balancing::rule::{Action, Rule, host, without_port};
 use crate::balancing::target::Target;
 use crate::server::headers::{Origin, TRACE, is_grpc, upgrade};
 use crate::traffic::Traffic;
 
 mod connect;
+pub(super) mod connection;
 
 /// The placeholder for a field without a value.
 const EMPTY_FIELD: &str = "-";
@@ -78,6 +80,27 @@ impl ConnectionInfo {
             },
             certificate: certificate.to_owned(),
             host,
+        }
+    }
+
+    /// Like [`Self::new`], but only if the listener has a use for the fields.
+    pub(crate) fn if_needed(
+        traffic: &Traffic,
+        listener: &Listener,
+        tls: Option<(&ServerConnection, &str)>,
+    ) -> Option<Arc<Self>> {
+        let is_logged = listener.access_log.is_some() || listener.connection_log().is_some();
+        (is_logged || !listener.http.tls_headers.is_empty()).then(|| Arc::new(Self::new(traffic, tls)))
+    }
+
+    /// Adds the TLS version and the cipher suite to a request, under these names.
+    pub(crate) fn add_tls_headers(&self, names: &[String], headers: &mut HeaderMap) {
+        for (name, value) in names.iter().zip([self.protocol, self.cipher]) {
+            if !value.is_empty()
+                && let Ok(name) = name.parse::<HeaderName>()
+            {
+                headers.insert(name, HeaderValue::from_static(value));
+            }
         }
     }
 }

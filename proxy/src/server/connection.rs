@@ -27,7 +27,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
-use crate::balancing::counters::ListenerCounters;
+use crate::balancing::routes::Listener;
 use crate::http::escape::Escaper;
 use crate::http::interim::Interim;
 use crate::http::parking::RewindableStream;
@@ -37,6 +37,7 @@ use crate::http::stream::Streams;
 use crate::http::upstream::Sender;
 use crate::limits;
 use crate::server::access_log::ConnectionInfo;
+use crate::server::access_log::connection::Handshake;
 use crate::server::active_request::ActiveRequest;
 use crate::server::forward::{self, ClientRequest};
 use crate::server::headers::{self, Origin};
@@ -53,7 +54,7 @@ use crate::transport::timeout::{IdleTimeout, RequestBody};
 struct Client {
     traffic: Traffic,
     origin: Origin,
-    /// The connection's access log fields. `None` if access logging is disabled.
+    /// The connection's access log fields. `None` if the listener has no use for them.
     connection_info: Option<Arc<ConnectionInfo>>,
     certificate: Option<Arc<ClientCertificate>>,
     began: Instant,
@@ -123,7 +124,7 @@ async fn open(
     setsockopt(&stream, TcpUserTimeout, &stalled_ms.unsigned_abs())?;
     let lifetime = Duration::from_secs(listener.http.client_keep_alive_s.into());
     let client = Client {
-        connection_info: listener.access_log.as_ref().map(|_| Arc::new(ConnectionInfo::new(&traffic, None))),
+        connection_info: ConnectionInfo::if_needed(&traffic, &listener, None),
         traffic,
         origin: Origin { at, peer, is_secure: listener.is_secure },
         certificate: None,
@@ -140,12 +141,15 @@ async fn open(
     };
     Ok(match (&listener.tls, listener.is_secure) {
         (None, false) if listener.is_service_connect => Box::pin(client.detect_version(stream)).await,
-        (None, false) => Some(client.into_http1(Box::new(stream))),
+        (None, false) => {
+            client.log(&listener, Handshake::Plaintext);
+            Some(client.into_http1(Box::new(stream)))
+        }
         (None, true) => {
             debug!(%peer, %at, "the listener has no usable certificate");
             None
         }
-        (Some(secure), _) => Box::pin(client.over_tls(secure, stream, &listener.counters)).await,
+        (Some(secure), _) => Box::pin(client.over_tls(secure, stream, &listener)).await,
     })
 }
 
@@ -234,26 +238,32 @@ impl Client {
         mut self,
         listener_tls: &ListenerTls,
         stream: TcpStream,
-        counters: &ListenerCounters,
+        listener: &Listener,
     ) -> Option<ConnectionFuture> {
         let (stream, certificate) = match listener_tls.accept(stream).await {
             Ok(accepted) => accepted,
             Err(error) => {
-                counters.tls_errors.inc();
+                listener.counters.tls_errors.inc();
+                self.log(listener, Handshake::Failed(&error));
                 debug!(peer = %self.origin.peer, %error, "TLS handshake with a client failed");
                 return None;
             }
         };
         let agreed = stream.get_ref().1;
         self.certificate = listener_tls.client_certificate(agreed);
-        if self.connection_info.is_some() {
-            self.connection_info =
-                Some(Arc::new(ConnectionInfo::new(&self.traffic, Some((agreed, certificate)))));
-        }
+        self.connection_info =
+            ConnectionInfo::if_needed(&self.traffic, listener, Some((agreed, certificate)));
+        self.log(listener, Handshake::Completed(agreed, self.began.elapsed()));
         if agreed.alpn_protocol() == Some(HTTP2) {
             Some(Box::pin(Arc::new(self).http2(Box::new(stream))))
         } else {
             Some(self.into_http1(Box::new(stream)))
+        }
+    }
+
+    fn log(&self, listener: &Listener, handshake: Handshake<'_>) {
+        if let Some(info) = &self.connection_info {
+            info.log(&self.traffic, listener, self.origin, handshake);
         }
     }
 

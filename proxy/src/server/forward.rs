@@ -93,6 +93,9 @@ pub(crate) async fn respond(
     }
     let body = TrackedBody::new(body, pace.clone(), record.as_ref().map(Record::received));
     let admitted = mutual_tls::admit(listener, certificate.as_deref(), &mut head.headers);
+    if let Some(visit) = &visit {
+        visit.add_tls_headers(&listener.http.tls_headers, &mut head.headers);
+    }
     let mut user = None;
     let answer = match admitted {
         Err(fault) => Err(fault),

@@ -26,8 +26,11 @@ pub(super) fn admit(
     for name in forged.cloned().collect::<Vec<HeaderName>>() {
         headers.remove(name);
     }
-    let Some(auth) = listener.tls.as_ref().and_then(|tls| tls.client_auth.as_ref()) else { return Ok(()) };
-    keep_end_to_end(headers, custom);
+    let auth = listener.tls.as_ref().and_then(|tls| tls.client_auth.as_ref());
+    if auth.is_some() || !listener.http.tls_headers.is_empty() {
+        keep_end_to_end(headers, custom);
+    }
+    let Some(auth) = auth else { return Ok(()) };
     match certificate {
         Some(certificate) if certificate.add_headers(auth, headers) => Ok(()),
         None if !auth.verifies() => Ok(()),

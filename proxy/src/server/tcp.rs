@@ -26,6 +26,7 @@ use crate::balancing::routes::Listener;
 use crate::balancing::rule::Action;
 use crate::balancing::target::{InFlight, Target};
 use crate::limits;
+use crate::server::access_log::connection::TlsRecord;
 use crate::tls::server::HTTP2;
 use crate::tls::upstream::{self, TargetTransport};
 use crate::traffic::Traffic;
@@ -41,9 +42,9 @@ enum TargetStream {
     Tls(Box<TlsStream<Socket>>),
 }
 
-/// One of the two streams of a user-space copy. It records each read as activity, and shares its socket with the idle
-/// timeout check.
-struct Side<'a, E>(&'a Mutex<E>, IdleTimeout);
+/// One of the two streams of a user-space copy. It records each read as activity, counts its bytes, and shares its socket
+/// with the idle timeout check.
+struct Side<'a, E>(&'a Mutex<E>, IdleTimeout, &'a mut u64);
 
 /// Relays a client connection to a target until both sides have closed, or the idle timeout expires.
 pub(crate) async fn serve(
@@ -53,6 +54,7 @@ pub(crate) async fn serve(
     (client, idle_timeout): (TcpStream, Duration),
 ) {
     let activity = if listener.is_service_connect { Activity::Payload } else { Activity::Packets };
+    let (began, mut bytes, mut record) = (Instant::now(), [0; 2], None);
     let passed = async {
         let Some(secure) = &listener.tls else {
             if listener.is_secure {
@@ -62,24 +64,31 @@ pub(crate) async fn serve(
             let idle = IdleTimer::new(idle_timeout, activity);
             return match target {
                 TargetStream::Plain(target) => splice(Socket::new(client, None)?, target, idle).await,
-                TargetStream::Tls(target) => copy(client, *target, idle).await,
+                TargetStream::Tls(target) => copy(client, *target, idle, &mut bytes).await,
             };
         };
-        let (client, _) = secure.accept(client).await.inspect_err(|_| {
+        let (client, certificate) = secure.accept(client).await.inspect_err(|_| {
             listener.counters.tls_errors.inc();
         })?;
+        record = listener
+            .access_log
+            .as_ref()
+            .map(|arn| (arn, TlsRecord::new(traffic, (client.get_ref().1, certificate), began)));
         // If the client negotiated HTTP/2, the proxy must negotiate it with a TLS target too.
         let is_http2 = client.get_ref().1.alpn_protocol() == Some(HTTP2);
         let protocol = if is_http2 { Protocol::Http2 } else { Protocol::Tcp };
         let (target, _busy) = connect(traffic, (at, peer), protocol).await?;
         let idle = IdleTimer::new(idle_timeout, activity);
         match target {
-            TargetStream::Plain(target) => copy(client, target, idle).await,
-            TargetStream::Tls(target) => copy(client, *target, idle).await,
+            TargetStream::Plain(target) => copy(client, target, idle, &mut bytes).await,
+            TargetStream::Tls(target) => copy(client, *target, idle, &mut bytes).await,
         }
     };
     if let Err(error) = passed.await {
         debug!(%peer, %at, %error, "a TCP connection failed");
+    }
+    if let Some((arn, record)) = record {
+        record.write(traffic, arn, (at, peer), bytes);
     }
 }
 
@@ -88,10 +97,13 @@ pub(crate) async fn copy(
     client: impl HasSocket,
     target: impl HasSocket,
     mut idle_timer: IdleTimer,
+    [from_client, from_target]: &mut [u64; 2],
 ) -> io::Result<()> {
     let (client, target) = (Mutex::new(client), Mutex::new(target));
-    let (mut one, mut other) =
-        (Side(&client, idle_timer.timeout.clone()), Side(&target, idle_timer.timeout.clone()));
+    let (mut one, mut other) = (
+        Side(&client, idle_timer.timeout.clone(), from_client),
+        Side(&target, idle_timer.timeout.clone(), from_target),
+    );
     let mut copying = pin!(copy_bidirectional(&mut one, &mut other));
     poll_fn(|context| match copying.as_mut().poll(context) {
         Poll::Ready(result) => Poll::Ready(result.map(drop)),
@@ -232,7 +244,10 @@ impl<E: HasSocket> AsyncRead for Side<'_, E> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.lock()).poll_read(context, buffer).map_ok(|()| self.1.record_activity())
+        let (this, before) = (self.get_mut(), buffer.filled().len());
+        let read = Pin::new(&mut *this.0.lock()).poll_read(context, buffer);
+        *this.2 += (buffer.filled().len() - before) as u64;
+        read.map_ok(|()| this.1.record_activity())
     }
 }
 

@@ -35,7 +35,13 @@ pub(crate) async fn serve(traffic: &Traffic, stream: TcpStream, peer: SocketAddr
         target.set_nodelay(true)?;
         client.write_u8(b'\n').await?;
         client.flush().await?;
-        tcp::copy(client, Socket::new(target, None)?, IdleTimer::new(IDLE_TIMEOUT, Activity::Payload)).await
+        tcp::copy(
+            client,
+            Socket::new(target, None)?,
+            IdleTimer::new(IDLE_TIMEOUT, Activity::Payload),
+            &mut [0; 2],
+        )
+        .await
     };
     if let Err(error) = passed.await {
         debug!(%peer, %error, "an mTLS tunnel from another proxy failed");

@@ -32,7 +32,7 @@ pub(super) fn passed(chain: &[CertificateDer<'_>]) -> Vec<(&'static str, String)
 }
 
 /// Returns the headers of the mode `verify`.
-pub(super) fn verified(der: &[u8]) -> Option<Vec<(&'static str, String)>> {
+pub(crate) fn verified(der: &[u8]) -> Option<Vec<(&'static str, String)>> {
     let (_, leaf) = parse_x509_certificate(der).ok()?;
     let (from, to) = (time(leaf.validity().not_before), time(leaf.validity().not_after));
     Some(vec![

@@ -56,7 +56,7 @@ CROSS_ZONE, UNHEALTHY = "load_balancing.cross_zone.enabled", "target_health_stat
 of_network = {CROSS_ZONE: "false", "secondary_ips.auto_assigned.per_subnet": "0", "dns_record.client_routing_policy": "availability_zone_affinity"}
 reads_back(elb.modify_load_balancer_attributes, of_network, LoadBalancerArn=net)
 reads_back(elb.modify_load_balancer_attributes, {"connection_logs.s3.enabled": "false", "connection_logs.s3.bucket": "later"}, LoadBalancerArn=app)
-refused("ValidationError", elb.modify_load_balancer_attributes, LoadBalancerArn=app, Attributes=pairs({"connection_logs.s3.enabled": "true"}))
+refused("ValidationError", elb.modify_load_balancer_attributes, LoadBalancerArn=app, Attributes=pairs({"health_check_logs.s3.enabled": "true"}))
 reads_back(elb.modify_target_group_attributes, {CROSS_ZONE: "true", "lambda.multi_value_headers.enabled": "false"}, TargetGroupArn=http)
 reads_back(elb.modify_target_group_attributes, {CROSS_ZONE: "false", UNHEALTHY: "true", "preserve_client_ip.enabled": "true"}, TargetGroupArn=tcp)
 reads_back(elb.modify_target_group_attributes, {"deregistration_delay.connection_termination.enabled": "true"}, TargetGroupArn=udp)

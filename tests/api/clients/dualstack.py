@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import socket
 import ssl
 import subprocess
@@ -12,7 +13,7 @@ from typing import Any
 from berth import client, refused, until
 
 elb, ec2, acm, logs, stacks = map(client, ["elbv2", "ec2", "acm", "logs", "cloudformation"])
-HTTP, TCP, TLS, UDP, TARGET = map(int, os.environ["PORTS"].split())
+HTTP, HTTPS, TCP, TLS, UDP, TARGET = map(int, os.environ["PORTS"].split())
 V4, V6 = "127.0.0.1", "::1"
 streams = socket.create_server((V6, TARGET), family=socket.AF_INET6)
 datagrams = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
@@ -41,7 +42,7 @@ def ask(address: str, port: int, path: str = "/") -> bytes:
     """The response, which is empty if the client is not served."""
     family = socket.AF_INET6 if address == V6 else socket.AF_INET
     connection = socket.socket(family, socket.SOCK_DGRAM if port == UDP else socket.SOCK_STREAM)
-    if port == TLS:
+    if port in (HTTPS, TLS):
         connection = trust.wrap_socket(connection, server_hostname="shop.test")
     received = b""
     with connection, contextlib.suppress(OSError):
@@ -70,6 +71,14 @@ def listen(balancer: str, protocol: str, port: int, group: str, **more: Any) -> 
     return made["Listeners"][0]["ListenerArn"]
 
 
+def set_attributes(balancer: str, values: dict[str, str]) -> None:
+    elb.modify_load_balancer_attributes(LoadBalancerArn=balancer, Attributes=[{"Key": key, "Value": value} for key, value in values.items()])
+
+
+def is_logged(pattern: str) -> None:
+    until(pattern, lambda: any(re.match(pattern, it["message"]) for it in logs.filter_log_events(logGroupName="access")["events"]))
+
+
 def deploy(verb: str, **properties: str) -> None:
     resource = {"Type": "AWS::ElasticLoadBalancingV2::LoadBalancer", "Properties": {"Name": "web", **properties}}
     getattr(stacks, f"{verb}_stack")(StackName="web", TemplateBody=json.dumps({"Resources": {"Web": resource}}))
@@ -93,8 +102,10 @@ web = elb.describe_load_balancers(Names=["web"])["LoadBalancers"][0]["LoadBalanc
 refused("InvalidConfigurationRequest", lambda: listen(web, "HTTP", HTTP, http))
 deploy("update", IpAddressType="dualstack")
 logs.create_log_group(logGroupName="access")
-attributes = [{"Key": "access_logs.s3.enabled", "Value": "true"}, {"Key": "access_logs.s3.bucket", "Value": "access"}]
-elb.modify_load_balancer_attributes(LoadBalancerArn=web, Attributes=attributes)
+ACCESS = {"access_logs.s3.enabled": "true", "access_logs.s3.bucket": "access"}
+set_attributes(web, ACCESS | {"connection_logs.s3.enabled": "true", "connection_logs.s3.bucket": "access"})
+set_attributes(web, {"routing.http.x_amzn_tls_version_and_cipher_suite.enabled": "true"})
+secure = listen(web, "HTTPS", HTTPS, http, Certificates=[{"CertificateArn": certificate}])
 listener = listen(web, "HTTP", HTTP, http)
 refused("InvalidConfigurationRequest", elb.set_ip_address_type, LoadBalancerArn=web, IpAddressType="ipv4")
 
@@ -106,7 +117,8 @@ conditions = [{"Field": "source-ip", "SourceIpConfig": {"Values": ["::/0"]}}, {"
 fixed = [{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "202", "MessageBody": "END"}}]
 elb.create_rule(ListenerArn=listener, Priority=1, Conditions=conditions, Actions=fixed)
 until("the rule matches one family", lambda: [ask(it, HTTP, "/six")[9:12] for it in (V4, V6)] == [b"200", b"202"])
-until("the log has the client", lambda: any(it["message"].split()[3].startswith("[::1]:") for it in logs.filter_log_events(logGroupName="access")["events"]))
+until("the TLS version is forwarded", lambda: b"x-amzn-tls-version: TLSv1." in ask(V6, HTTPS))
+elb.delete_listener(ListenerArn=secure)
 health = {"TargetGroupArn": http, "Targets": [{"Id": V6}]}
 until("the target is healthy", lambda: elb.describe_target_health(**health)["TargetHealthDescriptions"][0]["TargetHealth"]["State"] == "healthy")
 
@@ -115,6 +127,7 @@ made = elb.create_load_balancer(Name="net", Type="network", IpAddressType="duals
 assert (made["IpAddressType"], made["EnablePrefixForIpv6SourceNat"]) == ("dualstack", "on"), made
 net = made["LoadBalancerArn"]
 elb.modify_target_group_attributes(TargetGroupArn=tcp, Attributes=[{"Key": "proxy_protocol_v2.enabled", "Value": "true"}])
+set_attributes(net, ACCESS)
 listen(net, "TCP", TCP, tcp)
 listen(net, "TLS", TLS, tcp, Certificates=[{"CertificateArn": certificate}])
 listen(net, "UDP", UDP, udp)
@@ -122,6 +135,10 @@ for port in (TCP, TLS, UDP):
     serves(port, V4, V6)
 header = b"QUIT\n\x21\x21\x00\x24" + socket.inet_pton(socket.AF_INET6, V6) * 2
 until("the PROXY header has IPv6 addresses", lambda: header in ask(V6, TCP) and header in ask(V6, TLS))
+is_logged(r"http \S+ app/web/\w+ \[::1\]:")
+is_logged(rf'\S+ ::1 \d+ {HTTP} - - - "-" - - - TID_')
+is_logged(rf'\S+ ::1 \d+ {HTTPS} TLSv1.\d \S+ [\d.]+ "-" - - Success TID_')
+is_logged(rf"tls 2.0 \S+ net/net/\w+ - \[::1\]:\d+ \[::1\]:{TLS} \d+ \d+ 18 92 - {certificate} - \S+ tlsv1\d - shop.test ")
 
 # A rule admits only its own family.
 rows = [(["0.0.0.0/0"], [V4]), (["::/0"], [V6]), (["0.0.0.0/0", "fd00::/8"], [V4]), (["::1/128"], [V6]), ([], [])]

@@ -30,7 +30,7 @@ fn unsupported_or_invalid_attributes_are_rejected() {
     let rows: [(Kind, Given<'_>, &str); 9] = [
         // Clients match this error message exactly, and then carry on without the rejected attribute.
         (Kind::Balancer, &[("a.b", "1")], "Load balancer attribute key 'a.b' is not recognized"),
-        (Kind::Balancer, &[("connection_logs.s3.enabled", "true")], "not supported yet"),
+        (Kind::Balancer, &[("health_check_logs.s3.enabled", "true")], "not supported yet"),
         (Kind::Balancer, &[(IDLE_TIMEOUT, "0")], "a number from 1 to 4000"),
         (Kind::Balancer, &[(IDLE_TIMEOUT, "+7")], "a number from 1 to 4000"),
         (Kind::Balancer, &[(PRESERVE_HOST, "yes")], "'true' and 'false'"),

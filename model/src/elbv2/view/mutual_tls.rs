@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use berth_proto::traffic::v1 as wire;
 
+use crate::elbv2::attribute::TLS_HEADERS;
 use crate::elbv2::trust_store::{is_header_name, renamed_header};
 use crate::elbv2::{Listener, LoadBalancer};
 use crate::state::State;
@@ -21,9 +22,22 @@ pub(super) fn settings(listener: &Listener) -> Option<wire::MutualTls> {
     })
 }
 
+/// Returns the names of the headers for the TLS version and the cipher suite, if the load balancer adds them.
+pub(super) fn tls_headers(balancer: &LoadBalancer, listener: &Listener) -> Vec<String> {
+    let name = |key: &str| {
+        let custom = listener.settings.attributes.get(&format!("routing.http.request.{key}.header_name"));
+        custom
+            .filter(|name| is_header_name(name))
+            .map_or_else(|| key.replace('_', "-"), |name| name.to_ascii_lowercase())
+    };
+    let keys = ["x_amzn_tls_version", "x_amzn_tls_cipher_suite"].into_iter();
+    keys.filter(|_| balancer.attributes().flag(TLS_HEADERS)).map(name).collect()
+}
+
 /// Returns the custom header names of all listeners, because several of them may forward to the same targets.
 pub(super) fn reserved_headers(balancer: &LoadBalancer) -> Vec<String> {
     let all = balancer.listeners.iter().filter_map(settings).flat_map(|it| it.header_names.into_values());
+    let all = all.chain(balancer.listeners.iter().flat_map(|listener| tls_headers(balancer, listener)));
     all.collect::<BTreeSet<_>>().into_iter().collect()
 }
 

@@ -13,6 +13,7 @@ use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule as GroupRule};
 use crate::ec2::view::network;
 use crate::ecs::task::Task;
+use crate::elbv2::log::{self, Log};
 use crate::elbv2::{
     Listener, LoadBalancer, TargetGroup, attribute, group_weights, is_http, is_secure, tls_policy,
 };
@@ -165,7 +166,9 @@ fn listener(
         _ => Vec::new(),
     };
     let sources = allowed_sources.sources(listener.port, is_datagram);
-    let is_logged = !balancer.is_network() && balancer.attributes().flag(attribute::ACCESS_LOGS);
+    let arn = balancer.arn(allowed_sources.view.scope());
+    let source =
+        |log: Log| log.group_of(balancer).map(|_| format!("{}{arn}", log.marker)).unwrap_or_default();
     wire::Listener {
         port: listener.port.into(),
         shares: default_shares,
@@ -178,14 +181,14 @@ fn listener(
         stream_idle_timeout_s: balancer.listener_attributes(listener).number(attribute::TCP_IDLE_TIMEOUT),
         is_datagram,
         address: balancer.address.map(|address| address.to_string()).unwrap_or_default(),
-        access_log: if is_logged { balancer.arn(allowed_sources.view.scope()) } else { String::new() },
+        access_log: source(log::ACCESS),
         is_of_names: false,
         barred: Vec::new(),
         is_passage: false,
         is_host_address: false,
         connect_log: None,
-        connection_log: String::new(),
-        load_balancer: balancer.arn(allowed_sources.view.scope()),
+        connection_log: source(log::CONNECTIONS),
+        load_balancer: arn,
     }
 }
 
@@ -222,7 +225,7 @@ fn http(balancer: &LoadBalancer, listener: &Listener) -> wire::HttpSettings {
         response_headers: responses.headers().map(header).collect(),
         hides_server: !responses.flag(attribute::SERVER),
         request_timeout_s: 0,
-        tls_headers: Vec::new(),
+        tls_headers: mutual_tls::tls_headers(balancer, listener),
         reserved_headers: mutual_tls::reserved_headers(balancer),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use berth_proto::classic::v1 as pb;
 use berth_proto::elb::v2 as elb;
 
-use super::super::{access_log_group, listener, next_generation, put, tag, too_many};
+use super::super::{listener, log_groups, next_generation, put, tag, too_many};
 use super::instance::Probe;
 use super::{attribute, policy};
 use crate::command::Command;
@@ -83,7 +83,7 @@ impl Edit {
             removed.map(|old| Command::Elb(Change::DeleteGroup(group_name(&self.balancer.name, old.port))));
         let removed: Vec<Command> = removed.collect();
         if !self.balancer.listeners.is_empty() {
-            commands.extend(access_log_group(&self.balancer, view, admission)?);
+            commands.extend(log_groups(&self.balancer, view, admission)?);
         }
         let classic =
             Classic { description: Wire::new(self.description), attributes: Wire::new(self.attributes) };
