@@ -147,7 +147,7 @@ def errors() -> None:
     bad("already exists", guardduty.create_detector, Enable=True)
     bad("both", guardduty.update_detector, **OWN, Features=[MONITORING, {"Name": "EKS_RUNTIME_MONITORING", "Status": "ENABLED"}])
     bad("S3_DATA_EVENTS is not supported", guardduty.update_detector, **OWN, DataSources={"S3Logs": {"Enable": True}})
-    bad(NO_DETECTOR, client("guardduty", region_name="eu-west-1").get_detector, **OWN)
+    bad(NO_DETECTOR, guardduty.list_findings, DetectorId="0" * 32)
 
 
 def updates() -> None:

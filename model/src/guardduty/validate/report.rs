@@ -160,7 +160,7 @@ fn bounded(reported: &pb::Detection, now: Timestamp) -> pb::Detection {
         remote_address: reported
             .remote_address
             .parse()
-            .map(|it: std::net::IpAddr| it.to_string())
+            .map(|it: core::net::IpAddr| it.to_string())
             .unwrap_or_default(),
         ..*reported
     }

@@ -160,7 +160,7 @@ fn runtime_details(finding: &Finding) -> Value {
 }
 
 fn action(detection: &Detection) -> Value {
-    let Ok(address) = detection.remote_address.parse::<std::net::IpAddr>() else { return Value::Null };
+    let Ok(address) = detection.remote_address.parse::<core::net::IpAddr>() else { return Value::Null };
     let address = address.to_canonical();
     let family = if address.is_ipv4() { "ipAddressV4" } else { "ipAddressV6" };
     json!({
