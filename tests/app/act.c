@@ -61,8 +61,8 @@ static void run_from_memory(const char *name) {
     MUST(fexecve(copy, (char *[]){(char *)name, "nothing", NULL}, environ));
 }
 
-// Writes a variable of a child in three ways, as a debugger does.
-static void debug_child(void) {
+// Writes a variable of a child as a debugger does. Docker 20.10 allows `process_vm_writev` only with SYS_PTRACE.
+static void debug_child(int has_capability) {
     static long variable;
     pid_t child = MUST(fork());
     if (!child) {
@@ -72,7 +72,7 @@ static void debug_child(void) {
     MUST(wait(NULL));
     MUST(ptrace(PTRACE_POKEDATA, child, &variable, NULL));
     struct iovec place = {&variable, sizeof variable};
-    MUST(process_vm_writev(child, &place, 1, &place, 1, 0));
+    if (has_capability) MUST(process_vm_writev(child, &place, 1, &place, 1, 0));
     char path[32];
     snprintf(path, sizeof path, "/proc/%d/mem", child);
     MUST(pwrite(MUST(open(path, O_WRONLY)), &variable, sizeof variable, (off_t)&variable));
@@ -114,7 +114,7 @@ int main(int count, char **words) {
             wait_for_success();
         }
     } else if (IS("debug", 0)) {
-        debug_child();
+        debug_child(count > 2);
     } else if (IS("invalid-calls", 0)) {
         make_invalid_calls();
     } else if (!IS("nothing", 0)) {

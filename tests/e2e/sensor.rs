@@ -123,7 +123,6 @@ async fn suspicious_actions_are_found_with_their_origin_and_similar_normal_ones_
         "ElevationToRoot /tmp/root ENTRY_POINT 1",
         "PtraceAntiDebugging /act ENTRY_POINT 1",
         "ProcessInjection.Ptrace /act ENTRY_POINT 1",
-        "ProcessInjection.VirtualMemoryWrite /act ENTRY_POINT 1",
         "ProcessInjection.Proc /act ENTRY_POINT 1",
         "CGroupsReleaseAgentModified /tmp/release_agent ENTRY_POINT 1",
         "UnauthorizedExec /bin/busybox UNAUTHORIZED 1",
@@ -168,7 +167,7 @@ async fn calls_that_docker_would_block_are_found_and_declared_ones_are_low() -> 
         "dockerSecurityOptions": ["seccomp=unconfined"],
         "linuxParameters": {"capabilities": {"add": ["SYS_PTRACE"]}, "initProcessEnabled": true},
     });
-    fleet.register_script("tool", "/act invalid-calls && /act debug", extra).await?;
+    fleet.register_script("tool", "/act invalid-calls && /act debug capable", extra).await?;
     fleet.berth(&["run", "tool"]).await?;
     let expected = [
         "ContainerMountsHostDirectory /dev/stand-in ENTRY_POINT 1",
