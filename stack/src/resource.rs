@@ -221,6 +221,21 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     specs().map(|spec| spec.name)
 }
 
+/// Corrects the case of property names. Public templates have such names as `enableExecuteCommand`.
+pub(crate) fn respelled(type_name: &str, properties: &Value) -> Value {
+    let Some((spec, given)) = specs().find(|spec| spec.name == type_name).zip(properties.as_object()) else {
+        return properties.clone();
+    };
+    let lists =
+        [spec.mutable, spec.immutable, spec.no_effect, spec.naming.map_or("", |naming| naming.property)];
+    let members = given.iter().map(|(name, value)| {
+        let mut known = lists.into_iter().flat_map(str::split_whitespace);
+        let right = known.find(|known| known.eq_ignore_ascii_case(name) && !given.contains_key(*known));
+        (right.unwrap_or(name).to_owned(), value.clone())
+    });
+    Value::Object(members.collect())
+}
+
 fn specs() -> impl Iterator<Item = &'static spec::Spec> {
     TYPES.iter().copied().flatten()
 }

@@ -126,6 +126,10 @@ fn is_function(value: &Value) -> bool {
 /// reject.
 fn scalar(shape: &Shape, text: &str) -> Value {
     let converted = match shape {
+        // Templates use an empty string for "not set", such as for the open end of a scaling step.
+        Shape::Bool | Shape::Int32 | Shape::Int64 | Shape::Unsigned | Shape::Double if text.is_empty() => {
+            Some(Value::Null)
+        }
         Shape::Bool => text.to_ascii_lowercase().parse().ok().map(Value::Bool),
         Shape::Int32 | Shape::Int64 | Shape::Unsigned | Shape::Double => {
             text.trim().parse().ok().map(Value::Number)

@@ -164,7 +164,8 @@ impl Builder<'_> {
         if let Some(other) = names.find(|name| !ATTRIBUTES.contains(&name.as_str())) {
             return Err(format!("Invalid template resource property '{other}'."));
         }
-        let properties = evaluate_properties(&mut self.evaluator, &entry["Properties"])?;
+        let source = resource::respelled(&type_name, &entry["Properties"]);
+        let properties = evaluate_properties(&mut self.evaluator, &source)?;
         Ok(Node {
             declared: DeclaredResource { logical_id: id.to_owned(), type_name, properties },
             depends_on: Vec::new(),
@@ -172,7 +173,7 @@ impl Builder<'_> {
             replace_policy: policy(&self.evaluator.known_value(&entry["UpdateReplacePolicy"])?)?,
             update_policy: Some(self.evaluator.value(&entry["UpdatePolicy"])?)
                 .filter(|policy| !policy.is_null()),
-            source: entry["Properties"].clone(),
+            source,
             metadata: entry["Metadata"].clone(),
         })
     }

@@ -171,7 +171,9 @@ const LISTENER: Spec = Spec {
         |r, all| find(&all["Listeners"], "Port", &text(&r["Port"])),
     )),
     create: Some(Read::At(
-        Call("CreateListener", |r| r.except("ListenerAttributes", json!({"Tags": r.tags()}))),
+        Call("CreateListener", |r| {
+            r.except("ListenerAttributes", json!({"Certificates": certificates(r), "Tags": r.tags()}))
+        }),
         "Listeners/0",
     )),
     id: Path("ListenerArn"),
@@ -181,7 +183,7 @@ const LISTENER: Spec = Spec {
             "AlpnPolicy Certificates DefaultActions MutualAuthentication Port Protocol SslPolicy",
             Call("ModifyListener", |r| {
                 let is_reset =
-                    r.changes("SslPolicy") && r["SslPolicy"].is_null() && !is_blank(&r["Certificates"]);
+                    r.changes("SslPolicy") && r["SslPolicy"].is_null() && certificates(r).is_some();
                 let policy = r.or("SslPolicy", is_reset.then_some("ELBSecurityPolicy-2016-08"));
                 let mutual = r.or(
                     "MutualAuthentication",
@@ -189,7 +191,12 @@ const LISTENER: Spec = Spec {
                 );
                 r.except(
                     "ListenerAttributes LoadBalancerArn Tags",
-                    json!({"ListenerArn": r.id(), "SslPolicy": policy, "MutualAuthentication": mutual}),
+                    json!({
+                        "ListenerArn": r.id(),
+                        "Certificates": certificates(r),
+                        "SslPolicy": policy,
+                        "MutualAuthentication": mutual,
+                    }),
                 )
             }),
         ),
@@ -363,6 +370,12 @@ fn health_check(r: Step<'_>) -> Value {
         "Matcher": is_http(&protocol).then(|| r.changed("Matcher", matcher)),
         "UnhealthyThresholdCount": r.changed("UnhealthyThresholdCount", 2),
     })
+}
+
+/// Returns a listener's certificates. Templates with optional TLS leave an entry without an ARN.
+fn certificates(r: Step<'_>) -> Option<Vec<Value>> {
+    let given: Vec<Value> = r.items("Certificates").into_iter().filter(|it| !is_blank(it)).collect();
+    (!given.is_empty()).then_some(given)
 }
 
 fn is_http(protocol: &Value) -> bool {

@@ -59,6 +59,20 @@ def repeated_rule() -> None:
     assert [it["ToPort"] for it in found["IpPermissions"]] == [80], found
 
 
+def loose_values() -> None:
+    elb = "ElasticLoadBalancingV2::"
+    actions = [{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": 204}}]
+    no_tls = [{"CertificateArn": {"Ref": "AWS::NoValue"}}]
+    resources = {
+        "Front": resource(elb + "LoadBalancer"),
+        "Door": resource(elb + "Listener", LoadBalancerArn={"Ref": "Front"}, Port=80, Protocol="HTTP", DefaultActions=actions, Certificates=no_tls),
+        "Targets": resource(elb + "TargetGroup", name="loose", port=81, Protocol="HTTP", HealthyThresholdCount=""),
+    }
+    create("loose", template(resources))
+    [found] = client("elbv2").describe_target_groups(Names=["loose"])["TargetGroups"]
+    assert (found["Port"], found["HealthyThresholdCount"]) == (81, 5), found
+
+
 def access_key() -> None:
     resources = {"User": resource("IAM::User"), "Key": resource("IAM::AccessKey", UserName={"Ref": "User"})}
     body = template(resources, **shown(Id={"Ref": "Key"}, Secret={"Fn::GetAtt": "Key.SecretAccessKey"}))
@@ -99,5 +113,5 @@ def without_effect() -> None:
     fails("ValidationError", [f"{name}: " for name in wrong], cfn.create_stack, StackName="wrong", TemplateBody=template(wrong))
 
 
-for check in (serverless_applications, output_values, repeated_rule, access_key, image_copy, without_effect):
+for check in (serverless_applications, output_values, repeated_rule, loose_values, access_key, image_copy, without_effect):
     check()
