@@ -27,7 +27,7 @@ RestrictAddressFamilies=AF_NETLINK AF_PACKET
 
 def run(machine: str, line: str, text: str = "") -> str:
     done = subprocess.run([*os.environ["SITE_RUN"].split(), machine, line], input=text, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{line}: {done.stdout}{done.stderr}"
+    assert done.returncode == 0, f"{line:.100}: {done.stdout}{done.stderr}"
     return done.stdout.strip()
 
 
@@ -86,7 +86,7 @@ def registry(name: str, policy: str) -> dict[str, str]:
 
 
 # `berth up` serves both families on every host, and the service logs the client's address.
-url = run("client", f"berth up hello --image {IMAGE} --port 8000 --memory 64 -- {shlex.join(APP)}")
+url = run("client", f"berth up hello --image {IMAGE} --port 8000 -- {shlex.join(APP)}")
 for number in (11, 12, 13):
     gets(f"--connect-to ::[2001:db8::{number}]: {url}", CLIENT_V6)
 gets(f"--connect-to ::{V4}: {url}", CLIENT_V4)
