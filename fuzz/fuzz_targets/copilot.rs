@@ -1,5 +1,5 @@
 //! Fuzzes the Copilot converter: any manifest produces either a template or an error message. A NUL byte in the input
-//! separates the environment's manifest from the workload's.
+//! separates the environment's manifest from the workload's. Further ones precede the patches and each addon.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -18,19 +18,29 @@ mod cmd {
     }
 }
 
-use cmd::apply::copilot::template::{Scheme, Target, environment, workload};
+use cmd::apply::copilot::template::{Extensions, Scheme, Target, environment, patches, workload};
 
 // Remove libFuzzer's panic hook, which would abort on the YAML parser panic that the loader catches. An uncaught panic
 // still aborts.
 fuzz_target!(init: drop(std::panic::take_hook()), |input: &str| {
     let (shared, own) = input.split_once('\0').map_or((None, input), |(shared, own)| (Some(shared), own));
+    let mut files = own.split('\0');
+    let own = files.next().unwrap_or_default();
+    let patches = patches(files.next().unwrap_or_default()).unwrap_or_default();
+    let mut extensions = Extensions { patches, ..Extensions::default() };
+    for (name, text) in ["a.yml", "addons.parameters.yml", "b.yml"].into_iter().zip(files) {
+        let _ = extensions.addons.add(name, text);
+    }
     let variables = [("A".to_owned(), "[\"a\"]".to_owned())].into();
     let read = |_: &str| Ok(own.to_owned());
     let target = Target { application: "shop", environment: "test", variables: &variables, read: &read };
     let Ok(environment) = environment(shared, target) else { return };
     assert!(environment.template(target, &Scheme::ALL.into())["Resources"].is_object());
     match workload(own, target, &environment) {
-        Ok(mut workload) => workload.set_image("web", "image", Some("ARM64")),
+        Ok(mut workload) => {
+            let _ = extensions.extend_workload(&mut workload, target, &environment);
+            workload.set_image("web", "image", Some("ARM64"));
+        }
         Err(errors) => assert!(!errors.is_empty()),
     }
 });

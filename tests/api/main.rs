@@ -6,6 +6,7 @@
 
 mod access;
 mod acme;
+mod apply;
 mod audit;
 mod autoscaling;
 mod balancers;

@@ -45,6 +45,7 @@ mod hooks;
 mod hosts;
 mod images;
 mod impaired;
+mod import;
 mod install;
 mod join;
 mod leftovers;

@@ -36,7 +36,8 @@ pub mod watchdog;
 
 pub use requirement::{
     require_aws_clients, require_aws_provider, require_browser, require_busybox, require_docker,
-    require_go_program, require_hosts, require_identity_provider, require_jwt_clients, require_named,
-    require_netem, require_nfs, require_quotas, require_registry, require_restic, require_runsc,
-    require_session_plugin, require_shell_image, require_skopeo, require_tofu, require_wireguard,
+    require_go_program, require_hosts, require_identity_provider, require_jwt_clients, require_moto,
+    require_named, require_netem, require_nfs, require_quotas, require_registry, require_restic,
+    require_runsc, require_session_plugin, require_shell_image, require_skopeo, require_tofu,
+    require_wireguard,
 };

@@ -151,6 +151,13 @@ pub fn require_aws_clients() -> Option<PathBuf> {
     require("the AWS clients (`make setup`)", || python.is_some()).then(|| python.clone())?
 }
 
+/// Returns the path of moto's server, a mock of AWS, and installs it if it is missing.
+pub fn require_moto() -> Option<PathBuf> {
+    let folder = script("venv.sh", &["moto", "tests/compat/with-aws/requirements.txt"]);
+    require("moto (python3-venv)", || folder.is_some());
+    Some(folder?.join("bin/moto_server"))
+}
+
 /// Returns the path of a Python interpreter with boto3 and PyJWT, and installs them if they are missing.
 pub fn require_jwt_clients() -> Option<PathBuf> {
     let folder = script("venv.sh", &["jwt-clients", "tests/api/clients/jwt-requirements.txt"]);

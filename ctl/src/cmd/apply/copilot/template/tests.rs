@@ -167,7 +167,95 @@ fn schedules_are_converted_to_eventbridge_syntax() {
     assert_eq!(job.notes, ["`count` has no effect"]);
 }
 
+const ADDON: &str = "
+Parameters: {App: {Type: String}, Group: {Type: String}}
+Mappings: {All: {test: {Size: 1}}}
+Resources: {Peers: {Type: 'AWS::EC2::SecurityGroup'}}
+Outputs: {myS3PeersID: {Value: !Ref Peers}}";
+const PATCHES: &str = "
+- {op: replace, path: /Resources/TaskDefinition/Properties/ContainerDefinitions/0/Environment/1/Value, value: mine}
+- {op: add, path: /Resources/TaskRole/Properties/ManagedPolicyArns/-, value: !Sub '${AppName}-${TargetGroup.Name}'}
+- {op: add, path: /Resources/HTTPListenerRule1/Properties/Conditions/0/HostHeaderConfig/Values/0, value: b}
+- {op: replace, path: /Resources/NLBListener/Properties/Port, value: 54}
+- {op: remove, path: /Resources/LogGroup/Properties/RetentionInDays}
+- {op: replace, path: /Resources/EnvControllerFunction/Properties/Runtime, value: nodejs}";
+
+fn extended(addon: &str, text: &str) -> Result<Workload, String> {
+    let (variables, read) = (&BTreeMap::new(), &|_: &str| Ok(String::new()));
+    let target = Target { application: "shop", environment: "test", variables, read };
+    let mut extensions = Extensions { patches: patches(text)?, ..Extensions::default() };
+    extensions.addons.add("a.yml", ADDON)?;
+    extensions.addons.add("b.yml", addon)?;
+    extensions.addons.add("addons.parameters.yml", "Parameters: {Group: !Ref TargetGroup}")?;
+    let mut web = read_in("test", None, WEB).unwrap();
+    extensions.extend_workload(&mut web, target, &Environment::default())?;
+    Ok(web)
+}
+
+#[test]
+fn addons_and_patches_use_copilots_names_and_order() {
+    let web = extended("Mappings: {All: {prod: {Size: 2}}}", PATCHES).unwrap();
+    let main = &properties(&web, "TaskDefinition")["ContainerDefinitions"][0];
+    let groups =
+        &properties(&web, "Service")["NetworkConfiguration"]["AwsvpcConfiguration"]["SecurityGroups"];
+    assert_eq!(variable(main, "MY_S3_PEERS_ID"), &groups[1]);
+    assert_eq!(variable(main, "COPILOT_SERVICE_DISCOVERY_ENDPOINT"), "mine");
+    assert_eq!(web.addons["Mappings"]["All"], json!({"prod": {"Size": 2}, "test": {"Size": 1}}));
+    assert_eq!(
+        properties(&web, ADDONS_STACK)["Parameters"],
+        json!({"App": "shop", "Group": {"Ref": "TargetGroup0"}})
+    );
+    assert_eq!(
+        properties(&web, "TaskRole")["ManagedPolicyArns"][0]["Fn::Sub"][1],
+        json!({"AppName": "shop", "TargetGroup.Name": attribute("TargetGroup0", "Name")})
+    );
+    assert_eq!(
+        properties(&web, "HTTPRule1")["Conditions"][0]["HostHeaderConfig"]["Values"],
+        json!(["b", "a.example.com"])
+    );
+    assert_eq!(properties(&web, "Listener53")["Port"], 54);
+    assert!(properties(&web, "LogGroup")["RetentionInDays"].is_null());
+    assert!(web.notes[2].contains("EnvControllerFunction"), "{:?}", web.notes);
+}
+
+#[test]
+fn addons_and_patches_that_cannot_be_obeyed_are_rejected() {
+    for (addon, patch, expected) in [
+        ("Resources: {Peers: {Type: Other}}", "", "defined differently"),
+        ("Parameters: {Size: {Type: String}}", "", "Size needs a default"),
+        ("", "- {op: move, path: /a}", "must be add, remove or replace"),
+        ("", "- {op: remove, path: /Resources/Servce/Properties}", "does not create"),
+        ("", "- {op: remove, path: /Resources/TaskRole/Properties/Policies/7}", "the list lacks"),
+    ] {
+        let error = extended(addon, patch).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn spellings_of_windows_and_of_older_versions_are_read() {
+    let web =
+        read_in("test", None, &WEB.replace("web/Dockerfile", r"web\Dockerfile").replace("10s", "7")).unwrap();
+    assert_eq!(web.builds[0].context.to_str(), Some("web"));
+    assert_eq!(properties(&web, "Service")["HealthCheckGracePeriodSeconds"], 7);
+}
+
 proptest! {
+    #[test]
+    fn any_edit_of_addons_or_patches_yields_a_template_or_an_error(
+        start in 0..ADDON.len() + PATCHES.len(),
+        length in 0..60_usize,
+        value in prop::sample::select(vec!["", "[]", "{}", "/", "/-", "/0", "a", ", ", "\n"]),
+    ) {
+        let mut text = format!("{ADDON}\0{PATCHES}");
+        text.replace_range(start..(start + length).min(text.len()), value);
+        let (addon, patches) = text.split_once('\0').unwrap_or((&text, ""));
+        match extended(addon, patches) {
+            Ok(mut workload) => workload.set_image("web", "image", Some("ARM64")),
+            Err(error) => prop_assert!(!error.is_empty()),
+        }
+    }
+
     #[test]
     fn any_edit_of_a_manifest_yields_a_template_or_an_error(
         start in 0..WEB.len(),
