@@ -41,7 +41,8 @@ pub(super) async fn find<R: Operation>(
 ) -> Result<Option<R::Response>, Failure> {
     match session.client.call(request).await {
         Err(failure)
-            if ["NotFound)", "NotFoundException)"].iter().any(|end| failure.message.ends_with(end)) =>
+            if failure.is("ParameterNotFound")
+                || ["NotFound)", "NotFoundException)"].iter().any(|end| failure.message.ends_with(end)) =>
         {
             Ok(None)
         }
