@@ -220,6 +220,8 @@ pub const SERVER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the start of a container waits for the runtime sensor to load. It then starts unwatched, and is added later.
 pub const SENSOR_LOAD_WAIT: Duration = Duration::from_secs(10);
+/// Timeout for loading the runtime sensor, after which it counts as failed.
+pub const SENSOR_LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 /// Delay before a runtime sensor that has failed is loaded again.
 pub const SENSOR_RETRY: Duration = Duration::from_secs(5 * 60);
 /// Interval between comparisons of the watched containers with the runtime's.

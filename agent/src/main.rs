@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use berth_agent::config::{Config, Flags};
-use berth_agent::{dns, lease, sandbox, volume};
+use berth_agent::{dns, lease, monitor, sandbox, volume};
 use berth_process::{config, files, telemetry};
 use clap::Parser as _;
 
@@ -24,6 +24,7 @@ fn main() -> anyhow::Result<ExitCode> {
             lease::guard::run(arguments).context("guard the host's lease")?;
             return Ok(ExitCode::SUCCESS);
         }
+        Some(first) if first == monitor::loader::COMMAND => return Ok(monitor::loader::run()),
         _ => {}
     }
     run().map(|()| ExitCode::SUCCESS)

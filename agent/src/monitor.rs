@@ -31,6 +31,7 @@ mod event;
 mod files;
 pub mod fuzz;
 mod link;
+pub mod loader;
 mod origin;
 mod outbox;
 mod sensor;
@@ -154,8 +155,7 @@ impl Monitor {
 
     /// Runs the sensor until monitoring is switched off. Returning detaches it.
     async fn sense(&self, runtime: &dyn Runtime, clock: &Clock, scope: &Shutdown) -> Result<(), Error> {
-        let (mut sensor, maps) =
-            tokio::task::spawn_blocking(Sensor::attach).await.map_err(|_| Error::Panic)??;
+        let (mut sensor, maps) = Sensor::attach().await?;
         let parts = detector::Parts {
             maps: Arc::new(maps),
             outbox: self.outbox.clone(),

@@ -87,7 +87,10 @@ async fn suspicious_actions_are_found_with_their_origin_and_similar_normal_ones_
         return Ok(());
     }
     let fleet = Fleet::builder().controllers(1).agents(1).start().await;
+    let before_kib = fleet.memory_kib(Member::Agent(0)).unwrap();
     fleet.enable_monitoring().await;
+    let after_kib = fleet.memory_kib(Member::Agent(0)).unwrap();
+    assert!(after_kib < before_kib + (20 << 10), "the agent grew from {before_kib} to {after_kib} KiB");
     let extra = json!({
         "environment": [{"name": "SECRET", "value": MARKER}],
         "healthCheck": {"command": ["CMD-SHELL", "test -e /tmp/release_agent"], "interval": 5, "startPeriod": 120},

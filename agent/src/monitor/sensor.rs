@@ -1,36 +1,20 @@
-//! Loads the BPF program, and gives access to its maps. This is the only module that uses aya.
+//! Holds the attached BPF programs, and gives access to their maps.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 
 use aya::maps::{Array, HashMap, Map, MapData, MapError, RingBuf};
-use aya::programs::{BtfTracePoint, ProgramError};
-use aya::{Btf, BtfError, Ebpf, EbpfError};
 use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, fstat, memfd_create};
-use rustix::process::{Resource, Rlimit, setrlimit};
-use rustix::thread::{CapabilitySet, capabilities};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::event::{Signal, Version};
+use super::loader::{self, Loaded};
 use crate::lease;
 use crate::runtime::observer::Profile;
 
-#[cfg(target_arch = "x86_64")]
-const OBJECT: Option<&[u8]> = Some(aya::include_bytes_aligned!("bpf/x86_64.o"));
-#[cfg(target_arch = "aarch64")]
-const OBJECT: Option<&[u8]> = Some(aya::include_bytes_aligned!("bpf/aarch64.o"));
-#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
-const OBJECT: Option<&[u8]> = None;
-
-/// Each program, with its tracepoint.
-const PROGRAMS: [(&str, &str); 4] = [
-    ("berth_exit", "sched_process_exit"),
-    ("berth_fork", "sched_process_fork"),
-    ("berth_exec", "sched_process_exec"),
-    ("berth_call", "sys_enter"),
-];
 /// The positions in the map `numbers`.
 const LOST_EVENTS: u32 = 0;
 const AGENT_PID_NAMESPACE: u32 = 1;
@@ -42,18 +26,8 @@ type ContainerEntry = [u64; 4 + Signal::ALL.len()];
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    #[error("the sensor supports only x86-64 and arm64")]
-    Architecture,
-    #[error("the agent may not load BPF programs: it needs CAP_BPF and CAP_PERFMON, or CAP_SYS_ADMIN")]
-    Permission,
-    #[error("cannot read the kernel's BTF (CONFIG_DEBUG_INFO_BTF)")]
-    Btf(#[source] Box<BtfError>),
-    #[error("cannot load the BPF object, which needs Linux 5.10 or later with BTF")]
-    Object(#[source] Box<EbpfError>),
-    #[error("the kernel refuses the BPF program for {tracepoint}: {reason}")]
-    Program { tracepoint: &'static str, reason: String },
-    #[error("the BPF object has no {0}")]
-    Missing(&'static str),
+    #[error("{0}")]
+    Load(String),
     #[error("cannot use a BPF map")]
     Map(#[from] Box<MapError>),
     #[error("cannot read from the kernel")]
@@ -64,7 +38,7 @@ pub(super) enum Error {
 
 /// The attached programs. Dropping this detaches them, as does the end of the process.
 pub(super) struct Sensor {
-    _programs: Ebpf,
+    _links: Vec<OwnedFd>,
     ring: AsyncFd<RingBuf<MapData>>,
 }
 
@@ -101,36 +75,20 @@ pub(super) fn start_time_ns(profile: &Profile) -> io::Result<u64> {
 // === impl Sensor ===
 
 impl Sensor {
-    /// Attaches the programs, which report nothing until a container is added. Blocks.
-    pub(super) fn attach() -> Result<(Self, Maps), Error> {
-        let held = capabilities(None).map_err(io::Error::from)?.effective;
-        if !held.contains(CapabilitySet::SYS_ADMIN)
-            && !held.contains(CapabilitySet::BPF | CapabilitySet::PERFMON)
-        {
-            return Err(Error::Permission);
-        }
-        // Before Linux 5.11, maps count as locked memory. If this fails and matters, loading says so.
-        let _ = setrlimit(Resource::Memlock, Rlimit { current: None, maximum: None });
-        let mut object =
-            Ebpf::load(OBJECT.ok_or(Error::Architecture)?).map_err(|error| Error::Object(error.into()))?;
-        let btf = Btf::from_sys_fs().map_err(|error| Error::Btf(error.into()))?;
-        for (name, tracepoint) in PROGRAMS {
-            let program = object.program_mut(name).ok_or(Error::Missing(name))?;
-            let refused = |error| Error::Program { tracepoint, reason: summary(&error) };
-            let program: &mut BtfTracePoint = program.try_into().map_err(refused)?;
-            program.load(tracepoint, &btf).map_err(refused)?;
-            program.attach().map_err(refused)?;
-        }
+    /// Attaches the programs, which report nothing until a container is added.
+    pub(super) async fn attach() -> Result<(Self, Maps), Error> {
+        let Loaded { maps: [containers, unchanged, numbers, events], links } =
+            loader::load().await.map_err(Error::Load)?;
         let mut maps = Maps {
-            containers: Mutex::new(take(&mut object, "containers")?),
-            unchanged: Mutex::new(take(&mut object, "unchanged")?),
-            numbers: take(&mut object, "numbers")?,
+            containers: Mutex::new(open(containers)?),
+            unchanged: Mutex::new(open(unchanged)?),
+            numbers: open(numbers)?,
         };
         let namespace = std::fs::metadata("/proc/self/ns/pid")?.ino();
         maps.numbers.set(AGENT_PID_NAMESPACE, namespace, 0).map_err(Box::new)?;
         #[expect(deprecated, reason = "the replacement is unsafe, and the ring owns its descriptor for life")]
-        let ring = AsyncFd::with_interest(take(&mut object, "events")?, Interest::READABLE)?;
-        Ok((Self { _programs: object, ring }, maps))
+        let ring = AsyncFd::with_interest(open(events)?, Interest::READABLE)?;
+        Ok((Self { _links: links, ring }, maps))
     }
 
     /// Passes each event to `deliver`. Returns only on a failure.
@@ -172,17 +130,6 @@ impl Maps {
     }
 }
 
-fn take<T: TryFrom<Map, Error = MapError>>(object: &mut Ebpf, name: &'static str) -> Result<T, Error> {
-    Ok(T::try_from(object.take_map(name).ok_or(Error::Missing(name))?).map_err(Box::new)?)
-}
-
-/// Describes an error in one line. The verifier's log has thousands, and ends with the cause and three of statistics.
-fn summary(error: &ProgramError) -> String {
-    let ProgramError::LoadError { io_error, verifier_log } = error else {
-        return berth_process::telemetry::chain(error).to_string();
-    };
-    match verifier_log.to_string().lines().nth_back(3) {
-        Some(cause) => format!("{io_error}: {cause}"),
-        None => io_error.to_string(),
-    }
+fn open<T: TryFrom<Map, Error = MapError>>(map: OwnedFd) -> Result<T, Error> {
+    Ok(MapData::from_fd(map).and_then(Map::from_map_data).and_then(T::try_from).map_err(Box::new)?)
 }
