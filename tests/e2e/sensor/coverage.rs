@@ -7,6 +7,7 @@ use berth_proto::logs::v1 as logs;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::monitoring::{RUN_COPY, detector_settings, require_sensor};
 use berth_tests::harness::require_runsc;
+use berth_tests::harness::site::{Site, System, require_system};
 use berth_tests::harness::wait::until;
 use serde_json::json;
 
@@ -198,5 +199,37 @@ async fn containers_are_found_with_hybrid_cgroups_and_with_only_v1_or_v2() -> Re
         expect(&fleet, &[&format!("NewBinaryExecuted /tmp/true ENTRY_POINT {}", agent + 1)]).await;
     }
     fleet.finish().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_installed_agent_finds_containers_of_the_systemd_cgroup_driver() -> Result<()> {
+    let (true, Some(disk)) = (require_sensor(), require_system(System::Debian12)) else { return Ok(()) };
+    let site = Site::boot(&disk, 1).await?;
+    let settings = json!({"exec-opts": ["native.cgroupdriver=systemd"]});
+    site.run(
+        "m1",
+        &format!(
+            "mkdir -p /etc/docker; echo '{settings}' >/etc/docker/daemon.json; systemctl restart docker"
+        ),
+    )?;
+    site.load_images(&["berth-shell:1"])?;
+    site.install_all()?;
+    site.berth("monitor enable")?;
+    until("the sensor runs", LATER, async || {
+        site.run("m1", "journalctl --unit berth-agent | grep 'sensor is running'")
+    })
+    .await;
+    let script = format!("chmod 775 /bin/busybox; /bin/cat /proc/self/cgroup; {RUN_COPY}");
+    let groups = site.berth(&format!("run --image berth-shell:1 -- sh -c '{script}'"))?;
+    // With cgroup v2, a container does not see its cgroup's name.
+    assert!(groups.contains(".scope") || groups.trim() == "0::/", "{groups}");
+    until("only the copy is found", LATER, async || {
+        let listed = site.berth("finding list --output json")?;
+        ensure!(listed.matches("schemaVersion").count() == 1, "{listed}");
+        ensure!(listed.contains("/tmp/true") && listed.contains("executableSha256"), "{listed}");
+        Ok(())
+    })
+    .await;
     Ok(())
 }
