@@ -21,8 +21,8 @@ ports = itertools.count(10_000)
 class Host(Namespace):
     def __init__(self, arn: str) -> None:
         self.arn = arn
-        name = ecs.describe_container_instances(containerInstances=[arn])["containerInstances"][0]["ec2InstanceId"]
-        address = ec2.describe_instances(InstanceIds=[name])["Reservations"][0]["Instances"][0]["PrivateIpAddress"]
+        [own] = [it for it in ec2.describe_instances()["Reservations"] if arn.endswith(it["ReservationId"][2:])]
+        address = own["Instances"][0]["PrivateIpAddress"]
         # The names are those of harness::hosts::network.
         _, _, slot, last = address.split(".")
         self.switch = Namespace(f"/run/netns/berth-{slot}-sw")
@@ -172,7 +172,16 @@ assert near.run("ip -6 route show default"), "forwarding keeps the default route
 near.run("ip -6 route flush default")
 until("the host still accepts router advertisements", learns_default_route)
 
+# The namespace of the IPv4 task also stands for a machine in a second network of the host.
+near.run(f"ip link add lan up type veth peer name lan netns {plain.path}")
+near.run("ip address add fd60::1/64 dev lan nodad")
+near.run("ip6tables -A FORWARD -i lan -j ACCEPT")
+plain.run("sysctl -w net.ipv6.conf.lan.disable_ipv6=0")
+for line in ("link set lan up", "address add fd60::2/64 dev lan nodad", "route add default via fd60::1"):
+    plain.run(f"ip {line}")
+
 ALLOWED = {
+    "the host's second network reaches it": lambda: arrives(plain, near, to=HOST),
     "tasks on one host": lambda: transfers(closed, public) and transfers(fargate, closed),
     "tasks on two hosts": lambda: transfers(twin1, twin2) and transfers(twin2, twin1),
     "hosts reach tasks": lambda: transfers(near, public) and transfers(far, public),
@@ -209,6 +218,7 @@ BLOCKED = {
     "the same on another machine": lambda: arrives(twin1, switch, 81, PRIVATE),
     "another port of the proxy's address": lambda: arrives(public, near, to=PROXY),
     "a forged source": lambda: arrives(twin1, switch, to=PUBLIC, source=forged),
+    "between the host's other networks": lambda: arrives(plain, switch, to=PUBLIC),
     "an outsider": lambda: arrives(switch, public, source=PUBLIC),
     "an outsider with an address of the VPC": lambda: arrives(switch, public, source=forged),
     "a link-local address": lambda: arrives(public, near, to=HOST_LINK_LOCAL, source=public.address),
@@ -226,6 +236,12 @@ far.run("nft delete table ip6 berth")
 far.run("ip -6 route flush proto 190")
 ec2.authorize_security_group_egress(GroupId=strict, IpPermissions=[rule("-1", -1, shop.open)])
 until("the agent repairs its host, and a new rule applies", lambda: transfers(picky, public))
+
+ecs.stop_task(task=twin2.arn)
+until("a host without a task of the VPC has no route", lambda: twin1.address not in far.run("ip -6 route"))
+[targets] = elb.create_target_group(Name="six", Protocol="TCP", Port=80, VpcId=twin.id, TargetType="ip", IpAddressType="ipv6")["TargetGroups"]
+elb.register_targets(TargetGroupArn=targets["TargetGroupArn"], Targets=[{"Id": twin1.address}])
+until("every host reaches a target", lambda: transfers(far, twin1))
 
 for task in tasks:
     ecs.stop_task(task=task.arn)

@@ -2,6 +2,7 @@
 //! of the host's.
 
 use anyhow::{Result, ensure};
+use berth_proto::ec2::v1 as ec2;
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::wait::until;
@@ -48,7 +49,11 @@ async fn inside(fleet: &Fleet, task: &str, script: &str) -> Result<String> {
 }
 
 async fn run(fleet: &Fleet) -> (ecs::Task, String) {
-    let network = ecs::AwsVpcConfiguration { subnets: vec!["subnet-1".to_owned()], ..Default::default() };
+    run_in(fleet, "subnet-1").await
+}
+
+async fn run_in(fleet: &Fleet, subnet: &str) -> (ecs::Task, String) {
+    let network = ecs::AwsVpcConfiguration { subnets: vec![subnet.to_owned()], ..Default::default() };
     let request = ecs::RunTaskRequest {
         task_definition: Some(DEFINITION.to_owned()),
         launch_type: Some(ecs::LaunchType::Fargate.into()),
@@ -170,4 +175,55 @@ async fn the_containers_of_a_task_share_one_sandbox_isolated_from_the_host() {
     assert_eq!(app.exit_code, Some(137), "{stopped:?}");
     assert!(app.reason().contains("OutOfMemory"), "{stopped:?}");
     fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sandboxes_keep_ipv6_across_a_restart_and_a_host_without_it_gives_only_ipv4() {
+    if !require_hosts() || !require_shell_image() || require_runsc().is_none() {
+        return;
+    }
+    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts_with_sandboxes().start().await;
+    register(&fleet).await;
+    let (host, cidr_block) = (Member::Agent(0), Some("10.75.0.0/24".to_owned()));
+    let request = ec2::CreateVpcRequest {
+        cidr_block: cidr_block.clone(),
+        amazon_provided_ipv6_cidr_block: Some(true),
+        ..Default::default()
+    };
+    let vpc = fleet.api().vpcs.create_vpc(request).await.unwrap().into_inner().vpc.unwrap();
+    let ipv6_cidr_block = vpc.ipv6_cidr_block_association_set[0].ipv6_cidr_block.clone();
+    let request =
+        ec2::CreateSubnetRequest { vpc_id: vpc.vpc_id, cidr_block, ipv6_cidr_block, ..Default::default() };
+    let subnet = fleet.api().vpcs.create_subnet(request).await.unwrap().into_inner().subnet.unwrap();
+    let ipv6 = |task: &ecs::Task| task.containers[0].network_interfaces[0].ipv6_address.clone();
+
+    let (first, first_ipv4) = run_in(&fleet, subnet.subnet_id()).await;
+    restart_agent(&mut fleet, true).await;
+    let second = task_id(&run_in(&fleet, subnet.subnet_id()).await.0);
+    assert!(inside(&fleet, &second, "dmesg").await.unwrap().contains("gVisor"));
+    inside(&fleet, &task_id(&first), "httpd -p 8081 -h /data > /dev/null 2>&1").await.unwrap();
+    let get = format!("wget -T 2 -qO- http://[{}]:8081/said", ipv6(&first).unwrap());
+    until("the adopted task responds over IPv6", SOON, async || inside(&fleet, &second, &get).await).await;
+
+    fleet.allow("cannot configure the task network");
+    fleet.on_host(host, &["sysctl", "-w", "net.ipv6.conf.all.disable_ipv6=1"]).unwrap();
+    restart_agent(&mut fleet, false).await;
+    let (third, _) = run_in(&fleet, subnet.subnet_id()).await;
+    assert_eq!(ipv6(&third), None);
+    let get = format!("wget -T 2 -qO- http://{first_ipv4}:8080/");
+    until("IPv4 still works", SOON, async || inside(&fleet, &task_id(&third), &get).await).await;
+    fleet.allow_disturbance();
+    fleet.finish().await;
+}
+
+async fn restart_agent(fleet: &mut Fleet, has_ipv6: bool) {
+    fleet.stop(Member::Agent(0)).await;
+    fleet.start(Member::Agent(0)).await;
+    until("the instance is back", SOON, async || {
+        let instance = fleet.api().instances().await?.remove(0);
+        let is_capable = instance.attributes.iter().any(|it| it.name() == "berth.capability.ipv6");
+        ensure!(instance.agent_connected() && is_capable == has_ipv6, "{instance:?}");
+        Ok(())
+    })
+    .await;
 }

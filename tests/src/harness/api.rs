@@ -17,6 +17,7 @@ use berth_proto::cloudformation::v1::stacks_client::StacksClient;
 use berth_proto::cloudwatch::v1::metrics_client::MetricsClient;
 use berth_proto::discovery::v1 as discovery;
 use berth_proto::ec2::v1::security_groups_client::SecurityGroupsClient;
+use berth_proto::ec2::v1::vpcs_client::VpcsClient;
 use berth_proto::ecr::v1::registries_client::RegistriesClient;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2::listeners_client::ListenersClient;
@@ -57,6 +58,7 @@ pub struct SignWithDeadline(Signer);
 /// `Api`.
 #[derive(Clone, Debug)]
 pub struct Api {
+    pub vpcs: Box<VpcsClient<SignedChannel>>,
     pub clusters: ClustersClient<SignedChannel>,
     pub task_definitions: TaskDefinitionsClient<SignedChannel>,
     pub services: ServicesClient<SignedChannel>,
@@ -115,6 +117,7 @@ impl Api {
         let signer =
             SignWithDeadline(Signer::new(&key.access_key_id, &key.secret_access_key, Clock::system()));
         Self {
+            vpcs: Box::new(VpcsClient::with_interceptor(channel.clone(), signer.clone())),
             clusters: ClustersClient::with_interceptor(channel.clone(), signer.clone()),
             task_definitions: TaskDefinitionsClient::with_interceptor(channel.clone(), signer.clone()),
             services: ServicesClient::with_interceptor(channel.clone(), signer.clone()),
