@@ -23,9 +23,9 @@ class Aws(socketserver.StreamRequestHandler):
     """Makes the calls of `aws` in this process, because starting the real one 100 times takes minutes."""
 
     def handle(self) -> None:
-        service, operation, _, request = json.loads(self.rfile.readline())
+        service, operation, *_, request = json.loads(self.rfile.readline())
         calls.append(operation)
-        response = getattr(source(service), operation.replace("-", "_"))(**json.loads(request.partition("=")[2]))
+        response = getattr(source(service), operation.replace("-", "_"))(**json.loads(request))
         self.wfile.write(json.dumps(response, default=lambda time: time.isoformat()).encode())
 
 

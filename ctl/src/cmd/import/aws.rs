@@ -37,7 +37,7 @@ impl Aws {
     /// Runs an operation such as `ecs list-services`. The result is null if the resource does not exist.
     pub(super) async fn read(&self, operation: &'static str, request: Value) -> Result<Value, Failure> {
         let mut command = Command::new("aws");
-        command.args(operation.split(' ')).args(["--output=json", &format!("--cli-input-json={request}")]);
+        command.args(operation.split(' ')).args(["--output=json", "--cli-input-json", &request.to_string()]);
         for (flag, value) in [
             ("profile", &self.aws_profile),
             ("region", &self.aws_region),
