@@ -154,8 +154,12 @@ fn runtime_details(finding: &Finding) -> Value {
         lineage.iter().enumerate().map(|(index, it)| render(it, lineage.get(index + 1))).collect();
     let mut context = json!(detection.context);
     context["modifiedAt"] = time(detection.modified_at_ms).into();
-    context["targetProcess"] =
-        detection.target_process.as_ref().map(|it| render(it, None)).unwrap_or_default();
+    // The sensor knows only the number that the system call named.
+    context["targetProcess"] = detection
+        .target_process
+        .as_ref()
+        .map(|it| json!({"namespacePid": it.namespace_pid.cast_signed()}))
+        .unwrap_or_default();
     json!({"process": process, "context": context})
 }
 
