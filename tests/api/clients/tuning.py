@@ -81,7 +81,7 @@ resources = {kind.replace(":", ""): {"Type": kind, "Properties": properties} for
 stacks.create_stack(StackName="tuning", TemplateBody=json.dumps({"Resources": resources}))
 until("the stack is created", lambda: stacks.describe_stacks(StackName="tuning")["Stacks"][0]["StackStatus"] == "CREATE_COMPLETE")
 events = stacks.describe_stack_events(StackName="tuning")["StackEvents"]
-assert {event["ResourceType"] for event in events if "no effect" in event.get("ResourceStatusReason", "")} == set(TYPES), events
+assert {event["ResourceType"] for event in events if "without effect" in event.get("ResourceStatusReason", "")} == set(TYPES), events
 assert scaling.describe_scaling_policies(**TARGET)["ScalingPolicies"][0]["PredictiveScalingPolicyConfiguration"] == TASKS
 assert asg.describe_policies(**GROUP)["ScalingPolicies"][0]["PredictiveScalingConfiguration"] == HOSTS
 
