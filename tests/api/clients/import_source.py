@@ -113,13 +113,13 @@ def create(count: int) -> None:
         "logConfiguration": {"logDriver": "awslogs", "options": options},
     }
     containers: dict[str, Json] = {
-        "db": {"image": "berth-postgres:1"},
+        "db": {"image": "berth-postgres:1", "secrets": secrets[2:], "environment": []},
         "queue": {"image": "berth-redis:1"},
         "web": {"image": "berth-shop:1", "portMappings": [{"containerPort": 8000}]},
         "worker": {"image": "berth-shop:1", "command": ["python3", "worker.py"]},
     }
     for name, container in containers.items():
-        ecs.register_task_definition(family=name, networkMode="awsvpc", containerDefinitions=[{"name": name, **container, **common}], **roles)
+        ecs.register_task_definition(family=name, networkMode="awsvpc", containerDefinitions=[{"name": name, **common, **container}], **roles)
         more: Json = {"networkConfiguration": {"awsvpcConfiguration": {"subnets": subnets, "securityGroups": [groups["tasks"]]}}}
         if name == "web":
             more["loadBalancers"] = [{"targetGroupArn": target_group, "containerName": name, "containerPort": 8000}]

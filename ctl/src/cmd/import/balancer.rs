@@ -17,6 +17,13 @@ const RULES: &str = "ProductionListenerRule TestListenerRule";
 const ATTRIBUTES: &str = "client_keep_alive. deregistration_delay. idle_timeout. load_balancing.algorithm.type \
     proxy_protocol_v2.enabled routing.http.drop_invalid routing.http.preserve_host routing.http.response. routing.http.xff_ \
     routing.http2. slow_start. stickiness. target_group_health.unhealthy_state_routing. tcp.idle_timeout.";
+/// Defaults that some sources also report for resources that have no such attribute.
+const DEFAULTS: [(&str, &str); 4] = [
+    ("idle_timeout.timeout_seconds", "60"),
+    ("load_balancing.algorithm.type", "round_robin"),
+    ("slow_start.duration_seconds", "0"),
+    ("tcp.idle_timeout.seconds", "350"),
+];
 
 pub(super) async fn read(aws: &Aws, draft: &mut Draft) -> Result<(), Failure> {
     let used = draft.values(GROUPS);
@@ -83,6 +90,18 @@ fn target_group(draft: &mut Draft, group: &Value, found: &Value) {
     );
     if group["IpAddressType"] == "ipv6" {
         draft.note(subject, "reaches its targets over IPv4");
+    }
+    if is_blank(&group["LoadBalancerArns"]) {
+        draft.note(subject, "belongs to no load balancer");
+    }
+    for (protocol, of_http) in [
+        ("Protocol", "ProtocolVersion"),
+        ("HealthCheckProtocol", "HealthCheckPath"),
+        ("HealthCheckProtocol", "Matcher"),
+    ] {
+        if !text(&group[protocol]).starts_with("HTTP") {
+            take(&mut own, of_http);
+        }
     }
     own["Name"] = name.into();
     own["TargetGroupAttributes"] = attributes(draft, subject, found);
@@ -236,9 +255,10 @@ fn attributes(draft: &mut Draft, subject: &str, described: &Value) -> Value {
     let mut kept = BTreeMap::new();
     for (key, value) in items(&described["Attributes"]).map(|one| (text(&one["Key"]), text(&one["Value"]))) {
         let is_on_by_default = has("routing.http2.enabled routing.http.response.server.enabled", key);
-        let is_off = matches!(value, "" | "false" | "off") && !is_on_by_default;
+        let is_default = DEFAULTS.contains(&(key, value))
+            || if is_on_by_default { value == "true" } else { matches!(value, "" | "false" | "off") };
         // Berth always balances across zones.
-        if is_off || key.contains("cross_zone") || (key.starts_with("stickiness.") && !is_sticky) {
+        if is_default || key.contains("cross_zone") || (key.starts_with("stickiness.") && !is_sticky) {
             continue;
         }
         if ATTRIBUTES.split_whitespace().any(|prefix| key.starts_with(prefix))
