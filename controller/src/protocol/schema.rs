@@ -44,6 +44,8 @@ pub(super) struct FieldSchema {
     /// The protobuf field name without underscores. For EC2, this name resembles the SDKs' field name more closely than
     /// the wire name does.
     plain_name: Box<str>,
+    /// The name of a list's elements in XML, if it is not the protocol's usual one.
+    pub(super) xml_item: Option<&'static str>,
     pub(super) cardinality: Cardinality,
     pub(super) shape: Shape,
 }
@@ -255,6 +257,7 @@ impl Builder<'_> {
         FieldSchema {
             number: field.number,
             json_name: field.json_name.into(),
+            xml_item: field.options.get("xml_item"),
             plain_name: field.name.replace('_', "").into(),
             cardinality,
             shape: shape.expect("the served packages use only types that AWS JSON supports"),

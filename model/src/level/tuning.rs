@@ -1,5 +1,5 @@
-//! Finds commands with the settings of cost and timing that level 23 added. They have no effect, but an older controller
-//! could not read them, or would drop them from its state.
+//! Finds commands with the scaling and capacity settings that level 23 added. An older controller could not read them,
+//! or would drop them from its state.
 
 use crate::autoscaling::scaling;
 use crate::command::Command;
@@ -36,7 +36,9 @@ fn is_in_group(command: &autoscaling::Command) -> bool {
         return policy.rule == scaling::Rule::Predictive;
     }
     let autoscaling::Command::PutGroup(group) = command else { return false };
-    group.spec.warm_pool_configuration.is_some() || group.spec.capacity_reservation_specification.is_some()
+    group.spec.warm_pool_configuration.is_some()
+        || group.spec.capacity_reservation_specification.is_some()
+        || !autoscaling::view::launch::override_requirements(group).is_empty()
 }
 
 #[cfg(test)]

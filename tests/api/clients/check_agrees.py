@@ -76,7 +76,6 @@ def record(**more: object) -> Call:
     return partial(zones.change_resource_record_sets, HostedZoneId=ZONE, ChangeBatch={"Changes": [{"Action": "CREATE", "ResourceRecordSet": one}]})
 
 
-NEEDS = {"InstanceRequirements": {"VCpuCount": {"Min": 1}, "MemoryMiB": {"Min": 1}}}
 NETWORK = {"TargetValue": 1, "PredefinedMetricSpecification": {"PredefinedMetricType": "ASGAverageNetworkIn"}}
 TABLE = {"ServiceNamespace": "dynamodb", "ResourceId": "table/t", "ScalableDimension": "dynamodb:table:ReadCapacityUnits"}
 TAGGED = {"Status": "Enabled", "Filter": {"Tag": {"Key": "a", "Value": "b"}}, "Expiration": {"Days": 1}}
@@ -94,7 +93,6 @@ CASES: dict[str, list[tuple[str, str, Call]]] = {
         ("distribution", "Distribution", group(AvailabilityZoneDistribution={"CapacityDistributionStrategy": "balanced-only"})),
         ("capacity_type", "CapacityType", group(DesiredCapacityType="vcpu")),
         ("rollback", "AutoRollback", partial(asg.start_instance_refresh, **GROUP, Preferences={"AutoRollback": True})),
-        ("requirements", "InstanceRequirements", group(MixedInstancesPolicy=nested("LaunchTemplate.Overrides", [NEEDS]))),
         ("lambda", "Lambda", group(TerminationPolicies=[LAMBDA])),
     ],
     "aws_autoscaling_policy": [

@@ -48,7 +48,7 @@ for text, change in [
     ("has no version 7", {"LaunchTemplate": LAUNCH | {"Version": "7"}}),
     ("medium", {"LaunchTemplate": None, "MixedInstancesPolicy": mixed({"InstanceType": "enormous"})}),
     ("WeightedCapacity", {"LaunchTemplate": None, "MixedInstancesPolicy": mixed({"InstanceType": "small", "WeightedCapacity": "0"})}),
-    ("InstanceRequirements", {"LaunchTemplate": None, "MixedInstancesPolicy": mixed({"InstanceRequirements": {"VCpuCount": {"Min": 1}, "MemoryMiB": {"Min": 1}}})}),
+    ("InstanceRequirements", {"LaunchTemplate": None, "MixedInstancesPolicy": mixed({"InstanceRequirements": {"VCpuCount": {"Min": 999}, "MemoryMiB": {"Min": 1}}})}),
     ("do not match", {"VPCZoneIdentifier": subnet("b")}),
     ("zone 'a'b' is not valid", {"AvailabilityZones": ["a'b"]}),
     ("MaxInstanceLifetime must be from 86400", {"MaxInstanceLifetime": 60}),

@@ -100,3 +100,13 @@ assert bodies[0]["capacityProvider"]["managedInstancesProvider"]["instanceLaunch
 
 for call in (ec2.describe_vpc_classic_link, ec2.describe_vpc_classic_link_dns_support):
     fails("UnsupportedOperation", "not available", call)
+
+MIXED = {"LaunchTemplateSpecification": {"LaunchTemplateName": "tide"}}
+NEEDS = [{"InstanceRequirements": {"VCpuCount": {"Min": 0}, "MemoryMiB": {"Min": 1}, "InstanceGenerations": ["current"]}}]
+asg.create_auto_scaling_group(AutoScalingGroupName="any", MinSize=0, MaxSize=1, MixedInstancesPolicy={"LaunchTemplate": MIXED | {"Overrides": NEEDS}})
+assert describe("any")["MixedInstancesPolicy"]["LaunchTemplate"]["Overrides"] == NEEDS
+
+# botocore accepts any name for the elements of a list, but the SDK for Go drops those with another than the model's.
+ec2.meta.events.register("after-call", lambda http_response, **_: bodies.append(http_response.text))
+ec2.describe_launch_template_versions(LaunchTemplateId=template("guarded", NetworkInterfaces=[{"Groups": ["sg-1"]}]))
+assert "<groupSet><groupId>sg-1</groupId></groupSet>" in bodies[-1], bodies[-1]

@@ -143,6 +143,7 @@ fn launch(
 ) {
     let mixed = policy.and_then(|policy| policy.launch_template.as_ref());
     let overrides = mixed.into_iter().flat_map(|mixed| &mixed.overrides);
+    let has_requirements = overrides.clone().any(|item| item.instance_requirements.is_some());
     needs.keys("autoscaling:InstanceTypes", overrides.clone().filter_map(|item| item.instance_type.as_ref()));
     let Some(reference) = template.or_else(|| mixed?.launch_template_specification.as_ref()) else { return };
     // Using a launch template counts as host access, because its user data runs as root on the host.
@@ -156,7 +157,7 @@ fn launch(
     let version = found.and_then(|template| template.version(reference.version()));
     let mut types: Vec<&String> = overrides.filter_map(|item| item.instance_type.as_ref()).collect();
     if let Some(data) = version.map(|version| &version.data) {
-        if types.is_empty() {
+        if types.is_empty() && !has_requirements {
             types.extend(&data.instance_type);
         }
         needs.add_key("autoscaling:ImageId", data.image_id.as_ref());

@@ -222,6 +222,9 @@ fn check_overrides(overrides: &[pb::LaunchTemplateOverrides]) -> Result<(), ApiE
             "A mixed instances policy can have at most {MAX_OVERRIDES} overrides."
         )));
     }
+    if overrides.iter().any(|item| item.instance_requirements.is_some()) {
+        return overrides.iter().try_for_each(check_requirements);
+    }
     let mut seen = BTreeSet::new();
     for item in overrides {
         let kind = required("The InstanceType of an override", item.instance_type.as_deref())?;
@@ -239,6 +242,15 @@ fn check_overrides(overrides: &[pb::LaunchTemplateOverrides]) -> Result<(), ApiE
         }
     }
     Ok(())
+}
+
+/// Source: EC2 Auto Scaling API, `LaunchTemplateOverrides` and `InstanceRequirements`.
+fn check_requirements(item: &pb::LaunchTemplateOverrides) -> Result<(), ApiError> {
+    let Some(wanted) = item.instance_requirements.as_ref().filter(|_| item.instance_type.is_none()) else {
+        return Err(ApiError::invalid("The overrides cannot mix InstanceType and InstanceRequirements."));
+    };
+    required("VCpuCount", wanted.vcpu_count)?;
+    required("MemoryMiB", wanted.memory_mib).map(drop)
 }
 
 /// Validates an `InstancesDistribution` and fills in AWS's defaults. The distribution has no effect in Berth, but

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use berth_proto::asg::v1 as asg;
 use berth_proto::ec2::v1 as pb;
 
 use crate::autoscaling::driver::select;
@@ -124,6 +125,20 @@ pub fn shape_of<'a>(name: &str, driver: &'a Driver) -> Result<&'a Shape, String>
     })
 }
 
+/// Returns the requirements in a group's overrides, which replace the launch template's choice of instance types.
+pub(crate) fn override_requirements(group: &Group) -> Vec<pb::InstanceRequirements> {
+    let mixed = group.spec.mixed_instances_policy.as_ref().and_then(|policy| policy.launch_template.as_ref());
+    let overrides = mixed.into_iter().flat_map(|mixed| &mixed.overrides);
+    let range = |given: asg::IntegerRange| pb::IntegerRange { min: given.min, max: given.max };
+    let convert = |given: &asg::InstanceRequirements| pb::InstanceRequirements {
+        vcpu_count: given.vcpu_count.map(range),
+        memory_mib: given.memory_mib.map(range),
+        accelerator_count: given.accelerator_count.map(range),
+        ..Default::default()
+    };
+    overrides.filter_map(|item| item.instance_requirements.as_ref()).map(convert).collect()
+}
+
 fn version<'a>(group: &Group, view: &'a State) -> Result<Option<&'a Version>, String> {
     let Some(used) = &group.template else { return Ok(None) };
     let template = view.launch_templates().by_id(&used.id);
@@ -138,7 +153,9 @@ fn offers<'a>(
     driver: &'a Driver,
 ) -> Result<Vec<Offer<'a>>, String> {
     let mut names: Vec<&str> = group.instance_types.iter().map(String::as_str).collect();
-    if names.is_empty() {
+    let mut requirements = override_requirements(group);
+    if names.is_empty() && requirements.is_empty() {
+        requirements.extend(data.and_then(|data| data.instance_requirements.clone()));
         names.extend(data.map(pb::LaunchTemplateData::instance_type).filter(|name| !name.is_empty()));
     }
     let (mut offers, mut problem) = (Vec::<Offer<'a>>::new(), None);
@@ -150,9 +167,9 @@ fn offers<'a>(
         }
     }
     if names.is_empty() {
-        let requirements = data.and_then(|data| data.instance_requirements.as_ref());
-        let shapes =
-            driver.shapes.iter().filter(|shape| requirements.is_none_or(|wanted| meets(shape, wanted)));
+        let shapes = driver.shapes.iter().filter(|shape| {
+            requirements.is_empty() || requirements.iter().any(|wanted| meets(shape, wanted))
+        });
         offers.extend(shapes.map(|shape| Offer { instance_type: shape.name.clone(), shape }));
     }
     if offers.is_empty() {
