@@ -22,13 +22,14 @@ const MARKER: &str = "a-secret-marker";
 /// Ordinary things that resemble the next script.
 const NORMAL: &str = "chmod 755 / /tmp; mkdir -p /var/run
     chmod 775 /bin/busybox /bin/bash; /bin/true; /bin/bash -c true; /act load /bin/busybox
-    /act serve sh -c true; /act terminal sh -i; /act as-user true; /act socket /var/run/other.sock";
+    /act serve sh -c true; /act terminal sh -i; /act as-user true; /act socket /var/run/other.sock
+    (cd /proc/self/fd); (echo >/proc/self/fd/7) 7>/tmp/log";
 const SUSPICIOUS: &str = r#"for place in tmp memory volume; do cp /act /$place/copy; /$place/copy nothing $SECRET; done
     echo '#!/bin/sh' >/tmp/script; chmod +x /tmp/script; cd /tmp; ./script
     odd=$(printf '/tmp/<b>\033[2J'); cp /act "$odd"; "$odd" nothing
     /act load /tmp/copy; /act memory copy; /act memory runc; /act reverse-shell; /act serve sh -i
     /act socket /var/run/docker.sock; cp /act /tmp/root; chmod 4755 /tmp/root; /act as-user /tmp/root nothing
-    /act debug; echo >/tmp/release_agent"#;
+    /act debug; (echo >/proc/self/fd/7) 7>/tmp/runc; echo >/tmp/release_agent"#;
 
 /// A running task with one container.
 struct Target {
@@ -62,7 +63,7 @@ fn details(finding: &Value) -> &Value {
 
 /// Returns a finding's short type, file, origin and count.
 fn summary(finding: &Value) -> String {
-    let context = ["scriptPath", "libraryPath", "socketPath", "releaseAgentPath", "mountSource"];
+    let context = ["scriptPath", "libraryPath", "socketPath", "releaseAgentPath", "mountSource", "filePath"];
     let file = context.into_iter().find_map(|name| details(finding)["context"][name].as_str());
     let file = file.or_else(|| details(finding)["process"]["executablePath"].as_str()).unwrap_or_default();
     let (name, facts) = (id_of(finding["type"].as_str().unwrap_or_default()), facts(finding));
@@ -127,6 +128,7 @@ async fn suspicious_actions_are_found_with_their_origin_and_similar_normal_ones_
         "PtraceAntiDebugging /act ENTRY_POINT 1",
         "ProcessInjection.Ptrace /act ENTRY_POINT 1",
         "ProcessInjection.Proc /act ENTRY_POINT 1",
+        "RuncContainerEscape /proc/self/fd/7 ENTRY_POINT 1",
         "CGroupsReleaseAgentModified /tmp/release_agent ENTRY_POINT 1",
         "UnauthorizedExec /bin/busybox UNAUTHORIZED 1",
     ];
@@ -167,6 +169,8 @@ async fn calls_that_docker_would_block_are_found_and_declared_ones_are_low() -> 
     let fleet = Fleet::builder().controllers(1).agents(1).start().await;
     fleet.enable_monitoring().await;
     let extra = json!({
+        // The container's own list of descriptors, which leads nowhere else.
+        "workingDirectory": "/proc/self/fd",
         "dockerSecurityOptions": ["seccomp=unconfined"],
         "linuxParameters": {"capabilities": {"add": ["SYS_PTRACE"]}, "initProcessEnabled": true},
     });
@@ -174,6 +178,7 @@ async fn calls_that_docker_would_block_are_found_and_declared_ones_are_low() -> 
     fleet.berth(&["run", "tool"]).await?;
     let expected = [
         "ContainerMountsHostDirectory /dev/stand-in ENTRY_POINT 1",
+        "RuncContainerEscape /proc/self/fd - 1",
         "KernelModuleLoaded /act ENTRY_POINT 1",
         "UserfaultfdUsage /act ENTRY_POINT 1",
         "PtraceAntiDebugging /act ENTRY_POINT 1",
@@ -183,7 +188,7 @@ async fn calls_that_docker_would_block_are_found_and_declared_ones_are_low() -> 
     ];
     let findings = expect(&fleet, &expected).await;
     assert_eq!(details(&findings[0])["context"]["mountTarget"], "/nowhere");
-    for declared in &findings[3..] {
+    for declared in &findings[4..] {
         assert_eq!(declared["severity"], 2.0);
         assert_eq!(facts(declared)["declared"], "The task definition adds SYS_PTRACE.");
     }

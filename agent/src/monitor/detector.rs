@@ -171,6 +171,7 @@ impl Detector {
         let is_first = self.is_starting.swap(false, Relaxed) || event.process.namespace_pid == 1;
         if is_first || self.main_pid == Some(pid) {
             self.main_pid = Some(pid);
+            self.with_files(move |files| files.find_root(Some(pid))).await;
             return (Origin::EntryPoint, Caller::default());
         }
         if origin::runs(event, &self.profile.health_check) {
@@ -221,6 +222,7 @@ fn context(event: &Event, signal: Signal) -> BTreeMap<String, String> {
         Signal::NewLibrary => vec![(tally::LIBRARY_PATH, text(&event.library))],
         Signal::EngineSocket => vec![("socketPath", absolute())],
         Signal::ReleaseAgent => vec![("releaseAgentPath", text(&event.path))],
+        Signal::RuncEscape => vec![("filePath", text(&event.path))],
         Signal::Mount => vec![
             ("mountSource", text(&event.path)),
             ("mountTarget", text(&event.mount_target)),

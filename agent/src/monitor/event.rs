@@ -36,6 +36,7 @@ pub(super) enum Signal {
     MemoryWrite,
     TraceMe,
     Module,
+    RuncEscape,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -119,7 +120,7 @@ pub(super) fn decode(mut record: &[u8]) -> Option<Event> {
 // === impl Signal ===
 
 impl Signal {
-    pub(super) const ALL: [Self; 17] = [
+    pub(super) const ALL: [Self; 18] = [
         Self::Entry,
         Self::Script,
         Self::NewBinary,
@@ -137,6 +138,7 @@ impl Signal {
         Self::MemoryWrite,
         Self::TraceMe,
         Self::Module,
+        Self::RuncEscape,
     ];
 
     pub(super) fn finding_type(self) -> &'static str {
@@ -157,6 +159,7 @@ impl Signal {
             Self::MemoryWrite => "DefenseEvasion:Runtime/ProcessInjection.VirtualMemoryWrite",
             Self::TraceMe => "DefenseEvasion:Runtime/PtraceAntiDebugging",
             Self::Module => "DefenseEvasion:Runtime/KernelModuleLoaded",
+            Self::RuncEscape => "PrivilegeEscalation:Runtime/RuncContainerEscape",
         }
     }
 }

@@ -89,17 +89,23 @@ impl Files {
             .then_some(version)
     }
 
+    /// Returns the container's root directory while its main process runs, and notes its layers for the time after.
+    pub(super) fn find_root(&mut self, main_pid: Option<u32>) -> Option<PathBuf> {
+        let process = PathBuf::from(format!("/proc/{}", main_pid?));
+        let read = |name: &str| std::fs::read_to_string(process.join(name)).unwrap_or_default();
+        if !read("cgroup").contains(&self.profile.runtime_id) {
+            return None;
+        }
+        if self.layers.is_empty() {
+            self.layers = mounted_layers(&read("mounts")).unwrap_or_default();
+        }
+        Some(process.join("root"))
+    }
+
     /// Finds a file through the container's main process or, once that has exited, on the host's disk.
     fn locate(&mut self, main_pid: Option<u32>, path: &Path) -> Option<Found> {
-        let read =
-            |pid: u32, name: &str| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
-        if let Some(pid) = main_pid.filter(|pid| read(*pid, "cgroup").contains(&self.profile.runtime_id)) {
-            if self.layers.is_empty() {
-                self.layers = mounted_layers(&read(pid, "mounts")).unwrap_or_default();
-            }
-            if let Some(found) = find(Path::new(&format!("/proc/{pid}/root")), path) {
-                return Some(found);
-            }
+        if let Some(found) = self.find_root(main_pid).and_then(|root| find(&root, path)) {
+            return Some(found);
         }
         let mounts = self.profile.mounts.iter().filter(|mount| path.starts_with(&mount.container_path));
         let Some(mount) = mounts.max_by_key(|mount| mount.container_path.len()) else {

@@ -204,9 +204,21 @@ async fn containers_are_found_with_hybrid_cgroups_and_with_only_v1_or_v2() -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_installed_agent_finds_containers_of_the_systemd_cgroup_driver() -> Result<()> {
-    let (true, Some(disk)) = (require_sensor(), require_system(System::Debian12)) else { return Ok(()) };
+    installed_agent_finds_only_a_copy(System::Debian12).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_installed_agent_finds_containers_of_a_recent_docker() -> Result<()> {
+    installed_agent_finds_only_a_copy(System::Debian13).await
+}
+
+async fn installed_agent_finds_only_a_copy(system: System) -> Result<()> {
+    let (true, Some(disk)) = (require_sensor(), require_system(system)) else { return Ok(()) };
     let site = Site::boot(&disk, 1).await?;
-    let settings = json!({"exec-opts": ["native.cgroupdriver=systemd"]});
+    let settings = json!({
+        "exec-opts": ["native.cgroupdriver=systemd"],
+        "features": {"containerd-snapshotter": system == System::Debian13},
+    });
     site.run(
         "m1",
         &format!(
@@ -220,14 +232,20 @@ async fn the_installed_agent_finds_containers_of_the_systemd_cgroup_driver() -> 
         site.run("m1", "journalctl --unit berth-agent | grep 'sensor is running'")
     })
     .await;
-    let script = format!("chmod 775 /bin/busybox; /bin/cat /proc/self/cgroup; {RUN_COPY}");
-    let groups = site.berth(&format!("run --image berth-shell:1 -- sh -c '{script}'"))?;
+    site.berth("run --image berth-shell:1 -- true")?;
+    let started = site.berth("run --image berth-shell:1 --detach --output name -- sleep 3600")?;
+    let exec = |script: &str| site.berth(&format!("exec {} --force -- sh -ec '{script}'", started.trim()));
+    until("the task runs", LATER, async || exec("chmod 775 /bin/busybox")).await;
+    let groups = exec(&format!("cat /proc/self/cgroup; {RUN_COPY}"))?;
     // With cgroup v2, a container does not see its cgroup's name.
     assert!(groups.contains(".scope") || groups.trim() == "0::/", "{groups}");
     until("only the copy is found", LATER, async || {
         let listed = site.berth("finding list --output json")?;
         ensure!(listed.matches("schemaVersion").count() == 1, "{listed}");
-        ensure!(listed.contains("/tmp/true") && listed.contains("executableSha256"), "{listed}");
+        ensure!(
+            ["/tmp/true", "executableSha256", "SESSION"].iter().all(|it| listed.contains(it)),
+            "{listed}"
+        );
         Ok(())
     })
     .await;

@@ -116,14 +116,14 @@ enum {
 // The system calls, and the positions of their arguments in `struct pt_regs`. 32-bit programs have other numbers.
 #if defined(TARGET_x86_64)
 enum {
-    SYS_OPEN = 2, SYS_MMAP = 9, SYS_CONNECT = 42, SYS_PTRACE = 101, SYS_MOUNT = 165, SYS_INIT_MODULE = 175,
+    SYS_OPEN = 2, SYS_MMAP = 9, SYS_CONNECT = 42, SYS_CHDIR = 80, SYS_PTRACE = 101, SYS_MOUNT = 165, SYS_INIT_MODULE = 175,
     SYS_OPENAT = 257, SYS_PROCESS_VM_WRITEV = 311, SYS_FINIT_MODULE = 313, SYS_USERFAULTFD = 323, SYS_FSCONFIG = 431,
 };
 enum { ARG0 = 14, ARG1 = 13, ARG2 = 12, ARG3 = 7, ARG4 = 9 };
 #define IS_32_BIT(task) (GET(task, thread_info.status) & 2)
 #elif defined(TARGET_aarch64)
 enum {
-    SYS_MOUNT = 40, SYS_OPENAT = 56, SYS_INIT_MODULE = 105, SYS_PTRACE = 117, SYS_CONNECT = 203, SYS_MMAP = 222,
+    SYS_MOUNT = 40, SYS_CHDIR = 49, SYS_OPENAT = 56, SYS_INIT_MODULE = 105, SYS_PTRACE = 117, SYS_CONNECT = 203, SYS_MMAP = 222,
     SYS_PROCESS_VM_WRITEV = 271, SYS_FINIT_MODULE = 273, SYS_USERFAULTFD = 282, SYS_FSCONFIG = 431,
 };
 enum { ARG0, ARG1, ARG2, ARG3, ARG4 };

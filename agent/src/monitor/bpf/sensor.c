@@ -252,10 +252,34 @@ SEC("tp_btf/sched_process_exec") int berth_exec(u64 *context) {
 
 #define ARGUMENT(position) AT(u64, (u64 *)registers + (position))
 
+#define DESCRIPTORS "/proc/self/fd"
+
+// Returns whether a descriptor, whose number is a text in user memory, is runc's binary or its copy in memory.
+GLOBAL int is_runc(u64 number) {
+    char digits[8] = {}, name[16] = {};
+    u64 descriptor = 0;
+    read_user_text(digits, sizeof digits, number);
+    _Pragma("unroll") for (int i = 0; i < 7; i++) {
+        if (!digits[i]) break;
+        if (digits[i] < '0' || digits[i] > '9') return 0;
+        descriptor = descriptor * 10 + (digits[i] & 15);
+    }
+    struct file *file = (void *)open_file((u64)current_task(), descriptor);
+    read_kernel_text(name, sizeof name, GET(GET(file, f_path.dentry), d_name.name));
+    return IS(name, "runc") || STARTS(name, "memfd:runc");
+}
+
+GLOBAL int is_among_descriptors(u64 path) {
+    char text[16] = {};
+    read_user_text(text, sizeof text, path);
+    return IS(text, DESCRIPTORS) || STARTS(text, DESCRIPTORS "/");
+}
+
 GLOBAL u32 write_signals(u64 path) {
     char text[TEXT / 2] = {};
     long length = read_user_text(text, sizeof text, path);
     if (IS(text, "release_agent") || ENDS(path, length, "/release_agent")) return BIT(RELEASE_AGENT);
+    if (STARTS(text, DESCRIPTORS "/") && is_runc(path + sizeof DESCRIPTORS)) return BIT(RUNC_ESCAPE);
     return STARTS(text, "/proc/") && text[6] >= '1' && text[6] <= '9' && ENDS(path, length, "/mem") ? BIT(PROC_WRITE) : 0;
 }
 
@@ -283,7 +307,7 @@ GLOBAL int report_call(u64 key, u64 entry, u64 signals, u64 subject, u64 registe
         write_path(event, event->library, &((struct file *)subject)->f_path);
     } else if (signals & BIT(ENGINE_SOCKET)) {
         read_user_text(event->text, (ARGUMENT(ARG2) - 1) & (TEXT - 1), subject);
-    } else if (signals & (BIT(MOUNT) | BIT(RELEASE_AGENT) | BIT(PROC_WRITE))) {
+    } else if (signals & (BIT(MOUNT) | BIT(RELEASE_AGENT) | BIT(PROC_WRITE) | BIT(RUNC_ESCAPE))) {
         read_user_text(event->text, TEXT, subject);
     } else {
         event->number = subject;
@@ -301,7 +325,9 @@ GLOBAL int report_call(u64 key, u64 entry, u64 signals, u64 subject, u64 registe
 GLOBAL int examine_call(u64 registers, u64 signal, u64 subject) {
     struct task_struct *thread = current_task(), *task = GET(thread, group_leader);
     struct member member;
-    if (locate(task, &member) != INSIDE || member.entry == RUNTIME_HOOK || IS_32_BIT(thread)) return 0;
+    // A working directory matters only while runc sets it, because runc may hold descriptors of the host.
+    enum place wanted = signal == RUNC_ESCAPE ? ENTERING : INSIDE;
+    if (locate(task, &member) != wanted || member.entry == RUNTIME_HOOK || IS_32_BIT(thread)) return 0;
     u32 signals = BIT(signal);
     if (signal == NEW_LIBRARY) {
         subject = open_file((u64)thread, (u32)subject);
@@ -313,6 +339,8 @@ GLOBAL int examine_call(u64 registers, u64 signal, u64 subject) {
         if (family != AF_UNIX || !is_engine_socket(subject, (u32)ARGUMENT(ARG2) - sizeof family)) return 0;
     } else if (signal == PROC_WRITE) {
         signals = write_signals(subject);
+    } else if (signal == RUNC_ESCAPE) {
+        if (!is_among_descriptors(subject)) return 0;
     } else if ((signal == MOUNT && !is_device(subject)) || (signal == MEMORY_WRITE && subject == namespace_pid(task))) {
         return 0;
     }
@@ -349,6 +377,7 @@ SEC("tp_btf/sys_enter") int berth_call(u64 *context) {
             EXAMINE(PTRACE_WRITE, ARG1);
         }
         break;
+    case SYS_CHDIR: EXAMINE(RUNC_ESCAPE, ARG0); break;
     case SYS_CONNECT: EXAMINE(ENGINE_SOCKET, ARG1); break;
     case SYS_PROCESS_VM_WRITEV: EXAMINE(MEMORY_WRITE, ARG0); break;
     case SYS_USERFAULTFD: EXAMINE(USERFAULTFD, ARG0); break;
