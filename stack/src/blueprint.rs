@@ -7,6 +7,7 @@ mod build;
 mod evaluate;
 mod explain;
 mod graph;
+mod init;
 mod ipv6;
 mod logic;
 mod loops;
@@ -120,14 +121,18 @@ pub fn unsupported(logical_id: &str, type_name: &str) -> String {
     format!("{logical_id}: The resource type {type_name} is not supported.")
 }
 
-fn evaluate_properties(evaluator: &mut Evaluator<'_>, source: &Value) -> Result<Properties, String> {
+fn evaluate_properties(
+    evaluator: &mut Evaluator<'_>,
+    type_name: &str,
+    source: &Value,
+) -> Result<Properties, String> {
     match evaluator.value(source)? {
         Value::Null => Ok(Properties::new()),
         value if size(&value) > PROPERTY_BYTES => {
             Err(format!("Its properties have more than {PROPERTY_BYTES} bytes."))
         }
         value if template::function(&value).is_some() => Err("Properties must be an object.".to_owned()),
-        Value::Object(properties) => Ok(properties),
+        Value::Object(properties) => init::add_settings(evaluator, type_name, source, properties),
         _ => Err("Properties must be an object.".to_owned()),
     }
 }
@@ -234,7 +239,11 @@ impl Blueprint {
         if !node.declared.properties.values().any(is_unknown) {
             return Ok(node.declared.properties.clone());
         }
-        evaluate_properties(&mut self.evaluator(&self.inputs, resolve), &node.source)
+        evaluate_properties(
+            &mut self.evaluator(&self.inputs, resolve),
+            &node.declared.type_name,
+            &node.source,
+        )
     }
 
     /// Evaluates the template's outputs. They are public, so a parameter that the parent stack read from a secret appears

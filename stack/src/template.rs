@@ -96,6 +96,8 @@ impl Template {
         if template.transforms().iter().any(|name| name == serverless::TRANSFORM) {
             serverless::transform(&mut template.sections)?;
         }
+        // An unsupported transform explains its own section, such as `Hooks`, so it is reported first.
+        template.check_transforms()?;
         if let Some(name) = template.sections.keys().find(|name| !SECTIONS.contains(&name.as_str())) {
             return Err(format!("Invalid template property or properties [{name}]"));
         }
@@ -108,7 +110,7 @@ impl Template {
         Ok(template)
     }
 
-    fn check_sections(&self) -> Result<(), String> {
+    fn check_transforms(&self) -> Result<(), String> {
         if let Some(other) = self
             .transforms()
             .iter()
@@ -119,6 +121,10 @@ impl Template {
                 serverless::TRANSFORM
             ));
         }
+        Ok(())
+    }
+
+    fn check_sections(&self) -> Result<(), String> {
         let limits =
             [("Parameters", ENTRIES), ("Mappings", ENTRIES), ("Outputs", ENTRIES), ("Resources", RESOURCES)];
         for (name, limit) in limits.into_iter().chain([("Conditions", usize::MAX), ("Rules", usize::MAX)]) {

@@ -12,11 +12,12 @@ use crate::limits::{ENTRIES, LOOKUPS, RESOURCES};
 use crate::resource::{self, DeclaredResource};
 use crate::template::{Template, check_name, text};
 
-const ATTRIBUTES: [&str; 10] = [
+const ATTRIBUTES: [&str; 11] = [
     "Condition",
     "CreationPolicy",
     "DeletionPolicy",
     "DependsOn",
+    "Description",
     "Metadata",
     "Properties",
     "Type",
@@ -165,7 +166,7 @@ impl Builder<'_> {
             return Err(format!("Invalid template resource property '{other}'."));
         }
         let source = resource::respelled(&type_name, &entry["Properties"]);
-        let properties = evaluate_properties(&mut self.evaluator, &source)?;
+        let properties = evaluate_properties(&mut self.evaluator, &type_name, &source)?;
         Ok(Node {
             declared: DeclaredResource { logical_id: id.to_owned(), type_name, properties },
             depends_on: Vec::new(),

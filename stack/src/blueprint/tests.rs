@@ -168,7 +168,7 @@ fn templates_that_explode_are_rejected() {
         (json!({"Resources": many}).to_string(), "501 Resources"),
         (format!("Resources: {}", "[".repeat(100_000)), "nested"),
         ("Resources: {A: &a {Type: T}, B: *a}".to_owned(), "aliases"),
-        ("Transform: Macro\nResources: {A: {Type: T}}".to_owned(), "transform Macro"),
+        ("Transform: Macro\nHooks: {}\nResources: {A: {Type: T}}".to_owned(), "transform Macro"),
         ("{\"Resources\": {\"A\": }".to_owned(), "JSON not well-formed"),
         ("x".repeat(2_000_000), "limit is 1000000"),
         (String::new(), "empty"),

@@ -1,5 +1,7 @@
 //! EC2 Auto Scaling: groups, their policies and scheduled actions.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::json::{at, find, is_true, list, merged, number, text};
@@ -92,6 +94,7 @@ const LAUNCH_CONFIGURATION: Spec = Spec {
     immutable: "AssociatePublicIpAddress BlockDeviceMappings EbsOptimized IamInstanceProfile ImageId \
         InstanceMonitoring InstanceType KeyName MetadataOptions PlacementTenancy SecurityGroups SpotPrice UserData",
     required: "ImageId InstanceType",
+    note: |properties| init_note(properties.get("UserData")?),
     find: Find::ByName(Read::At(
         Call("DescribeLaunchConfigurations", |r| json!({"LaunchConfigurationNames": [r.name()]})),
         "LaunchConfigurations/0",
@@ -158,6 +161,13 @@ const SCHEDULED_ACTION: Spec = Spec {
     })),
     ..AUTO_SCALING
 };
+
+pub(super) fn init_note(user_data: &Value) -> Option<&'static str> {
+    let script = STANDARD.decode(user_data.as_str()?).ok()?;
+    String::from_utf8_lossy(&script).contains("/cfn-init").then_some(
+        "Of AWS::CloudFormation::Init, only ECS_CLUSTER and ECS_INSTANCE_ATTRIBUTES have an effect.",
+    )
+}
 
 pub(super) fn predictive_note(policy: &Properties) -> Option<&'static str> {
     (policy.get("PolicyType")? == "PredictiveScaling")

@@ -7,6 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value;
+
 use super::DeclaredResource;
 use super::json::references;
 use super::spec::has;
@@ -43,6 +45,25 @@ const PREREQUISITES: &[(&str, &str, &str, &str)] = &[
     ("AWS::EC2::Subnet", "AWS::EC2::VPCCidrBlock", "VpcId", "VpcId"),
 ];
 
+/// The types that templates often refer to by repeating their custom name, without `Ref`. Each entry has the type, its
+/// name property, and the types that use it.
+const NAMED: &[(&str, &str, &str)] = &[
+    ("AWS::ECS::Cluster", "ClusterName", "AWS::ECS::ClusterCapacityProviderAssociations AWS::ECS::Service"),
+    (
+        "AWS::ECS::Service",
+        "ServiceName",
+        "AWS::ApplicationAutoScaling::ScalableTarget AWS::CodeDeploy::DeploymentGroup",
+    ),
+    ("AWS::ECS::TaskDefinition", "Family", "AWS::ECS::Service"),
+    (
+        "AWS::Logs::LogGroup",
+        "LogGroupName",
+        "AWS::ECS::TaskDefinition AWS::Logs::LogStream AWS::Logs::MetricFilter",
+    ),
+    ("AWS::ServiceDiscovery::HttpNamespace", "Name", "AWS::ECS::Cluster AWS::ECS::Service"),
+    ("AWS::ServiceDiscovery::PrivateDnsNamespace", "Name", "AWS::ECS::Cluster AWS::ECS::Service"),
+];
+
 /// Returns the dependencies that templates leave out, as pairs of logical ids: the first is created after the second,
 /// and deleted before it. The engine ignores a pair that would create a cycle.
 pub fn implied_dependencies(resources: &[DeclaredResource]) -> Vec<(String, String)> {
@@ -61,7 +82,34 @@ pub fn implied_dependencies(resources: &[DeclaredResource]) -> Vec<(String, Stri
         let needed = supports_of(workload, &by_id, &supports);
         pairs.extend(needed.into_iter().map(|support| (workload.logical_id.clone(), support.to_owned())));
     }
+    pairs.extend(by_name(resources));
     pairs
+}
+
+fn by_name(resources: &[DeclaredResource]) -> Vec<(String, String)> {
+    let mut pairs = Vec::new();
+    for (kind, property, users) in NAMED {
+        let of_kind = resources.iter().filter(|it| it.type_name == *kind);
+        let ids: BTreeMap<&str, &String> = of_kind
+            .filter_map(|it| Some((it.properties.get(*property)?.as_str()?, &it.logical_id)))
+            .collect();
+        for user in resources.iter().filter(|it| has(users, &it.type_name)) {
+            let used: BTreeSet<&String> =
+                user.properties.values().flat_map(names).filter_map(|name| ids.get(name).copied()).collect();
+            pairs.extend(used.into_iter().map(|id| (user.logical_id.clone(), id.clone())));
+        }
+    }
+    pairs
+}
+
+/// Returns the strings in a value, and the last part of those such as `service/CLUSTER/NAME`.
+fn names(value: &Value) -> Vec<&str> {
+    match value {
+        Value::String(text) => text.rsplit('/').take(1).chain([text.as_str()]).collect(),
+        Value::Array(items) => items.iter().flat_map(names).collect(),
+        Value::Object(members) => members.values().flat_map(names).collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the resources (such as policies and listeners) that support `workload`, a resource that starts tasks. A

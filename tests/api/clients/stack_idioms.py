@@ -1,5 +1,6 @@
 """Small versions of what public templates and CDK apps do."""
 
+import base64
 from typing import Any
 
 import boto3
@@ -73,6 +74,40 @@ def loose_values() -> None:
     assert (found["Port"], found["HealthyThresholdCount"]) == (81, 5), found
 
 
+def cluster_in_init_metadata() -> None:
+    def body(*attributes: str) -> str:
+        script = {"Fn::Base64": "#!/bin/sh\n/opt/aws/bin/cfn-init --resource Hosts"}
+        config = {
+            "files": {"/etc/ecs/ecs.config": {"content": {"Fn::Sub": "ECS_CLUSTER=${Cluster}\nECS_ENGINE_AUTH_DATA=hunter2"}}},
+            "commands": {name: {"command": f"echo ECS_INSTANCE_ATTRIBUTES={name} >> /etc/ecs/ecs.config"} for name in attributes},
+        }
+        hosts = resource("EC2::LaunchTemplate", LaunchTemplateName="init", LaunchTemplateData={"UserData": script})
+        more = {"Description": "AWS ignores this.", "Metadata": {"AWS::CloudFormation::Init": {"config": config}}}
+        return template({"Cluster": resource("ECS::Cluster", ClusterName="init"), "Hosts": hosts | more})
+
+    create("init", body())
+    [version] = ec2.describe_launch_template_versions(LaunchTemplateName="init")["LaunchTemplateVersions"]
+    script = base64.b64decode(version["LaunchTemplateData"]["UserData"]).decode()
+    assert "\nECS_CLUSTER=init\n" in script and "hunter2" not in script, script
+    assert "only ECS_CLUSTER" in str(events("init"))
+    # The error shows that EC2 reads the appended lines.
+    assert "must be a JSON object" in update("init", body("wrong"), "UPDATE_ROLLBACK_COMPLETE")["StackStatusReason"]
+
+
+def names_without_ref() -> None:
+    container = {"Name": "web", "Image": "web", "Memory": 8}
+    scaled = {"ResourceId": "service/named/web", "ScalableDimension": "ecs:service:DesiredCount", "ServiceNamespace": "ecs"}
+    resources = {
+        "A": resource("ApplicationAutoScaling::ScalableTarget", MinCapacity=0, MaxCapacity=1, **scaled),
+        "B": resource("ECS::Service", ServiceName="web", Cluster="named", TaskDefinition="family", DesiredCount=0),
+        "C": resource("ECS::TaskDefinition", Family="family", ContainerDefinitions=[container]),
+        "D": resource("ECS::Cluster", ClusterName="named", ServiceConnectDefaults={"Namespace": "mesh"}),
+        "E": resource("ServiceDiscovery::HttpNamespace", Name="mesh"),
+    }
+    create("named", template(resources))
+    delete("named")
+
+
 def access_key() -> None:
     resources = {"User": resource("IAM::User"), "Key": resource("IAM::AccessKey", UserName={"Ref": "User"})}
     body = template(resources, **shown(Id={"Ref": "Key"}, Secret={"Fn::GetAtt": "Key.SecretAccessKey"}))
@@ -113,5 +148,12 @@ def without_effect() -> None:
     fails("ValidationError", [f"{name}: " for name in wrong], cfn.create_stack, StackName="wrong", TemplateBody=template(wrong))
 
 
-for check in (serverless_applications, output_values, repeated_rule, loose_values, access_key, image_copy, without_effect):
-    check()
+serverless_applications()
+output_values()
+repeated_rule()
+loose_values()
+cluster_in_init_metadata()
+names_without_ref()
+access_key()
+image_copy()
+without_effect()

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{EC2, tagged};
 use crate::api::Failure;
+use crate::resource::autoscaling::init_note;
 use crate::resource::json::{at, fingerprint, merged, text};
 use crate::resource::spec::Part::When;
 use crate::resource::spec::Source::{Derived, Id, Path};
@@ -16,6 +17,7 @@ pub(super) const LAUNCH_TEMPLATE: Spec = Spec {
     naming: named("LaunchTemplateName", 128),
     mutable: "LaunchTemplateData TagSpecifications VersionDescription",
     required: "LaunchTemplateData",
+    note: |properties| init_note(&properties.get("LaunchTemplateData")?["UserData"]),
     find: Find::ByName(Read::At(
         Call("DescribeLaunchTemplates", |r| json!({"LaunchTemplateName": [r.name()]})),
         "launchTemplates/0",
