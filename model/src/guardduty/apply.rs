@@ -134,30 +134,39 @@ fn store(context: &mut Context<'_>, occurrence: &Finding) -> Arc<Finding> {
         None => Finding { is_overflow, ..occurrence.clone() },
     });
     tables.findings.insert(finding.id.clone(), Arc::clone(&finding));
-    if tables.findings.len() > FINDINGS {
-        evict(tables, &finding);
+    let evicted = if tables.findings.len() > FINDINGS { evict(tables, &finding) } else { None };
+    if known.is_some() || finding.filter.is_some() {
+        return finding;
     }
-    if known.is_none() && finding.filter.is_none() {
+    let is_peer = |it: &Arc<Finding>| {
+        it.workload() == finding.workload() && it.severity == finding.severity && !it.is_archived
+    };
+    // Findings that replace each other would be new every time, and flood the rules. So they count as repeats.
+    if let Some(peer) = evicted.filter(is_peer) {
+        edit(tables, std::slice::from_ref(&finding.id), &|it| {
+            (it.sent_at, it.has_unsent_repeats) = (peer.sent_at, true);
+        });
+    } else {
         send(context, Arc::clone(&finding));
     }
     finding
 }
 
 /// Deletes the least important finding of the workload that has the most. So a workload takes room only from one that
-/// has more than itself, except for its first finding.
-fn evict(tables: &mut Tables, new: &Finding) {
+/// has more than itself, except for its first finding. The deleted one may be `new`, so that noise erases no evidence.
+fn evict(tables: &mut Tables, new: &Finding) -> Option<Arc<Finding>> {
     let (mut workloads, mut clusters) = (BTreeMap::new(), BTreeMap::new());
     for finding in tables.findings() {
         *workloads.entry(finding.workload()).or_insert(0_usize) += 1;
         *clusters.entry(&finding.cluster).or_insert(0_usize) += 1;
     }
-    let victim = tables.findings().filter(|it| it.id != new.id).max_by_key(|it| {
+    let is_first = workloads[&new.workload()] == 1;
+    let victim = tables.findings().filter(|it| !is_first || it.id != new.id).max_by_key(|it| {
         let share = (workloads[&it.workload()], it.workload() == new.workload(), clusters[&it.cluster]);
-        (share, it.is_archived, Reverse((it.severity, it.updated_at)))
+        (share, it.is_archived, Reverse((it.severity, it.id == new.id, it.updated_at)))
     });
-    if let Some(id) = victim.map(|victim| victim.id.clone()) {
-        tables.findings.remove(&id);
-    }
+    let id = victim?.id.clone();
+    tables.findings.remove(&id)
 }
 
 fn send_repeats(context: &mut Context<'_>, id: &str) {

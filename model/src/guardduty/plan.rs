@@ -12,7 +12,7 @@ use crate::core::time::Timestamp;
 use crate::plan::Plan;
 use crate::state::State;
 
-/// Returns the commands that are due in a region. The reconciler calls it every few seconds.
+/// Plans the events that are due in a region. The reconciler calls it every few seconds.
 pub fn plan(view: &State, now: Timestamp) -> Plan {
     let (tables, mut plan) = (view.guardduty(), Plan::default());
     let Some(detector) = &tables.detector else { return plan };
@@ -22,17 +22,20 @@ pub fn plan(view: &State, now: Timestamp) -> Plan {
     if !due.is_empty() {
         plan.commands.push(Action::Publish(due).on(detector));
     }
-    let before = now.minus(RETENTION);
-    if tables.findings().any(|it| it.updated_at < before)
-        || tables.sensors.keys().any(|id| view.instance(*id).is_none())
-    {
-        plan.commands.push(Action::Expire(before).on(detector));
-    }
     let changes = coverage_changes(view, now);
     if !changes.is_empty() {
         plan.commands.push(Action::SetCoverage(changes).on(detector));
     }
     plan
+}
+
+/// Plans the deletion of old findings, and of the sensors of deleted instances.
+pub fn expire(view: &State, now: Timestamp) -> Plan {
+    let (tables, before) = (view.guardduty(), now.minus(RETENTION));
+    let is_due = tables.findings().any(|it| it.updated_at < before)
+        || tables.sensors.keys().any(|id| view.instance(*id).is_none());
+    let command = tables.detector.as_deref().filter(|_| is_due).map(|it| Action::Expire(before).on(it));
+    Plan { commands: command.into_iter().collect(), ..Plan::default() }
 }
 
 /// Records that the sensors of `silent` hosts are out of reach. The state alone would not show it, because no host is

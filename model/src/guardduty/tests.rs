@@ -112,7 +112,9 @@ fn rendered(machine: &Machine) -> Vec<Value> {
 /// Lets time pass, runs the planner, and takes the events: a finding's count, or a coverage status with its issue.
 fn events_after(machine: &mut Machine, seconds: u64) -> Vec<String> {
     machine.now = machine.now.plus(std::time::Duration::from_secs(seconds));
-    for command in plan::plan(&machine.state, machine.now).commands {
+    let mut due = plan::plan(&machine.state, machine.now);
+    due.merge(plan::expire(&machine.state, machine.now));
+    for command in due.commands {
         machine.must_apply(command);
     }
     assert!(plan::plan(&machine.state, machine.now).has_no_commands());

@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from access import Caller, admin, allow, arn, denied, user
+from access import Caller, admin, allow, arn, denied, iam, user
 from berth import client, refused, until
 
 Json = dict[str, Any]
@@ -130,6 +130,38 @@ def permissions() -> None:
     denied("guardduty:GetFilter", team.get_filter, **OWN, FilterName="builds")
 
 
+def policies_of_the_manual() -> None:
+    reader, owner = user("reader")("guardduty"), user("owner")("guardduty")
+    for who, policy in (("reader", "ReadOnlyAccess"), ("owner", "FullAccess_v2")):
+        iam.attach_user_policy(UserName=who, PolicyArn=f"arn:aws:iam::aws:policy/AmazonGuardDuty{policy}")
+    reader.list_coverage(**OWN)
+    denied("guardduty:UpdateDetector", reader.update_detector, **OWN, Enable=False)
+    owner.update_detector(**OWN, Enable=True)
+    condition = {"ForAnyValue:StringEquals": {"aws:TagKeys": "GuardDutyManaged"}}
+    tagger = user("tagger", allow("ecs:*"), allow(["ecs:TagResource", "ecs:UntagResource", "ecs:CreateCluster"], effect="Deny", **condition))("ecs")
+    cluster, off = arn("ecs", "cluster/default"), [{"key": "GuardDutyManaged", "value": "false"}]
+    tagger.tag_resource(resourceArn=cluster, tags=[{"key": "team", "value": "ci"}])
+    denied("ecs:TagResource", tagger.tag_resource, resourceArn=cluster, tags=off)
+    denied("ecs:UntagResource", tagger.untag_resource, resourceArn=cluster, tagKeys=["GuardDutyManaged"])
+    denied("ecs:CreateCluster", tagger.create_cluster, clusterName="dark", tags=off)
+
+
+def audit_trail() -> None:
+    trail, source = client("cloudtrail"), [{"AttributeKey": "EventSource", "AttributeValue": "guardduty.amazonaws.com"}]
+
+    def calls() -> set[tuple[str, str]]:
+        return {(it["EventName"], it.get("Username", "")) for it in trail.lookup_events(LookupAttributes=source)["Events"]}
+
+    until("the change and the denial are recorded", lambda: {("UpdateDetector", "owner"), ("UpdateDetector", "reader")} <= calls())
+    assert ("ListCoverage", "reader") not in calls()
+
+
+def a_second_stack_leaves_the_detector_alone() -> None:
+    template = {"Resources": {"Detector": {"Type": "AWS::GuardDuty::Detector", "Properties": {"Enable": False}}}}
+    settle(stacks.create_stack(StackName="second", TemplateBody=json.dumps(template))["StackId"], "ROLLBACK_COMPLETE")
+    assert guardduty.get_detector(**OWN)["Status"] == "ENABLED"
+
+
 def errors() -> None:
     pattern = {"Criterion": {"type": {"Matches": ["*"]}}}
     for _ in range(2):
@@ -165,7 +197,7 @@ for name in ("serious", "listed", "gaps"):
     logs.create_log_group(logGroupName=name)
 STACK = deploy(stacks.create_stack, "CREATE_COMPLETE", [], "GeneratedFindingContainerImage")
 OWN = {"DetectorId": guardduty.list_detectors()["DetectorIds"][0]}
-for step in (filters_and_rules, findings, permissions, errors, coverage, updates):
+for step in (filters_and_rules, findings, permissions, policies_of_the_manual, audit_trail, a_second_stack_leaves_the_detector_alone, errors, coverage, updates):
     step()
 guardduty.delete_filter(**OWN, FilterName="builds")
 stacks.delete_stack(StackName=STACK)

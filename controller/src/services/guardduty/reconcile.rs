@@ -23,6 +23,7 @@ pub(super) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
             let (silent, _) = (context.liveness)(state);
             let mut plan = plan::plan(state, now);
             plan.merge(plan::silence(state, &silent));
+            plan.merge(context.expire(|now| plan::expire(state, now)));
             plan
         })
         .start(shutdown),

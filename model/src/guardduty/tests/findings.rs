@@ -89,7 +89,7 @@ fn many_programs_share_one_finding_until_one_is_archived() {
 }
 
 #[test]
-fn in_a_full_table_a_workload_evicts_its_own_findings() {
+fn in_a_full_table_a_workload_evicts_its_own_findings_and_floods_no_rule() {
     let mut machine = monitored();
     detect(&mut machine, Detection { declared: "It may.".into(), ..ran(1, "/x") });
     let low = Finding::clone(machine.state.guardduty.findings().next().unwrap());
@@ -99,10 +99,19 @@ fn in_a_full_table_a_workload_evicts_its_own_findings() {
         machine.state.guardduty.findings.insert(name, Arc::new(finding));
     }
     let (others, noisy) = (ids(&machine), define(&mut machine, "noisy"));
+    events_after(&mut machine, 0);
     for number in 2..8 {
         machine.start(vec![fixture::task(number, 1, &noisy, &format!("service:{number}"))]);
         detect(&mut machine, ran(number, &format!("/{number}")));
     }
+    assert_eq!([0, 899, 1].map(|seconds| events_after(&mut machine, seconds).len()), [1, 0, 1]);
+    detect(
+        &mut machine,
+        Detection { finding_type: "Execution:Runtime/ReverseShell".into(), ..ran(2, "/sh") },
+    );
+    detect(&mut machine, ran(2, "/noise"));
+    assert_eq!(events_after(&mut machine, 0).len(), 1);
+    assert!(machine.state.guardduty.findings().any(|it| it.severity == 8));
     assert_eq!(ids(&machine).len(), FINDINGS);
     assert!(others.iter().all(|id| machine.state.guardduty.finding(id).is_some()));
 }
