@@ -1,7 +1,7 @@
 //! Measures what the sensor of Runtime Monitoring costs, and how soon it reports.
 //!
 //! CPU time is that of the container, which pays for the tracepoints, plus that of the agent. Rounds with and without
-//! the sensor alternate, so that other load affects both alike.
+//! the sensor alternate, so that other load affects both alike. `BERTH_BENCH_ROUNDS` sets their number.
 
 use std::fs;
 use std::time::Duration;
@@ -36,6 +36,7 @@ pub(crate) async fn measure() {
 }
 
 async fn compare(fleet: &Fleet) -> Result<()> {
+    let rounds = std::env::var("BERTH_BENCH_ROUNDS").map_or(Ok(ROUNDS), |text| text.parse())?.max(1);
     fleet.load_images(&[REDIS])?;
     fleet
         .register_script("redis", "", json!({"image": REDIS, "command": ["redis-server", "--save", ""]}))
@@ -45,7 +46,7 @@ async fn compare(fleet: &Fleet) -> Result<()> {
         fleet.berth(&["service", "create", name, "-t", name, "--enable-execute-command", "--wait"]).await?;
     }
     let (mut samples, mut memory) = ([Vec::new(), Vec::new()], Vec::new());
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds {
         fleet.berth(&["monitor", "disable"]).await?;
         until("the sensor is unloaded", TIMEOUT, async || {
             (memory_mib(fleet)?.1 == 0.0).then_some(()).context("it has maps")
@@ -66,16 +67,16 @@ async fn compare(fleet: &Fleet) -> Result<()> {
     for ((name, ..), pairs) in LOADS.into_iter().zip(samples) {
         let (without, with) = (sorted(pairs.iter().map(|it| it.0)), sorted(pairs.iter().map(|it| it.1)));
         let more = sorted(pairs.iter().map(|(without, with)| 100.0 * (with / without - 1.0)));
-        report(&format!("monitoring: CPU of a {name}, p50"), &format!("{:.1} µs", without[ROUNDS / 2]));
-        report("  with the sensor", &format!("{:.1} µs", with[ROUNDS / 2]));
-        let figure = format!("{:+.1} % ({:+.1} to {:+.1})", more[ROUNDS / 2], more[0], more[ROUNDS - 1]);
+        report(&format!("monitoring: CPU of a {name}, p50"), &format!("{:.1} µs", without[rounds / 2]));
+        report("  with the sensor", &format!("{:.1} µs", with[rounds / 2]));
+        let figure = format!("{:+.1} % ({:+.1} to {:+.1})", more[rounds / 2], more[0], more[rounds - 1]);
         report("  difference within a round, p50 and range", &figure);
     }
     report("monitoring: agent's anonymous memory", &format!("{:.1} MiB", memory[0].0));
     report("  with the sensor", &format!("{:.1} MiB", memory[1].0));
     report(
-        &format!("  after {ROUNDS} starts of the sensor"),
-        &format!("{:.1} MiB", memory[2 * ROUNDS - 1].0),
+        &format!("  after {rounds} starts of the sensor"),
+        &format!("{:.1} MiB", memory[2 * rounds - 1].0),
     );
     report("  BPF maps and programs", &format!("{:.1} MiB", memory[1].1));
     Box::pin(detect(fleet)).await

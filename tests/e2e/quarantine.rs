@@ -165,6 +165,7 @@ async fn services_keep_serving_and_evidence_outlasts_an_agent_restart() -> Resul
     let (mut fleet, chat) = Box::pin(start()).await?;
     let proxy = fleet.start_proxy_on_host(0).await?;
     berth(&fleet, "monitor enable --quarantine medium --timeout 2m").await?;
+    berth(&fleet, "cluster update default --namespace test").await?;
     let volume =
         json!([{"name": "data", "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": true}}]);
     register(&fleet, "db", "bridge", volume).await?;
