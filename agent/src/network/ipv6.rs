@@ -122,22 +122,29 @@ impl Kernel {
     ) -> Vec<Failure> {
         // Until a controller has sent the configuration, that of the previous process stays.
         let Some(block) = desired.block else { return Vec::new() };
+        // An older agent left IPv6 enabled on these links, and a write to `all/disable_ipv6` enables it again.
+        let without = desired.tasks.iter().filter(|task| task.ipv6.is_none());
+        let mut failures: Vec<Failure> = without
+            .filter_map(|task| sysctl::disable(&task.name).err().map(|error| failure(&task.name, &error)))
+            .collect();
         let outcome = match script {
             Some(script) => Box::pin(self.set_up_ipv6(desired, observed, block, script)).await,
             None => Box::pin(self.remove_ipv6()).await.map(|()| Vec::new()),
         };
-        outcome.unwrap_or_else(|error| {
+        failures.extend(outcome.unwrap_or_else(|error| {
             let tasks = desired.tasks.iter().filter(|task| task.ipv6.is_some());
             let mut links: Vec<&str> = tasks.map(|task| task.name.as_str()).collect();
             if links.is_empty() {
                 links.push(routes::LOOPBACK);
             }
             links.into_iter().map(|link| failure(link, &error)).collect()
-        })
+        }));
+        failures
     }
 
     pub(super) async fn remove_ipv6(&mut self) -> Result<(), String> {
-        if !self.firewall.has_ipv6().await {
+        // A firewall reload may have deleted the table while no agent ran.
+        if !self.firewall.has_ipv6().await && !sysctl::forwards_for_tasks() {
             return Ok(());
         }
         sysctl::stop_forwarding()?;

@@ -66,6 +66,8 @@ impl Perimeter {
             format!("\t\tip daddr @peers icmp type echo-request @th,64,32 {marker:#x} snat to {own}\n")
         });
         // `@th,96,24` is the VXLAN network identifier. Other overlays, such as Docker's, may use the same port.
+        let overlay = format!("udp dport {OVERLAY_PORT} @th,96,24 {OVERLAY_ID:#x} ip saddr != @peers");
+        // A container's own VXLAN packets would be masqueraded, so a peer would trust the source addresses in them.
         // A translated destination is a port that the operator published, unless it was a virtual IP address.
         format!(
             "table ip {TABLE}
@@ -73,7 +75,7 @@ delete table ip {TABLE}
 table ip {TABLE} {{
 {sets}\tchain to_host {{
 \t\ttype filter hook input priority filter - 20; policy accept;
-{trusted}\t\tudp dport {OVERLAY_PORT} @th,96,24 {OVERLAY_ID:#x} ip saddr != @peers drop
+{trusted}\t\t{overlay} drop
 \t\tip daddr != {ENDPOINT} ip daddr != {RANGE} accept
 \t\tiifname \"lo\" accept
 \t\tiifname \"berth*\" accept
@@ -82,6 +84,8 @@ table ip {TABLE} {{
 \t}}
 \tchain to_tasks {{
 \t\ttype filter hook forward priority filter - 20; policy accept;
+\t\t{overlay} iifname \"berth*\" iifname != \"berth-*\" drop
+\t\t{overlay} ip daddr @peers drop
 \t\toifname != \"berth*\" accept
 \t\tct state established,related accept
 \t\tiifname \"berth*\" accept

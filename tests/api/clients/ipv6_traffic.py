@@ -15,6 +15,9 @@ ecs, ec2, elb = map(client, ["ecs", "ec2", "elbv2"])
 # The switch has the first two, and the first host the others.
 PUBLIC, PRIVATE, HOST, HOST_LINK_LOCAL = "2001:db8::1", "fd59::1", "2001:db8::2", "fe80::59"
 PROXY = "fdbe:27be::169.254.176.0"
+# Another address of the switch.
+PUBLIC_IPV4 = "192.0.2.1"
+OVERLAY_ID = 0xBE
 ports = itertools.count(10_000)
 
 
@@ -22,9 +25,9 @@ class Host(Namespace):
     def __init__(self, arn: str) -> None:
         self.arn = arn
         [own] = [it for it in ec2.describe_instances()["Reservations"] if arn.endswith(it["ReservationId"][2:])]
-        address = own["Instances"][0]["PrivateIpAddress"]
+        self.ipv4 = own["Instances"][0]["PrivateIpAddress"]
         # The names are those of harness::hosts::network.
-        _, _, slot, last = address.split(".")
+        _, _, slot, last = self.ipv4.split(".")
         self.switch = Namespace(f"/run/netns/berth-{slot}-sw")
         super().__init__(f"/run/netns/berth-{slot}-h{int(last) - 10}")
 
@@ -34,7 +37,7 @@ class Host(Namespace):
 
 
 class Vpc:
-    """Subnet 1 has a route for ::/0, subnet 2 has none, and subnet 3 has no IPv6 block."""
+    """Subnet 1 has default routes, subnet 2 has none, and subnet 3 has no IPv6 block."""
 
     def __init__(self) -> None:
         vpc = ec2.create_vpc(CidrBlock="10.72.0.0/16", AmazonProvidedIpv6CidrBlock=True)["Vpc"]
@@ -46,6 +49,9 @@ class Vpc:
         gateway = ec2.create_egress_only_internet_gateway(VpcId=self.id)["EgressOnlyInternetGateway"]["EgressOnlyInternetGatewayId"]
         table = ec2.create_route_table(VpcId=self.id)["RouteTable"]["RouteTableId"]
         ec2.create_route(RouteTableId=table, DestinationIpv6CidrBlock="::/0", EgressOnlyInternetGatewayId=gateway)
+        gateway = ec2.create_internet_gateway()["InternetGateway"]["InternetGatewayId"]
+        ec2.attach_internet_gateway(InternetGatewayId=gateway, VpcId=self.id)
+        ec2.create_route(RouteTableId=table, DestinationCidrBlock="0.0.0.0/0", GatewayId=gateway)
         ec2.associate_route_table(RouteTableId=table, SubnetId=self.subnets[1])
         self.open = self.group("open", rule("-1", -1, "::/0"))
 
@@ -69,6 +75,7 @@ class Task(Namespace):
 
         container = until("the task runs", running)["containers"][0]
         self.address = container["networkInterfaces"][0].get("ipv6Address")
+        self.mapped_ipv4 = "::ffff:" + container["networkInterfaces"][0]["privateIpv4Address"]
         self.link = "berth" + self.arn.rsplit("/", 1)[1][:10]
         super().__init__(f"/proc/{pid_of(container['runtimeId'])}/ns/net")
 
@@ -83,17 +90,21 @@ def start(host: Host, network: dict) -> dict:
     return ecs.start_task(taskDefinition="app", containerInstances=[host.arn], networkConfiguration=network)
 
 
-def arrives(sender: Namespace, receiver: Namespace, port: int = 0, to: str = "", source: str = "::") -> str | None:
+def arrives(sender: Namespace, receiver: Namespace, port: int = 0, to: str = "", source: str = "::", data: bytes = b"hello") -> str | None:
     """Returns the source with which a datagram arrives. It needs no reply, so a leak in one direction shows."""
     to, port = to or receiver.address, port or next(ports)
     with receiver.open(socket.SOCK_DGRAM) as server, sender.open(socket.SOCK_DGRAM) as own:
         server.bind(("::", port))
         own.bind((source, 0))
         try:
-            own.sendto(b"hello", (to, port, 0, sender.index("eth0") if to.startswith("fe80") else 0))
+            own.sendto(data, (to, port, 0, sender.index("eth0") if to.startswith("fe80") else 0))
             return server.recvfrom(10)[1][0]
         except OSError:
             return None
+
+
+def sends_vxlan(sender: Task, network: int) -> str | None:
+    return arrives(sender, switch, 4789, f"::ffff:{PUBLIC_IPV4}", data=struct.pack("!II", 8 << 24, network << 8))
 
 
 def transfers(sender: Namespace, receiver: Namespace, to: str = "") -> bool:
@@ -132,6 +143,9 @@ switch.run("sysctl -w net.ipv6.conf.all.forwarding=1")
 for address in (PUBLIC, PRIVATE):
     switch.run(f"ip address add {address}/64 dev br0 nodad")
 near.run(f"ip address add {HOST}/64 dev eth0 nodad")
+switch.run(f"ip address add {PUBLIC_IPV4}/32 dev br0")
+switch.run(f"ip route add {near.ipv4} dev br0")
+near.run(f"ip route add {PUBLIC_IPV4} dev eth0")
 near.run("ip6tables -P FORWARD DROP")
 until("the host has a default route", learns_default_route)
 before = [host.ipv6_state() for host in (near, far)]
@@ -142,6 +156,8 @@ ecs.register_task_definition(**definition("app", networkMode="awsvpc", requiresC
 plain = Task(start(near, shop.network(3)))
 assert plain.address is None and near.ipv6_state() == before[0]
 assert not near.run(f"ip -6 address show {plain.link}"), "no link-local address leads to the host"
+near.run(f"sysctl -w net.ipv6.conf.{plain.link}.disable_ipv6=0")
+until("a link is closed that an older agent left open", lambda: near.run(f"sysctl -n net.ipv6.conf.{plain.link}.disable_ipv6") == "1\n")
 
 balancing = shop.group("balancer", rule("tcp", 81, "::/0"))
 balancer = elb.create_load_balancer(Name="shop", Scheme="internal", IpAddressType="dualstack", Subnets=[shop.subnets[2]], SecurityGroups=[balancing])
@@ -184,6 +200,8 @@ ALLOWED = {
     "the host's second network reaches it": lambda: arrives(plain, near, to=HOST),
     "tasks on one host": lambda: transfers(closed, public) and transfers(fargate, closed),
     "tasks on two hosts": lambda: transfers(twin1, twin2) and transfers(twin2, twin1),
+    "an application's own overlay": lambda: sends_vxlan(public, 1),
+    "a port that an IPv4 rule opens": lambda: arrives(public, picky, to=picky.mapped_ipv4),
     "hosts reach tasks": lambda: transfers(near, public) and transfers(far, public),
     "a group admits its members": lambda: arrives(closed, picky, 1) == closed.address,
     "a block admits its tasks": lambda: arrives(public, picky, 2) and pings(public, picky),
@@ -217,6 +235,8 @@ BLOCKED = {
     "another VPC's internal load balancer": lambda: arrives(twin1, near, 81, HOST) or arrives(twin1, near, 81, PROXY),
     "the same on another machine": lambda: arrives(twin1, switch, 81, PRIVATE),
     "another port of the proxy's address": lambda: arrives(public, near, to=PROXY),
+    "the hosts' overlay": lambda: sends_vxlan(public, OVERLAY_ID),
+    "IPv4 to a port that only an IPv6 rule opens": lambda: arrives(closed, public, to=public.mapped_ipv4),
     "a forged source": lambda: arrives(twin1, switch, to=PUBLIC, source=forged),
     "between the host's other networks": lambda: arrives(plain, switch, to=PUBLIC),
     "an outsider": lambda: arrives(switch, public, source=PUBLIC),

@@ -6,8 +6,8 @@ use crate::network::link::{OVERLAY, TUNNEL, is_ours};
 
 const SETTINGS: &str = "/proc/sys/net/ipv6/conf";
 /// The value of `all/forwarding` that says that only Berth needs it. The kernel treats it as 1. Other software writes 1,
-/// and so takes the setting over.
-const FOR_TASKS: &str = "2";
+/// and so takes the setting over. Old guides tell operators to write 2, and Docker reads only the first digit.
+const FOR_TASKS: &str = "27";
 
 /// Returns whether the kernel has IPv6 and the operator has not disabled it.
 pub(in crate::network) fn is_enabled() -> bool {
@@ -34,6 +34,11 @@ pub(super) fn forwards_for_others() -> Result<bool, String> {
     Ok(!["0", FOR_TASKS].contains(&read("all", "forwarding")?.as_str()))
 }
 
+/// Returns whether this process or an earlier one has switched forwarding on.
+pub(super) fn forwards_for_tasks() -> bool {
+    read("all", "forwarding").is_ok_and(|value| value == FOR_TASKS)
+}
+
 /// Switches forwarding on, and leaves every link as it was.
 ///
 /// Writing `all/forwarding` also puts each link into router mode, in which it ignores router advertisements, and deletes
@@ -53,7 +58,7 @@ pub(super) fn start_forwarding() -> Result<(), String> {
 }
 
 pub(super) fn stop_forwarding() -> Result<(), String> {
-    if forwards_for_others()? { Ok(()) } else { write("all", "forwarding", "0") }
+    if forwards_for_tasks() { write("all", "forwarding", "0") } else { Ok(()) }
 }
 
 fn links() -> Result<Vec<String>, String> {
