@@ -66,12 +66,14 @@ function Severity({ of }) {
 function FindingDetail({ finding: { id, type, title, description, service, resource: { ecsClusterDetails: cluster, containerDetails: container = {} } } }) {
   const more = JSON.parse(service.additionalInfo?.value ?? '{}');
   const { process = {}, context = {} } = service.runtimeDetails ?? {};
+  const { remoteIpDetails: remote = {}, remotePortDetails: { port = '' } = {} } = service.action?.networkConnectionAction ?? {};
   const task = short(cluster.taskDetails?.arn);
   const code = value => value && html`<code class="text">${value}</code>`;
   const paths = Object.entries(context).filter(([, value]) => typeof value === 'string').map(([name, value]) => [name, code(value)]);
   return html`<p class="text"><b>${title}</b> ${description}</p>
     <${Facts} of=${{ Type: code(type), 'Latest task': task && html`<a href=${to('task', cluster.name, task)}>${brief(task)}</a>`, 'Affected tasks': more.affectedTasks,
       'Task definition': more.taskDefinition, Container: container.name, Image: container.image, Host: more.host, Principal: more.principal, Filter: more.filter,
+      'Remote address': remote.ipAddressV4 ?? remote.ipAddressV6, 'Remote port': port, 'Target PID': context.targetProcess?.namespacePid,
       'First seen': html`<${Age} of=${Date.parse(service.eventFirstSeen) / 1000} /> ago`, 'SHA-256': code(process.executableSha256), ...Object.fromEntries(paths) }} />
     <${Table} label="Process and parents" rows=${[process, ...process.lineage ?? []].map((one, at) => ({ ...one, at }))} id=${row => String(row.at)} columns=${[
       { name: 'Process and parents', cell: row => code(row.executablePath) },

@@ -144,7 +144,7 @@ async fn a_copied_program_is_reported_in_a_chat_and_quarantined_on_request() -> 
     berth(&fleet, &command.replace("describe", "archive")).await?;
     assert_eq!(berth(&fleet, "finding list -o name").await?, "");
 
-    berth(&fleet, "monitor enable --quarantine medium").await?;
+    berth(&fleet, "monitor enable --quarantine medium --timeout 2m").await?;
     register(&fleet, "direct", "host", json!([])).await?;
     let task = provoke(&fleet, &fleet.start_task_on("direct", 0).await?, "QUARANTINED").await?;
     chat.message("was quarantined").await;
@@ -171,13 +171,17 @@ async fn services_keep_serving_and_evidence_outlasts_an_agent_restart() -> Resul
     register(&fleet, "db", "bridge", volume).await?;
     register(&fleet, "web", "awsvpc", json!([])).await?;
     register(&fleet, "pair", "bridge", json!([])).await?;
+    register(&fleet, "fixed", "host", json!([])).await?;
     for service in [
         "db -t db",
+        "fixed -t fixed --minimum-healthy-percent 0",
         "pair -t pair -n 2",
         "web -t web --port 8080 --expose 8081 --connect http --subnet subnet-1",
     ] {
         berth(&fleet, &format!("service create {service} --wait")).await?;
     }
+    // Its replacement fits nowhere, because it holds the only host's port.
+    let needed = provoke(&fleet, fleet.running("fixed", 1).await?[0].task_arn(), "REPLACING").await?;
     let client = Client::repeat_get(SocketAddr::new(fleet.address(Member::Agent(0)).parse()?, 8081), "/");
     let mut kept = Vec::new();
     for (service, count) in [("pair", 2), ("web", 1), ("web", 1), ("web", 1)] {
@@ -190,9 +194,16 @@ async fn services_keep_serving_and_evidence_outlasts_an_agent_restart() -> Resul
         assert_eq!(provoke(&fleet, task.task_arn(), "DECLINED").await?.desired_status(), "RUNNING");
         chat.message(reason).await;
     }
+    assert_eq!(fleet.api().task(needed.task_arn()).await?.desired_status(), "RUNNING");
     // A request that a task is serving when it is killed may fail.
     let results = client.finish();
     assert!(results.successes > 0 && results.failures.len() <= 3, "{:?}", results.failures);
+
+    fleet.register_script("shell", "/act reverse-shell; exec sleep 900", json!({})).await?;
+    fleet.start_task_on("shell", 0).await?;
+    let message = chat.message("High finding").await;
+    let shown = berth(&fleet, message.rsplit("Details: berth ").next().unwrap_or_default()).await?;
+    assert!(shown.contains("127.0.0.1") && shown.contains("Remote port"), "{shown}");
 
     fleet.allow_disturbance();
     fleet.kill(Member::Agent(0));

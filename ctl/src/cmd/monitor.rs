@@ -190,7 +190,7 @@ async fn status(context: &Context, client: &Client) -> Result<Exit, Failure> {
         .optional("Chat", notifies.map(|is_on| if is_on { "on" } else { "off; see `berth notify add`" }))
         .table("Coverage", view::coverage(&coverage.resources))
         .lines("Gaps", coverage.gaps().map(view::gap).collect())
-        .lines("Quarantine", quarantine.tasks.iter().flat_map(view::quarantined).collect())
+        .lines("Tasks", quarantine.tasks.iter().flat_map(view::quarantined).collect())
         .render(context.output.render_options());
     context.output.document(
         &document,

@@ -53,6 +53,7 @@ pub(crate) fn details(finding: &Value) -> Details {
         (&finding["resource"]["containerDetails"], &service["runtimeDetails"]["process"]);
     let more: Value = serde_json::from_str(service["additionalInfo"]["value"].as_str().unwrap_or_default())
         .unwrap_or_default();
+    let connection = &service["action"]["networkConnectionAction"];
     let mut details = Details::new();
     details.field("ID", text(&finding["id"])).field("Severity", severity(finding).0);
     for (label, value) in [
@@ -77,6 +78,10 @@ pub(crate) fn details(finding: &Value) -> Details {
         ("Principal", &more["principal"]),
         ("Session", &more["sessionId"]),
         ("SHA-256", &process["executableSha256"]),
+        ("Remote address", &connection["remoteIpDetails"]["ipAddressV4"]),
+        ("Remote address", &connection["remoteIpDetails"]["ipAddressV6"]),
+        ("Remote port", &connection["remotePortDetails"]["port"]),
+        ("Target PID", &service["runtimeDetails"]["context"]["targetProcess"]["namespacePid"]),
     ] {
         details.field(label, text(value));
     }
