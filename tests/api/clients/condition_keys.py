@@ -148,6 +148,15 @@ def defaults() -> None:
     has("ec2:Vpc", arn("ec2", f"vpc/{vpc}"), limited("ec2").delete_security_group, GroupId=group)
 
 
+def subnet_associations() -> None:
+    vpc = admin("ec2").create_vpc(CidrBlock="10.78.0.0/16", AmazonProvidedIpv6CidrBlock=True)["Vpc"]
+    block = vpc["Ipv6CidrBlockAssociationSet"][0]["Ipv6CidrBlock"].replace("/56", "/64")
+    subnet = admin("ec2").create_subnet(VpcId=vpc["VpcId"], CidrBlock="10.78.0.0/24", Ipv6CidrBlock=block)["Subnet"]
+    association = subnet["Ipv6CidrBlockAssociationSet"][0]["AssociationId"]
+    for key, value in {"Vpc": f"*/{vpc['VpcId']}", "SubnetID": subnet["SubnetId"], "AvailabilityZone": subnet["AvailabilityZone"]}.items():
+        has(f"ec2:{key}", value, limited("ec2").disassociate_subnet_cidr_block, AssociationId=association)
+
+
 def s3_requests() -> None:
     for key, value in [("authType", "REST-HEADER"), ("signatureversion", "AWS4-HMAC-SHA256"), ("x-amz-storage-class", "STANDARD")]:
         has(f"s3:{key}", value, limited("s3").put_object, Bucket="files", Key="k", Body=b"", StorageClass="STANDARD")
@@ -164,5 +173,5 @@ def keys_that_are_never_set() -> None:
 
 
 admin("s3").create_bucket(Bucket="files")
-for check in (origins, sessions, service_principals, sizes, defaults, s3_requests, keys_that_are_never_set):
+for check in (origins, sessions, service_principals, sizes, defaults, subnet_associations, s3_requests, keys_that_are_never_set):
     check()
