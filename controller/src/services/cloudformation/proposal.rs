@@ -1,6 +1,7 @@
 //! Turns the template and parameters of a request into a stack definition, and finds all its problems before anything
 //! is created.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -80,15 +81,14 @@ pub(super) async fn propose(
     };
     let text = stack_input.template.clone();
     let template = Arc::new(compute(move || Template::parse(&text)).await?.map_err(invalid)?);
-    let has_same_text = current.is_some_and(|it| {
-        target_stack.key.open_text(&it.template).is_ok_and(|text| text == stack_input.template)
-    });
+    let old_text = current.and_then(|it| target_stack.key.open_text(&it.template).ok());
+    let has_same_text = old_text.as_ref() == Some(&stack_input.template);
     if !has_same_text {
         template.check_mappings().map_err(invalid)?;
     }
     let (declared, given) = (Arc::clone(&template), stack_input.parameters.to_vec());
     let known = previous.arguments.clone();
-    let mut arguments = compute(move || arguments(&declared, &given, &known)).await??;
+    let mut arguments = compute(move || arguments(&declared, &given, &known, old_text.as_deref())).await??;
     secrets::inherit(&mut arguments, &previous.arguments);
     resolve_stored(&template, &mut arguments, &target_stack.account).await?;
     let (blueprint, mut problems) =
@@ -205,6 +205,7 @@ fn arguments(
     template: &Template,
     given: &[pb::Parameter],
     previous: &BTreeMap<String, Argument>,
+    old_text: Option<&str>,
 ) -> Result<BTreeMap<String, Argument>, ApiError> {
     let given: BTreeMap<_, _> =
         given.iter().map(|parameter| (parameter.parameter_key(), parameter)).collect();
@@ -215,6 +216,7 @@ fn arguments(
     }
     let (mut arguments, mut missing) = (BTreeMap::new(), Vec::new());
     let mut budget = PatternBudget::default();
+    let old_template = LazyCell::new(|| Template::parse(old_text?).ok());
     for (name, parameter) in &template.parameters {
         let mut is_hidden = parameter.is_hidden;
         let value = match given.get(name.as_str()) {
@@ -235,9 +237,16 @@ fn arguments(
             missing.push(name.as_str());
             continue;
         };
-        parameter
-            .check(&value, &mut budget)
-            .map_err(|problem| invalid(format!("Parameter '{name}' {problem}")))?;
+        // Earlier versions checked fewer patterns, and what they accepted must not block an update.
+        let is_unchanged = || {
+            previous.get(name).is_some_and(|old| old.value == value)
+                && old_template.as_ref().is_some_and(|old| old.parameters.get(name) == Some(parameter))
+        };
+        if let Err(problem) = parameter.check(&value, &mut budget)
+            && !is_unchanged()
+        {
+            return Err(invalid(format!("Parameter '{name}' {problem}")));
+        }
         arguments.insert(name.clone(), Argument { value, is_hidden, ..Argument::default() });
     }
     if missing.is_empty() {
@@ -367,4 +376,25 @@ async fn nested_problems(blueprint: &Blueprint, stack_client: &StackClient) -> R
         }
     }
     Ok(problems)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_value_stays_valid_until_it_or_its_declaration_changes() {
+        let text =
+            "Parameters: {P: {Type: String, Default: a, AllowedPattern: '[a-'}}\nResources: {A: {Type: T}}";
+        let is_accepted = |value: &str, old_text: &str| {
+            let previous = BTreeMap::from([(
+                "P".to_owned(),
+                Argument { value: value.to_owned(), ..Argument::default() },
+            )]);
+            arguments(&Template::parse(text).unwrap(), &[], &previous, Some(old_text)).is_ok()
+        };
+        assert!(is_accepted("a", text));
+        assert!(!is_accepted("b", text));
+        assert!(!is_accepted("a", &text.replace("[a-", "a")));
+    }
 }
