@@ -21,6 +21,7 @@ fi
 VERSION=$2
 DIR=$(mktemp -d)
 unset "${!AWS_@}" BERTH_PROFILE BERTH_ENDPOINTS BERTH_REGION
+export AWS_EC2_METADATA_DISABLED=true
 export BERTH_HOME=$DIR/home AWS_CONFIG_FILE=/dev/null AWS_SHARED_CREDENTIALS_FILE=/dev/null
 export TF_CLI_CONFIG_FILE=$DIR/tofurc TF_INPUT=0 TF_CLI_ARGS_apply=-parallelism=30
 trap 'berth dev down --quiet || true; rm -rf "$DIR"' EXIT

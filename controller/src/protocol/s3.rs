@@ -44,6 +44,7 @@ mod error;
 mod guard;
 mod host;
 mod lenient;
+mod lifecycle;
 mod list;
 mod object;
 mod operations;

@@ -100,6 +100,12 @@ pub fn request(
     let names = names(request, is_private || has_dns)?;
     let unsupported =
         |what: &str| Err(ApiError::new(Exception::Validation, format!("{what} is not supported.")));
+    if request.validation_method() == "EMAIL" {
+        // Reporting EMAIL would claim an approval that nobody gave. With another method in the response, Terraform
+        // would replace the certificate at every apply.
+        let text = "Validation method EMAIL is not supported: Berth sends no approval emails. Use DNS.";
+        return Err(ApiError::new(Exception::Validation, text));
+    }
     if !["", "DNS", "HTTP"].contains(&request.validation_method()) {
         return unsupported(&format!("Validation method {}", request.validation_method()));
     }

@@ -1,9 +1,9 @@
-//! Finds commands with the scaling and capacity settings that level 23 added. An older controller could not read them,
+//! Finds commands with the scaling, capacity and expiry settings that level 23 added. An older controller could not read them,
 //! or would drop them from its state.
 
 use crate::autoscaling::scaling;
 use crate::command::Command;
-use crate::{application_autoscaling, autoscaling};
+use crate::{application_autoscaling, autoscaling, s3};
 
 pub(super) const LEVEL: u32 = 23;
 
@@ -22,8 +22,20 @@ pub(super) fn is_in(command: &Command) -> bool {
         }
         Command::Autoscaling(command) => is_in_target(command),
         Command::Asg(command) => is_in_group(command),
+        Command::S3(command) => is_in_bucket(&command.action),
         _ => false,
     }
+}
+
+fn is_in_bucket(action: &s3::Action) -> bool {
+    let s3::Action::Configure(s3::Setting::Lifecycle(rules)) = action else { return false };
+    rules.iter().any(|rule| {
+        rule.filter.is_some()
+            || rule.expiration_date.is_some()
+            || rule.minimum_size_varies
+            || !rule.transitions.is_empty()
+            || !rule.noncurrent_transitions.is_empty()
+    })
 }
 
 fn is_in_target(command: &application_autoscaling::Command) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use berth_proto::s3::v1 as pb;
 
 use super::limits::{EXPIRATIONS_PER_COMMAND, UPLOAD_RETENTION};
-use super::{Action, Bucket, Command, Upload};
+use super::{Action, Bucket, Command, Object, Upload};
 use crate::core::time::Timestamp;
 use crate::ecs::limits::COMMANDS_PER_PLAN;
 use crate::plan::Plan;
@@ -36,17 +36,30 @@ fn abandoned(bucket: &Bucket, now: Timestamp) -> Option<Action> {
 }
 
 fn expired(bucket: &Bucket, now: Timestamp) -> Option<Action> {
-    bucket.settings.lifecycle_rules.iter().find(|rule| rule.expiration_days.is_some())?;
+    bucket
+        .settings
+        .lifecycle_rules
+        .iter()
+        .find(|rule| rule.expiration_days.is_some() || rule.expiration_date.is_some())?;
     let objects = bucket.objects.iter().filter(|(key, object)| {
         rules(bucket, key)
-            .filter_map(|rule| rule.expiration_days)
-            .any(|days| now >= due(object.modified_at, days))
+            .filter(|rule| rule.filter.as_ref().is_none_or(|filter| selects(filter, object)))
+            .any(|rule| {
+                rule.expiration_days.is_some_and(|days| now >= due(object.modified_at, days))
+                    || rule.expiration_date.is_some_and(|date| now >= Timestamp::from_message(&date))
+            })
     });
     let keys: Vec<_> = objects
         .take(EXPIRATIONS_PER_COMMAND)
         .map(|(key, object)| (key.clone(), object.modified_at))
         .collect();
     (!keys.is_empty()).then_some(Action::ExpireObjects(keys))
+}
+
+fn selects(filter: &pb::LifecycleFilter, object: &Object) -> bool {
+    filter.tags.iter().all(|tag| object.attributes.tags.get(&tag.key) == Some(&tag.value))
+        && filter.size_greater_than.is_none_or(|size| object.size() > size.unsigned_abs())
+        && filter.size_less_than.is_none_or(|size| object.size() < size.unsigned_abs())
 }
 
 fn rules<'a>(bucket: &'a Bucket, key: &'a str) -> impl Iterator<Item = &'a pb::LifecycleRule> {

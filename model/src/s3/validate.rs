@@ -11,6 +11,7 @@ use crate::core::tag;
 use crate::state::Installation;
 
 pub mod bucket;
+mod lifecycle;
 pub mod list;
 pub mod object;
 pub mod upload;

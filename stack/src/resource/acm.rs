@@ -23,9 +23,16 @@ const CERTIFICATE: Spec = Spec {
         let is_hidden = r["CertificateTransparencyLoggingPreference"] == "DISABLED";
         is_hidden.then(|| "Certificate transparency logging cannot be disabled.".to_owned())
     },
+    note: |properties| {
+        properties.get("ValidationMethod").is_some_and(|it| it == "EMAIL").then_some(
+            "No approval email is sent. Berth validates the names through ACME, or signs with its private CA if ACME is off.",
+        )
+    },
     create: Some(Read::At(
         Call("RequestCertificate", |r| {
-            r.except("", json!({"IdempotencyToken": r.token(), "Tags": r.tags()}))
+            // EMAIL is CDK's default.
+            let skipped = if r["ValidationMethod"] == "EMAIL" { "ValidationMethod" } else { "" };
+            r.except(skipped, json!({"IdempotencyToken": r.token(), "Tags": r.tags()}))
         }),
         "CertificateArn",
     )),

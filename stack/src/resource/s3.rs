@@ -16,8 +16,11 @@ use crate::api::Failure;
 pub(super) const TYPES: &[Spec] = &[BUCKET, BUCKET_POLICY];
 
 /// The fields of a lifecycle rule that Berth supports.
-const RULE_FIELDS: &str = "AbortIncompleteMultipartUpload ExpirationInDays ExpiredObjectDeleteMarker Id \
+const RULE_FIELDS: &str = "AbortIncompleteMultipartUpload ExpirationDate ExpirationInDays ExpiredObjectDeleteMarker Id \
     NoncurrentVersionExpiration NoncurrentVersionExpirationInDays Prefix Status";
+
+/// The fields of a lifecycle rule that select objects, besides the prefix.
+const FILTERS: &str = "ObjectSizeGreaterThan ObjectSizeLessThan TagFilters";
 
 /// The fields of a lifecycle rule that move objects to cheaper storage. Berth has one storage class.
 const TRANSITIONS: &str = "NoncurrentVersionTransition NoncurrentVersionTransitions Transition Transitions";
@@ -144,8 +147,9 @@ fn check(r: Step<'_>) -> Option<String> {
     ) {
         Some("AccessControl cannot grant access to others. Use a bucket policy.".to_owned())
     } else {
-        let unknown = members
-            .find(|(name, value)| !has(RULE_FIELDS, name) && !has(TRANSITIONS, name) && !is_blank(value));
+        let unknown = members.find(|(name, value)| {
+            !has(RULE_FIELDS, name) && !has(FILTERS, name) && !has(TRANSITIONS, name) && !is_blank(value)
+        });
         unknown.map(|(name, _)| format!("{name} is not supported in a lifecycle rule."))
     }
 }
@@ -174,7 +178,15 @@ async fn set_lifecycle(r: Step<'_>) -> Result<Progress, Failure> {
 
 fn rule(given: &Value) -> Value {
     let noncurrent = &given["NoncurrentVersionExpiration"];
+    let filter = json!({
+        "tags": given["TagFilters"],
+        "sizeGreaterThan": given["ObjectSizeGreaterThan"],
+        "sizeLessThan": given["ObjectSizeLessThan"],
+    });
+    let filter = FILTERS.split(' ').any(|name| !given[name].is_null()).then_some(filter);
     json!({
+        "filter": filter,
+        "expirationDate": given["ExpirationDate"],
         "id": given["Id"],
         "enabled": given["Status"] == "Enabled",
         "prefix": given["Prefix"],

@@ -35,7 +35,8 @@ asg.create_auto_scaling_group(**GROUP, LaunchTemplate=LAUNCH, MinSize=0, MaxSize
 mounts = {"mountPoints": [{"sourceVolume": "v", "containerPath": "/v"}]}
 ecs.register_task_definition(**definition("disk", container=mounts, volumes=[{"name": "v", "configuredAtLaunch": True}]))
 ecs.register_task_definition(**definition("web", container={"portMappings": [{"name": "web", "containerPort": 80}]}))
-client("servicediscovery").create_http_namespace(Name="names")
+names = client("servicediscovery")
+SPACE = names.get_operation(OperationId=names.create_http_namespace(Name="names")["OperationId"])["Operation"]["Targets"]["NAMESPACE"]
 s3.create_bucket(Bucket="files")
 events.put_rule(Name="rule", ScheduleExpression="rate(1 day)")
 TOPIC = sns.create_topic(Name="topic")["TopicArn"]
@@ -78,7 +79,6 @@ def record(**more: object) -> Call:
 
 NETWORK = {"TargetValue": 1, "PredefinedMetricSpecification": {"PredefinedMetricType": "ASGAverageNetworkIn"}}
 TABLE = {"ServiceNamespace": "dynamodb", "ResourceId": "table/t", "ScalableDimension": "dynamodb:table:ReadCapacityUnits"}
-TAGGED = {"Status": "Enabled", "Filter": {"Tag": {"Key": "a", "Value": "b"}}, "Expiration": {"Days": 1}}
 KMS = {"Rules": [nested("ApplyServerSideEncryptionByDefault.SSEAlgorithm", "aws:kms")]}
 CONNECT = {"enabled": True, "namespace": "names", "services": [{"portName": "web", "ingressPortOverride": 81}]}
 ENTRIES = [("action", "ACLs", entry(RuleAction="deny")), ("cidr_block", "ACLs", entry(CidrBlock="10.0.0.0/8")), ("protocol", "ACLs", entry(Protocol="6"))]
@@ -143,21 +143,26 @@ CASES: dict[str, list[tuple[str, str, Call]]] = {
         ("latency", "latency", record(Region="us-east-1")),
     ],
     "aws_route53_zone": [("delegation", "delegation", partial(zones.create_hosted_zone, Name="b.test", CallerReference="2", DelegationSetId="d"))],
-    "aws_s3_bucket": [("versioning", "Versioning", versioning)],
-    "aws_s3_bucket_acl": [("public", "ACL", partial(s3.put_bucket_acl, Bucket="files", ACL="public-read"))],
-    "aws_s3_bucket_lifecycle_configuration": [
-        ("tag", "prefix", partial(s3.put_bucket_lifecycle_configuration, Bucket="files", LifecycleConfiguration={"Rules": [TAGGED]}))
+    "aws_s3_bucket": [
+        ("versioning", "Versioning", versioning),
+        ("cors", "Cors", partial(s3.put_bucket_cors, Bucket="files", CORSConfiguration={"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]})),
+        ("logging", "Logging", partial(s3.put_bucket_logging, Bucket="files", BucketLoggingStatus={})),
+        ("lock", "Lock", partial(s3.create_bucket, Bucket="locked", ObjectLockEnabledForBucket=True)),
     ],
+    "aws_s3_bucket_acl": [("public", "ACL", partial(s3.put_bucket_acl, Bucket="files", ACL="public-read"))],
     "aws_s3_bucket_server_side_encryption_configuration": [
         ("kms", "KMS", partial(s3.put_bucket_encryption, Bucket="files", ServerSideEncryptionConfiguration=KMS))
     ],
     "aws_s3_bucket_versioning": [("Enabled", "Versioning", versioning)],
+    "aws_s3_object": [("class", "storage class", partial(s3.put_object, Bucket="files", Key="k", StorageClass="GLACIER"))],
     "aws_scheduler_schedule": [
         ("kms", "KMS", schedule(Target={"Arn": TOPIC, "RoleArn": ROLE}, KmsKeyArn=KEY)),
         ("lambda", "not supported", schedule(Target={"Arn": LAMBDA, "RoleArn": ROLE})),
         ("sqs", "not supported", schedule(Target={"Arn": SQS, "RoleArn": ROLE})),
         ("dead_letter", "DeadLetter", schedule(Target={"Arn": TOPIC, "RoleArn": ROLE, "DeadLetterConfig": {"Arn": SQS}})),
     ],
+    "aws_secretsmanager_secret": [("replica", "replicated", partial(client("secretsmanager").create_secret, Name="s", AddReplicaRegions=[{"Region": "eu-west-1"}]))],
+    "aws_service_discovery_service": [("health", "HealthCheckConfig", partial(names.create_service, Name="s", NamespaceId=SPACE, HealthCheckConfig={"Type": "TCP"}))],
     "aws_sns_topic": [
         ("fifo", "FIFO", partial(sns.create_topic, Name="t", Attributes={"FifoTopic": "true"})),
         ("kms", "KMS", partial(sns.create_topic, Name="t", Attributes={"KmsMasterKeyId": KEY})),

@@ -1,6 +1,7 @@
 """Settings that only tune cost or timing are validated, stored and read back, and requests that AWS accepts are accepted."""
 
 import json
+from datetime import UTC, datetime
 from typing import Any
 
 import boto3
@@ -105,8 +106,43 @@ MIXED = {"LaunchTemplateSpecification": {"LaunchTemplateName": "tide"}}
 NEEDS = [{"InstanceRequirements": {"VCpuCount": {"Min": 0}, "MemoryMiB": {"Min": 1}, "InstanceGenerations": ["current"]}}]
 asg.create_auto_scaling_group(AutoScalingGroupName="any", MinSize=0, MaxSize=1, MixedInstancesPolicy={"LaunchTemplate": MIXED | {"Overrides": NEEDS}})
 assert describe("any")["MixedInstancesPolicy"]["LaunchTemplate"]["Overrides"] == NEEDS
+HUGE = {"InstanceRequirements": {"VCpuCount": {"Min": 999}, "MemoryMiB": {"Min": 1}}}
+for text, overrides in [("No shape", [HUGE]), ("cannot mix", [*NEEDS, {"InstanceType": "small"}])]:
+    invalid(text, asg.update_auto_scaling_group, AutoScalingGroupName="any", MixedInstancesPolicy={"LaunchTemplate": MIXED | {"Overrides": overrides}})
 
 # botocore accepts any name for the elements of a list, but the SDK for Go drops those with another than the model's.
 ec2.meta.events.register("after-call", lambda http_response, **_: bodies.append(http_response.text))
 ec2.describe_launch_template_versions(LaunchTemplateId=template("guarded", NetworkInterfaces=[{"Groups": ["sg-1"]}]))
 assert "<groupSet><groupId>sg-1</groupId></groupSet>" in bodies[-1], bodies[-1]
+
+s3, DATE, TAG = client("s3"), datetime(2100, 1, 1, tzinfo=UTC), {"Key": "z", "Value": "1"}
+s3.create_bucket(Bucket="logs")
+COLD = {"Status": "Enabled", "Filter": {"Prefix": ""}, "Transitions": [{"Days": 0, "StorageClass": "GLACIER"}]}
+RULES = [
+    COLD | {"NoncurrentVersionTransitions": [{"NoncurrentDays": 30, "StorageClass": "STANDARD_IA", "NewerNoncurrentVersions": 2}]},
+    COLD | {"Filter": {"Tag": TAG}, "Transitions": [{"Date": DATE, "StorageClass": "GLACIER"}], "Expiration": {"Date": DATE}},
+    COLD | {"Filter": {"ObjectSizeLessThan": 9}},
+    COLD | {"Filter": {"And": {"Prefix": "a/", "Tags": [TAG, TAG | {"Key": "a"}], "ObjectSizeGreaterThan": 1}}},
+]
+s3.put_bucket_lifecycle_configuration(Bucket="logs", LifecycleConfiguration={"Rules": RULES}, TransitionDefaultMinimumObjectSize="varies_by_storage_class")
+for code, text, wrong in [
+    ("InvalidArgument", "StorageClass", {"Transitions": [{"Days": 1, "StorageClass": "TAPE"}]}),
+    ("InvalidArgument", "midnight", {"Expiration": {"Date": DATE.replace(hour=1)}}),
+    ("InvalidArgument", "ObjectSize", {"Filter": {"ObjectSizeLessThan": -1}}),
+    ("InvalidArgument", "with tags", {"Filter": {"Tag": TAG}, "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1}}),
+    ("MalformedXML", "one condition", {"Filter": {"Tag": TAG, "Prefix": "a/"}}),
+]:
+    fails(code, text, s3.put_bucket_lifecycle_configuration, Bucket="logs", LifecycleConfiguration={"Rules": [COLD | wrong]})
+stored = s3.get_bucket_lifecycle_configuration(Bucket="logs")
+assert (stored["Rules"], stored["TransitionDefaultMinimumObjectSize"]) == (RULES, "varies_by_storage_class"), stored
+
+rule = {"Status": "Enabled", "TagFilters": [TAG], "ObjectSizeGreaterThan": "1", "ExpirationDate": "2100-01-01T00:00:00Z"}
+resources = {
+    "Bucket": {"Type": "AWS::S3::Bucket", "Properties": {"BucketName": "tagged", "LifecycleConfiguration": {"Rules": [rule]}}},
+    "Certificate": {"Type": "AWS::CertificateManager::Certificate", "Properties": {"DomainName": "a.test", "ValidationMethod": "EMAIL"}},
+}
+stacks.create_stack(StackName="mail", TemplateBody=json.dumps({"Resources": resources}))
+until("the stack is created", lambda: stacks.describe_stacks(StackName="mail")["Stacks"][0]["StackStatus"] == "CREATE_COMPLETE")
+assert "No approval email" in str(stacks.describe_stack_events(StackName="mail"))
+[rule] = s3.get_bucket_lifecycle_configuration(Bucket="tagged")["Rules"]
+assert rule == {"Status": "Enabled", "Filter": {"And": {"Tags": [TAG], "ObjectSizeGreaterThan": 1}}, "Expiration": {"Date": DATE}}, rule

@@ -3,6 +3,7 @@ terraform {
   backend "s3" {
     bucket         = "state"
     key            = "shop.tfstate"
+    profile        = "production"
     dynamodb_table = "locks"
   }
 }
@@ -167,3 +168,33 @@ resource "aws_eip" "nat" {}
 resource "aws_s3_bucket" "files" {}
 resource "aws_secretsmanager_secret" "password" {}
 resource "aws_sns_topic" "alerts" {}
+
+resource "aws_s3_bucket_lifecycle_configuration" "logs" {
+  bucket = aws_s3_bucket.files.id
+  rule {
+    id     = "all"
+    status = "Enabled"
+    filter {}
+    transition {
+      days          = 30
+      storage_class = "STANDARD_IA"
+    }
+    noncurrent_version_transition {
+      noncurrent_days = 30
+      storage_class   = "GLACIER"
+    }
+  }
+  rule {
+    id     = "tagged"
+    status = "Enabled"
+    filter {
+      and {
+        prefix = "log/"
+        tags   = { rule = "log", clean = "true" }
+      }
+    }
+    expiration {
+      date = "2100-01-01T00:00:00Z"
+    }
+  }
+}

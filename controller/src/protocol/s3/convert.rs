@@ -50,6 +50,12 @@ pub(super) fn time(time: Option<Timestamp>) -> Option<dto::Timestamp> {
     Some((SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(time?.seconds).ok()?)).into())
 }
 
+pub(super) fn timestamp(time: &dto::Timestamp) -> Option<Timestamp> {
+    let mut text = Vec::new();
+    time.format(dto::TimestampFormat::DateTime, &mut text).ok()?;
+    String::from_utf8(text).ok()?.parse().ok()
+}
+
 pub(super) fn etag(etag: String) -> Option<dto::ETag> {
     Some(dto::ETag::Strong(etag))
 }
@@ -116,10 +122,7 @@ impl RequestContext {
         let etag =
             |name: &str| header(name).map(|etag| etag.trim_start_matches("W/").trim_matches('"').to_owned());
         let time = |name: &str| -> Option<Timestamp> {
-            let (time, mut text) =
-                (dto::Timestamp::parse(dto::TimestampFormat::HttpDate, header(name)?), Vec::new());
-            time.ok()?.format(dto::TimestampFormat::DateTime, &mut text).ok()?;
-            String::from_utf8(text).ok()?.parse().ok()
+            timestamp(&dto::Timestamp::parse(dto::TimestampFormat::HttpDate, header(name)?).ok()?)
         };
         let conditions = pb::Conditions {
             if_match: etag("if-match"),

@@ -2,7 +2,7 @@
 
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 
-use super::{Service, bucket, list, object, setting, upload};
+use super::{Service, bucket, lifecycle, list, object, setting, upload};
 
 macro_rules! operations {
     ($($module:ident::$method:ident($input:ident) -> $output:ident,)+) => {
@@ -43,9 +43,9 @@ operations! {
     setting::get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput,
     setting::put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput,
     setting::delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput,
-    setting::get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput)
+    lifecycle::get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput)
         -> GetBucketLifecycleConfigurationOutput,
-    setting::put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput)
+    lifecycle::put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput)
         -> PutBucketLifecycleConfigurationOutput,
     setting::delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput,
     setting::get_bucket_ownership_controls(GetBucketOwnershipControlsInput)

@@ -5,10 +5,6 @@ use s3s::{S3Result, dto};
 
 use super::{RequestContext, convert, error};
 
-/// The minimum object size for lifecycle transitions. Terraform waits until it can read this value back. The value has
-/// no effect, because Berth has no transitions.
-const MINIMUM_OBJECT_SIZE: &str = "all_storage_classes_128K";
-
 /// Defines the S3 operations that delete a bucket setting.
 macro_rules! deletions {
     ($($function:ident($input:ident) -> $output:ident = $method:literal;)+) => {
@@ -60,36 +56,6 @@ pub(super) async fn put_bucket_encryption(
     let bucket_key_enabled = rules.iter().any(|rule| rule.bucket_key_enabled == Some(true));
     let settings = pb::BucketSettings { bucket_key_enabled, ..Default::default() };
     request_context.configure("PutBucketEncryption", input.bucket, settings).await
-}
-
-pub(super) async fn get_bucket_lifecycle_configuration(
-    request_context: &RequestContext,
-    input: dto::GetBucketLifecycleConfigurationInput,
-) -> S3Result<dto::GetBucketLifecycleConfigurationOutput> {
-    let rules = request_context.setting(input.bucket, "lifecycle").await?.lifecycle_rules;
-    if rules.is_empty() {
-        return Err(error::new("NoSuchLifecycleConfiguration", "The lifecycle configuration does not exist"));
-    }
-    Ok(dto::GetBucketLifecycleConfigurationOutput {
-        rules: Some(rules.into_iter().map(rule_element).collect()),
-        transition_default_minimum_object_size: Some(MINIMUM_OBJECT_SIZE.to_owned().into()),
-    })
-}
-
-pub(super) async fn put_bucket_lifecycle_configuration(
-    request_context: &RequestContext,
-    input: dto::PutBucketLifecycleConfigurationInput,
-) -> S3Result<dto::PutBucketLifecycleConfigurationOutput> {
-    let size = input.transition_default_minimum_object_size;
-    if size.is_some_and(|size| size.as_str() != MINIMUM_OBJECT_SIZE) {
-        return Err(error::not_implemented("Lifecycle transitions are not supported."));
-    }
-    let rules = input.lifecycle_configuration.unwrap_or_default().rules.into_iter().map(rule);
-    let settings =
-        pb::BucketSettings { lifecycle_rules: rules.collect::<S3Result<_>>()?, ..Default::default() };
-    request_context.configure::<()>("PutBucketLifecycle", input.bucket, settings).await?;
-    let transition_default_minimum_object_size = Some(MINIMUM_OBJECT_SIZE.to_owned().into());
-    Ok(dto::PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size })
 }
 
 pub(super) async fn get_bucket_ownership_controls(
@@ -226,68 +192,6 @@ pub(super) async fn put_bucket_versioning(
     let versioning = given.status.map(|status| status.as_str().to_owned()).unwrap_or_default();
     let settings = pb::BucketSettings { versioning, ..Default::default() };
     request_context.configure("PutBucketVersioning", input.bucket, settings).await
-}
-
-fn rule(given: dto::LifecycleRule) -> S3Result<pb::LifecycleRule> {
-    let (filter, expiration) = (given.filter.unwrap_or_default(), given.expiration.unwrap_or_default());
-    let has_transitions = given.transitions.is_some_and(|all| !all.is_empty())
-        || given.noncurrent_version_transitions.is_some_and(|all| !all.is_empty());
-    let has_size = filter.object_size_greater_than.is_some() || filter.object_size_less_than.is_some();
-    if has_transitions
-        || has_size
-        || filter.and.is_some()
-        || filter.tag.is_some()
-        || expiration.date.is_some()
-    {
-        return Err(error::not_implemented(
-            "A lifecycle rule can only select by prefix and expire after a number of days.",
-        ));
-    }
-    let enabled = given.status.as_str() == dto::ExpirationStatus::ENABLED;
-    if !enabled && given.status.as_str() != dto::ExpirationStatus::DISABLED {
-        return Err(error::new(
-            "MalformedXML",
-            "The status of a lifecycle rule must be Enabled or Disabled.",
-        ));
-    }
-    if given.prefix.is_some() && filter.prefix.is_some() {
-        return Err(error::new("MalformedXML", "A lifecycle rule cannot have both a prefix and a filter."));
-    }
-    let noncurrent = given.noncurrent_version_expiration.unwrap_or_default();
-    Ok(pb::LifecycleRule {
-        id: given.id.unwrap_or_default(),
-        enabled,
-        is_legacy_prefix: given.prefix.is_some(),
-        prefix: given.prefix.or(filter.prefix).unwrap_or_default(),
-        expiration_days: expiration.days,
-        abort_incomplete_upload_days: given
-            .abort_incomplete_multipart_upload
-            .and_then(|it| it.days_after_initiation),
-        noncurrent_days: noncurrent.noncurrent_days,
-        newer_noncurrent_versions: noncurrent.newer_noncurrent_versions,
-        expired_object_delete_marker: expiration.expired_object_delete_marker,
-    })
-}
-
-fn rule_element(rule: pb::LifecycleRule) -> dto::LifecycleRule {
-    let pb::LifecycleRule { expiration_days: days, expired_object_delete_marker, .. } = rule;
-    let pb::LifecycleRule { noncurrent_days, newer_noncurrent_versions, .. } = rule;
-    let expiration = dto::LifecycleExpiration { date: None, days, expired_object_delete_marker };
-    let noncurrent = dto::NoncurrentVersionExpiration { newer_noncurrent_versions, noncurrent_days };
-    let abort = |days| dto::AbortIncompleteMultipartUpload { days_after_initiation: Some(days) };
-    let filter = dto::LifecycleRuleFilter { prefix: Some(rule.prefix.clone()), ..Default::default() };
-    let status = if rule.enabled { dto::ExpirationStatus::ENABLED } else { dto::ExpirationStatus::DISABLED };
-    dto::LifecycleRule {
-        id: Some(rule.id).filter(|id| !id.is_empty()),
-        status: dto::ExpirationStatus::from_static(status),
-        prefix: rule.is_legacy_prefix.then_some(rule.prefix),
-        filter: (!rule.is_legacy_prefix).then_some(filter),
-        expiration: (days.is_some() || expired_object_delete_marker.is_some()).then_some(expiration),
-        noncurrent_version_expiration: noncurrent_days.or(newer_noncurrent_versions).map(|_| noncurrent),
-        abort_incomplete_multipart_upload: rule.abort_incomplete_upload_days.map(abort),
-        noncurrent_version_transitions: None,
-        transitions: None,
-    }
 }
 
 // === impl RequestContext ===

@@ -66,7 +66,8 @@ pub fn update(
         check_shrinks(old, group.desired, view, admission.now)?;
     }
     let is_launch_same = (&old.template, &old.instance_types, &old.zones)
-        == (&group.template, &group.instance_types, &group.zones);
+        == (&group.template, &group.instance_types, &group.zones)
+        && view::launch::override_requirements(old) == view::launch::override_requirements(&group);
     let command = if is_launch_same { put(group) } else { admit(group, view, drivers)? };
     Ok((old.name.clone(), command))
 }

@@ -178,6 +178,7 @@ pub fn lifecycle(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
         if days.into_iter().flatten().any(|days| days < 1) {
             return Err(ApiError::invalid("The days of a lifecycle rule must be a positive integer."));
         }
+        super::lifecycle::check(rule)?;
     }
     Ok(Setting::Lifecycle(rules.iter().cloned().map(Wire::new).collect()))
 }

@@ -171,6 +171,57 @@ fn uploads_and_selected_objects_expire() {
 }
 
 #[test]
+fn only_objects_that_meet_the_whole_filter_expire_and_transitions_delete_nothing() {
+    let mut world = world();
+    for (key, size, value) in
+        [("due", 5, "yes"), ("large", 9, "yes"), ("other", 5, "no"), ("small", 2, "yes")]
+    {
+        let attributes = Some(pb::Attributes {
+            tags: [("old".to_owned(), value.to_owned())].into(),
+            ..Default::default()
+        });
+        let request = pb::PutObjectRequest {
+            bucket_name: BUCKET.into(),
+            key: key.into(),
+            attributes,
+            ..Default::default()
+        };
+        world.apply(object::put(&request, (stored(1, size), Vec::new()), &world.state, NOW).unwrap().1);
+    }
+    let tags = vec![pb::LifecycleTag { key: "old".into(), value: "yes".into() }];
+    let filter = Some(pb::LifecycleFilter {
+        tags,
+        size_greater_than: Some(2),
+        size_less_than: Some(9),
+        ..Default::default()
+    });
+    let date = Timestamp::from_unix_ms(20_000 * 86_400_000);
+    let transitions = vec![pb::LifecycleTransition {
+        storage_class: "GLACIER".into(),
+        days: Some(1),
+        ..Default::default()
+    }];
+    let lifecycle_rules = vec![
+        pb::LifecycleRule {
+            enabled: true,
+            filter,
+            expiration_date: Some(date.to_message()),
+            ..Default::default()
+        },
+        pb::LifecycleRule { enabled: true, transitions, ..Default::default() },
+    ];
+    let rules = bucket::lifecycle(&pb::BucketSettings { lifecycle_rules, ..Default::default() });
+    let command = bucket::configure(BUCKET, rules.unwrap(), &world.state).unwrap().1;
+    assert_eq!(command.level(), 23, "an older controller would drop the filter");
+    world.apply(command);
+    assert!(plan::plan(&world.state, date.minus(DAY)).has_no_commands());
+    for command in plan::plan(&world.state, date).commands {
+        world.apply(command);
+    }
+    assert_eq!(keys(&world), ["large", "other", "small"]);
+}
+
+#[test]
 fn a_rotation_reseals_the_keys_of_objects_and_uploads() {
     let mut world = world();
     write(&mut world, "a", 1);

@@ -1,4 +1,4 @@
-# Settings of a group that only tune cost or timing must read back unchanged.
+# Settings that only tune cost or timing must read back unchanged.
 provider "aws" {}
 
 resource "aws_launch_template" "hosts" {
@@ -29,6 +29,29 @@ resource "aws_autoscaling_policy" "ahead" {
       target_value = 50
       predefined_metric_pair_specification {
         predefined_metric_type = "ASGCPUUtilization"
+      }
+    }
+  }
+}
+
+resource "aws_autoscaling_group" "any" {
+  availability_zones = ["us-east-1a"]
+  min_size           = 0
+  max_size           = 2
+  mixed_instances_policy {
+    launch_template {
+      launch_template_specification {
+        launch_template_id = aws_launch_template.hosts.id
+      }
+      override {
+        instance_requirements {
+          vcpu_count {
+            min = 1
+          }
+          memory_mib {
+            min = 128
+          }
+        }
       }
     }
   }
