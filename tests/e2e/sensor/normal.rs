@@ -19,7 +19,7 @@ const IMAGES: [&str; 4] = [POSTGRES, REDIS, NGINX, SHOP];
 const ADDITIONS: &str = r#"
 services:
   db:
-    x-berth: {backup: {command: "pg_dumpall -U shop"}}
+    x-berth: {backup: {command: "pg_dump -U shop"}}
   web:
     x-berth: {release: "python3 -c pass"}
   site:
