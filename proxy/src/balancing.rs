@@ -1,6 +1,6 @@
 //! The routing table, its target groups, and the choice of a target.
 
-mod candidates;
+pub(crate) mod candidates;
 pub(crate) mod counters;
 pub(crate) mod group;
 pub(crate) mod outlier;

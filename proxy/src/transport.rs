@@ -7,4 +7,5 @@ pub(crate) mod proxy_protocol;
 pub(crate) mod socket;
 pub mod socket_store;
 pub(crate) mod splice;
+pub(crate) mod target;
 pub(crate) mod timeout;

@@ -131,10 +131,11 @@ fn group_name(arn: &str) -> &str {
 fn condition(condition: &RuleCondition) -> String {
     let or = |values: &[String]| values.join(" or ");
     let patterns = condition.host_header_config.as_ref().or(condition.path_pattern_config.as_ref());
-    let values = condition.http_request_method_config.as_ref().or(condition.source_ip_config.as_ref());
     let text = if let Some(config) = patterns {
         or(&[config.values.clone(), config.regex_values.clone()].concat())
-    } else if let Some(config) = values {
+    } else if let Some(config) = &condition.source_ip_config {
+        config.ip_address_type.clone().unwrap_or_else(|| or(&config.values))
+    } else if let Some(config) = &condition.http_request_method_config {
         or(&config.values)
     } else if let Some(config) = &condition.http_header_config {
         let values = or(&[config.values.clone(), config.regex_values.clone()].concat());

@@ -17,11 +17,12 @@ use Versions::{Both, Tls12, Tls13};
 
 /// The known TLS policies and the versions that each allows. Source: ELB user guide, "Security policies for your
 /// Application Load Balancer".
-const POLICIES: [(&str, Versions); 24] = [
+const POLICIES: [(&str, Versions); 25] = [
     ("ELBSecurityPolicy-TLS13-1-2-Res-PQ-2025-09", Both),
     ("ELBSecurityPolicy-TLS13-1-2-PQ-2025-09", Both),
     ("ELBSecurityPolicy-TLS13-1-2-Ext1-PQ-2025-09", Both),
     ("ELBSecurityPolicy-TLS13-1-2-Ext2-PQ-2025-09", Both),
+    ("ELBSecurityPolicy-TLS13-1-0-PQ-2025-09", Both),
     ("ELBSecurityPolicy-TLS13-1-3-PQ-2025-09", Tls13),
     ("ELBSecurityPolicy-TLS13-1-2-2021-06", Both),
     ("ELBSecurityPolicy-TLS13-1-2-Res-2021-06", Both),

@@ -110,6 +110,11 @@ impl Candidates {
     }
 }
 
+/// Hashes a client's address for the choice of a target group, independently of the choice of a target in it.
+pub(crate) fn group_hash(client: IpAddr) -> u64 {
+    mix(mix(number(client)))
+}
+
 fn number(address: IpAddr) -> u64 {
     match address {
         IpAddr::V4(address) => address.to_bits().into(),

@@ -102,7 +102,7 @@ pub(crate) struct Listener {
 const SHARED_ADDRESS_SPACE: CidrBlock = CidrBlock::new(Ipv4Addr::new(100, 64, 0, 0), 10);
 
 /// Returns the wildcard socket address with the family and port of `at`.
-pub(crate) fn wildcard_address(at: SocketAddr) -> SocketAddr {
+fn wildcard_address(at: SocketAddr) -> SocketAddr {
     match at {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, at.port()).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, at.port()).into(),

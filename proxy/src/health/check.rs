@@ -13,7 +13,6 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::balancing::target::Target;
@@ -23,6 +22,7 @@ use crate::millis;
 use crate::tls::upstream;
 use crate::transport::protocol::is_http2;
 use crate::transport::proxy_protocol;
+use crate::transport::target::connect_tcp;
 
 /// The User-Agent header that lets targets distinguish health checks from client requests. Source: ELB user guide,
 /// "Health checks for your target groups".
@@ -113,8 +113,8 @@ async fn check_once(target: &Target, connect_timeout: Option<Duration>) -> Resul
         address.set_port(port);
     }
     let connected = match connect_timeout {
-        Some(limit) => timeout(limit, TcpStream::connect(address)).await.map_err(failed)?,
-        None => TcpStream::connect(address).await,
+        Some(limit) => timeout(limit, connect_tcp(address)).await.map_err(failed)?,
+        None => connect_tcp(address).await,
     };
     let mut stream = connected.map_err(failed)?;
     if target.expects_proxy_header.load(Ordering::Relaxed) {

@@ -4,8 +4,11 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::task::{Context, Poll, Waker, ready};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::task::{Context, Poll, ready};
 
+use futures::task::AtomicWaker;
 use http::header::{CONTENT_LENGTH, SERVER};
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
@@ -17,30 +20,39 @@ use crate::transport::socket::Stream;
 
 /// The interim responses on their way to one client connection.
 #[derive(Debug, Default)]
-pub(crate) struct Interim(Mutex<Queue>);
+pub(crate) struct Interim {
+    /// Whether a request is waiting for its final response.
+    is_open: AtomicBool,
+    /// Whether a target has ever sent an interim response. Until then, nothing takes the lock.
+    is_used: AtomicBool,
+    queue: Mutex<Queue>,
+    writer: AtomicWaker,
+}
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// Whether a request is waiting for its final response.
-    is_open: bool,
     waiting: Vec<u8>,
     /// The rest of what is being written and flushed. Nothing else may be written before it.
     started: Option<Vec<u8>>,
-    writer: Option<Waker>,
 }
 
 // === impl Interim ===
 
 impl Interim {
     pub(crate) fn open(&self) {
-        self.0.lock().is_open = true;
+        self.is_open.store(true, SeqCst);
     }
 
     /// Queues a target's interim response.
     pub(crate) fn push(&self, status: StatusCode, headers: &HeaderMap) {
-        let mut queue = self.0.lock();
+        let mut queue = self.queue.lock();
+        // Set before `is_open` is read, so that whoever closes the queue meanwhile waits for the lock.
+        self.is_used.store(true, SeqCst);
         // The proxy responds to `Expect` itself.
-        if !queue.is_open || status == StatusCode::CONTINUE || queue.waiting.len() >= INTERIM_BYTES {
+        if !self.is_open.load(SeqCst)
+            || status == StatusCode::CONTINUE
+            || queue.waiting.len() >= INTERIM_BYTES
+        {
             return;
         }
         let mut headers = headers.clone();
@@ -51,20 +63,19 @@ impl Interim {
             queue.waiting.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
         }
         queue.waiting.extend(b"\r\n");
-        if let Some(writer) = queue.writer.take() {
-            writer.wake();
-        }
+        self.writer.wake();
     }
 
     /// Sends all queued responses. The stream must be between two messages.
     pub(crate) fn poll_send(&self, stream: &mut Stream, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut queue = self.0.lock();
+        self.writer.register(context.waker());
+        if !self.is_used.load(SeqCst) {
+            return Poll::Ready(Ok(()));
+        }
+        let mut queue = self.queue.lock();
         loop {
             ready!(queue.poll_finish(stream, context))?;
             if queue.waiting.is_empty() {
-                if !queue.writer.as_ref().is_some_and(|known| known.will_wake(context.waker())) {
-                    queue.writer = Some(context.waker().clone());
-                }
                 return Poll::Ready(Ok(()));
             }
             queue.started = Some(std::mem::take(&mut queue.waiting));
@@ -73,23 +84,29 @@ impl Interim {
 
     /// Completes the responses that have been partly written.
     pub(crate) fn poll_finish(&self, stream: &mut Stream, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.lock().poll_finish(stream, context)
+        if !self.is_used.load(SeqCst) {
+            return Poll::Ready(Ok(()));
+        }
+        self.queue.lock().poll_finish(stream, context)
     }
 
     /// Sends what is left before the final response.
     pub(crate) async fn close(&self, stream: &mut Stream) -> io::Result<()> {
-        self.0.lock().is_open = false;
+        self.is_open.store(false, SeqCst);
+        if !self.is_used.load(SeqCst) {
+            return Ok(());
+        }
         poll_fn(|context| self.poll_send(stream, context)).await
     }
 
     /// Like [`Self::close`], while hyper owns the stream. hyper flushes it whenever it waits. If it is still writing
     /// an earlier response, the queued responses are dropped.
     pub(crate) async fn close_under_hyper(&self) {
-        self.0.lock().is_open = false;
-        let is_empty = self.0.lock().waiting.is_empty();
+        self.is_open.store(false, SeqCst);
+        let is_empty = !self.is_used.load(SeqCst) || self.queue.lock().waiting.is_empty();
         if !is_empty {
             tokio::task::yield_now().await;
-            self.0.lock().waiting = Vec::new();
+            self.queue.lock().waiting = Vec::new();
         }
     }
 }

@@ -19,7 +19,6 @@ use hyper::client::conn::{http1, http2};
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::http::interim::Interim;
@@ -29,6 +28,7 @@ use crate::limits;
 use crate::tls::upstream::{self, TargetTransport};
 use crate::transport::protocol::is_http2;
 use crate::transport::socket::{Socket, Stream};
+use crate::transport::target::connect_tcp;
 use crate::transport::timeout::{IdleTimeout, TrackedBody};
 
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Connection {
             let stream = tunnel.connect(*host, address, patience).await?;
             return Self::begin(Box::new(stream), address, (protocol, sender), connections).await;
         }
-        let stream = timeout(patience, TcpStream::connect(address)).await??;
+        let stream = timeout(patience, connect_tcp(address)).await??;
         stream.set_nodelay(true)?;
         let multiplexed = is_http2(protocol).then_some(limits::HTTP2_UNREACHABLE_TIMEOUT);
         let stream =

@@ -377,18 +377,22 @@ impl Forward {
     /// Returns the target group that the client's stickiness cookie names, or else a random group according to the
     /// weights.
     pub(crate) fn group(&self, headers: &HeaderMap, entropy: &Entropy) -> Option<&Arc<Group>> {
-        let shares = || self.shares.iter().filter(|(_, weight)| *weight > 0);
         if self.sticky_s > 0 {
             let had = |group: &Group| {
                 cookie::request_values(headers, cookie::GROUP).any(|said| said == group.cookie.as_bytes())
             };
-            if let Some((group, _)) = shares().find(|(group, _)| had(group)) {
+            if let Some((group, _)) = self.shares.iter().find(|(group, weight)| *weight > 0 && had(group)) {
                 return Some(group);
             }
         }
-        let total: u64 = shares().map(|(_, weight)| weight).sum();
-        let mut drawn = if total > 1 { entropy.below(total) } else { 0 };
-        let chosen = shares().find(|(_, weight)| {
+        self.weighted(|total| entropy.below(total))
+    }
+
+    /// Chooses a target group. `draw` returns a number below the sum of the weights.
+    pub(crate) fn weighted(&self, draw: impl FnOnce(u64) -> u64) -> Option<&Arc<Group>> {
+        let total: u64 = self.shares.iter().map(|(_, weight)| weight).sum();
+        let mut drawn = if total > 1 { draw(total) } else { 0 };
+        let chosen = self.shares.iter().find(|(_, weight)| {
             let is_it = drawn < *weight;
             drawn = drawn.saturating_sub(*weight);
             is_it

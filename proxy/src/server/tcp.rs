@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use berth_process::entropy::Entropy;
 use berth_proto::traffic::v1::Protocol;
-use http::HeaderMap;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf, copy_bidirectional};
 use tokio::net::TcpStream;
@@ -21,6 +20,7 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
 
+use crate::balancing::candidates::group_hash;
 use crate::balancing::group::Group;
 use crate::balancing::routes::Listener;
 use crate::balancing::rule::Action;
@@ -34,6 +34,7 @@ use crate::transport::keepalive::{Activity, IdleTimer};
 use crate::transport::proxy_protocol::proxy_header;
 use crate::transport::socket::{HasSocket, Socket};
 use crate::transport::splice::Direction;
+use crate::transport::target::connect_tcp;
 use crate::transport::timeout::IdleTimeout;
 
 /// A connection to a target, in the clear or over TLS.
@@ -123,7 +124,10 @@ async fn connect(
     let (mut tried, mut deadline) = (Vec::new(), None);
     for _ in 0..limits::ATTEMPTS {
         let routes = traffic.routes();
-        let Some(group) = routes.find(at).and_then(|it| choose_group(it, traffic.entropy())) else { break };
+        let Some(group) = routes.find(at).and_then(|it| choose_group(it, traffic.entropy(), peer.ip()))
+        else {
+            break;
+        };
         if group.must_hold() {
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + limits::TCP_HOLD_TIMEOUT);
             Box::pin(traffic.hold(group, deadline))
@@ -151,7 +155,7 @@ async fn connect(
                 .await
                 .map(|stream| TargetStream::Tls(Box::new(stream))),
             TargetTransport::Plain | TargetTransport::Tls => {
-                let connected = timeout(patience, TcpStream::connect(target.address)).await;
+                let connected = timeout(patience, connect_tcp(target.address)).await;
                 let unreachable = target.passive_health.as_ref().map(|_| limits::UNREACHABLE_TIMEOUT);
                 let connected = connected.map_err(io::Error::from).flatten();
                 connected.and_then(|stream| Socket::new(stream, unreachable)).map(TargetStream::Plain)
@@ -193,13 +197,16 @@ pub(crate) fn choose(
     client: IpAddr,
     tried: &[SocketAddr],
 ) -> Option<(Arc<Target>, bool)> {
-    let group = choose_group(listener, entropy)?;
+    let group = choose_group(listener, entropy, client)?;
     Some((choose_target(group, entropy, client, tried)?, group.sends_proxy_header))
 }
 
-fn choose_group<'a>(listener: &'a Listener, entropy: &Entropy) -> Option<&'a Arc<Group>> {
+fn choose_group<'a>(listener: &'a Listener, entropy: &Entropy, client: IpAddr) -> Option<&'a Arc<Group>> {
     let Action::Forward(forward) = &listener.default()?.action else { return None };
-    forward.group(&HeaderMap::new(), entropy)
+    // Connections have no cookies, so the client's address decides.
+    forward.weighted(
+        |total| if forward.sticky_s > 0 { group_hash(client) % total } else { entropy.below(total) },
+    )
 }
 
 fn choose_target(

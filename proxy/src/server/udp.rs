@@ -23,13 +23,13 @@ use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 use tracing::{debug, info};
 
-use crate::balancing::routes::wildcard_address;
 use crate::balancing::target::InFlight;
 use crate::limits;
 use crate::server::listener::retry_bind;
 use crate::server::tcp;
 use crate::traffic::Traffic;
 use crate::traffic::flows::{Endpoints, Flow};
+use crate::transport::target::connect_udp;
 use crate::transport::timeout::IdleTimeout;
 
 /// The size of a receive buffer, which is larger than any UDP packet.
@@ -119,8 +119,7 @@ async fn open(
     in_flight: InFlight,
     (outside, scope): (&Arc<UdpSocket>, &Shutdown),
 ) -> io::Result<Arc<Flow>> {
-    let socket = UdpSocket::bind((wildcard_address(in_flight.target().address).ip(), 0)).await?;
-    socket.connect(in_flight.target().address).await?;
+    let socket = connect_udp(in_flight.target().address).await?;
     let flow =
         Arc::new(Flow { endpoints, in_flight, socket, timeout: IdleTimeout::new(limits::UDP_FLOW_IDLE) });
     let (end, ended) = oneshot::channel();

@@ -7,6 +7,7 @@ from berth import client, definition, refused
 elb, ecs, logs, discovery = map(client, ["elbv2", "ecs", "logs", "servicediscovery"])
 
 elb.create_target_group(Name="internal-api", Protocol="TCP", Port=80, HealthCheckProtocol="HTTP", Matcher={"HttpCode": "200-599"})
+elb.create_target_group(Name="quick", Protocol="TCP", Port=80, HealthCheckProtocol="HTTP", HealthCheckIntervalSeconds=6)
 refused("ValidationError", elb.create_target_group, Name="api", Protocol="HTTP", Port=80, Matcher={"HttpCode": "200-599"})
 refused("ValidationError", elb.create_load_balancer, Name="internal-api")
 

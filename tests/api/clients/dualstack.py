@@ -58,8 +58,8 @@ def serves(port: int, *expected: str) -> None:
     until(f"{port} serves only {expected}", lambda: tuple(it for it in (V4, V6) if ask(it, port).endswith(b"END")) == expected)
 
 
-def target_group(protocol: str) -> str:
-    made = elb.create_target_group(Name=protocol, Protocol=protocol, Port=TARGET, TargetType="ip", IpAddressType="ipv6")
+def target_group(protocol: str, name: str = "") -> str:
+    made = elb.create_target_group(Name=name or protocol, Protocol=protocol, Port=TARGET, TargetType="ip", IpAddressType="ipv6")
     arn = made["TargetGroups"][0]["TargetGroupArn"]
     elb.register_targets(TargetGroupArn=arn, Targets=[{"Id": "0:0::1"}])
     return arn
@@ -69,6 +69,10 @@ def listen(balancer: str, protocol: str, port: int, group: str, **more: Any) -> 
     actions = [{"Type": "forward", "TargetGroupArn": group}]
     made = elb.create_listener(LoadBalancerArn=balancer, Protocol=protocol, Port=port, DefaultActions=actions, **more)
     return made["Listeners"][0]["ListenerArn"]
+
+
+def family_is(family: str) -> list[dict[str, Any]]:
+    return [{"Field": "source-ip", "SourceIpConfig": {"IpAddressType": family}}]
 
 
 def set_attributes(balancer: str, values: dict[str, str]) -> None:
@@ -128,7 +132,7 @@ assert (made["IpAddressType"], made["EnablePrefixForIpv6SourceNat"]) == ("dualst
 net = made["LoadBalancerArn"]
 elb.modify_target_group_attributes(TargetGroupArn=tcp, Attributes=[{"Key": "proxy_protocol_v2.enabled", "Value": "true"}])
 set_attributes(net, ACCESS)
-listen(net, "TCP", TCP, tcp)
+stream = listen(net, "TCP", TCP, tcp)
 listen(net, "TLS", TLS, tcp, Certificates=[{"CertificateArn": certificate}])
 listen(net, "UDP", UDP, udp)
 for port in (TCP, TLS, UDP):
@@ -140,7 +144,23 @@ is_logged(rf'\S+ ::1 \d+ {HTTP} - - - "-" - - - TID_')
 is_logged(rf'\S+ ::1 \d+ {HTTPS} TLSv1.\d \S+ [\d.]+ "-" - - Success TID_')
 is_logged(rf"tls 2.0 \S+ net/net/\w+ - \[::1\]:\d+ \[::1\]:{TLS} \d+ \d+ 18 92 - {certificate} - \S+ tlsv1\d - shop.test ")
 
-# A rule admits only its own family.
+# A network load balancer routes by the client's family. Only the group `tcp` sends a PROXY header.
+bare = target_group("TCP", "bare")
+by_family = {"ListenerArn": stream, "Priority": 5, "Actions": [{"Type": "forward", "TargetGroupArn": bare}]}
+refused("ValidationError", elb.create_rule, **by_family, Conditions=conditions[:1])
+refused("ValidationError", elb.create_rule, ListenerArn=listener, Priority=5, Actions=fixed, Conditions=family_is("ipv6"))
+[rule] = elb.create_rule(**by_family, Conditions=family_is("ipv6"))["Rules"]
+assert rule["Conditions"][0]["SourceIpConfig"]["IpAddressType"] == "ipv6", rule
+until("IPv6 has its own group", lambda: b"QUIT" in ask(V4, TCP) and b"\r\nGET" in ask(V6, TCP))
+elb.modify_rule(RuleArn=rule["RuleArn"], Conditions=family_is("ipv4"))
+until("IPv4 has its own group", lambda: b"QUIT" in ask(V6, TCP) and b"\r\nGET" in ask(V4, TCP))
+refused("IncompatibleProtocols", elb.modify_listener, ListenerArn=stream, Protocol="UDP", DefaultActions=[{"Type": "forward", "TargetGroupArn": udp}])
+for is_sticky, count in ((False, 2), (True, 1)):
+    weighted = {"TargetGroups": [{"TargetGroupArn": it} for it in (tcp, bare)], "TargetGroupStickinessConfig": {"Enabled": is_sticky}}
+    elb.modify_listener(ListenerArn=stream, DefaultActions=[{"Type": "forward", "ForwardConfig": weighted}])
+    until(f"a client reaches {count} groups", lambda count=count: len({b"QUIT" in ask(V6, TCP) for _ in range(20)}) == count)
+
+# A security group's rule admits only its own family.
 rows = [(["0.0.0.0/0"], [V4]), (["::/0"], [V6]), (["0.0.0.0/0", "fd00::/8"], [V4]), (["::1/128"], [V6]), ([], [])]
 for number, (blocks, admitted) in enumerate(rows):
     group = ec2.create_security_group(GroupName=f"g{number}", Description="test")["GroupId"]

@@ -134,7 +134,7 @@ fn forward(action: &pb::Action, protocol: &str, view: &State) -> Result<pb::Acti
         }
         tuples.push(pb::TargetGroupTuple { target_group_arn: Some(arn.to_owned()), weight: Some(weight) });
     }
-    let stickiness = stickiness(action)?;
+    let stickiness = stickiness(action, protocol)?;
     if tuples.len() > 1 && is_one_sticky && !NETWORK_PROTOCOLS.contains(&protocol) && stickiness.is_none() {
         let text = "You must enable target group stickiness on this rule, because a target group has stickiness \
              enabled: otherwise each request could go to a different group";
@@ -148,10 +148,17 @@ fn forward(action: &pb::Action, protocol: &str, view: &State) -> Result<pb::Acti
 
 /// Validates an action's target group stickiness. Returns `None` if it is disabled, in which case [`to_api`] adds a
 /// disabled configuration to responses.
-fn stickiness(action: &pb::Action) -> Result<Option<pb::TargetGroupStickinessConfig>, ApiError> {
+fn stickiness(
+    action: &pb::Action,
+    protocol: &str,
+) -> Result<Option<pb::TargetGroupStickinessConfig>, ApiError> {
     let config = action.forward_config.as_ref().and_then(|config| config.target_group_stickiness_config);
     let Some(config) = config.filter(|config| config.enabled()) else { return Ok(None) };
-    if config.duration_seconds.is_none_or(|seconds| !STICKY_S.contains(&seconds)) {
+    // Only Application Load Balancers have a duration. Source: ELB API, `TargetGroupStickinessConfig`.
+    if !config
+        .duration_seconds
+        .map_or_else(|| NETWORK_PROTOCOLS.contains(&protocol), |seconds| STICKY_S.contains(&seconds))
+    {
         let (from, to) = (STICKY_S.start(), STICKY_S.end());
         let text = format!("Target group stickiness needs DurationSeconds from {from} to {to}");
         return Err(ApiError::invalid(text));

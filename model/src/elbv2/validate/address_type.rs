@@ -38,6 +38,9 @@ pub(super) fn change(
     let mut next = LoadBalancer { spec, ..known.clone() };
     next.address_v6 = virtual_ip(&next, view, admission)?;
     check_groups(&next, view)?;
+    if next.listeners.iter().any(|listener| !listener.rules.is_empty()) {
+        check_allows_rules(&next)?;
+    }
     Ok(next)
 }
 
@@ -99,6 +102,16 @@ pub(super) fn check_groups(balancer: &LoadBalancer, view: &State) -> Result<(), 
         }
         None => Ok(()),
     }
+}
+
+/// Source: ELB API, `CreateRule`.
+pub(super) fn check_allows_rules(balancer: &LoadBalancer) -> Result<(), ApiError> {
+    if balancer.is_network() && !balancer.is_dualstack() {
+        return Err(refuse(
+            "A Network Load Balancer with listener rules needs the IP address type dualstack",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns whether an address can identify one host, without naming a network interface.

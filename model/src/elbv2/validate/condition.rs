@@ -7,6 +7,7 @@ use crate::core::cidr;
 use crate::core::error::ApiError;
 use crate::core::limits::REGEX_DEPTH;
 use crate::ec2::network::Block;
+use crate::elbv2::ipv6::{IPV4, IPV6};
 use crate::elbv2::limits::{EXPRESSION_BYTES, VALUES_PER_RULE, WILDCARDS_PER_RULE};
 
 /// The maximum length of a condition value. Source: ELB API, `RuleCondition`.
@@ -51,6 +52,22 @@ pub(crate) fn parse(given: &[pb::RuleCondition]) -> Result<Vec<pb::RuleCondition
         )));
     }
     Ok(parsed)
+}
+
+/// Like [`parse`], for a Network Load Balancer. Source: ELB API, `RuleCondition`.
+pub(super) fn parse_network(given: &[pb::RuleCondition]) -> Result<Vec<pb::RuleCondition>, ApiError> {
+    if let [one] = given
+        && one.field() == "source-ip"
+        && let Some(config) = &one.source_ip_config
+        && config.values.is_empty()
+        && [IPV4, IPV6].contains(&config.ip_address_type())
+    {
+        let (field, source_ip_config) = (one.field.clone(), Some(config.clone()));
+        return Ok(vec![pb::RuleCondition { field, source_ip_config, ..pb::RuleCondition::default() }]);
+    }
+    Err(ApiError::invalid(
+        "A rule of a Network Load Balancer must have one source-ip condition, with the IpAddressType ipv4 or ipv6",
+    ))
 }
 
 fn parse_condition(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, ConditionValues), ApiError> {
@@ -103,7 +120,12 @@ fn parse_condition(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Cond
             ConditionValues { values: config.values, expressions: Vec::new() }
         }
         "source-ip" => {
-            let config = given.source_ip_config.clone().unwrap_or_default();
+            let mut config = given.source_ip_config.clone().unwrap_or_default();
+            if config.ip_address_type.take().is_some_and(|kind| !kind.is_empty()) {
+                return Err(ApiError::invalid(
+                    "IpAddressType in a condition is only for Network Load Balancers",
+                ));
+            }
             if let Some(wrong) = config.values.iter().find(|block| !is_cidr(block)) {
                 let text = format!("Source IP '{wrong}' must be a CIDR block such as 10.0.0.0/8");
                 return Err(ApiError::invalid(text));

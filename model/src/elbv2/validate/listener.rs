@@ -160,6 +160,10 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Lis
         wanted.certificates.clone_from(&request.certificates);
     }
     let spec = Wire::new(spec(wanted, balancer, view)?);
+    // The target groups of the rules must suit a new protocol too.
+    for rule in known.rules.values().filter(|_| balancer.is_network()) {
+        super::action::parse(&rule.spec.actions, spec.protocol(), view)?;
+    }
     let next = changed(balancer, known.id, |listener| {
         if spec.certificates.is_empty() {
             listener.certificates.clear();
@@ -277,7 +281,8 @@ fn spec(given: pb::Listener, balancer: &LoadBalancer, view: &State) -> Result<pb
     check_certificate(arn, view)?;
     let policy = if policy.is_empty() { tls_policy::DEFAULT.to_owned() } else { policy };
     if !tls_policy::is_known(&policy) {
-        let text = format!("SSL policy '{policy}' not found");
+        let reason = if policy.contains("-FIPS-") { ": the proxies' TLS is not FIPS validated" } else { "" };
+        let text = format!("SSL policy '{policy}' not found{reason}");
         return Err(ApiError::new(Exception::SslPolicyNotFound, text));
     }
     let certificate = pb::Certificate { certificate_arn: Some(arn.to_owned()), is_default: None };

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use berth_proto::elb::v2 as pb;
 
 use super::listener::{changed, find as find_listener};
-use super::{action, condition, login, next_generation, paged, put, put_checked, tag, too_many};
+use super::{
+    action, address_type, condition, login, next_generation, paged, put, put_checked, tag, too_many,
+};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::limits::RULES_PER_BALANCER;
@@ -20,15 +22,12 @@ const PRIORITIES: std::ops::RangeInclusive<i32> = 1..=50_000;
 /// Validates CreateRule, and returns the new rule's ARN.
 pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Admission) -> Accepted<String> {
     let (balancer, listener) = find_listener(request.listener_arn(), view)?;
-    if balancer.is_network() {
-        let text = "Listeners of network load balancers can only have a default rule";
-        return Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
-    }
+    address_type::check_allows_rules(balancer)?;
     let priority = priority(request.priority)?;
     let spec = pb::Rule {
-        conditions: condition::parse(&request.conditions)?,
+        conditions: conditions(&request.conditions, balancer)?,
         actions: action::parse(&request.actions, listener.spec.protocol(), view)?,
-        transforms: condition::transforms(&request.transforms)?,
+        transforms: transforms(&request.transforms, balancer)?,
         ..pb::Rule::default()
     };
     if listener.rules.contains_key(&priority) {
@@ -80,7 +79,7 @@ pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String>
         find_non_default(arn, "modified: change the default actions of its listener", view)?;
     let (mut spec, mut secret) = (rule.spec.to_owned_message(), rule.sealed_secret.clone());
     if !request.conditions.is_empty() {
-        spec.conditions = condition::parse(&request.conditions)?;
+        spec.conditions = conditions(&request.conditions, balancer)?;
     }
     if !request.actions.is_empty() {
         spec.actions = action::parse(&request.actions, listener.spec.protocol(), view)?;
@@ -92,7 +91,7 @@ pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String>
         }
         spec.transforms = Vec::new();
     } else if !request.transforms.is_empty() {
-        spec.transforms = condition::transforms(&request.transforms)?;
+        spec.transforms = transforms(&request.transforms, balancer)?;
     }
     let next = changed(balancer, listener.id, |listener| {
         for known in listener.rules.values_mut().filter(|known| known.id == rule.id) {
@@ -101,6 +100,23 @@ pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String>
         }
     });
     Ok((arn.to_owned(), put_checked(next, view)?))
+}
+
+fn conditions(
+    given: &[pb::RuleCondition],
+    balancer: &LoadBalancer,
+) -> Result<Vec<pb::RuleCondition>, ApiError> {
+    if balancer.is_network() { condition::parse_network(given) } else { condition::parse(given) }
+}
+
+fn transforms(
+    given: &[pb::RuleTransform],
+    balancer: &LoadBalancer,
+) -> Result<Vec<pb::RuleTransform>, ApiError> {
+    if balancer.is_network() && !given.is_empty() {
+        return Err(ApiError::invalid("A rule of a Network Load Balancer cannot have transforms"));
+    }
+    condition::transforms(given)
 }
 
 /// Validates DeleteRule.

@@ -171,7 +171,10 @@ fn health_check(
     let (interval, timeout) = (given.health_check_interval_seconds, given.health_check_timeout_seconds);
     let interval =
         number("Health check interval", interval, before.health_check_interval_seconds, INTERVAL_S)?;
-    let timeout = number("Health check timeout", timeout, before.health_check_timeout_seconds, TIMEOUT_S)?;
+    // AWS's default for TCP and UDP groups varies with the protocol of the check, so an omitted timeout yields.
+    let known = before.health_check_timeout_seconds;
+    let known = if is_stream && given.target_group_arn.is_none() { known.min(interval) } else { known };
+    let timeout = number("Health check timeout", timeout, known, TIMEOUT_S)?;
     // The interval must exceed the timeout for HTTP target groups. For TCP and UDP target groups, the two may be equal.
     if timeout > interval || (timeout == interval && !is_stream) {
         return Err(ApiError::invalid("Health check interval must be greater than the timeout."));

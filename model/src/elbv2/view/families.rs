@@ -7,9 +7,9 @@ use core::net::{Ipv4Addr, Ipv6Addr};
 
 use berth_proto::traffic::v1 as wire;
 
-use crate::elbv2::LoadBalancer;
 use crate::elbv2::attribute::DENY_PUBLIC_IPV6;
-use crate::elbv2::ipv6::WITHOUT_PUBLIC_IPV4;
+use crate::elbv2::ipv6::{IPV4, IPV6, WITHOUT_PUBLIC_IPV4};
+use crate::elbv2::{Listener, LoadBalancer};
 
 pub(super) fn on_ipv4(balancer: &LoadBalancer, mut listener: wire::Listener) -> Vec<wire::Listener> {
     listener.is_internal |= balancer.spec.ip_address_type() == WITHOUT_PUBLIC_IPV4;
@@ -47,4 +47,20 @@ pub(super) fn on_ipv6(
         ..listener.clone()
     };
     balancer.ipv6_listen_addresses().into_iter().map(bound).collect()
+}
+
+/// Reduces the rules of a Network Load Balancer's listener to the one that applies. They test only the client's
+/// family, which is that of the listener.
+pub(super) fn with_rule_of_family(stored: &Listener, mut listener: wire::Listener) -> wire::Listener {
+    let family = if listener.address.contains(':') { IPV6 } else { IPV4 };
+    let first = stored.rules.iter().find(|(_, rule)| {
+        let mut sources = rule.spec.conditions.iter().filter_map(|it| it.source_ip_config.as_ref());
+        sources.any(|it| it.ip_address_type() == family)
+    });
+    let priority = first.map_or(0, |(priority, _)| *priority);
+    listener.rules.retain(|rule| rule.priority == priority);
+    for rule in &mut listener.rules {
+        rule.conditions.clear();
+    }
+    listener
 }

@@ -7,8 +7,9 @@ use std::ops::RangeInclusive;
 use berth_proto::elb::v2 as pb;
 use berth_proto::traffic::v1 as wire;
 
-use super::families::{on_ipv4, on_ipv6};
+use super::families::{on_ipv4, on_ipv6, with_rule_of_family};
 use super::{login, mutual_tls};
+use crate::ec2::ipv6::RANGE;
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule as GroupRule};
 use crate::ec2::view::network;
@@ -32,11 +33,24 @@ pub(super) fn listeners(view: &State, balancer: &LoadBalancer) -> Vec<wire::List
         for is_datagram in transports {
             let common = listener(balancer, one, &reach, *is_datagram);
             let ipv6 = on_ipv6(balancer, &common, || reach.ipv6_sources(one.port, *is_datagram));
-            all.extend(on_ipv4(balancer, common).into_iter().chain(ipv6));
+            let placed = on_ipv4(balancer, common).into_iter().chain(ipv6);
+            all.extend(
+                placed.map(|it| if balancer.is_network() { with_rule_of_family(one, it) } else { it }),
+            );
         }
     }
     login::protect(view, balancer, &mut all);
     all
+}
+
+/// Returns whether tasks should get the AAAA records of a load balancer. They prefer IPv6, and do not try IPv4 after a
+/// proxy has accepted and then dropped them.
+pub(crate) fn serves_tasks_over_ipv6(view: &State, balancer: &LoadBalancer) -> bool {
+    let admits = |one: &Listener| {
+        let reach = AllowedSources::of(view, balancer);
+        reach.admits_tasks_over_ipv6(one.port, one.spec.protocol() == "UDP", balancer.address.is_none())
+    };
+    !balancer.ipv6_listen_addresses().is_empty() && balancer.listeners.iter().all(admits)
 }
 
 /// Renders a certificate for the routing table, without its private key.
@@ -107,6 +121,18 @@ impl<'a> AllowedSources<'a> {
             }
         }
         Some(sources.into_iter().collect())
+    }
+
+    /// Returns whether tasks that may connect to a port can expect to be admitted over IPv6. `is_local` is whether they
+    /// reach their own host's proxy: any other sees the address of their host.
+    fn admits_tasks_over_ipv6(&self, port: u16, is_datagram: bool, is_local: bool) -> bool {
+        let peers = || self.peers(port, is_datagram);
+        let admits = |peer: &Peer| match peer {
+            Peer::Ipv6(block) => block.prefix() == 0 || (is_local && block.overlaps(RANGE)),
+            Peer::Group(_) => is_local && !peers().any(|other| matches!(other, Peer::Addresses(_))),
+            Peer::Addresses(_) | Peer::PrefixList(_) => false,
+        };
+        self.ingress.is_none() || peers().any(admits)
     }
 
     /// Like [`Self::sources`], for IPv6. No IPv4 block admits an IPv6 client, not even 0.0.0.0/0.
@@ -368,7 +394,10 @@ fn action(action: &pb::Action) -> wire::rule::Action {
     let sticky = stickiness(action).filter(|config| config.enabled());
     wire::rule::Action::Forward(wire::Forward {
         shares: group_weights(std::slice::from_ref(action)).map(share).collect(),
-        sticky_s: sticky.and_then(|config| u32::try_from(config.duration_seconds()).ok()).unwrap_or(0),
+        // A Network Load Balancer has no duration, and any value above 0 enables its stickiness.
+        sticky_s: sticky
+            .and_then(|config| u32::try_from(config.duration_seconds.unwrap_or(1)).ok())
+            .unwrap_or(0),
     })
 }
 
@@ -395,16 +424,18 @@ fn condition(condition: &pb::RuleCondition) -> wire::Condition {
             ..wire::Condition::default()
         }
     };
-    let values = |part: wire::Part, config: &Option<pb::ValuesConfig>| wire::Condition {
+    let values = |part: wire::Part, values: Option<&Vec<String>>| wire::Condition {
         part: part.into(),
-        patterns: config.clone().unwrap_or_default().values,
+        patterns: values.cloned().unwrap_or_default(),
         ..wire::Condition::default()
     };
     match condition.field() {
         "host-header" => patterns(wire::Part::Host, &condition.host_header_config),
         "path-pattern" => patterns(wire::Part::Path, &condition.path_pattern_config),
-        "http-request-method" => values(wire::Part::Method, &condition.http_request_method_config),
-        "source-ip" => values(wire::Part::Source, &condition.source_ip_config),
+        "http-request-method" => {
+            values(wire::Part::Method, condition.http_request_method_config.as_ref().map(|it| &it.values))
+        }
+        "source-ip" => values(wire::Part::Source, condition.source_ip_config.as_ref().map(|it| &it.values)),
         "http-header" => {
             let config = condition.http_header_config.clone().unwrap_or_default();
             wire::Condition {

@@ -11,6 +11,7 @@ use berth_proto::agent::v1 as wire;
 use super::instances::{self, ALIAS, BALANCER, DiscoveredInstance, Source};
 use super::{alias, connect};
 use crate::elbv2::LoadBalancer;
+use crate::elbv2::view::table::serves_tasks_over_ipv6;
 use crate::servicediscovery::connect_network;
 use crate::servicediscovery::{CloudMapService, Namespace};
 use crate::state::State;
@@ -116,7 +117,7 @@ pub(super) fn endpoint_entry(
 /// Returns the DNS entries of load balancers, by name.
 pub(super) fn balancers(view: &State, domain: &str) -> BTreeMap<String, wire::Name> {
     let all = names_of_balancers(view, domain);
-    all.filter_map(|(name, balancer)| Some((name.clone(), balancer_entry(name, balancer)?))).collect()
+    all.filter_map(|(name, balancer)| Some((name.clone(), balancer_entry(view, name, balancer)?))).collect()
 }
 
 /// Returns every DNS name that resolves to a load balancer: each load balancer's own name under `domain`, and the host
@@ -136,9 +137,9 @@ pub fn names_of_balancers<'a>(
 
 /// Builds the DNS entry by which tasks reach a load balancer: its virtual IP if it has one, otherwise the proxy on the
 /// task's host.
-fn balancer_entry(name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
+fn balancer_entry(view: &State, name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
     let mut reported = wire::Name { name, ttls_s: max_ttls("A"), ..wire::Name::default() };
-    if !balancer.ipv6_listen_addresses().is_empty() {
+    if serves_tasks_over_ipv6(view, balancer) {
         reported.ttls_s.extend(max_ttls("AAAA"));
     }
     match balancer.address {

@@ -82,7 +82,8 @@ def balancer(name: str, action: dict[str, Any], **more: Any) -> dict[str, Any]:
 
 def registry(name: str, policy: str) -> dict[str, str]:
     records = {"RoutingPolicy": policy, "DnsRecords": [{"Type": kind, "TTL": 1} for kind in ("A", "AAAA")]}
-    return discovery.create_service(Name=name, NamespaceId=discovery.list_namespaces()["Namespaces"][0]["Id"], DnsConfig=records)["Service"]
+    [namespace] = discovery.list_namespaces(Filters=[{"Name": "NAME", "Values": ["shop.test"]}])["Namespaces"]
+    return discovery.create_service(Name=name, NamespaceId=namespace["Id"], DnsConfig=records)["Service"]
 
 
 # `berth up` serves both families on every host, and the service logs the client's address.
@@ -179,6 +180,8 @@ for name in (moving["DNSName"], "www.example.test", "www.shop.test"):
 ec2.revoke_security_group_ingress(**rule(edge, "::/0"))
 gets(f"{V6}:8080", "curl: (7)")
 gets(f"{V4}:8080", CLIENT_V4)
+gets(f"{V4}:8080/resolve/{inner['DNSName']}", "failed")
+gets(f"{V4}:8080/get/http://{inner['DNSName']}:8081/", "served")
 ec2.revoke_security_group_ingress(**rule(edge, "0.0.0.0/0"))
 gets(f"{V4}:8080", "curl: (5")
 
@@ -196,7 +199,16 @@ mac = run(holders()[0], "cat /sys/class/net/eth2/address")
 until(lambda: run("client", f"ip -6 neighbour show {VIRTUAL_IP}"), mac)
 gets(f"[{VIRTUAL_IP}]:8080", "served")
 
-# A host without IPv6 keeps serving IPv4.
+# A host without IPv6 keeps serving IPv4 clients, also from IPv6 targets.
+ec2.authorize_security_group_ingress(**rule(edge, "0.0.0.0/0"))
 run(first, f"cat >>{folder}/addresses.conf; systemctl daemon-reload; systemctl start berth-proxy", "RestrictAddressFamilies=~AF_INET6\n")
 gets(f"192.168.6.1{first[1]}:8001", CLIENT_V4)
 until(lambda: run(first, "journalctl --unit berth-proxy"), "this host has no IPv6")
+gets(f"192.168.6.1{first[1]}:8080", CLIENT_V4, "peer=::ffff:")
+
+# So does one that has it switched off.
+second = next(host for host in HOSTS if host != first)
+run(second, "echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6; systemctl stop berth-proxy; systemctl restart berth-agent berth-proxy")
+gets(f"192.168.6.1{second[1]}:8001", CLIENT_V4)
+gets(f"192.168.6.1{second[1]}:8080", CLIENT_V4, "peer=::ffff:")
+gets("192.168.6.200:8080", "served")

@@ -96,6 +96,7 @@ impl DirtySet {
     pub(super) fn between(old: &Inputs, view: &State, access: &mut Access, table: &mut Table) -> Self {
         let mut marks = Self {
             has_balancers: !old.balancers.ptr_eq(&view.elb.balancers)
+                || !old.groups.ptr_eq(&view.security_groups)
                 || !old.gateways.ptr_eq(&view.gateways.gateways)
                 || !old.routes.ptr_eq(&view.gateways.routes),
             has_all_networks: changes(&old.clusters, &view.clusters).next().is_some(),
