@@ -73,8 +73,11 @@ impl Source {
 
     async fn import(&self, cluster: &str) -> Result<tempfile::TempDir> {
         let (dir, berth) = (tempfile::tempdir()?, binary::path("berth").expect("the CLI is built"));
-        self.run(&berth, &["import", cluster, "--secret-values", "--to", &dir.path().to_string_lossy()])
-            .await?;
+        self.run(
+            &berth,
+            &["import", cluster, "--secret-values", "--keep-counts", "--to", &dir.path().to_string_lossy()],
+        )
+        .await?;
         Ok(dir)
     }
 }

@@ -26,6 +26,7 @@ mod role;
 mod scaling;
 mod secret;
 mod service;
+mod volume;
 
 use aws::Aws;
 use draft::Draft;
@@ -56,6 +57,9 @@ pub(crate) struct Import {
     /// Also copy the values of the tasks' secrets and parameters, into a private file
     #[arg(long)]
     secret_values: bool,
+    /// Keep the task counts of services with volumes, which otherwise get none because their data is not copied
+    #[arg(long)]
+    keep_counts: bool,
     /// Write into a folder that is not empty, and replace the files of an earlier import
     #[arg(long)]
     force: bool,
@@ -114,6 +118,9 @@ impl Import {
         discovery::read(aws, &mut draft).await?;
         scaling::read(aws, &mut draft).await?;
         network::read(aws, &mut draft).await?;
+        if !self.keep_counts {
+            volume::hold_back(&mut draft);
+        }
         Ok((draft, values))
     }
 }

@@ -39,7 +39,8 @@ write(".workspace", "application: shop")
 
 # All references are checked before the build, which would fail.
 certificate = "arn:aws:acm:us-east-1:111122223333:certificate/86eda047-0000-4f93-b666-dd3534b3118c"
-vpc = "{id: vpc-0123456789abcdef0, subnets: {public: [{id: subnet-1}]}}"
+foreign_vpc = "{id: vpc-0123456789abcdef0, subnets: {public: [{id: subnet-1}]}}"
+vpc = foreign_vpc.replace("subnet-1", client("ec2").describe_subnets()["Subnets"][0]["SubnetId"])
 write("environments/test/manifest.yml", f"http: {{public: {{certificates: ['{certificate}']}}}}\nnetwork: {{vpc: {vpc}}}")
 write("web/dockerfile", "invalid")
 write("web/manifest.yml", WEB + "image: {build: copilot\\web\\Dockerfile, port: 80}\nsecrets: {A: /absent, B: {secretsmanager: 'gone:key::'}}")
@@ -49,24 +50,33 @@ errors = berth("apply", 1)
 for text in (certificate, "VPC vpc-0123", "parameter /absent", "secret:gone", "exports shop-test-Shared", "Orders: ", "--unversioned-buckets"):
     assert text in errors, (text, errors)
 
-write("environments/test/manifest.yml", "name: test")
+write("environments/test/manifest.yml", f"network: {{vpc: {foreign_vpc}}}")
 write("environments/addons/shared.yml", SHARED)
 write("environments/addons/addons.parameters.yml", "Parameters: {Vpc: !Ref VPC}")
 write("environments/overrides/cfn.patches.yml", "- {op: replace, path: /Resources/HTTPListener/Properties/Port, value: 8080}")
-write("web/manifest.yml", WEB + "image: {location: web, port: 80}\ncount: 0")
+write("web/manifest.yml", WEB + "image: {location: web, port: 80}\ncount: 0\nnlb: {port: 81}\nnetwork: {vpc: {security_groups: [sg-1]}}")
 write("web/addons/more.yml", SECRET)
 apply = "apply --unversioned-buckets --prune"
-berth(apply)
+notes = berth(apply)
+assert "run in the default VPC" in notes and "security group sg-1 does not exist" in notes, notes
 assert "No changes" in berth(apply)
 definition = client("ecs").describe_task_definition(taskDefinition="shop-test-web")["taskDefinition"]
 (container,) = definition["containerDefinitions"]
 variables = {it["name"]: it["value"] for it in container["environment"]}
 assert (variables["UPLOADS_NAME"], variables["SHARED"], container["secrets"][0]["name"]) == ("uploads", "shared", "API_KEY")
 assert len(client("iam").list_attached_role_policies(RoleName=definition["taskRoleArn"].split("/")[-1])["AttachedPolicies"]) == 1
-assert elb.describe_listeners(LoadBalancerArn=elb.describe_load_balancers()["LoadBalancers"][0]["LoadBalancerArn"])["Listeners"][0]["Port"] == 8080
+balancers = elb.describe_load_balancers()["LoadBalancers"]
+assert {elb.describe_listeners(LoadBalancerArn=it["LoadBalancerArn"])["Listeners"][0]["Port"] for it in balancers} == {81, 8080}
 
 for bucket in ("uploads", "shared"):
     s3.put_object(Bucket=bucket, Key="only-copy", Body=b"1")
+renamed = SECRET.replace("{Generate", "{Name: other, Generate")
+disabled = SECRET.replace("Properties", "Condition: Never, Properties").split("Outputs")[0] + "Conditions: {Never: !Equals [a, b]}"
+for text in (renamed, disabled):
+    write("web/addons/more.yml", text)
+    assert "would delete data" in berth(apply, 1)
+write("web/addons/more.yml", renamed.replace("Properties", "UpdateReplacePolicy: Retain, Properties"))
+berth(f"{apply} --dry-run")
 write("web/addons/more.yml", "")
 assert "the secret" in berth(apply, 1)
 berth(f"{apply} --delete-data")

@@ -14,6 +14,15 @@ import import_source
 from command_line import berth
 
 import_source.create(0)
+ecs, scaling = boto3.client("ecs"), boto3.client("application-autoscaling")
+volumes = [{"name": "data", "host": {"sourcePath": "/srv/data"}}, {"name": "engine", "host": {"sourcePath": "/var/run/docker.sock"}}]
+ecs.register_task_definition(family="files", volumes=volumes, containerDefinitions=[{"name": "files", "image": "files", "memory": 32}])
+ecs.create_service(cluster="shop", serviceName="files", taskDefinition="files", desiredCount=2)
+ecs.create_service(cluster="shop", serviceName="daemon", taskDefinition="files", schedulingStrategy="DAEMON")
+scaled = {"ServiceNamespace": "ecs", "ScalableDimension": "ecs:service:DesiredCount", "ResourceId": "service/shop/files"}
+scaling.register_scalable_target(MinCapacity=2, MaxCapacity=3, **scaled)
+forecast = {"MetricSpecifications": [{"TargetValue": 50, "PredefinedMetricPairSpecification": {"PredefinedMetricType": "ECSServiceCPUUtilization"}}]}
+scaling.put_scaling_policy(PolicyName="forecast", PolicyType="PredictiveScaling", PredictiveScalingPolicyConfiguration=forecast, **scaled)
 source = cache(boto3.Session(*import_source.reader().values()).client)
 target = cache(boto3.Session(region_name="eu-west-1").client)
 calls: list[str] = []
@@ -47,6 +56,7 @@ assert "no ECS cluster" in berth("import absent", 1) and not Path("absent").exis
 report = berth("import shop")
 for note in ("secret shop/db: its value is not copied", "rule 5: refuses requests", "actions of sqs", "tasks: a rule with the source sg-"):
     assert note in report, report
+assert "set DesiredCount to 2, MinCapacity to 2" in report and "volume engine" not in report, report
 assert "is not supported" not in report, report
 assert not {"get-secret-value", "get-parameter"} & set(calls)
 assert "is not empty" in berth("import shop", 2)
@@ -78,11 +88,19 @@ assert {"Name": "ClusterName", "Value": "copy"} in alarm["Dimensions"]
 assert target("application-autoscaling").describe_scheduled_actions(ServiceNamespace="ecs")["ScheduledActions"][0]["StartTime"].year >= 2089
 (group,) = target("ec2").describe_security_groups(GroupIds=web["networkConfiguration"]["awsvpcConfiguration"]["securityGroups"])["SecurityGroups"]
 assert sum(len(rule["UserIdGroupPairs"]) for rule in group["IpPermissions"]) == 2
+assert "forecast" in policies and "7::/64" in str(target("ec2").describe_subnets()) and "::/0" in str(target("ec2").describe_route_tables())
+
+# Services do not start without their data.
+held, daemon = target("ecs").describe_services(cluster="copy", services=["files", "daemon"])["services"]
+(limits,) = target("application-autoscaling").describe_scalable_targets(ServiceNamespace="ecs", ResourceIds=["service/copy/files"])["ScalableTargets"]
+assert held["desiredCount"] == limits["MinCapacity"] == 0 and all(limits["SuspendedState"].values()) and daemon["placementConstraints"]
 
 # A later import is applied over the first.
-boto3.client("ecs").delete_service(cluster="shop", service="queue")
+ecs.delete_service(cluster="shop", service="queue")
 berth("import shop --force")
 roles.write_text(roles.read_text().replace('"shop-task"', '"copy-task"'))
+assert "which the stack shop-service-queue uses" in berth(apply, 1)
+assert "must start with a letter" in berth(f"{apply} --name 7", 2)
 plan = berth(f"{apply} --prune")
 assert "- stack shop-service-queue" in plan and "~ stack shop-discovery" in plan and "= stack shop-service-web" in plan, plan
 

@@ -3,6 +3,7 @@
 import json
 import re
 import sys
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
@@ -28,13 +29,16 @@ def reader() -> dict[str, str]:
 
 def network() -> tuple[str, list[str], dict[str, str]]:
     ec2 = boto3.client("ec2")
-    vpc = ec2.create_vpc(CidrBlock="10.77.0.0/16")["Vpc"]["VpcId"]
+    vpc = ec2.create_vpc(CidrBlock="10.77.0.0/16", AmazonProvidedIpv6CidrBlock=True)["Vpc"]["VpcId"]
     gateway = ec2.create_internet_gateway()["InternetGateway"]["InternetGatewayId"]
     ec2.attach_internet_gateway(VpcId=vpc, InternetGatewayId=gateway)
     table = ec2.describe_route_tables(Filters=[{"Name": "vpc-id", "Values": [vpc]}])["RouteTables"][0]["RouteTableId"]
     ec2.create_route(RouteTableId=table, DestinationCidrBlock="0.0.0.0/0", GatewayId=gateway)
     zones = enumerate(ec2.meta.region_name + letter for letter in "ab")
     subnets = [ec2.create_subnet(VpcId=vpc, CidrBlock=f"10.77.{n}.0/24", AvailabilityZone=zone)["Subnet"]["SubnetId"] for n, zone in zones]
+    block = ec2.describe_vpcs(VpcIds=[vpc])["Vpcs"][0]["Ipv6CidrBlockAssociationSet"][0]["Ipv6CidrBlock"]
+    ec2.associate_subnet_cidr_block(SubnetId=subnets[0], Ipv6CidrBlock=str(list(ip_network(block, strict=False).subnets(new_prefix=64))[7]))
+    ec2.create_route(RouteTableId=table, DestinationIpv6CidrBlock="::/0", GatewayId=gateway)
     groups = {name: ec2.create_security_group(GroupName=name, Description=name, VpcId=vpc)["GroupId"] for name in ("front", "tasks", "bastion")}
     ports = {"IpProtocol": "tcp", "FromPort": 5000, "ToPort": 9000}
     ec2.authorize_security_group_ingress(GroupId=groups["front"], IpPermissions=[{**ports, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}])

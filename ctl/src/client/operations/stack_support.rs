@@ -20,8 +20,9 @@ described! { "berth.cloudformation.v1", cloudformation: GetTemplateRequest, GetT
 
 operations! { ec2, NetworksClient:
     DescribeVpcsRequest => DescribeVpcsResponse by describe_vpcs, safe;
+    DescribeSubnetsRequest => DescribeSubnetsResponse by describe_subnets, safe;
 }
-described! { "berth.ec2.v1", ec2: DescribeVpcsRequest, DescribeVpcsResponse }
+described! { "berth.ec2.v1", ec2: DescribeVpcsRequest, DescribeVpcsResponse, DescribeSubnetsRequest, DescribeSubnetsResponse }
 
 operations! { logs, LogsClient:
     CreateLogGroupRequest => CreateLogGroupResponse by create_log_group, never;

@@ -11,7 +11,7 @@ use berth_proto::jobs::v1 as jobs;
 use serde_json::{Value, json};
 
 use super::change::{Kind, Resource, Step};
-use super::stack::{self, Data, DesiredStack, Stacks, output, tag};
+use super::stack::{self, Data, DesiredStack, Stacks, Update, deployed_template, output, tag};
 use super::{Apply, deployed};
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
@@ -81,6 +81,9 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
         return super::print(context, &all);
     }
     let (session, builds) = (context.connect()?, builds(workspace, &loaded)?);
+    if let Some(note) = Box::pin(references::replace_foreign_vpc(&session, &mut loaded)).await {
+        context.output.note(&note);
+    }
     Box::pin(check(options, context, &session, &loaded)).await?;
     let mode = if options.dry_run { Mode::DryRun } else { Mode::Push };
     let mut steps = build(context, &session, (builds, &mut loaded), mode).await?;
@@ -130,24 +133,30 @@ async fn check(
 ) -> Result<(), Failure> {
     let existing = Stacks::new(context, session, options.wait.timeout).all().await?;
     let (desired, mut dropped) = (desired_stacks(context, manifests, &existing)?, Data::default());
+    let notes = references::check(session, &desired, &existing).await?;
     for stack in &desired {
         let Some(known) = existing.get(&stack.name) else { continue };
+        let id = known.stack_id();
         if stack.compare(Some(known))? == Kind::New {
-            dropped.add(session, known.stack_id(), &Value::Null).await?;
+            dropped.add(session, id, None).await?;
             continue;
         }
-        dropped.add(session, known.stack_id(), &stack.template).await?;
+        let before = deployed_template(session, id).await?;
+        let update = Update::new(id, (&before, &Value::Null), (&stack.template, &Value::Null))?;
+        dropped.add(session, id, Some(&update)).await?;
         let is_addons =
             |one: &&Stack| one.parent_id == known.stack_id && one.stack_name().contains(ADDONS_STACK);
-        if let Some((deployed, next)) = existing.values().find(is_addons).zip(stack.nested.as_ref()) {
-            dropped.add(session, deployed.stack_id(), next).await?;
+        if let Some((id, next)) =
+            existing.values().find(is_addons).map(Stack::stack_id).zip(stack.nested.as_ref())
+        {
+            let [old, new] = [&before, &stack.template]
+                .map(|parent| &parent["Resources"][ADDONS_STACK]["Properties"]["Parameters"]);
+            let update = Update::new(id, (&deployed_template(session, id).await?, old), (next, new))?;
+            dropped.add(session, id, Some(&update)).await?;
         }
     }
     dropped.check_buckets_are_empty()?;
-    for note in
-        [dropped.confirm(options.delete_data)?, references::check(session, &desired, &existing).await?]
-            .concat()
-    {
+    for note in [dropped.confirm(options.delete_data)?, notes].concat() {
         context.output.note(&note);
     }
     Ok(())

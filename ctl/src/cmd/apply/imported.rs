@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use berth_proto::cloudformation::v1::Stack;
+use berth_proto::cloudformation::v1::{Parameter, Stack};
 use berth_stack::template::{Template, parse_document};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -74,7 +74,13 @@ pub(super) fn find(files: &[String]) -> Option<PathBuf> {
 pub(super) async fn run(options: &Apply, context: &Context, dir: &Path) -> Result<Exit, Failure> {
     options.check_for_stacks("an imported cluster")?;
     let index: Index = read(&dir.join(INDEX_FILE))?;
-    let name = plain_name(options.name.as_ref().unwrap_or(&index.name));
+    let name = options.name.as_ref().unwrap_or(&index.name).to_ascii_lowercase();
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
+    if !name.starts_with(char::is_alphabetic) || !name.chars().all(is_plain) {
+        return Err(Failure::usage(format!(
+            "the name {name:?} must start with a letter, and have only a-z, digits and hyphens"
+        )));
+    }
     let templates = if options.delete { Vec::new() } else { templates(dir, &index, &name)? };
     if options.print_config {
         return super::print(context, &Value::from_iter(templates));
@@ -91,6 +97,12 @@ pub(super) async fn run(options: &Apply, context: &Context, dir: &Path) -> Resul
         |stack: &&Stack| is_own(stack) && templates.iter().all(|(name, _)| name != stack.stack_name());
     let gone: Vec<_> =
         existing.values().filter(|_| options.prune || options.delete).filter(is_gone).cloned().collect();
+    if gone.is_empty() {
+        existing
+            .values()
+            .filter(is_gone)
+            .try_for_each(|stack| check_unlisted(stack, &templates, &existing))?;
+    }
     let data = Data::of_deleted(&session, &gone).await?;
     let mut needed = prerequisites::Plan::default();
     if !options.delete {
@@ -193,6 +205,23 @@ fn templates(dir: &Path, index: &Index, prefix: &str) -> Result<Vec<(String, Val
         all.push((name, template));
     }
     Ok(all)
+}
+
+/// Fails if the templates would delete something that `stack`, which stays although it has no template, still uses.
+fn check_unlisted(
+    stack: &Stack,
+    templates: &[(String, Value)],
+    existing: &BTreeMap<String, Stack>,
+) -> Result<(), Failure> {
+    for (name, template) in templates {
+        let outputs = existing.get(name).map(outputs_of).unwrap_or_default();
+        let is_dropped = |key: &&str| outputs.contains_key(*key) && template["Outputs"][*key].is_null();
+        if let Some(key) = stack.parameters.iter().map(Parameter::parameter_key).find(is_dropped) {
+            return Err(Failure::rejected(format!("{name} would lose {key}, which the stack {} uses", stack.stack_name()))
+                .hint("import that service too, delete it with `--prune`, or deploy this folder under another `--name`"));
+        }
+    }
+    Ok(())
 }
 
 async fn check_cluster(session: &Session) -> Result<(), Failure> {

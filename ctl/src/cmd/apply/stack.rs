@@ -15,9 +15,11 @@ use crate::progress::Progress;
 use crate::wait::POLL;
 
 mod data;
+mod update;
 mod upload;
 
 pub(super) use data::{Data, deployed_template};
+pub(super) use update::Update;
 pub(super) use upload::nested_url;
 
 const CAPABILITIES: [&str; 3] = ["CAPABILITY_IAM", "CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"];

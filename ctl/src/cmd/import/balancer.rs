@@ -47,7 +47,7 @@ pub(super) async fn read(aws: &Aws, draft: &mut Draft) -> Result<(), Failure> {
             "Name": name,
             "Type": balancer["Type"],
             "Scheme": balancer["Scheme"],
-            "IpAddressType": text(&balancer["IpAddressType"]).starts_with("dualstack").then_some("dualstack"),
+            "IpAddressType": balancer["IpAddressType"],
             "Subnets": Vec::from_iter(items(&balancer["AvailabilityZones"]).map(|zone| &zone["SubnetId"])),
             "SecurityGroups": balancer["SecurityGroups"],
             "LoadBalancerAttributes": attributes(draft, subject, &found),
@@ -86,11 +86,8 @@ fn target_group(draft: &mut Draft, group: &Value, found: &Value) {
         draft,
         subject,
         group,
-        ("elb.v2.CreateTargetGroupRequest", "IpAddressType LoadBalancerArns TargetGroupArn TargetGroupName"),
+        ("elb.v2.CreateTargetGroupRequest", "LoadBalancerArns TargetGroupArn TargetGroupName"),
     );
-    if group["IpAddressType"] == "ipv6" {
-        draft.note(subject, "reaches its targets over IPv4");
-    }
     if is_blank(&group["LoadBalancerArns"]) {
         draft.note(subject, "belongs to no load balancer");
     }

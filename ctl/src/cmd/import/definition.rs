@@ -33,22 +33,6 @@ pub(super) fn add(draft: &mut Draft, service: &str, described: &Value) -> Option
     }
     own["Tags"] = properties::tags(&described["tags"]);
     note_constraints(draft, subject, &own);
-    for volume in items(&given["volumes"]) {
-        let name = text(&volume["name"]);
-        if let Some(id) = volume["efsVolumeConfiguration"]["fileSystemId"].as_str() {
-            draft.note(
-                subject,
-                format!(
-                    "the data of the volume {name} is not copied; map {id} with the agents' --file-system"
-                ),
-            );
-        } else if !is_blank(&volume["host"]) || volume["dockerVolumeConfiguration"]["scope"] == "shared" {
-            draft.note(
-                subject,
-                format!("the data of the volume {name} is not copied, so the tasks start without it"),
-            );
-        }
-    }
     for one in objects(&mut own, "/ContainerDefinitions") {
         container(draft, subject, one);
     }
@@ -120,6 +104,11 @@ fn container(draft: &mut Draft, subject: &str, own: &mut Value) {
     if own["LogConfiguration"]["LogDriver"] == "awsfirelens" {
         draft.note(subject, "FireLens keeps its destination and configuration file, which are not imported");
     }
+    localise_logs(draft, own);
+}
+
+/// Points the `LogConfiguration` of a container or of Service Connect at the same log group in the target.
+pub(super) fn localise_logs(draft: &mut Draft, own: &mut Value) {
     if let Some(group) = own["LogConfiguration"]["Options"]["awslogs-group"].as_str() {
         draft.index.log_groups.insert(group.to_owned(), None);
         own["LogConfiguration"]["Options"]["awslogs-region"] = reference("AWS::Region");

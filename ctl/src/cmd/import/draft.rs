@@ -28,6 +28,8 @@ pub(super) struct Draft {
     pub(super) index: Index,
     /// The names of the imported services.
     pub(super) services: Vec<String>,
+    /// The names of the services whose volumes have data.
+    pub(super) with_data: BTreeSet<String>,
     /// The names of secrets, by their ARN in the source.
     pub(super) secret_names: BTreeMap<String, String>,
     /// The ARNs of the secrets and parameters that each execution role needs.

@@ -1,12 +1,13 @@
-//! Reads the subnets and security groups in use, and their VPCs. These keep their CIDR blocks, so that rules keep their
+//! Reads the subnets and security groups in use, and their VPCs. These keep their IPv4 blocks, so that rules keep their
 //! meaning. The default VPC becomes the target's. A rule that cannot be carried over is dropped, which only closes a group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
 
 use serde_json::{Value, json};
 
-use super::draft::{NETWORK, logical_id, reference, substitution};
-use super::properties::{has, is_blank};
+use super::draft::{NETWORK, attribute, logical_id, reference, substitution};
+use super::properties::has;
 use super::{Aws, Draft, items, text};
 use crate::failure::Failure;
 
@@ -14,6 +15,7 @@ use crate::failure::Failure;
 pub(super) const MAIN_VPC: &str = "default";
 const GROUPS: &str = "SecurityGroup SecurityGroups";
 const ANYWHERE: &str = "0.0.0.0/0";
+const ANYWHERE_IPV6: &str = "::/0";
 
 pub(super) async fn read(aws: &Aws, draft: &mut Draft) -> Result<(), Failure> {
     let (subnet_ids, group_ids, mut vpc_ids) =
@@ -65,11 +67,11 @@ pub(super) async fn read(aws: &Aws, draft: &mut Draft) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Adds a VPC with a route table that leads out. Returns its logical id, and those of its further CIDR blocks.
+/// Adds a VPC with an internet gateway. Returns its logical id, and those of its further CIDR blocks.
 fn vpc(draft: &mut Draft, given: &Value) -> (String, Vec<String>) {
     let source = text(&given["VpcId"]);
     let (id, mut blocks) = (logical_id("", source), Vec::new());
-    let (own, gateway, table) = (reference(&id), format!("{id}Gateway"), format!("{id}Routes"));
+    let (own, gateway) = (reference(&id), format!("{id}Gateway"));
     draft.add(NETWORK, &id, "EC2::VPC", json!({"CidrBlock": given["CidrBlock"], "EnableDnsHostnames": true}));
     for block in items(&given["CidrBlockAssociationSet"])
         .filter(|it| it["CidrBlock"] != given["CidrBlock"] && it["CidrBlockState"]["State"] == "associated")
@@ -83,10 +85,19 @@ fn vpc(draft: &mut Draft, given: &Value) -> (String, Vec<String>) {
         );
         blocks.push(block_id);
     }
-    if !is_blank(&given["Ipv6CidrBlockAssociationSet"]) {
-        draft.note(&format!("VPC {source}"), "its IPv6 blocks are left out");
+    if let Some(block) = ipv6_block(given) {
+        draft.add(
+            NETWORK,
+            &format!("{id}Ipv6"),
+            "EC2::VPCCidrBlock",
+            json!({"VpcId": own, "AmazonProvidedIpv6CidrBlock": true}),
+        );
+        draft.note(
+            &format!("VPC {source}"),
+            format!("gets another IPv6 block, so check rules for addresses in {block}"),
+        );
     }
-    let (attachment, route) = (format!("{gateway}Attachment"), format!("{table}Default"));
+    let attachment = format!("{gateway}Attachment");
     draft.add(NETWORK, &gateway, "EC2::InternetGateway", json!({}));
     draft.add(
         NETWORK,
@@ -94,9 +105,6 @@ fn vpc(draft: &mut Draft, given: &Value) -> (String, Vec<String>) {
         "EC2::VPCGatewayAttachment",
         json!({"VpcId": own, "InternetGatewayId": reference(&gateway)}),
     );
-    draft.add(NETWORK, &table, "EC2::RouteTable", json!({"VpcId": own}));
-    draft.add(NETWORK, &route, "EC2::Route", json!({"RouteTableId": reference(&table), "DestinationCidrBlock": ANYWHERE, "GatewayId": reference(&gateway)}));
-    depend(draft, &route, &[attachment]);
     draft.replace("VpcId", source, &own);
     draft.replace("Vpc", MAIN_VPC, &own);
     (id, blocks)
@@ -108,11 +116,18 @@ fn subnet(draft: &mut Draft, given: &Value, (vpc, blocks): (&str, &[String]), ta
     let letter =
         text(&given["AvailabilityZone"]).chars().last().filter(char::is_ascii_lowercase).unwrap_or('a');
     let zone = substitution("${AWS::Region}", &letter.to_string());
+    // The subnet keeps its position among the 256 /64 blocks of the VPC's /56.
+    let ipv6 = ipv6_block(given).and_then(|block| block.split('/').next()?.parse::<Ipv6Addr>().ok()).map(|first| {
+        json!({"Fn::Select": [first.octets()[7], {"Fn::Cidr": [attribute(&format!("{vpc}Ipv6"), "Ipv6CidrBlock"), 256, 64]}]})
+    });
+    if given["CidrBlock"].is_null() {
+        draft.note(subject, "has only IPv6; give it a CidrBlock in network.json");
+    }
     draft.add(
         NETWORK,
         &id,
         "EC2::Subnet",
-        json!({"VpcId": reference(vpc), "CidrBlock": given["CidrBlock"], "AvailabilityZone": zone}),
+        json!({"VpcId": reference(vpc), "CidrBlock": given["CidrBlock"], "Ipv6CidrBlock": ipv6, "AvailabilityZone": zone}),
     );
     depend(draft, &id, blocks);
     draft.replace("Subnets", source, &reference(&id));
@@ -125,24 +140,46 @@ fn subnet(draft: &mut Draft, given: &Value, (vpc, blocks): (&str, &[String]), ta
         .flat_map(|table| items(&table["Routes"]))
         .filter(|route| route["GatewayId"] != "local")
     {
-        let Some(destination) =
-            route["DestinationCidrBlock"].as_str().or_else(|| route["DestinationPrefixListId"].as_str())
+        let Some((property, destination)) =
+            ["DestinationCidrBlock", "DestinationIpv6CidrBlock", "DestinationPrefixListId"]
+                .into_iter()
+                .find_map(|property| Some((property, route[property].as_str()?)))
         else {
             continue;
         };
-        if destination != ANYWHERE {
+        if !matches!(destination, ANYWHERE | ANYWHERE_IPV6) {
             draft.note(subject, format!("the route to {destination} is left out"));
             continue;
         }
-        if route["NatGatewayId"].is_null() && !text(&route["GatewayId"]).starts_with("igw-") {
+        if route["NatGatewayId"].is_null()
+            && route["EgressOnlyInternetGatewayId"].is_null()
+            && !text(&route["GatewayId"]).starts_with("igw-")
+        {
             draft.note(
                 subject,
                 "its traffic leaves through the hosts, instead of a transit gateway or an appliance",
             );
         }
-        let own = json!({"SubnetId": reference(&id), "RouteTableId": reference(&format!("{vpc}Routes"))});
-        draft.add(NETWORK, &format!("{id}Routes"), "EC2::SubnetRouteTableAssociation", own);
+        default_route(draft, (vpc, &id), property, destination);
     }
+}
+
+/// Gives a subnet a route table of its own, with a route to the internet gateway.
+fn default_route(draft: &mut Draft, (vpc, subnet): (&str, &str), property: &str, destination: &str) {
+    let (table, route) = (format!("{subnet}Routes"), format!("{subnet}{property}"));
+    draft.add(NETWORK, &table, "EC2::RouteTable", json!({"VpcId": reference(vpc)}));
+    let own = json!({"SubnetId": reference(subnet), "RouteTableId": reference(&table)});
+    draft.add(NETWORK, &format!("{table}Association"), "EC2::SubnetRouteTableAssociation", own);
+    let own = json!({"RouteTableId": reference(&table), property: destination, "GatewayId": reference(&format!("{vpc}Gateway"))});
+    draft.add(NETWORK, &route, "EC2::Route", own);
+    depend(draft, &route, &[format!("{vpc}GatewayAttachment")]);
+}
+
+/// Returns the first IPv6 block of a VPC or a subnet.
+fn ipv6_block(given: &Value) -> Option<&str> {
+    items(&given["Ipv6CidrBlockAssociationSet"])
+        .find(|one| one["Ipv6CidrBlockState"]["State"] == "associated")?["Ipv6CidrBlock"]
+        .as_str()
 }
 
 fn group(draft: &mut Draft, given: &Value, ids: &BTreeMap<&str, String>) {

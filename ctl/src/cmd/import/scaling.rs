@@ -65,8 +65,10 @@ pub(super) async fn read(aws: &Aws, draft: &mut Draft) -> Result<(), Failure> {
                 own,
             );
             for given in policies.iter().filter(is_own) {
-                let id = policy(draft, service, given).filter(|_| given["PolicyType"] == "StepScaling");
-                steps.extend(id.map(|id| (text(&given["PolicyARN"]), id)));
+                let id = policy(draft, service, given);
+                if given["PolicyType"] == "StepScaling" {
+                    steps.insert(text(&given["PolicyARN"]), id);
+                }
             }
         }
         for given in &alarms {
@@ -83,18 +85,17 @@ pub(super) async fn read(aws: &Aws, draft: &mut Draft) -> Result<(), Failure> {
     Ok(())
 }
 
-fn policy(draft: &mut Draft, service: &str, given: &Value) -> Option<String> {
+fn policy(draft: &mut Draft, service: &str, given: &Value) -> String {
     let name = format!("{service}/{}", text(&given["PolicyName"]));
     let (subject, id) = (&format!("scaling policy {name}"), logical_id("Scaling", &name));
     if given["PolicyType"] == "PredictiveScaling" {
-        draft.note(subject, "is left out, because Berth does not predict load");
-        return None;
+        draft.note(subject, "has no effect, because Berth does not predict load");
     }
     let mut own = convert(draft, subject, given, POLICY);
     localise(draft, subject, &mut own);
     own["ScalingTargetId"] = reference(&logical_id("Scaling", service));
     draft.add(&stack_of(service), &id, "ApplicationAutoScaling::ScalingPolicy", own);
-    Some(id)
+    id
 }
 
 fn rollback_alarms(draft: &mut Draft, service: &str, alarms: &[Value]) {

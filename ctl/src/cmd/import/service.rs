@@ -15,9 +15,8 @@ const REQUEST: (&str, &str) = (
     "clusterArn createdAt createdBy currentServiceDeployment currentServiceRevisions deploymentController deployments \
      events pendingCount platformFamily resourceManagementType roleArn runningCount serviceArn status taskSets",
 );
-const UNSUPPORTED: [&str; 8] = [
+const UNSUPPORTED: [&str; 7] = [
     "GatewayConnectors",
-    "ServiceConnectConfiguration/AccessLogConfiguration",
     "ServiceConnectConfiguration/Services/IngressPortOverride",
     "ServiceConnectConfiguration/Services/Tls/KmsKey",
     "VolumeConfigurations/ManagedEBSVolume/Encrypted",
@@ -119,6 +118,7 @@ fn add(draft: &mut Draft, service: &Value, (definition_id, definition): (&str, &
         }
     }
     capacity(draft, subject, &mut own);
+    super::volume::note(draft, service, definition);
     for hook in objects(&mut own, "/DeploymentConfiguration/LifecycleHooks") {
         if !is_blank(&hook["HookTargetArn"]) {
             draft.note(
@@ -138,6 +138,7 @@ fn add(draft: &mut Draft, service: &Value, (definition_id, definition): (&str, &
     if let Some(connect) =
         own.get_mut("ServiceConnectConfiguration").filter(|connect| connect["Enabled"] == true)
     {
+        definition::localise_logs(draft, connect);
         if is_blank(&connect["Namespace"]) {
             connect["Namespace"] = cluster["serviceConnectDefaults"]["namespace"].clone();
         }

@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use berth_proto::acm::v1::DescribeCertificateRequest;
-use berth_proto::admin::v1::WhoAmIRequest;
-use berth_proto::ec2::v1::DescribeVpcsRequest;
+use berth_proto::admin::v1::{DescribeSecurityGroupsRequest, WhoAmIRequest};
+use berth_proto::ec2::v1::{DescribeSubnetsRequest, DescribeVpcsRequest};
 use berth_proto::secretsmanager::v1::DescribeSecretRequest;
 use berth_proto::ssm::v1::GetParameterRequest;
 use berth_stack::blueprint::{Blueprint, Inputs, Lookup, Scope};
 use berth_stack::template::{Argument, Template};
 use serde_json::Value;
 
-use super::StacksByName;
 use super::template::ADDONS_STACK;
+use super::{Manifests, StacksByName};
 use crate::client::Operation;
 use crate::cmd::apply::stack::DesiredStack;
 use crate::context::Session;
@@ -68,7 +68,7 @@ pub(super) async fn check(
         let Some((noun, remedy)) = missing(session, property, value).await else { continue };
         let may_come_later =
             matches!(noun, "secret" | "parameter") && (found.creates_secrets || !starts_tasks);
-        let list = if may_come_later { &mut notes } else { &mut found.errors };
+        let list = if may_come_later || noun == "security group" { &mut notes } else { &mut found.errors };
         list.push(format!("{stack}: the {noun} {value} does not exist here; {remedy}"));
     }
     if found.errors.is_empty() {
@@ -82,6 +82,26 @@ pub(super) async fn check(
         failure = failure.hint("`--unversioned-buckets` creates the buckets of addons without versioning");
     }
     Err(failure)
+}
+
+/// Moves an environment to the default VPC if it imports a network of AWS, as ECS does with unknown subnets. Returns a note
+/// if so. If any part of that network exists here, the id is a mistake, which [`check`] reports.
+pub(super) async fn replace_foreign_vpc(session: &Session, manifests: &mut Manifests) -> Option<String> {
+    missing(session, "VpcId", manifests.environment.vpc.as_ref()?).await?;
+    for id in manifests.environment.subnets().into_iter().flat_map(|(_, ids)| ids) {
+        if !is_missing(session, DescribeSubnetsRequest { subnet_ids: vec![id], ..Default::default() }).await {
+            return None;
+        }
+    }
+    for workload in &mut manifests.workloads {
+        if let Some(Value::Object(group)) =
+            workload.template.pointer_mut("/Resources/NetworkSecurityGroup/Properties")
+        {
+            group.remove("VpcId");
+        }
+    }
+    let (name, id) = (&manifests.environment_name, manifests.environment.vpc.take()?);
+    Some(format!("{name}: {id} and its subnets do not exist here, so the tasks run in the default VPC"))
 }
 
 // === impl Findings ===
@@ -142,8 +162,10 @@ impl Findings {
             }
             Value::Array(items) => items.iter().for_each(|item| self.collect(property, item, user)),
             Value::String(text)
-                if matches!(property, "CertificateArn" | "VpcId" | "ValueFrom" | "CredentialsParameter")
-                    && !text.contains("{{") =>
+                if matches!(
+                    property,
+                    "CertificateArn" | "VpcId" | "SecurityGroups" | "ValueFrom" | "CredentialsParameter"
+                ) && !text.contains("{{") =>
             {
                 let known = self.references.entry((property.to_owned(), text.clone())).or_default();
                 *known = user.clone().max(known.clone());
@@ -184,6 +206,11 @@ async fn missing(session: &Session, property: &str, value: &str) -> Option<(&'st
             is_missing(session, DescribeVpcsRequest { vpc_ids: vec![value.to_owned()], ..Default::default() })
                 .await
                 .then_some(("VPC", "remove `network.vpc.id` to use the default VPC"))
+        }
+        "SecurityGroups" => {
+            is_missing(session, DescribeSecurityGroupsRequest { groups: vec![value.to_owned()] })
+                .await
+                .then_some(("security group", "it restricts nothing"))
         }
         _ if value.contains(":secretsmanager:") => {
             let secret_id = Some(Vec::from_iter(value.split(':').take(7)).join(":"));

@@ -5,6 +5,7 @@ use berth_proto::s3::v1 as s3;
 use berth_stack::template::parse_document;
 use serde_json::Value;
 
+use super::update::{Outcome, Update};
 use crate::context::Session;
 use crate::failure::Failure;
 
@@ -48,25 +49,26 @@ impl Data {
                     stack.stack_name()
                 )));
             }
-            data.add(session, stack.stack_id(), &Value::Null).await?;
+            data.add(session, stack.stack_id(), None).await?;
         }
         Ok(data)
     }
 
-    /// Adds the data of a stack and its nested stacks, except for the resources that `next`, its new template, has too.
+    /// Adds the data of a stack and its nested stacks, except for the resources that its `update` keeps.
     pub(in crate::cmd::apply) async fn add(
         &mut self,
         session: &Session,
         id: &str,
-        next: &Value,
+        update: Option<&Update>,
     ) -> Result<(), Failure> {
         let request =
             pb::DescribeStackResourcesRequest { stack_name: Some(id.to_owned()), ..Default::default() };
         let mut template = Value::Null;
         for resource in session.client.call(request).await?.stack_resources {
             let (logical_id, name) = (resource.logical_resource_id(), resource.physical_resource_id());
+            let outcome = update.map_or(Outcome::Removed, |update| update.outcome(logical_id));
             let noun = match resource.resource_type() {
-                _ if name.is_empty() || !next["Resources"][logical_id].is_null() => continue,
+                _ if name.is_empty() || outcome == Outcome::Kept => continue,
                 _ if matches!(resource.resource_status(), "DELETE_COMPLETE" | "DELETE_SKIPPED") => continue,
                 "AWS::CloudFormation::Stack" => "stack",
                 "AWS::S3::Bucket" => "bucket",
@@ -79,13 +81,14 @@ impl Data {
                 template = deployed_template(session, id).await?;
             }
             let declared = &template["Resources"][logical_id];
-            let policy = &declared["DeletionPolicy"];
+            let policy = if outcome == Outcome::Removed { &declared["DeletionPolicy"] } else { &Value::Null };
             match noun {
                 _ if policy.as_str().is_some_and(|policy| policy.starts_with("Retain")) => {}
-                "stack" => Box::pin(self.add(session, name, &Value::Null)).await?,
+                "stack" => Box::pin(self.add(session, name, None)).await?,
                 "bucket" if keys(session, name, "", String::new()).await?.is_empty() => {}
                 _ => {
-                    self.descriptions.push(format!("the {noun} {name}"));
+                    let cause = if outcome == Outcome::Replaced { " (replaced)" } else { "" };
+                    self.descriptions.push(format!("the {noun} {name}{cause}"));
                     // A policy that is computed may turn out to be `Retain`.
                     if noun == "bucket" && declared.is_object() && !policy.is_object() {
                         self.buckets.push(name.to_owned());
@@ -106,14 +109,15 @@ impl Data {
                 .collect());
         }
         Err(Failure::rejected(format!("this would delete data:\n  {}", self.descriptions.join("\n  ")))
-            .hint("add `--delete-data`, or first deploy these resources with `DeletionPolicy: Retain`"))
+            .hint("add `--delete-data`, or first deploy these resources with `DeletionPolicy` and `UpdateReplacePolicy` set to Retain"))
     }
 
     /// An update never empties a bucket, because it may still roll back.
     pub(in crate::cmd::apply) fn check_buckets_are_empty(&self) -> Result<(), Failure> {
         let Some(bucket) = self.buckets.first() else { return Ok(()) };
-        Err(Failure::rejected(format!("the bucket {bucket} would be deleted, but has objects"))
-            .hint("empty it, or first deploy it with `DeletionPolicy: Retain`"))
+        Err(Failure::rejected(format!("the bucket {bucket} would be deleted, but has objects")).hint(
+            "empty it, or first deploy it with `DeletionPolicy` and `UpdateReplacePolicy` set to Retain",
+        ))
     }
 
     pub(super) async fn empty_buckets(&self, session: &Session) -> Result<(), Failure> {

@@ -24,7 +24,7 @@ pub(crate) enum Scheme {
 pub(crate) struct Environment {
     pub(crate) notes: Vec<String>,
     /// An imported VPC. Without one, the default VPC is used.
-    pub(super) vpc: Option<String>,
+    pub(crate) vpc: Option<String>,
     pub(super) public_subnets: Vec<String>,
     pub(super) private_subnets: Vec<String>,
     ingress: Vec<Value>,
@@ -153,7 +153,7 @@ impl Environment {
     }
 
     /// Returns the subnets for addons, which expect two of each kind. An unknown subnet means the default VPC.
-    pub(super) fn subnets(&self) -> [(&'static str, Vec<String>); 2] {
+    pub(crate) fn subnets(&self) -> [(&'static str, Vec<String>); 2] {
         [("Public", &self.public_subnets), ("Private", &self.private_subnets)].map(|(side, own)| {
             (
                 side,

@@ -47,8 +47,11 @@ impl Extensions {
     }
 
     fn patch(&self, template: &mut Value, names: &Names) -> Result<Vec<String>, String> {
-        if let Some(nested) = template["Resources"].get_mut(ADDONS_STACK) {
-            names.translate(nested);
+        // The user writes parts of these, in addons.parameters.yml and `taskdef_overrides`.
+        for id in [ADDONS_STACK, "TaskDefinition"] {
+            if let Some(properties) = template.pointer_mut(&format!("/Resources/{id}/Properties")) {
+                names.translate(properties);
+            }
         }
         self.patches.iter().filter_map(|patch| patch.apply(template, names).transpose()).collect()
     }
