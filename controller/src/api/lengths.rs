@@ -67,7 +67,7 @@ fn exception(operation: &Operation, path: &str) -> Exception {
             Exception::NameAttributesLimitExceeded
         }
         ("acm", _) if path.starts_with("Tags") => Exception::InvalidParameter,
-        ("acm" | "autoscaling" | "codedeploy" | "events" | "scheduler" | "ssm", _) => Exception::Validation,
+        ("acm" | "autoscaling" | "codedeploy" | "events" | "schedules" | "ssm", _) => Exception::Validation,
         ("cloudtrail", _) => Exception::InvalidLookupAttributes,
         ("cloudwatch", _) => Exception::InvalidParameterValue,
         ("discovery", _) => Exception::InvalidInput,

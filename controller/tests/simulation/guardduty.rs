@@ -10,12 +10,13 @@ use tokio::time::sleep;
 
 use crate::agent::Agent;
 use crate::api::Api;
-use crate::world::{HOME, scenario, until};
+use crate::world::{HOME, SECOND_REGION, scenario, until};
 
 #[test]
-fn an_old_agent_and_a_silent_one_are_gaps() {
+fn an_old_agent_and_a_silent_one_are_gaps_in_their_region() {
     scenario(1, async |world| {
-        let (api, agent) = (world.api(), Agent::new(&world, HOME, 1).start(0));
+        let api = world.api().in_region(SECOND_REGION);
+        let agent = Agent::new(&world, SECOND_REGION, 1).start(0);
         let detector = enable(&api).await;
         await_coverage(&api, &detector, "The agent has no sensor").await;
         let state = pb::sensor_status::State::Running.into();
@@ -24,6 +25,8 @@ fn an_old_agent_and_a_silent_one_are_gaps() {
         // The only host is never declared lost.
         agent.set_cut_off(true);
         await_coverage(&api, &detector, "The agent is not connected").await;
+        let at_home = world.api().must_call("guardduty.ListDetectors", json!({})).await;
+        assert!(at_home["detector_ids"][0].is_null(), "{at_home}");
     });
 }
 
