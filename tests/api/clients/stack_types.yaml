@@ -346,7 +346,7 @@ Function: [Lambda::Function, {Code: {S3Bucket: assets, S3Key: code.zip}, Role: *
 Restrict: [Custom::VpcRestrictDefaultSG, {ServiceToken: &token {Fn::GetAtt: [Function, Arn]}, DefaultSecurityGroupId: {Fn::GetAtt: [Vpc, DefaultSecurityGroup]}}]
 CertificateRequestorFunction: [Lambda::Function, {}]
 Validated: [CloudFormation::CustomResource, {ServiceToken: {Fn::GetAtt: [CertificateRequestorFunction, Arn]}, DomainName: cdk.invalid}]
-Issuer: [Custom::AWSCDKOpenIdConnectProvider, {ServiceToken: *token, Url: 'https://cdk.shop.test', ClientIDList: [a], ClientIDList+: [b], ThumbprintList: [aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa]}]
+CdkIssuer: [Custom::AWSCDKOpenIdConnectProvider, {ServiceToken: *token, Url: 'https://cdk.shop.test', ClientIDList: [a], ClientIDList+: [b], ThumbprintList: [aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa]}]
 Retention: [Custom::LogRetention, {ServiceToken: *token, LogGroupName: retained, RetentionInDays+: 3, RemovalPolicy: destroy}]
 Emptied: [S3::Bucket, {BucketName: emptied, Tags: [{Key: aws-cdk:auto-delete-objects, Value: 'true'}]}]
 Objects: [Custom::S3AutoDeleteObjects, {ServiceToken: *token, BucketName: {Ref: Emptied}}]
