@@ -85,7 +85,10 @@ async fn register(fleet: &Fleet) {
 async fn assert_isolated(fleet: &Fleet, task: &str) {
     let ask = async |script: &str| inside(fleet, task, script).await;
     let host = fleet.address(Member::Agent(0));
-    assert!(ask(&format!("wget -T 2 -qO- http://{host}:7402/")).await.is_err(), "its host is out of reach");
+    assert!(
+        ask(&format!("timeout 5 wget -qO- http://{host}:7402/")).await.is_err(),
+        "its host is out of reach"
+    );
     let sockets =
         ask("ls /var/run/docker.sock /run/docker.sock 2>/dev/null; echo").await.expect("ls runs in the task");
     assert_eq!(sockets.trim(), "", "the engine's socket is not there");
@@ -202,7 +205,7 @@ async fn sandboxes_keep_ipv6_across_a_restart_and_a_host_without_it_gives_only_i
     let second = task_id(&run_in(&fleet, subnet.subnet_id()).await.0);
     assert!(inside(&fleet, &second, "dmesg").await.unwrap().contains("gVisor"));
     inside(&fleet, &task_id(&first), "httpd -p 8081 -h /data > /dev/null 2>&1").await.unwrap();
-    let get = format!("wget -T 2 -qO- http://[{}]:8081/said", ipv6(&first).unwrap());
+    let get = format!("timeout 5 wget -qO- http://[{}]:8081/said", ipv6(&first).unwrap());
     until("the adopted task responds over IPv6", SOON, async || inside(&fleet, &second, &get).await).await;
 
     fleet.allow("cannot configure the task network");
@@ -210,7 +213,7 @@ async fn sandboxes_keep_ipv6_across_a_restart_and_a_host_without_it_gives_only_i
     restart_agent(&mut fleet, false).await;
     let (third, _) = run_in(&fleet, subnet.subnet_id()).await;
     assert_eq!(ipv6(&third), None);
-    let get = format!("wget -T 2 -qO- http://{first_ipv4}:8080/");
+    let get = format!("timeout 5 wget -qO- http://{first_ipv4}:8080/");
     until("IPv4 still works", SOON, async || inside(&fleet, &task_id(&third), &get).await).await;
     fleet.allow_disturbance();
     fleet.finish().await;
