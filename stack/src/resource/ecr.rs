@@ -2,13 +2,16 @@
 
 use serde_json::{Value, json};
 
-use super::json::{is_true, merged};
+use super::json::{is_true, merged, renamed};
 use super::spec::Part::{Optional, Update};
 use super::spec::Source::{Derived, Path};
 use super::spec::{BASE, Call, Delete, Find, Read, Spec, named, named_in_lowercase};
+use super::step::Step;
 use super::tag;
 
 pub(super) const TYPES: &[Spec] = &[CACHE_RULE, REPOSITORY];
+
+const EXCLUSIONS: &str = "ImageTagMutabilityExclusionFilters";
 
 const ECR: Spec = Spec { service: "ecr", ..BASE };
 
@@ -24,7 +27,7 @@ const REPOSITORY: Spec = Spec {
     )),
     create: Some(Read::At(
         Call("CreateRepository", |r| {
-            let more = json!({"RepositoryName": r.name(), "Tags": r.tags()});
+            let more = json!({"RepositoryName": r.name(), "Tags": r.tags(), EXCLUSIONS: exclusions(r)});
             r.except("EmptyOnDelete LifecyclePolicy RepositoryPolicyText", more)
         }),
         "repository",
@@ -45,8 +48,11 @@ const REPOSITORY: Spec = Spec {
         Update(
             "ImageTagMutability ImageTagMutabilityExclusionFilters",
             Call("PutImageTagMutability", |r| {
-                let more = json!({"repositoryName": r.id(), "imageTagMutability": r.or("ImageTagMutability", "MUTABLE")});
-                r.only("ImageTagMutabilityExclusionFilters", more)
+                json!({
+                    "repositoryName": r.id(),
+                    "imageTagMutability": r.or("ImageTagMutability", "MUTABLE"),
+                    EXCLUSIONS: exclusions(r),
+                })
             }),
         ),
         Update(
@@ -92,3 +98,10 @@ const CACHE_RULE: Spec = Spec {
     delete: Delete::Once(Call("DeletePullThroughCacheRule", |r| json!({"ecrRepositoryPrefix": r.id()}))),
     ..ECR
 };
+
+/// Returns the exclusion filters, whose fields have shorter names in the API.
+fn exclusions(r: Step<'_>) -> Option<Vec<Value>> {
+    let filters = r[EXCLUSIONS].as_array()?.iter();
+    let filters = filters.map(|it| renamed(it, "ImageTagMutabilityExclusionFilterType", "filterType"));
+    Some(filters.map(|it| renamed(&it, "ImageTagMutabilityExclusionFilterValue", "filter")).collect())
+}

@@ -274,7 +274,8 @@ Parameter: [SSM::Parameter, {Type: String, Value: one, Value+: two, Description+
 Repository:
   - ECR::Repository
   - RepositoryName: shop
-    ImageTagMutability+: IMMUTABLE
+    ImageTagMutability+: IMMUTABLE_WITH_EXCLUSION
+    ImageTagMutabilityExclusionFilters+: [{ImageTagMutabilityExclusionFilterType: WILDCARD, ImageTagMutabilityExclusionFilterValue: latest}]
     ImageScanningConfiguration+: {ScanOnPush: true}
     RepositoryPolicyText+: {Statement: [{Effect: Allow, Principal: {AWS: *role}, Action: ecr:BatchGetImage}]}
     LifecyclePolicy+:
