@@ -22,7 +22,7 @@ pub(super) struct Document {
 pub(super) enum Scalars {
     /// Infer booleans and numbers as Compose does.
     Typed,
-    /// Read every scalar except null as its literal text. Application-specific tags, such as `!Ref`, are errors.
+    /// Read every scalar except null as its literal text. A tag such as `!Ref` becomes its CloudFormation function.
     Text,
 }
 
@@ -54,12 +54,6 @@ impl Builder<'_> {
         if depth > MAX_DEPTH {
             return Err(error_at(node, &format!("values are nested more than {MAX_DEPTH} levels deep")));
         }
-        if self.scalars == Scalars::Text && node.tag().is_some_and(|tag| tag.starts_with('!')) {
-            return Err(error_at(
-                node,
-                "tags are not supported: write a function as a map, such as {Ref: Name}",
-            ));
-        }
         let mut part = match node.content() {
             Content::Scalar { text, is_plain } => {
                 Document { value: self.scalar(node, text, *is_plain)?, ..Document::default() }
@@ -67,7 +61,14 @@ impl Builder<'_> {
             Content::Sequence(items) => self.sequence(items, depth + 1)?,
             Content::Mapping(entries) => self.mapping(entries, depth + 1)?,
         };
-        if let Some(tag @ ("!reset" | "!override")) = node.tag() {
+        if self.scalars == Scalars::Text {
+            if let Some(name) =
+                node.tag().and_then(|tag| tag.strip_prefix('!')).filter(|name| !name.is_empty())
+            {
+                let function = if name == "Ref" { name.to_owned() } else { format!("Fn::{name}") };
+                part.value = Value::from_iter([(function, part.value)]);
+            }
+        } else if let Some(tag @ ("!reset" | "!override")) = node.tag() {
             part.resets = vec![Vec::new()];
             part.is_removed = tag == "!reset";
         }

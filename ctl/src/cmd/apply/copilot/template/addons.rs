@@ -57,7 +57,8 @@ impl Addons {
             }
         }
         let transforms = &document["Transform"];
-        for transform in transforms.as_array().map_or(std::slice::from_ref(transforms), Vec::as_slice) {
+        for transform in transforms.as_array().map_or_else(|| std::slice::from_ref(transforms), Vec::as_slice)
+        {
             if !transform.is_null() {
                 append(&mut self.template["Transform"], transform.clone());
             }

@@ -24,6 +24,7 @@ publish: {topics: [{name: new-order}]}
 observability: {tracing: awsxray}
 taskdef_overrides:
   - {path: 'ContainerDefinitions[0].Ulimits[-]', value: {Name: nofile, SoftLimit: 1, HardLimit: 2}}
+  - {path: 'ContainerDefinitions[0].User', value: !Join ['-', [!Ref AppName, !Ref LogGroup]]}
 environments:
   prod:
     image: {location: 'web:${TAG}'}
@@ -138,7 +139,7 @@ fn unsupported_fields_are_rejected_together_with_all_other_errors() {
     for (shared, text, expected) in [
         (None, "name: a\ntype: Static Site", "is not supported"),
         (None, "name: ${UNSET}", "UNSET is not set"),
-        (None, "name: a\ntype: Backend Service\ncpu: !Ref A", "tags"),
+        (None, "name: a\ntype: Backend Service\nimage: {location: a}\ncpu: !Ref A", "single value"),
         (Some("cdn: true"), WEB, "CloudFront"),
     ] {
         let errors = read_in("test", shared, text).unwrap_err();
@@ -200,6 +201,7 @@ fn addons_and_patches_use_copilots_names_and_order() {
         &properties(&web, "Service")["NetworkConfiguration"]["AwsvpcConfiguration"]["SecurityGroups"];
     assert_eq!(variable(main, "MY_S3_PEERS_ID"), &groups[1]);
     assert_eq!(variable(main, "COPILOT_SERVICE_DISCOVERY_ENDPOINT"), "mine");
+    assert_eq!(main["User"], json!({"Fn::Join": ["-", ["shop", {"Ref": "LogGroup"}]]}));
     assert_eq!(web.addons["Mappings"]["All"], json!({"prod": {"Size": 2}, "test": {"Size": 1}}));
     assert_eq!(
         properties(&web, ADDONS_STACK)["Parameters"],
