@@ -25,7 +25,7 @@ pub(super) const FAULTY_DRIVER: &str = "faulty";
 const KEYED_JOBS: [&str; 5] = ["acme-certificate", "machine", "machine-driver", "volume", "volume-cleanup"];
 
 /// The reconcilers. Their planners are pure functions, and `process::reconcile` tests how a failing one is quarantined.
-const PLANNERS: [&str; 18] = [
+const PLANNERS: [&str; 19] = [
     "service",
     "queue",
     "instance",
