@@ -206,7 +206,7 @@ mod tests {
                 }
                 _ => continue,
             };
-            assert!(operation.input.get_field_by_name(field).is_some(), "{name}");
+            assert!(operation.input.fields.iter().any(|it| it.name == field), "{name}");
         }
     }
 }
