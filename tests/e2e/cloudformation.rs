@@ -10,7 +10,7 @@ use berth_tests::harness::command::output;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::slot::{Slot, acquire_permit};
 use berth_tests::harness::wait::until;
-use berth_tests::harness::{machines, port, require_aws_clients, require_hosts};
+use berth_tests::harness::{binary, port, require_aws_clients, require_hosts};
 use tokio::process::Command;
 
 use super::demo::lock_task_network;
@@ -86,14 +86,14 @@ async fn a_stack_with_a_load_balancer_completes_on_a_simulated_dev_cluster() {
     let _turn = acquire_permit().await;
     let slot = Slot::take().unwrap();
     output(&mut berth(&slot, "dev --runtime sim --agents 2 --detach")).unwrap();
-    let script = r#"keys=$(berth env); eval "$keys"
+    let script = r#"keys=$("$BERTH" env); eval "$keys"
         "$0" -m awscli cloudformation create-stack --endpoint-url "$AWS_ENDPOINT_URL" --stack-name web \
             --template-body "file://$1" --capabilities CAPABILITY_IAM --parameters "ParameterKey=Port,ParameterValue=$2"
-        timeout 180 berth stack events web --follow >&2"#;
+        timeout 180 "$BERTH" stack events web --follow >&2"#;
     let mut deploy = std::process::Command::new("sh");
     deploy.args(["-euc", script]).arg(python).args([TEMPLATE, &port::reserve().unwrap().to_string()]);
-    let deployed =
-        output(deploy.env("PATH", machines::search_path()).env("BERTH_HOME", slot.dir().join("home")));
+    deploy.env("BERTH", binary::path("berth").unwrap()).env("AWS_EC2_METADATA_DISABLED", "true");
+    let deployed = output(deploy.env("BERTH_HOME", slot.dir().join("home")));
     output(&mut berth(&slot, "dev down")).unwrap();
     deployed.unwrap();
 }
