@@ -28,7 +28,8 @@ def problems(name, schema, in_place, replacing, no_effect, attributes):
         if known not in properties and f"{name}.{known}" not in FORMER:
             yield f"{name} has no property {known}"
     for known in attributes:
-        if known not in schema["attributes"]:
+        # Fn::GetAtt also reads properties.
+        if known not in schema["attributes"] and known not in properties:
             yield f"{name} has no attribute {known}"
     for known in set(in_place) & set(properties):
         if (properties[known].get("causesReplacement") == "yes") != (f"{name}.{known}" in IN_PLACE):
