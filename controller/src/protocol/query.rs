@@ -224,7 +224,8 @@ fn element(dialect: Dialect, value: &Value, message: Option<Index>, xml: &mut St
                         xml.push_str(&format!("</{name}>"));
                     }
                     (_, Value::Array(items)) => {
-                        let item = member.and_then(|member| member.xml_item).unwrap_or(dialect.item());
+                        let item =
+                            member.and_then(|member| member.xml_item).unwrap_or_else(|| dialect.item());
                         xml.push_str(&format!("<{name}>"));
                         items.iter().for_each(|value| named(dialect, item, (value, inner), xml));
                         xml.push_str(&format!("</{name}>"));

@@ -119,6 +119,8 @@ pub(crate) fn commands() -> Vec<Command> {
     let (group, certificate) = (group(), certificate());
     let (group_arn, certificate_arn) = (group.arn(state.scope()), acm::arn(&certificate.id, state.scope()));
     let balancer = LoadBalancer {
+        address_v6: None,
+        capacity_units: None,
         classic: None,
         name: "web".into(),
         id: 4,

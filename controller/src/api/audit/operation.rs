@@ -201,7 +201,7 @@ mod tests {
                 Kind::ParameterRead => "with_decryption",
                 Kind::ChangeWith(field) => field,
                 Kind::Read => {
-                    assert!(!has_secret(&operation.output, &mut Vec::new()), "{name}");
+                    assert!(!has_secret(operation.output, &mut Vec::new()), "{name}");
                     continue;
                 }
                 _ => continue,
