@@ -16,6 +16,7 @@ use crate::world::{HOME, SECOND_REGION, scenario, until};
 fn an_old_agent_and_a_silent_one_are_gaps_in_their_region() {
     scenario(1, async |world| {
         let api = world.api().in_region(SECOND_REGION);
+        api.must_call("ecs.CreateCluster", json!({"cluster_name": "default"})).await;
         let agent = Agent::new(&world, SECOND_REGION, 1).start(0);
         let detector = enable(&api).await;
         await_coverage(&api, &detector, "The agent has no sensor").await;
