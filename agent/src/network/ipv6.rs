@@ -168,6 +168,12 @@ impl Kernel {
             }
         }
         self.firewall.apply_ipv6(script).await?;
+        if !sysctl::is_enabled() {
+            return Err(
+                "disabled on this host; enable it, or restart the agent and replace its dual-stack tasks"
+                    .to_owned(),
+            );
+        }
         if desired.tasks.iter().any(|task| task.ipv6.is_some()) {
             sysctl::start_forwarding()?;
         }
