@@ -126,13 +126,16 @@ impl Generator {
                     list.iter().map(|one| self.given(&field.kind(), one)).collect::<Result<_, _>>()?,
                 ),
                 Json::Object(map) if field.is_map() => {
+                    let kind = field
+                        .kind()
+                        .as_message()
+                        .expect("a map has an entry type")
+                        .map_entry_value_field()
+                        .kind();
                     let entry = |(key, value): (&String, &Json)| {
-                        (
-                            MapKey::String(key.clone()),
-                            Value::String(value.as_str().unwrap_or_default().to_owned()),
-                        )
+                        self.given(&kind, value).map(|value| (MapKey::String(key.clone()), value))
                     };
-                    Value::Map(map.iter().map(entry).collect())
+                    Value::Map(map.iter().map(entry).collect::<Result<_, _>>()?)
                 }
                 _ => self.given(&field.kind(), given)?,
             };
