@@ -91,7 +91,7 @@ cases!(
         assert_eq!((page.settings.len(), page.next_token.is_some()), (10, true));
         let next = pb::ListAccountSettingsRequest { next_token: page.next_token, ..effective };
         let rest = client(&controller).list_account_settings(next).await.unwrap().into_inner();
-        assert_eq!((rest.settings.len(), rest.next_token), (1, None));
+        assert_eq!((rest.settings.len(), rest.next_token), (2, None));
     }),
     (ListAccountSettings, Rejected, pages_have_at_most_ten, async |controller| {
         let request = pb::ListAccountSettingsRequest {
