@@ -171,6 +171,9 @@ fn capacity(draft: &mut Draft, subject: &str, own: &mut Value) {
     if own["LaunchType"] != "FARGATE" {
         take(own, "LaunchType");
         take(own, "PlatformVersion");
+        if let Some(network) = own.pointer_mut("/NetworkConfiguration/AwsvpcConfiguration") {
+            take(network, "AssignPublicIp");
+        }
     }
     definition::note_constraints(draft, subject, own);
 }
