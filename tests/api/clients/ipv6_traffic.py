@@ -156,8 +156,10 @@ ecs.register_task_definition(**definition("app", networkMode="awsvpc", requiresC
 plain = Task(start(near, shop.network(3)))
 assert plain.address is None and near.ipv6_state() == before[0]
 assert not near.run(f"ip -6 address show {plain.link}"), "no link-local address leads to the host"
-near.run(f"sysctl -w net.ipv6.conf.{plain.link}.disable_ipv6=0")
-until("a link is closed that an older agent left open", lambda: near.run(f"sysctl -n net.ipv6.conf.{plain.link}.disable_ipv6") == "1\n")
+# A link with an MTU below 1280 has no IPv6 settings.
+if plain.link in near.run("ls /proc/sys/net/ipv6/conf"):
+    near.run(f"sysctl -w net.ipv6.conf.{plain.link}.disable_ipv6=0")
+    until("a link is closed that an older agent left open", lambda: near.run(f"sysctl -n net.ipv6.conf.{plain.link}.disable_ipv6") == "1\n")
 
 balancing = shop.group("balancer", rule("tcp", 81, "::/0"))
 balancer = elb.create_load_balancer(Name="shop", Scheme="internal", IpAddressType="dualstack", Subnets=[shop.subnets[2]], SecurityGroups=[balancing])
