@@ -41,7 +41,8 @@ async fn ipv6_is_routed_and_filtered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ipv6_crosses_a_narrow_overlay() {
-    ipv6_traffic(Fleet::builder().controller_flag("--task-network-overlay").agent_flag("--network-mtu=1280")).await;
+    ipv6_traffic(Fleet::builder().controller_flag("--task-network-overlay").agent_flag("--network-mtu=1280"))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,7 +26,9 @@ pub fn modify(request: &pb::ModifyCapacityReservationRequest, view: &State) -> A
         _ if request.reset_capacity_reservation() => None,
         Some(units @ 0..) => Some(units),
         _ => {
-            return Err(ApiError::invalid("Specify CapacityUnits of at least 0, or ResetCapacityReservation"));
+            return Err(ApiError::invalid(
+                "Specify CapacityUnits of at least 0, or ResetCapacityReservation",
+            ));
         }
     };
     Ok((reservation(&next), put(next)))
