@@ -73,7 +73,7 @@ pub struct Options {
     pub admission_timeout: Duration,
     /// The interval between full comparisons of the agent's state with the container runtime. `None` disables them.
     pub resync_period: Option<Duration>,
-    /// How long status reports are batched before they are sent.
+    /// The minimum time between two batches of status reports.
     pub report_delay: Duration,
     /// Whether the agent samples the resource usage of containers.
     pub watches_usage: bool,

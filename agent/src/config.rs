@@ -106,7 +106,7 @@ pub struct Config {
     pub log_collector_headers: collector::Headers,
     /// How long a task waits for other tasks to release the resources that it needs.
     pub admission_timeout: NonZeroDuration,
-    /// How long status reports are batched before they are sent.
+    /// The minimum time between two batches of status reports.
     pub report_delay: NonZeroDuration,
     /// How long a stopped container is retained.
     pub container_cleanup_wait: NonZeroDuration,

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use berth_model::ec2::network::Block;
 use berth_model::ecs::instance_health::Checks;
 use berth_process::presence::{self, Status};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::host_health::Proxy;
-use berth_proto::agent::v1::{HostFault, HostHealth, host_fault};
+use berth_proto::agent::v1::{HostFault, HostHealth, SilentPeers, host_fault};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::limits::{PROXY_TIMEOUT, RUNTIME_TIMEOUT};
@@ -39,6 +40,7 @@ pub struct Health {
     current: Mutex<HostHealth>,
     starts: Mutex<starts::Evidence>,
     progress: Notify,
+    silent_peers: watch::Sender<SilentPeers>,
 }
 
 // === impl Health ===
@@ -86,6 +88,21 @@ impl Health {
             (true, None) => tracing::info!(?kind, "a fault of this host has ended"),
             _ => {}
         }
+    }
+
+    /// Records which neighbouring hosts have just stopped answering probes.
+    pub(crate) fn set_silent_peers(&self, blocks: &[Block]) {
+        let now = SilentPeers { blocks: blocks.iter().map(Block::to_string).collect() };
+        self.silent_peers.send_if_modified(|known| std::mem::replace(known, now) != *known);
+    }
+
+    /// Returns a watch of the silent neighbours for a new session. If there are any, it starts as changed.
+    pub(crate) fn silent_peers(&self) -> watch::Receiver<SilentPeers> {
+        let mut peers = self.silent_peers.subscribe();
+        if !peers.borrow().blocks.is_empty() {
+            peers.mark_changed();
+        }
+        peers
     }
 
     /// Returns an error with the reason if this host is impaired and gets no new tasks.

@@ -176,8 +176,11 @@ pub const NETWORK_PERIOD: Duration = Duration::from_secs(3);
 pub const PROBE_NEIGHBOURS: usize = 2;
 /// The time between the probes of two peers, so that their replies fit the socket's buffer.
 pub const PROBE_SPACING: Duration = Duration::from_millis(250);
-/// How long a round of probes waits for the last replies. The next round starts then.
-pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a round of probes waits for the last replies, in units of [`PROBE_SPACING`]. The next round starts then.
+pub const PROBE_WAIT_STEPS: usize = 8;
+/// A neighbour is reported as silent while its last reply is this old, in units of [`PROBE_SPACING`]. The report ends,
+/// because a firewall that has begun to drop probes must not count against the host for ever.
+pub const PROBE_SILENT_STEPS: std::ops::Range<u32> = 12..48;
 /// Maximum number of ICMP packets that are read at once. Further packets wait in the socket, or are dropped.
 pub const PROBE_PACKETS: usize = 1_024;
 /// The number of consecutive rounds of probes that must fail before the host is marked impaired. They take longer than

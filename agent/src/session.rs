@@ -69,7 +69,7 @@ pub struct Parts {
     pub signer: Signer,
     /// The container instance's cluster, resources and attributes.
     pub inventory: Inventory,
-    /// How long reports are batched before they are sent.
+    /// The minimum time between two batches of reports.
     pub report_delay: Duration,
     /// The agent's durable state, including the manifest.
     pub ledger: Arc<Ledger>,

@@ -108,7 +108,7 @@ pub struct Args {
     /// Write the bound addresses to this file as JSON after startup.
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
-    /// Heartbeat timeout after which an instance is considered lost [default: 10s].
+    /// Heartbeat timeout after which an instance is lost. Above 10s, peer probes never shorten it [default: 10s].
     #[arg(long, value_name = "DURATION")]
     instance_lost_after: Option<NonZeroDuration>,
     /// How long a task without a health check has to run before it counts as healthy [default: 5s].

@@ -23,6 +23,7 @@ pub mod limits;
 pub mod mail;
 mod metrics;
 pub mod pacing;
+pub mod peer_evidence;
 mod prometheus;
 pub mod proposer;
 pub mod protocol;

@@ -52,6 +52,7 @@ pub mod config;
 pub mod consensus;
 mod digests;
 mod disk;
+mod election;
 mod feature_level;
 mod forward;
 mod full_disk;

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use crate::compute;
 use crate::feed::Changes;
+use crate::peer_evidence::PeerEvidence;
 use crate::proposer::{ProposeError, Proposer};
 use crate::store::metrics::RegionMetrics;
 
@@ -65,6 +66,7 @@ pub struct Context {
     pub policy: Policy,
     /// Reports which instances have stopped sending heartbeats.
     pub liveness: Liveness,
+    pub peer_evidence: Arc<dyn Fn(&State) -> PeerEvidence + Send + Sync>,
     /// Returns the commands that update the health of load balancer targets.
     pub target_health: TargetHealthPlanner,
     pub sleep: SleepPlanner,

@@ -61,6 +61,7 @@ pub mod registry;
 mod reports;
 mod restore;
 pub mod usage;
+pub mod witnesses;
 
 use connection::{AgentIdentity, Connection};
 use exec_streams::ExecStreams;
@@ -97,6 +98,8 @@ pub struct Sessions {
     turns: TurnQueue,
     /// Whether liveness reports to the leader keep failing. New sessions are rejected meanwhile.
     is_cut_off: Arc<AtomicBool>,
+    /// Notified when the next liveness report should not wait for its turn.
+    report_now: Arc<Notify>,
     shutdown: Shutdown,
 }
 
@@ -133,6 +136,7 @@ impl Sessions {
             fleet,
             names,
             is_cut_off: Arc::default(),
+            report_now: Arc::default(),
             shutdown,
         }
     }
@@ -306,6 +310,7 @@ impl Sessions {
         let end = self.shutdown.token().child_token();
         let manifest_changed = Arc::new(Notify::new());
         let entry = Entry {
+            silent_peers: Vec::new(),
             end: end.clone(),
             manifest_changed: Arc::clone(&manifest_changed),
             outbound: outbound.clone(),

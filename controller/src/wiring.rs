@@ -34,9 +34,9 @@ use crate::raft::sessions::{AuditStore, LogStream as PeerLogStream, Sessions as 
 use crate::raft::{Consensus, ControllerId, Storage};
 use crate::samples::SampleBatch;
 use crate::services::cloudwatch::collect;
-use crate::session::Sessions;
 use crate::session::leases::Leases;
 use crate::session::logs::{LogStream, OpenError};
+use crate::session::{Sessions, witnesses};
 use crate::store::copies::Copies;
 use crate::store::logs::{self, Disk, ReplicatedArchive};
 use crate::store::metrics::{MetricStore, RegionMetrics};
@@ -227,6 +227,12 @@ impl PeerSessions for PeerBackend {
     ) -> Result<(), Status> {
         self.leases.renew(container_instance_ids.iter().filter_map(|id| id.parse().ok()));
         Ok(())
+    }
+
+    fn report_silent_peers(&self, reports: Vec<(String, agent::SilentPeers)>) {
+        let reports =
+            reports.iter().filter_map(|(id, it)| Some((id.parse().ok()?, witnesses::from_message(it))));
+        self.leases.record_silence(reports.collect());
     }
 
     fn report_live_proxies(&self, proxies: Vec<traffic::Beat>) {

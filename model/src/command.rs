@@ -53,7 +53,10 @@ pub struct Envelope {
 impl Envelope {
     /// Encodes the envelope as MessagePack for the Raft log.
     pub fn encode(&self) -> Vec<u8> {
-        rmp_serde::to_vec_named(self).expect("a command always encodes into memory")
+        // Most commands fit, so the buffer need not grow step by step.
+        let mut bytes = Vec::with_capacity(1_024);
+        rmp_serde::encode::write_named(&mut bytes, self).expect("a command always encodes into memory");
+        bytes
     }
 
     /// Decodes the output of [`Self::encode`].

@@ -40,6 +40,7 @@ async fn a_lost_hosts_tasks_are_replaced_and_the_surplus_stops_when_it_returns()
     })
     .await;
     assert_eq!(fleet.instances_declared_lost(), 1);
+    assert!(fleet.log(Member::Controller(0)).contains("neighbours cannot reach it either"));
     // The lost host cannot receive a stop request, so its containers keep running.
     assert_eq!(fleet.containers(0).unwrap().len(), 2);
     fleet.heal(lost);

@@ -130,7 +130,7 @@ pub struct Flags {
     /// How long a task waits for other tasks to release resources [default: 5m].
     #[arg(long, env = "BERTH_AGENT_ADMISSION_TIMEOUT")]
     admission_timeout: Option<NonZeroDuration>,
-    /// Batching delay for status reports [default: 20ms].
+    /// Minimum time between batches of status reports [default: 20ms].
     #[arg(long, env = "BERTH_AGENT_REPORT_DELAY")]
     report_delay: Option<NonZeroDuration>,
     /// Time before a stopped container is removed [default: 3h].

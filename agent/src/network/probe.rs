@@ -16,20 +16,26 @@ use tokio::time::sleep;
 
 use self::echo::{Echo, Received, SMALL_BYTES, Socket, Way};
 use self::judgement::{Judgement, Observation, PeerResult, Status, Transport};
+use self::silence::Silence;
 use super::Network;
 use super::link::{OVERLAY, TUNNEL};
 use super::plan::{Desired, Observed};
 use crate::health::Health;
-use crate::limits::{PROBE_NEIGHBOURS, PROBE_PACKETS, PROBE_SPACING, PROBE_TIMEOUT};
+use crate::limits::{PROBE_NEIGHBOURS, PROBE_PACKETS, PROBE_SPACING, PROBE_WAIT_STEPS};
 
 mod echo;
 mod judgement;
+mod silence;
 
 pub(super) use echo::PATH_MARKER;
 
 /// The number of smaller sizes that are tried once a full packet was lost, and the distance between them.
 const SIZE_STEPS: usize = 15;
 const SIZE_STEP_BYTES: usize = 20;
+
+/// Added to the round's number in the frequent probes of the nearest neighbours. Their replies then do not count for
+/// the round, where small packets must have no better chance than large ones.
+const FREQUENT_ROUND_OFFSET: u16 = 1 << 14;
 
 /// The peers to probe, and the latest results.
 #[derive(Debug, Default)]
@@ -109,18 +115,24 @@ impl Probes {
 
     async fn run(&self, socket: &Socket, health: &Health) -> Infallible {
         let (mut judgement, mut earlier, mut round) = (Judgement::default(), Vec::<Received>::new(), 0_u16);
+        let mut silence = Silence::default();
         loop {
             round = round.wrapping_add(1);
             let targets = self.targets.lock().clone();
             let (mut sizes, mut received) = (Vec::<usize>::new(), Vec::<Received>::new());
-            for target in &targets {
-                sizes.push(self.send(socket, *target, round));
+            let nearest: Vec<Target> = targets.first().into_iter().chain(targets.last()).copied().collect();
+            let blocks: Vec<Block> = nearest.iter().map(|target| target.block).collect();
+            for step in 0..targets.len() + PROBE_WAIT_STEPS {
+                sizes.extend(targets.get(step).map(|target| self.send(socket, *target, round)));
+                if let Some(target) = nearest.get(step % 2) {
+                    target.send_small(socket, round.wrapping_add(FREQUENT_ROUND_OFFSET));
+                }
+                // Replies wait in the socket, so none is missed if the agent stalls here.
                 sleep(PROBE_SPACING).await;
-                received.extend(socket.receive(PROBE_PACKETS));
+                let arrived = socket.receive(PROBE_PACKETS);
+                health.set_silent_peers(&silence.step(&blocks, &arrived));
+                received.extend(arrived);
             }
-            // Replies wait in the socket, so none is missed if the agent stalls here.
-            sleep(PROBE_TIMEOUT).await;
-            received.extend(socket.receive(PROBE_PACKETS));
             // The rounds of hosts are not in step, so a peer's last probe may have arrived in the round before.
             let recent = [earlier.as_slice(), received.as_slice()].concat();
             let result = |(target, mtu): (&Target, usize)| {
@@ -139,14 +151,9 @@ impl Probes {
 
     /// Sends the probes of one round to a peer, and returns the size of a full packet.
     fn send(&self, socket: &Socket, target: Target, round: u16) -> usize {
-        let Target { own, block, address, transport, mtu_limit } = target;
-        // With plain routes, the peer has no address in the task network. The perimeter's rules give the probe a
-        // source address there, so that it and its reply meet the same checks as the packets of tasks.
-        let destination = if transport == Transport::Routes { address } else { block.first() };
-        let mtu = echo::path_mtu(destination).unwrap_or(SMALL_BYTES).min(mtu_limit);
-        let small = Echo { way: Way::Path, round, from: own, to: block.first(), bytes: SMALL_BYTES };
-        socket.send(Echo { way: Way::Host, ..small }, address);
-        socket.send(small, destination);
+        let (address, destination) = (target.address, target.destination());
+        let mtu = echo::path_mtu(destination).unwrap_or(SMALL_BYTES).min(target.mtu_limit);
+        let small = target.send_small(socket, round);
         let lost_large = |peer: &PeerResult| peer.address == address && peer.status == Status::Mtu;
         let steps = if self.report.lock().peers.iter().any(lost_large) { SIZE_STEPS } else { 0 };
         for step in 0..=steps {
@@ -159,6 +166,21 @@ impl Probes {
 // === impl Target ===
 
 impl Target {
+    /// With plain routes, the peer has no address in the task network. The perimeter's rules give the probe a source
+    /// address there, so that it and its reply meet the same checks as the packets of tasks.
+    fn destination(&self) -> Ipv4Addr {
+        if self.transport == Transport::Routes { self.address } else { self.block.first() }
+    }
+
+    /// Sends a small probe each way, and returns the one that takes the path of tasks.
+    fn send_small(&self, socket: &Socket, round: u16) -> Echo {
+        let small =
+            Echo { way: Way::Path, round, from: self.own, to: self.block.first(), bytes: SMALL_BYTES };
+        socket.send(Echo { way: Way::Host, ..small }, self.address);
+        socket.send(small, self.destination());
+        small
+    }
+
     fn observe(&self, round: u16, mtu: usize, received: &[Received]) -> Observation {
         let (own, peer) = (self.own, self.block.first());
         let mut seen = Observation { mtu, ..Observation::default() };

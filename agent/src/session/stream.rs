@@ -56,6 +56,8 @@ pub(super) struct Stream<'a> {
     peer_sends_heartbeats: bool,
     /// When to send the current batch of reports.
     send_at: Option<Instant>,
+    /// When reports were last sent. A report that follows a quiet period is sent at once.
+    last_sent_at: Instant,
     /// When to resend unacknowledged reports.
     resend_at: Option<Instant>,
 }
@@ -91,6 +93,7 @@ impl<'a> Stream<'a> {
             missed_heartbeats: 0,
             peer_sends_heartbeats: false,
             send_at: Some(now),
+            last_sent_at: now,
             resend_at: None,
         }
     }
@@ -102,6 +105,7 @@ impl<'a> Stream<'a> {
     ) -> Result<(), Error> {
         let mut heartbeat = tokio::time::interval(self.heartbeat_interval);
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut silent_peers = self.parts.health.silent_peers();
         loop {
             tokio::select! {
                 biased;
@@ -124,12 +128,16 @@ impl<'a> Stream<'a> {
                 },
                 // Cancel-safe: an unconsumed notification is retained for the next wait.
                 () = self.parts.outbox.changed(), if self.send_at.is_none() => {
-                    self.send_at = Some(Instant::now() + self.parts.report_delay);
+                    self.send_at = Some(self.last_sent_at + self.parts.report_delay);
                 }
                 // Cancel-safe: an unconsumed notification is retained for the next wait.
                 () = self.parts.usage.sampled() => self.send_usage()?,
                 // Cancel-safe: an unconsumed notification is retained for the next wait.
                 () = self.monitoring.changed() => self.send_monitoring(),
+                // Cancel-safe: `changed` marks a value as seen only when it completes.
+                Ok(()) = silent_peers.changed(), if self.sender.capacity() > RESERVED_SLOTS => {
+                    self.push(Up::SilentPeers(silent_peers.borrow_and_update().clone()))?;
+                }
                 // Cancel-safe: the deadline is stored in `self`.
                 () = sleep_until(self.send_at) => self.send(),
                 // Cancel-safe: the deadline is stored in `self`.
@@ -337,6 +345,7 @@ impl<'a> Stream<'a> {
         while self.sender.capacity() > RESERVED_SLOTS {
             let Some(message) = self.parts.outbox.next_message() else { break };
             has_sent = true;
+            self.last_sent_at = Instant::now();
             // The channel has room, so this fails only if the session has ended. The next session then resends all
             // unacknowledged reports.
             let _ = self.push(message);

@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
+use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 
-use super::{LogId, Vote};
+use super::{ControllerId, LogId, TypeConfig, Vote};
 
 /// The durable commit index, and how urgently followers need to be notified of it. Clones share the state.
 #[derive(Clone, Default)]
@@ -42,6 +43,18 @@ impl Commits {
     /// Records that the entry `log_id` is synced on a quorum.
     pub(super) fn commit(&self, log_id: LogId) {
         self.committed.send_replace(Some(log_id));
+    }
+
+    /// Returns the message with which `leader` announces the newest commit, if that entry is its own. Raft tolerates late
+    /// and repeated messages, so it may reach a follower by any way.
+    pub(super) fn notice(&self, leader: ControllerId) -> Option<AppendEntriesRequest<TypeConfig>> {
+        let committed = self.committed().filter(|it| it.leader_id.node_id == leader)?;
+        Some(AppendEntriesRequest {
+            vote: Vote::new_committed(committed.leader_id.term, leader),
+            prev_log_id: Some(committed),
+            entries: Vec::new(),
+            leader_commit: Some(committed),
+        })
     }
 
     /// Records that the leader's log ends at `index`.

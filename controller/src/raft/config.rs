@@ -18,11 +18,9 @@ use crate::limits::{LOG_MIB_BEFORE_SNAPSHOT, SNAPSHOT_CHUNK_BYTES};
 pub struct Config {
     /// The leader's heartbeat interval. It is also how long a message with log entries may take before it is resent.
     pub heartbeat: NonZeroDuration,
-    /// The minimum election timeout. Each controller picks a random timeout between the minimum and the maximum. It
-    /// starts an election after twice that timeout without contact from the leader. During the first half of that wait,
-    /// it also rejects other candidates.
+    /// The minimum election timeout. A leader whose host does not respond is replaced after twice this time.
     pub election_timeout_min: NonZeroDuration,
-    /// The upper bound of the randomly chosen election timeout.
+    /// The maximum election timeout. A leader that is running but stalled is replaced after twice this time.
     pub election_timeout_max: NonZeroDuration,
     /// The number of log entries between two snapshots.
     pub snapshot_every_entries: u64,
@@ -47,9 +45,6 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             heartbeat: NonZeroDuration::from_millis(100),
-            // A follower detects a dead leader in under a second: 500 to 800 ms, plus at most one tick of 150 ms. These
-            // timeouts are still long enough for a follower to wait half a second for its disk without being considered
-            // lost.
             election_timeout_min: NonZeroDuration::from_millis(250),
             election_timeout_max: NonZeroDuration::from_millis(400),
             snapshot_every_entries: 20_000,
@@ -114,18 +109,38 @@ impl Config {
         self.election_timeout_max.get() * 3
     }
 
-    /// Builds openraft's configuration. The random election timeout is chosen here instead of by openraft, so that one
-    /// seed determines every choice in a simulated cluster.
-    pub(super) fn to_openraft(&self, entropy: &Entropy) -> openraft::Config {
-        let (min, max) = (millis(self.election_timeout_min), millis(self.election_timeout_max));
-        let election_timeout = min + entropy.below(max.saturating_sub(min));
+    /// Returns how long after its last contact with the leader a follower rejects candidates. A leader whose process
+    /// has exited is replaced after this time. It is also the timeout of a request for a vote, which needs a disk sync.
+    pub(super) fn leader_lease(&self) -> Duration {
+        (self.election_timeout_min.get() + self.election_timeout_max.get()) / 2
+    }
+
+    /// Returns how long a leader may be silent if its host does not respond either.
+    pub(super) fn silent_leader_timeout(&self) -> Duration {
+        self.election_timeout_min.get() * 2
+    }
+
+    /// Returns how long a leader may be silent if its port still accepts connections.
+    pub(super) fn stalled_leader_timeout(&self) -> Duration {
+        self.election_timeout_max.get() * 2
+    }
+
+    /// Returns a random time after which an election without a winner is repeated.
+    pub(super) fn candidate_timeout(&self, entropy: &Entropy) -> Duration {
+        let spread = millis(self.election_timeout_max).saturating_sub(millis(self.election_timeout_min));
+        self.leader_lease() + Duration::from_millis(entropy.below(spread))
+    }
+
+    /// Builds openraft's configuration. It uses its maximum election timeout as the lease.
+    pub(super) fn to_openraft(&self) -> openraft::Config {
+        let lease = u64::try_from(self.leader_lease().as_millis()).unwrap_or(u64::MAX);
         openraft::Config {
             cluster_name: "berth".to_owned(),
             heartbeat_interval: millis(self.heartbeat),
-            election_timeout_min: election_timeout,
-            // openraft picks the election timeout from a half-open range, so a maximum of one more than the minimum
-            // makes it pick the minimum.
-            election_timeout_max: election_timeout + 1,
+            // openraft draws from a half-open range, so this leaves no random choice that a simulation cannot seed.
+            election_timeout_min: lease.saturating_sub(1),
+            election_timeout_max: lease,
+            enable_elect: false,
             install_snapshot_timeout: millis(self.install_snapshot_timeout),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every_entries),
             max_in_snapshot_log_to_keep: self.keep_entries,
@@ -154,8 +169,10 @@ mod tests {
     fn the_defaults_are_consistent_and_replace_a_leader_within_a_second() {
         let config = Config::default();
         assert_eq!(config.validation_errors(), Vec::<String>::new());
-        let tick = config.heartbeat.get() * 3 / 2;
-        assert!(config.election_timeout_max.get() * 2 + tick < Duration::from_secs(1));
+        let timeouts =
+            [config.leader_lease(), config.silent_leader_timeout(), config.stalled_leader_timeout()];
+        assert_eq!(timeouts.map(|it| it.as_millis()), [325, 500, 800]);
+        assert_eq!(config.to_openraft().validate().unwrap().election_timeout_max, 325);
     }
 
     #[test]
@@ -187,15 +204,5 @@ mod tests {
                 "keep_entries (11) must not be above snapshot_every_entries (10)",
             ]
         );
-    }
-
-    #[test]
-    fn the_election_timeout_follows_from_the_seed() {
-        let drawn = |seed| Config::default().to_openraft(&Entropy::seeded(seed));
-        assert_eq!(drawn(1).election_timeout_min, drawn(1).election_timeout_min);
-        for seed in 0..50 {
-            let config = drawn(seed).validate().unwrap();
-            assert!((250..400).contains(&config.election_timeout_min));
-        }
     }
 }

@@ -125,6 +125,7 @@ struct Inner {
     feed: Feed,
     peers: Peers,
     leadership: watch::Receiver<Leadership>,
+    given_up: watch::Receiver<Option<super::Vote>>,
     directory: watch::Receiver<PeerAddresses>,
     submitter: Submitter,
     forwarder: Submitter,
@@ -236,6 +237,11 @@ impl Consensus {
         self.0.leadership.clone()
     }
 
+    /// Returns whether the leader of `vote` has been silent for too long to count as the leader.
+    pub(super) fn has_given_up_on(&self, vote: super::Vote) -> bool {
+        *self.0.given_up.borrow() == Some(vote)
+    }
+
     /// Returns a watch of the controllers' addresses.
     pub fn directory(&self) -> watch::Receiver<PeerAddresses> {
         self.0.directory.clone()
@@ -290,6 +296,17 @@ impl Consensus {
         let (revision, term) = self.0.leader_status.committed()?;
         self.0.leader_status.commits.expedite(revision);
         Some(Index { revision, term: Some(term) })
+    }
+
+    /// Returns an encoded message that tells a follower the commit index, or no bytes if this leader has committed nothing.
+    pub(super) fn commit_notice(&self) -> Vec<u8> {
+        self.0
+            .leader_status
+            .commits
+            .notice(self.id())
+            .as_ref()
+            .map(super::network::encode)
+            .unwrap_or_default()
     }
 
     /// Returns the read index: the revision that a linearizable read starting now must wait for.

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use berth_proto::peer::v1::ProposeRequest;
+use futures::FutureExt as _;
 use tokio::sync::watch;
 use tonic::{Code, Status};
 use tracing::{debug, warn};
 
-use super::ControllerId;
 use super::leadership::{Leader, Leadership};
 use super::network::{decode, encode};
 use super::peers::{Peers, had_no_effect, request_for};
@@ -19,11 +19,13 @@ use super::proposal_queue::{
     run_batcher, terms,
 };
 use super::time::ClusterTime;
+use super::{ControllerId, OpenRaft};
 use crate::limits::{FORWARD_COMMANDS, FORWARD_GRACE_PERIOD, FORWARDS_IN_FLIGHT};
 
 /// Sends batches of proposals from this follower to the leader.
 pub(super) struct Forwarder {
     pub(super) id: ControllerId,
+    pub(super) raft: OpenRaft,
     pub(super) peers: Peers,
     pub(super) leadership: watch::Receiver<Leadership>,
     /// The timeout of a call to the leader, after which the outcome of its commands is unknown.
@@ -55,8 +57,8 @@ impl Forwarder {
         }
     }
 
-    /// Sends proposals to the leader and waits for its response. Shortly after the leader's term ends, it gives up with
-    /// an unknown outcome.
+    /// Sends proposals to the leader and waits for its response. Shortly after the leader is replaced or falls silent,
+    /// it gives up with an unknown outcome.
     async fn call_leader(
         &self,
         leader: &Leader,
@@ -68,7 +70,9 @@ impl Forwarder {
         let mut leadership = self.leadership.clone();
         let is_over = async {
             // An error means that this controller is stopping.
-            let _ = leadership.wait_for(|leadership| leadership.term > term).await;
+            let _ = leadership
+                .wait_for(|leadership| leadership.term > term || !leadership.is_led_by(leader.id))
+                .await;
             tokio::time::sleep(FORWARD_GRACE_PERIOD).await;
         };
         let response = tokio::select! {
@@ -81,6 +85,10 @@ impl Forwarder {
         let response = response
             .map_err(|_elapsed| SubmitError::Unknown)?
             .map_err(|status| submit_error(leader, &status))?;
+        if let Ok(notice) = decode(&response.get_ref().commit_notice) {
+            // One poll hands the notice to openraft. If it is rejected, the leader's next message has the same news.
+            drop(self.raft.append_entries(notice).now_or_never());
+        }
         decode(&response.get_ref().reply).map_err(|error| {
             warn!(leader = %leader.id, %error, "cannot decode the leader's response to proposals");
             SubmitError::Unknown

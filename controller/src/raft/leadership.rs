@@ -8,15 +8,15 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
-use super::ControllerId;
 use super::config::Config;
+use super::{ControllerId, Vote};
 
 /// This controller's view of the current leader. It may be stale: only the log is authoritative.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The newest Raft term that this controller knows of.
     pub term: u64,
-    /// The leader in `term`, or `None` during an election.
+    /// The leader in `term`, or `None` during an election and while the leader is silent.
     pub leader: Option<Leader>,
     /// Whether this controller is the leader, has applied everything that earlier leaders committed, and is still in
     /// contact with a quorum. Leader-only work runs while this is true.
@@ -44,6 +44,7 @@ pub(super) type ServerMetrics = RaftServerMetrics<ControllerId, BasicNode>;
 /// Keeps `leadership` up to date until openraft stops.
 pub(super) async fn follow(
     (mut metrics, mut server): (watch::Receiver<Metrics>, watch::Receiver<ServerMetrics>),
+    silent_leader: watch::Receiver<Option<Vote>>,
     leadership: watch::Sender<Leadership>,
     config: Config,
     stopping: CancellationToken,
@@ -51,7 +52,8 @@ pub(super) async fn follow(
     loop {
         let (now, running, is_steady) = {
             let metrics = metrics.borrow_and_update();
-            let now = observe(&metrics, &config);
+            let mut now = observe(&metrics, &config);
+            now.leader.take_if(|_| *silent_leader.borrow() == Some(metrics.vote));
             let is_steady = (now.is_leader || metrics.state != ServerState::Leader)
                 && metrics_match(&metrics, &server.borrow_and_update());
             (now, metrics.running_state.clone(), is_steady)
@@ -63,7 +65,7 @@ pub(super) async fn follow(
         leadership.send_if_modified(|before| update(before, now.clone()));
         if is_steady {
             // openraft's full metrics change several times per write, so wait on its server metrics instead. Those show
-            // every relevant change except a lost quorum, which the timeout catches.
+            // every relevant change except a lost quorum or a silent leader, which the timeout catches.
             let _ = tokio::time::timeout(config.heartbeat.get(), server.changed()).await;
         }
         // Cancel-safe. An error means that openraft has stopped. Unless openraft panicked, it has already reported the

@@ -242,7 +242,7 @@ impl Consensus {
         let votes =
             |id: &ControllerId| !majorities.is_empty() && majorities.iter().all(|voters| voters.contains(id));
         let member = |(id, place): (&ControllerId, &BasicNode)| {
-            let leader = metrics.current_leader == Some(*id);
+            let leader = metrics.current_leader == Some(*id) && !self.has_given_up_on(metrics.vote);
             let replicated =
                 metrics.replication.as_ref().and_then(|targets| targets.get(id).copied().flatten());
             let own = (*id == self.id()).then_some(metrics.last_log_index).flatten();

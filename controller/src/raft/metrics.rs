@@ -48,7 +48,11 @@ impl Gauges {
         let mut values = vec![
             ("term", "Current Raft term", number(metrics.current_term)),
             ("is_leader", "Whether this controller is the leader", i64::from(leads)),
-            ("has_leader", "Whether a leader is known", i64::from(metrics.current_leader.is_some())),
+            (
+                "has_leader",
+                "Whether a leader is known",
+                i64::from(self.0.leadership().borrow().leader.is_some()),
+            ),
             ("members", "Controllers in the cluster", count(metrics.membership_config.nodes().count())),
             ("voters", "Voting controllers", count(metrics.membership_config.voter_ids().count())),
             ("silent_members", "Controllers that the leader cannot reach; 0 on followers", silent),

@@ -242,7 +242,10 @@ fn unreachable<E: std::error::Error>(error: &(impl std::error::Error + 'static))
 
 /// Encodes an openraft message as MessagePack.
 pub(super) fn encode(payload: &impl Serialize) -> Vec<u8> {
-    rmp_serde::to_vec_named(payload).expect("a message always encodes into memory")
+    // Most messages fit, so the buffer need not grow step by step.
+    let mut bytes = Vec::with_capacity(256);
+    rmp_serde::encode::write_named(&mut bytes, payload).expect("a message always encodes into memory");
+    bytes
 }
 
 /// Decodes a message that [`encode`] produced.

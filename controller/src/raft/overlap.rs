@@ -15,12 +15,12 @@ use std::io;
 use std::ops::RangeBounds;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, RaftLogReader};
+use openraft::{ErrorSubject, ErrorVerb, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 
 use super::commits::Commits;
 use super::storage_error::storage_error;
-use super::{ControllerId, Entry, LogId, OpenRaft, StorageError, TypeConfig, Vote};
+use super::{ControllerId, Entry, LogId, StorageError, TypeConfig, Vote};
 
 /// A log that can append without waiting for its disk.
 pub(super) trait Log: RaftLogStorage<TypeConfig> {
@@ -42,24 +42,6 @@ pub(super) struct OverlappedLog<L> {
     /// The pending syncs of appends that were already reported to openraft as flushed, each with its first index. The
     /// limit on entries in flight bounds their number.
     unsynced: VecDeque<(u64, Syncing)>,
-}
-
-/// Controls when a controller that was the leader before its restart starts an election. If it is the only voter, it
-/// starts one immediately. If there are several voters, this function disables elections and returns `true`, and the
-/// caller must enable them later. Without that delay, this controller's short election timeout as a candidate would
-/// make it depose a new leader that has not contacted it yet.
-pub(super) async fn suspend_elections(raft: &OpenRaft, id: ControllerId) -> bool {
-    let voters = raft.with_raft_state(move |state| {
-        let has_led = state.vote_ref().leader_id.node_id == id;
-        has_led.then(|| state.membership_state.effective().membership().voter_ids().count())
-    });
-    // Reading the Raft state and triggering an election fail only if Raft has stopped, so errors are ignored.
-    let voters = voters.await.ok().flatten().unwrap_or_default();
-    if voters == 1 {
-        drop(raft.trigger().elect().await);
-    }
-    raft.runtime_config().elect(voters < 2);
-    voters >= 2
 }
 
 // === impl OverlappedLog ===
@@ -139,11 +121,6 @@ impl<L: Log> RaftLogStorage<TypeConfig> for OverlappedLog<L> {
             return self.log.append(entries, callback).await;
         }
         let entries: Vec<Entry> = entries.into_iter().collect();
-        for entry in &entries {
-            if matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.is_forwarded()) {
-                self.commits.expedite(entry.log_id.index);
-            }
-        }
         if let Some((first, last)) = entries.first().zip(entries.last()) {
             let (first, last) = (first.log_id.index, last.log_id.index);
             self.unsynced.push_back((first, self.log.start_append(entries)));
@@ -180,7 +157,7 @@ mod tests {
     }
 
     fn blank(index: u64) -> [Entry; 1] {
-        [Entry { log_id: log_id(index), payload: EntryPayload::Blank }]
+        [Entry { log_id: log_id(index), payload: openraft::EntryPayload::Blank }]
     }
 
     /// Returns the log of controller 1, with a stored vote for `leader`.

@@ -127,6 +127,11 @@ impl Peers {
         state.addresses.get(&id).map_or(known, |(place, _told)| place).to_owned()
     }
 
+    /// Opens and closes a connection to the port of controller `id`. `known` is as in [`Self::address_of`].
+    pub(super) async fn probe(&self, id: ControllerId, known: &str) -> std::io::Result<()> {
+        self.connector.probe(&self.address_of(id, known)).await
+    }
+
     /// Records that controller `id` is at `address`.
     pub(super) fn record_address(&self, id: ControllerId, address: &str) {
         self.state.lock().addresses.insert(id, (address.to_owned(), Instant::now()));

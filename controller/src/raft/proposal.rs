@@ -15,9 +15,6 @@ pub(crate) struct Proposal {
     envelopes: Arc<[Bytes]>,
     #[serde(skip)]
     accepted: Accepted,
-    /// Whether a follower waits for one of the commands. It is set only on the leader.
-    #[serde(skip)]
-    is_forwarded: bool,
 }
 
 /// A shared flag that is set when the leader appends a proposal to its log. It exists only in memory, not on disk or on
@@ -33,17 +30,7 @@ pub(crate) struct Replies(pub(crate) Vec<Reply>);
 
 impl Proposal {
     pub(crate) fn new(envelopes: impl Into<Arc<[Bytes]>>) -> Self {
-        Self { envelopes: envelopes.into(), accepted: Accepted::default(), is_forwarded: false }
-    }
-
-    /// Marks the proposal as containing a command that a follower waits for.
-    pub(crate) fn forwarded(self) -> Self {
-        Self { is_forwarded: true, ..self }
-    }
-
-    /// Returns whether a follower forwarded one of the proposal's commands, and is waiting for its result.
-    pub(crate) fn is_forwarded(&self) -> bool {
-        self.is_forwarded
+        Self { envelopes: envelopes.into(), accepted: Accepted::default() }
     }
 
     /// Returns the encoded command envelopes.

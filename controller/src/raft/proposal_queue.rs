@@ -196,8 +196,6 @@ async fn write(raft: &Raft<TypeConfig>, leader_status: &LeaderStatus, mut batch:
         return;
     }
     let proposal = Proposal::new(envelopes(&batch));
-    let is_forwarded = batch.iter().any(|it| it.source == Source::Follower);
-    let proposal = if is_forwarded { proposal.forwarded() } else { proposal };
     let accepted = proposal.accepted();
     match raft.client_write(proposal).await {
         Ok(written) => {

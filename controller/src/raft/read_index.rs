@@ -107,7 +107,14 @@ impl ReadIndexRounds {
         let mut client = self.peers.client(&leader.address);
         let request = ReadIndexRequest { is_for_change: self.is_for_writes };
         let call = client.read_index(request_for(leader.id, request));
-        let answered = tokio::time::timeout(self.timeout, call).await;
+        let mut leadership = self.leadership.clone();
+        let answered = tokio::select! {
+            biased;
+            // Cancel-safe: the query changes nothing.
+            answered = tokio::time::timeout(self.timeout, call) => answered,
+            // Cancel-safe: it only watches. Later requests queue behind this round, and must not wait for a dead leader.
+            _ = leadership.wait_for(|now| !now.is_led_by(leader.id)) => return Err(RoundError::NoLeader),
+        };
         let answered = answered.map_err(|_elapsed| RoundError::Unconfirmed("no response".to_owned()))?;
         let response = answered.map_err(|status| RoundError::Unconfirmed(status.message().to_owned()))?;
         let ReadIndexResponse { index, term } = response.into_inner();

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use berth_model::core::messagepack::Malformed;
-use berth_process::clock::Clock;
 use berth_proto::admin::v1::{
     ListControllersRequest, ListControllersResponse, ListReconcilersRequest, ListReconcilersResponse,
     RemoveControllerRequest, RemoveControllerResponse,
@@ -36,6 +35,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::consensus::{Consensus, ReadError};
+use super::election::PreVote;
 use super::membership::MembershipError;
 use super::network::{SnapshotChunk, decode, encode};
 use super::peers::{NOT_PROPOSED, TARGET_ID_KEY};
@@ -74,34 +74,6 @@ impl PeerService {
         PeersServer::new(Self { consensus, sessions, keyring })
             .max_decoding_message_size(PEER_MESSAGE_BYTES)
             .max_encoding_message_size(PEER_MESSAGE_BYTES)
-    }
-
-    /// Authenticates a peer's request, checks that it is intended for this controller, and returns its message.
-    fn verify<T>(&self, request: Request<T>) -> Result<T, Status> {
-        self.verify_at(request, &[self.consensus.clock()])
-    }
-
-    /// Checks a request like [`Self::verify`], but accepts a token that is valid at the time of any one of `clocks`.
-    fn verify_at<T>(&self, request: Request<T>, clocks: &[&Clock]) -> Result<T, Status> {
-        self.authenticate(&request, clocks)?;
-        if let Some(meant) = request.metadata().get(TARGET_ID_KEY)
-            && meant.as_bytes() != self.consensus.id().to_string().as_bytes()
-        {
-            return Err(not_proposed(Status::failed_precondition(
-                "the request is for a different controller",
-            )));
-        }
-        Ok(request.into_inner())
-    }
-
-    /// Checks a request like `verify`, and also requires this controller to be a leader with a quorum. The quorum is
-    /// required so that a follower drops its agent sessions even if its leader is on the same minority side of a
-    /// partition.
-    fn verify_as_leader<T>(&self, request: Request<T>) -> Result<T, Status> {
-        let (message, leads) = (self.verify(request)?, self.consensus.leadership().borrow().is_leader);
-        leads
-            .then_some(message)
-            .ok_or_else(|| Status::unavailable("this controller is not a leader with a quorum"))
     }
 
     async fn submit(&self, envelope: Bytes, term: Option<u64>) -> ProposalResult {
@@ -152,6 +124,11 @@ impl Peers for PeerService {
         Ok(raft_response(&self.consensus.raft().vote(message).await))
     }
 
+    async fn pre_vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
+        let question: PreVote = payload(&self.verify(request)?)?;
+        Ok(raft_response(&question.is_granted_by(self.consensus.raft()).await))
+    }
+
     async fn install_snapshot(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let chunk: SnapshotChunk = payload(&self.verify(request)?)?;
         let message = InstallSnapshotRequest::from(chunk);
@@ -170,7 +147,10 @@ impl Peers for PeerService {
         let terms = terms.into_iter().map(|term| Some(term).filter(|term| *term != 0));
         let submissions = envelopes.into_iter().zip(terms.chain(std::iter::repeat(None)));
         let responses = join_all(submissions.map(|(envelope, term)| self.submit(envelope, term))).await;
-        Ok(Response::new(ProposeResponse { reply: encode(&responses) }))
+        Ok(Response::new(ProposeResponse {
+            reply: encode(&responses),
+            commit_notice: self.consensus.commit_notice(),
+        }))
     }
 
     async fn read_index(
@@ -200,6 +180,7 @@ impl Peers for PeerService {
     ) -> Result<Response<ReportSessionsResponse>, Status> {
         let message = self.verify_as_leader(request)?;
         self.sessions.report(message.controller_id.into(), message.container_instance_ids).await?;
+        self.sessions.report_silent_peers(message.silent_peers.into_iter().collect());
         self.sessions.report_live_proxies(message.live_proxies);
         if message.is_liveness_only {
             return Ok(Response::new(ReportSessionsResponse::default()));

@@ -4,7 +4,7 @@
 use std::pin::Pin;
 
 use berth_proto::admin::v1::Reconciler;
-use berth_proto::agent::v1::{ConduitInput, LogChunk, OpenLogs, ReadUsage, TaskSamples, Usage};
+use berth_proto::agent::v1::{ConduitInput, LogChunk, OpenLogs, ReadUsage, SilentPeers, TaskSamples, Usage};
 use berth_proto::peer::v1::{
     CopyLogsRequest, CopyLogsResponse, ListLogStreamsRequest, ListLogStreamsResponse,
     MeasureLogGroupsRequest, MeasureLogGroupsResponse, OpenConduitStart, ProxyStatus, ReadLogEventsRequest,
@@ -42,6 +42,9 @@ pub trait AuditStore: Send + Sync {
 pub trait Sessions: Send + Sync + 'static {
     /// Receives the resource usage samples of tasks and hosts that agents sent to another controller.
     fn receive_samples(&self, _news: SampleBatch) {}
+
+    /// Receives the silent neighbours that agents reported to another controller, each with the reporting instance.
+    fn report_silent_peers(&self, _reports: Vec<(String, SilentPeers)>) {}
 
     /// Stores per-minute metrics on this controller.
     async fn store_metrics(&self, _request: berth_proto::peer::v1::StoreMetricsRequest) {}

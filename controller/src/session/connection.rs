@@ -247,6 +247,11 @@ impl Connection {
                 }
                 self.send(controller_message::Message::Heartbeat(pb::Heartbeat {})).await
             }
+            Some(Message::SilentPeers(peers)) => {
+                self.sessions.registry.set_silent_peers(self.instance, &peers);
+                self.sessions.report_now.notify_one();
+                Ok(())
+            }
             Some(Message::SensorStatus(status)) => {
                 self.monitoring.set_status(&status);
                 Ok(())

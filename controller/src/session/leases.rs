@@ -18,6 +18,12 @@ use berth_model::state::{Installation, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::witnesses::{SilenceReports, WITNESSES};
+use crate::peer_evidence::PeerEvidence;
+
+/// A lease that was not renewed for this long has missed a liveness report.
+pub const OVERDUE: Duration = Duration::from_millis(1_250);
+
 /// The longest step by which the clock that times the instances' leases advances. A leader uses the leases every
 /// second, so a longer gap means that this controller was stalled. The excess does not count against any instance.
 const MAX_STEP: Duration = Duration::from_secs(2);
@@ -55,6 +61,8 @@ struct Inner {
     /// The time of the last mass reconnection, in which at least [`RECOVERY_INSTANCES`] instances that had missed their
     /// heartbeats reconnected within one [`RECOVERY_WINDOW`].
     recovering_at: Option<Duration>,
+    /// The silent neighbours that each instance reported with its last renewal.
+    silence_reports: SilenceReports,
 }
 
 // === impl Inner ===
@@ -70,6 +78,7 @@ impl Inner {
             suspects: BTreeSet::new(),
             reconnects: VecDeque::new(),
             recovering_at: None,
+            silence_reports: SilenceReports::new(),
         }
     }
 
@@ -109,6 +118,7 @@ impl Leases {
         let now = leases.advance();
         for id in instances {
             leases.renewed_at.insert(id, now);
+            leases.silence_reports.remove(&id);
             if leases.suspects.remove(&id) {
                 leases.record_reconnect();
             }
@@ -142,6 +152,40 @@ impl Leases {
             }
         }
         silent
+    }
+
+    /// Records which neighbours these instances cannot reach. A report holds until its instance's lease is renewed
+    /// again or is overdue.
+    pub fn record_silence(&self, reports: SilenceReports) {
+        self.0.lock().silence_reports.extend(reports);
+    }
+
+    /// Compares the agents' reports about their neighbours with the leases. Call it after [`Self::silent`].
+    pub fn peer_evidence(&self, state: &State) -> PeerEvidence {
+        let mut leases = self.0.lock();
+        let now = leases.advance();
+        let Inner { renewed_at, connections, silence_reports, .. } = &mut *leases;
+        let is_overdue = |id: &InstanceId| {
+            let connected_at = connections.get(id).map_or(now, |(_, since)| *since);
+            now - renewed_at.get(id).copied().unwrap_or_default().max(connected_at) > OVERDUE
+        };
+        silence_reports.retain(|id, _| renewed_at.contains_key(id) && !is_overdue(id));
+        if silence_reports.is_empty() {
+            return PeerEvidence::None;
+        }
+        let mut overdue = state.instances().filter(|it| it.connected && is_overdue(&it.id));
+        // Several silent hosts suggest a fault of the network, which the timeout's rules for zones handle.
+        let (Some(instance), None) = (overdue.next(), overdue.next()) else {
+            return PeerEvidence::Incomplete;
+        };
+        let witnesses = silence_reports.values();
+        let witnesses =
+            witnesses.filter(|blocks| instance.network.is_some_and(|it| blocks.contains(&it.block)));
+        if witnesses.count() >= WITNESSES {
+            PeerEvidence::Unreachable(instance.id)
+        } else {
+            PeerEvidence::Incomplete
+        }
     }
 
     /// Drops the leases of instances that no longer exist in any region.

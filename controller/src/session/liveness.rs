@@ -1,5 +1,5 @@
 //! Reports to the leader, every second, which agents and proxies are connected to this controller. The call carries
-//! nothing else.
+//! nothing else, except which neighbours those agents cannot reach.
 //!
 //! If a controller cannot reach the leader, its agents' instances would be declared lost although the agents are
 //! connected. So it disconnects them, and they connect to another controller.
@@ -13,14 +13,17 @@ use std::time::Duration;
 use berth_proto::peer::v1::ReportSessionsRequest;
 use tokio::time::MissedTickBehavior;
 
-use super::Sessions;
 use super::leases::Leases;
+use super::{Sessions, witnesses};
 use crate::raft::Leadership;
 use crate::traffic::{Proxies, ProxyReports};
 
 /// The interval between liveness reports. Three reports fit easily into the shortest time after which an instance may
 /// be declared lost.
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The delay of an extra report about silent neighbours, which also limits their rate.
+const EXTRA_REPORT_DELAY: Duration = Duration::from_millis(50);
 
 /// After this many consecutive failed liveness reports, the controller disconnects its agents.
 const MAX_FAILURES: u32 = 4;
@@ -39,7 +42,16 @@ pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, proxy_
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut failures = Failures::default();
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            biased;
+            // Cancel-safe: a tick that is not taken stays due.
+            _ = ticks.tick() => {}
+            // Cancel-safe: `Notify` retains a permit that was not consumed. After a failure only ticks count, so that
+            // agents are not disconnected sooner.
+            () = sessions.report_now.notified(), if failures.count == 0 => {
+                tokio::time::sleep(EXTRA_REPORT_DELAY).await;
+            }
+        }
         let reported = report_to_leader(&sessions, &leases, (&proxies, &proxy_reports)).await;
         let is_cut_off = failures.record(reported, &sessions.consensus.leadership().borrow());
         sessions.is_cut_off.store(is_cut_off, Ordering::Relaxed);
@@ -61,11 +73,12 @@ async fn report_to_leader(
     leases: &Leases,
     (proxies, heard): (&Proxies, &ProxyReports),
 ) -> bool {
-    let live = sessions.registry().live();
+    let (live, silent) = (sessions.registry().live(), sessions.registry().silence_reports());
     let leader = sessions.consensus.leadership().borrow().leader.clone();
     let Some(leader) = leader else { return false };
     if leader.id == sessions.consensus.id() {
         leases.renew(live);
+        leases.record_silence(silent);
         heard.record_live(proxies.live());
         // A leader that has lost its quorum still appears as `leader`, because it cannot learn of its successor. So
         // check `is_leader`.
@@ -76,6 +89,7 @@ async fn report_to_leader(
         container_instance_ids: live.iter().map(ToString::to_string).collect(),
         live_proxies: proxies.live(),
         is_liveness_only: true,
+        silent_peers: silent.iter().map(|(id, it)| (id.to_string(), witnesses::to_message(it))).collect(),
         ..ReportSessionsRequest::default()
     };
     let mut client = sessions.consensus.peer_at(&leader.address);

@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_model::core::id::InstanceId;
+use berth_model::ec2::network::Block;
 use berth_proto::agent::v1 as pb;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
+
+use super::witnesses::{self, SilenceReports};
 
 /// This controller's agent sessions, by instance. Cheap to clone; clones share the sessions.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +27,8 @@ pub(super) struct Entry {
     /// The queue of messages to the agent. A full queue means that the agent is not reading, and senders of optional
     /// messages then drop them.
     pub(super) outbound: mpsc::Sender<pb::ControllerMessage>,
+    /// The blocks of the neighbouring hosts that the agent reports as silent.
+    pub(super) silent_peers: Vec<Block>,
 }
 
 // === impl Registry ===
@@ -51,6 +56,18 @@ impl Registry {
     /// Returns the instances whose agents are connected to this controller.
     pub fn live(&self) -> Vec<InstanceId> {
         self.0.lock().keys().copied().collect()
+    }
+
+    pub(super) fn set_silent_peers(&self, instance: InstanceId, peers: &pb::SilentPeers) {
+        if let Some(entry) = self.0.lock().get_mut(&instance) {
+            entry.silent_peers = witnesses::from_message(peers);
+        }
+    }
+
+    pub(super) fn silence_reports(&self) -> SilenceReports {
+        let sessions = self.0.lock();
+        let reporting = sessions.iter().filter(|(_, entry)| !entry.silent_peers.is_empty());
+        reporting.map(|(id, entry)| (*id, entry.silent_peers.clone())).collect()
     }
 
     /// Returns the number of sessions.

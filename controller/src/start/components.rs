@@ -220,8 +220,12 @@ impl Components {
                     if view.region().is_none() {
                         silent.forget_unknown(&feed.view());
                     }
-                    (silent.silent(view, LIVENESS_WINDOW), silent.reconnected(view, LIVENESS_WINDOW))
+                    (silent.silent(view, LIVENESS_WINDOW), silent.reconnected(view, session::leases::OVERDUE))
                 })
+            },
+            peer_evidence: {
+                let leases = leases.clone();
+                Arc::new(move |view| leases.peer_evidence(view))
             },
             target_health: {
                 let feed = consensus.feed().clone();

@@ -45,6 +45,8 @@ struct Host {
     has_session: bool,
     outbound: Option<UnboundedSender<pb::AgentMessage>>,
     is_cut_off: bool,
+    /// The host's block of the task network.
+    block: String,
     detections_ack: Option<u64>,
 }
 
@@ -94,6 +96,26 @@ impl Agent {
             .attributes
             .extend(names.map(|name| ecs::Attribute { name: Some(name.to_owned()), ..Default::default() }));
         self
+    }
+
+    /// Makes the host a member of the task network, whose hosts probe each other.
+    pub(crate) fn with_task_network(mut self) -> Self {
+        let name = Some(berth_model::ec2::network::TASK_ENI.to_owned());
+        self.hello.attributes.push(ecs::Attribute { name, ..Default::default() });
+        self.hello.takes_network_deltas = false;
+        self
+    }
+
+    /// Reports that these hosts have stopped answering probes.
+    pub(crate) fn report_silent(&self, peers: &[&Self]) {
+        let blocks: Vec<_> = peers.iter().map(|peer| peer.host.borrow().block.clone()).collect();
+        assert!(!blocks.contains(&String::new()), "a host has no block");
+        self.send(Up::SilentPeers(pb::SilentPeers { blocks }));
+    }
+
+    /// Returns how many tasks this agent has ever started.
+    pub(crate) fn started(&self) -> usize {
+        self.host.borrow().started.into()
     }
 
     pub(crate) fn instance_id(&self) -> &str {
@@ -223,6 +245,7 @@ impl Host {
                 assert_eq!(delta.from_generation, self.generation, "a manifest delta leaves a gap");
                 self.apply(delta.to_generation, &delta.tasks, delta.removed_task_ids);
             }
+            Some(Down::Network(network)) => self.block = network.block,
             Some(Down::DetectionsAck(ack)) => self.detections_ack = Some(ack.sequence),
             Some(Down::StopConfirmation(confirmed)) => {
                 self.tasks.retain(|id, _| !confirmed.task_ids.contains(id));

@@ -12,6 +12,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 static EXPECTED: OnceLock<&'static str> = OnceLock::new();
 static ELAPSED_MS: AtomicU64 = AtomicU64::new(0);
+static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// The tracing subscriber that prints a run's trace. turmoil runs each host in a span, whose id is the host's index in
 /// `hosts` plus one.
@@ -28,6 +29,11 @@ pub(crate) fn start() {
 /// Lets controllers log errors that contain `text`, for a fault that the test has planted.
 pub(crate) fn allow_error(text: &'static str) {
     EXPECTED.set(text).unwrap();
+}
+
+/// Returns how many log lines so far contain `text`.
+pub(crate) fn count(text: &str) -> usize {
+    LINES.lock().iter().filter(|line| line.contains(text)).count()
 }
 
 pub(crate) fn set_time(elapsed: Duration) {
@@ -69,6 +75,7 @@ impl Subscriber for Trace {
         // Controllers log a wrong clock as an error for the operator, and the simulation skews clocks on purpose.
         let is_expected = line.contains("clock") || EXPECTED.get().is_some_and(|text| line.contains(text));
         assert!(level != Level::ERROR || is_expected, "a controller logged an error:{line}");
+        LINES.lock().push(line);
     }
 
     fn enter(&self, span: &Id) {

@@ -331,6 +331,16 @@ impl World {
         self.inject(move |sim| sim.hold(name(controller), "test"));
     }
 
+    /// Sets the time that each message takes, between controllers and to their clients.
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        info!(?latency, "FAULT: latency");
+        for one in 0..self.controllers() {
+            for other in (0..one).map(name).chain(["test".to_owned()]) {
+                self.inject(move |sim| sim.set_link_latency(name(one), other.as_str(), latency));
+            }
+        }
+    }
+
     pub(crate) fn others(&self, controller: usize) -> impl Iterator<Item = usize> + use<> {
         (0..self.controllers()).filter(move |other| *other != controller)
     }

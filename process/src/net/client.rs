@@ -23,7 +23,11 @@ pub type Dial = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<BoxedIo>> + 
 
 /// A factory of gRPC channels. Cheap to clone.
 #[derive(Clone)]
-pub struct Connector(Dial);
+pub struct Connector {
+    dial: Dial,
+    /// Opens a connection without TLS.
+    dial_plain: Dial,
+}
 
 /// The interval of HTTP/2 pings. A dead peer is detected after this interval plus `KEEPALIVE_TIMEOUT`, even on an idle
 /// connection.
@@ -39,7 +43,7 @@ impl Connector {
         let tls =
             ca_pem.map(|pem| tls::client_config(&pem).map(|config| TlsConnector::from(Arc::new(config))));
         let tls = Arc::new(tls.transpose());
-        Self::custom(Arc::new(move |address| {
+        Self::over_tcp(Arc::new(move |address| {
             let tls = Arc::clone(&tls);
             async move {
                 match &*tls {
@@ -56,7 +60,7 @@ impl Connector {
 
     /// Creates a TLS connector that verifies each server against the CAs that `trust` holds at the time of connecting.
     pub fn trusting(trust: tls::Trust) -> Self {
-        Self::custom(Arc::new(move |address| {
+        Self::over_tcp(Arc::new(move |address| {
             let tls = TlsConnector::from(trust.config());
             async move { open(&address, Some(&tls)).await }.boxed()
         }))
@@ -64,13 +68,22 @@ impl Connector {
 
     /// Creates a connector that opens connections with `dial`, without TLS. Used for simulated networks.
     pub fn custom(dial: Dial) -> Self {
-        Self(dial)
+        Self { dial_plain: Arc::clone(&dial), dial }
+    }
+
+    fn over_tcp(dial: Dial) -> Self {
+        Self { dial, dial_plain: Arc::new(|address| async move { open(&address, None).await }.boxed()) }
+    }
+
+    /// Opens a connection to `address` and closes it. The peer's kernel answers this, even if the server is stalled.
+    pub async fn probe(&self, address: &str) -> io::Result<()> {
+        (self.dial_plain)(address.to_owned()).await.map(drop)
     }
 
     /// Returns a channel to `address` (`host:port`). The channel connects on first use and reconnects after a failure.
     /// While it cannot connect, every call fails immediately with `Unavailable`.
     pub fn channel(&self, address: &str) -> Channel {
-        let (dial, address) = (Arc::clone(&self.0), address.to_owned());
+        let (dial, address) = (Arc::clone(&self.dial), address.to_owned());
         // `dial` receives the address unparsed. This URI only sets the `:authority` header of requests.
         Endpoint::from_static("http://berth")
             .connect_timeout(CONNECT_TIMEOUT)

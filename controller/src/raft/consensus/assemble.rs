@@ -11,10 +11,11 @@ use tokio_util::sync::CancellationToken;
 use super::super::commits::Commits;
 use super::super::comparison::ComparisonResults;
 use super::super::disk::Disk;
+use super::super::election::{self, ElectionTimer};
 use super::super::forward::Forwarder;
 use super::super::leadership::{self, Leadership};
 use super::super::network::Network;
-use super::super::overlap::{self, Log, OverlappedLog};
+use super::super::overlap::{Log, OverlappedLog};
 use super::super::peer_addresses::{self, PeerAddresses};
 use super::super::peers::Peers;
 use super::super::read_index::{self, ReadIndexRounds};
@@ -59,17 +60,21 @@ pub(super) async fn start_with<L: Log>(
     let digests = state_machine.digests();
     spawn_until(&stopping, &shutdown, "digests", digests.clone().run());
     let openraft_config =
-        config.to_openraft(&entropy).validate().map_err(|error| StartError::Raft(error.to_string()))?;
+        config.to_openraft().validate().map_err(|error| StartError::Raft(error.to_string()))?;
     let raft = OpenRaft::new(id, Arc::new(openraft_config), network, log, state_machine).await;
     let raft = raft.map_err(|fatal| StartError::Raft(fatal.to_string()))?;
-    if overlap::suspend_elections(&raft, id).await {
-        // Delay elections for as long as a follower would wait for a leader.
-        let (raft, delay) = (raft.clone(), config.election_timeout_max.get() * 2);
-        spawn_until(&stopping, &shutdown, "election-delay", async move {
-            tokio::time::sleep(delay).await;
-            raft.runtime_config().elect(true);
-        });
-    }
+    election::elect_if_alone(&raft).await;
+    let (silent_leader, given_up) = watch::channel(None);
+    let elections = ElectionTimer {
+        id,
+        raft: raft.clone(),
+        peers: peers.clone(),
+        config: config.clone(),
+        entropy: entropy.clone(),
+        silent_leader,
+    };
+    spawn_until(&stopping, &shutdown, "elections", elections.run());
+
     // The leader counts as having a quorum for up to three heartbeats after the last acknowledgement.
     let leader_status =
         LeaderStatus { id, metrics: raft.metrics(), commits, max_quorum_ack_age: config.heartbeat.get() * 3 };
@@ -84,6 +89,7 @@ pub(super) async fn start_with<L: Log>(
     let (change_index, changing) = read_index::channel();
     let forwarding = Forwarder {
         id,
+        raft: raft.clone(),
         peers: peers.clone(),
         leadership: leadership.clone(),
         timeout: config.propose_timeout.get(),
@@ -101,6 +107,7 @@ pub(super) async fn start_with<L: Log>(
         OnError::Shutdown,
         leadership::follow(
             (raft.metrics(), raft.server_metrics()),
+            given_up.clone(),
             leading,
             config.clone(),
             stopping.clone(),
@@ -128,6 +135,7 @@ pub(super) async fn start_with<L: Log>(
         peers,
         leadership,
         directory,
+        given_up,
         submitter,
         forwarder,
         read_index,

@@ -87,8 +87,11 @@ impl StreamPermit {
         message: &RaftMessage,
     ) -> Option<RaftMessage> {
         let mut open = match open {
-            Some(open) => open,
-            None => match AppendStream::begin(client, target).await {
+            Some(open) => {
+                open.requests.send(message.clone()).await.ok()?;
+                open
+            }
+            None => match AppendStream::begin(client, target, message.clone()).await {
                 Ok(open) => open,
                 Err(status) => {
                     self.0.lock().is_unsupported = status.code() == Code::Unimplemented;
@@ -96,7 +99,6 @@ impl StreamPermit {
                 }
             },
         };
-        open.requests.send(message.clone()).await.ok()?;
         let response = open.responses.message().await.ok()??;
         self.0.lock().free.push(open);
         Some(response)
@@ -112,8 +114,15 @@ impl Drop for StreamPermit {
 // === impl AppendStream ===
 
 impl AppendStream {
-    async fn begin(client: &mut PeerClient, target: ControllerId) -> Result<Self, Status> {
+    /// Opens a stream and sends `first` without waiting for the peer. On a slow link, a heartbeat that waited would time
+    /// out before it was sent.
+    async fn begin(
+        client: &mut PeerClient,
+        target: ControllerId,
+        first: RaftMessage,
+    ) -> Result<Self, Status> {
         let (requests, requested) = mpsc::channel(1);
+        requests.try_send(first).expect("a new channel has room for one message");
         let answers = client.exchange_appends(request_for(target, ReceiverStream::new(requested))).await?;
         Ok(Self { requests, responses: answers.into_inner() })
     }

@@ -16,6 +16,7 @@ use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
 
+use crate::peer_evidence::PeerEvidence;
 use crate::reconcile::{Context, Group, RegionalKey, WholeRegion, row, whole_region};
 
 /// The interval at which every service is reconciled even if nothing has triggered it. This is only a safety net:
@@ -30,6 +31,9 @@ const DRAIN_RESYNC: Duration = Duration::from_secs(30);
 
 /// The interval at which instances are checked for missed heartbeats.
 const INSTANCE_RESYNC: Duration = Duration::from_secs(1);
+
+/// How often liveness is checked while an agent reports a silent neighbour.
+const EVIDENCE_RECHECK: Duration = Duration::from_millis(100);
 
 /// The interval at which services are checked for outages.
 const OUTAGE_RESYNC: Duration = Duration::from_secs(2);
@@ -185,6 +189,16 @@ fn plan_queue(context: &Context, view: &State, cluster: &ClusterName, now: Times
 fn plan_instances(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
     let (silent, returned) = (context.liveness)(view);
     let mut plan = ecs::plan::instance::plan(view, &silent, now, &context.policy);
+    match (context.peer_evidence)(view) {
+        PeerEvidence::Unreachable(id) if plan.commands.is_empty() => {
+            let early = ecs::plan::instance::plan_unreachable(view, id, now, &context.policy);
+            let waits_for_timeout = early.commands.is_empty();
+            tracing::info!(container_instance = %id, waits_for_timeout, "a host's neighbours cannot reach it either");
+            plan.merge(early);
+        }
+        PeerEvidence::Incomplete => plan.wake_at(now.plus(EVIDENCE_RECHECK)),
+        PeerEvidence::Unreachable(_) | PeerEvidence::None => {}
+    }
     for command in &plan.commands {
         if let Command::SetInstanceConnected { id, connected: false } = command {
             tracing::info!(container_instance = %id, "declaring a container instance lost");

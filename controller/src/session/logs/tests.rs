@@ -25,7 +25,12 @@ impl Agent {
         let instance: InstanceId = "0123456789abcdef0123456789abcdef".parse().unwrap();
         let end = CancellationToken::new();
         let (outbound, sent) = mpsc::channel(8);
-        let entry = Entry { end: end.clone(), manifest_changed: Arc::new(Notify::new()), outbound };
+        let entry = Entry {
+            silent_peers: Vec::new(),
+            end: end.clone(),
+            manifest_changed: Arc::new(Notify::new()),
+            outbound,
+        };
         registry.insert(instance, entry);
         Self { logs: Logs::new(registry, Entropy::seeded(1)), instance, end, sent }
     }

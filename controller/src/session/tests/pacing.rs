@@ -51,6 +51,7 @@ async fn only_an_actual_name_change_delays_the_next_names_update() {
     // Register so many sessions that the pause between broadcast updates reaches its maximum.
     for number in 0..1_000 {
         let entry = Entry {
+            silent_peers: Vec::new(),
             end: CancellationToken::new(),
             manifest_changed: Arc::default(),
             outbound: mpsc::channel(1).0,

@@ -9,6 +9,7 @@
 //!   the zone is declared lost per `instance_lost_after`. This also holds for a zone of one or two instances: its first
 //!   instance is declared lost without extra delay, because none was declared lost just before it.
 //! * Otherwise an instance is lost as soon as it has been silent for `instance_lost_after`.
+//! * A single instance that its peers cannot reach either is lost sooner, if that is harmless ([`plan_unreachable`]).
 //!
 //! The view records which instances were declared lost and when, so a new leader continues at the same rate as the old
 //! one.
@@ -22,8 +23,10 @@ use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::limits::COMMANDS_PER_PLAN;
+use crate::ecs::task::{DesiredStatus, Task};
 use crate::plan::{Plan, Policy};
 use crate::state::State;
+use crate::volume::Source;
 
 /// If at least this percentage of a zone's instances is unreachable, the whole zone is assumed to have failed rather
 /// than single instances. Source: Kubernetes' node lifecycle controller, `--unhealthy-zone-threshold` 0.55.
@@ -48,6 +51,45 @@ pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestam
         zone.plan(name, now, policy.instance_lost_after, &mut plan);
     }
     plan
+}
+
+/// Declares an instance lost before the timeout, because neither the controllers nor its peers can reach it.
+///
+/// The host may still come back. So this is done only if a mistake costs no more than a few surplus tasks. A lost host
+/// that is draining may be deleted, and an operation on one of its volumes fails.
+pub fn plan_unreachable(view: &State, id: InstanceId, now: Timestamp, policy: &Policy) -> Plan {
+    let mut plan = Plan::default();
+    let Some(instance) = view.instance(id) else { return plan };
+    let was_just_lost = |other: &ContainerInstance| {
+        !other.connected && now.since(other.connected_at) < policy.instance_lost_after
+    };
+    // An operator who has raised the timeout wants to ride out such gaps.
+    let waits = policy.instance_lost_after > Policy::default().instance_lost_after
+        || instance.status != InstanceStatus::Active
+        || view.instances().any(|other| was_just_lost(other))
+        || view.volumes().any(|volume| volume.host == Some(id))
+        || view.tasks_on(id).any(|task| !task.is_stopped() && needs_timeout(view, task));
+    if !waits {
+        plan.commands.push(Command::SetInstanceConnected { id, connected: false });
+        plan.notes.push(format!("instance {id} is unreachable for the controllers and for its peers"));
+    }
+    plan
+}
+
+/// Returns whether harm could follow if the task were wrongly taken for lost.
+fn needs_timeout(view: &State, task: &Task) -> bool {
+    let Some(service) = task.service().and_then(|key| view.service(&key)) else {
+        // The next run of a schedule may be waiting for this task to stop.
+        return task.desired == DesiredStatus::Stopped;
+    };
+    let mut volumes =
+        view.task_definition(&task.definition).into_iter().flat_map(|it| &it.definition.volumes);
+    let has_data = volumes.any(|it| Source::of(it).is_some() || it.efs_volume_configuration.is_some())
+        || !task.scheduling.volumes.is_empty();
+    let forbids_surplus = service.settings.at_most_one
+        || service.bounds.ceiling(service.desired_count) <= service.desired_count;
+    // A daemon's task is never replaced on another host.
+    !service.is_daemon() && (has_data || forbids_surplus)
 }
 
 /// Returns the commands that mark instances as connected again after a heartbeat. Heartbeats within [`STALE_HEARTBEAT_WINDOW`] of an

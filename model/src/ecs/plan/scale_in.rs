@@ -29,6 +29,8 @@ pub enum TaskCondition {
     Unhealthy,
     /// The task is RUNNING, but is not yet known to be healthy.
     Warming,
+    /// The task is healthy, but was started while a host was briefly lost. That host's own tasks are back.
+    Substitute,
     /// The task is RUNNING and healthy.
     Healthy,
 }
@@ -155,7 +157,8 @@ impl TaskCondition {
             Self::Pending => 2,
             Self::Unhealthy => 3,
             Self::Warming => 4,
-            Self::Healthy => 5,
+            Self::Substitute => 5,
+            Self::Healthy => 6,
         }
     }
 }

@@ -357,7 +357,7 @@ impl<'a> Planner<'a, '_> {
                 strategy,
                 seed,
                 counted,
-                candidates.map(|live_task| (live_task.task, live_task.condition())),
+                candidates.map(|live_task| (live_task.task, live_task.condition(inventory))),
             )
         };
         let count = usize::try_from(count).unwrap_or(usize::MAX);

@@ -1,6 +1,7 @@
 //! Decides whether a service task counts as healthy, and when the result will change even without a new report.
 
 use std::cell::OnceCell;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::core::time::Timestamp;
@@ -89,6 +90,19 @@ impl<'a> HealthEvaluator<'a> {
             return Verdict { readiness, is_settling, is_cut_off, changes_at: Some(settles_at) };
         }
         Verdict { readiness, is_settling, is_cut_off, changes_at }
+    }
+
+    /// If the task's instance has just returned, returns the heartbeat timeout's worth of time before that. Tasks
+    /// from that period stop first, so that a short gap leaves the service with the tasks that it had.
+    pub(super) fn brief_loss(
+        &self,
+        task: &Task,
+        instance: &ContainerInstance,
+    ) -> Option<RangeInclusive<Timestamp>> {
+        let (returned_at, timeout) = (instance.connected_at, self.policy.instance_lost_after);
+        let is_recent = self.now < returned_at.plus(self.policy.healthy_after + timeout);
+        let from = returned_at.minus(timeout).max(task.created_at.plus(Duration::from_millis(1)));
+        (task.created_at < returned_at && is_recent).then_some(from..=returned_at)
     }
 
     /// Returns whether failed load balancer checks of a task on `instance` say nothing about the task. That is so if its

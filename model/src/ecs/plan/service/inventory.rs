@@ -1,6 +1,7 @@
 //! Counts a service's unstopped tasks, and classifies them by whether they stay or must be replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use super::faults;
 use super::health::{HealthEvaluator, Readiness, started_at};
@@ -45,6 +46,8 @@ pub(super) struct Inventory<'a> {
     has_sound_host: Option<bool>,
     /// The tasks that are being moved: a replacement has already been started on another instance.
     replaced: BTreeSet<TaskId>,
+    /// The period in which a host of the service was lost, if that was brief and has just ended.
+    brief_loss: Option<RangeInclusive<Timestamp>>,
     /// The earliest time at which a task's health classification changes without a new report.
     pub(super) changes_at: Option<Timestamp>,
 }
@@ -138,6 +141,7 @@ impl<'a> Inventory<'a> {
         let facts = definitions.get(&task.definition).map(|definition| &definition.facts);
         let verdict = health_evaluator.evaluate(task, facts, instance);
         self.changes_at = earliest(self.changes_at, verdict.changes_at);
+        self.brief_loss = self.brief_loss.take().or_else(|| health_evaluator.brief_loss(task, instance));
         let is_interrupted = interruption::is_task_interrupted(task, instance);
         if is_interrupted {
             self.interrupted.insert(task.id);
@@ -250,12 +254,15 @@ impl<'a> Inventory<'a> {
 
 impl LiveTask<'_> {
     /// Returns the task's category, which determines how early scale-in stops it.
-    pub(super) fn condition(&self) -> TaskCondition {
+    pub(super) fn condition(&self, inventory: &Inventory<'_>) -> TaskCondition {
+        let is_substitute =
+            inventory.brief_loss.as_ref().is_some_and(|it| it.contains(&self.task.created_at));
         match self.readiness {
             _ if self.is_on_draining => TaskCondition::Draining,
             Readiness::Pending => TaskCondition::Pending,
             Readiness::Unhealthy => TaskCondition::Unhealthy,
             Readiness::Warming => TaskCondition::Warming,
+            Readiness::Healthy if is_substitute => TaskCondition::Substitute,
             Readiness::Healthy => TaskCondition::Healthy,
         }
     }

@@ -1,0 +1,14 @@
+//! The conclusion from agents' reports about their neighbours. Sessions draw it, and a reconciler acts on it (ADR 85).
+
+use berth_model::core::id::InstanceId;
+
+/// What the probes between hosts say about a region's instances.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerEvidence {
+    /// No agent reports a silent neighbour.
+    None,
+    /// Some do, but that proves nothing yet.
+    Incomplete,
+    /// Neither the controllers nor its neighbours can reach this instance, and all others are live.
+    Unreachable(InstanceId),
+}
