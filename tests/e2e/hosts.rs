@@ -1,8 +1,10 @@
 //! Tests of losing whole hosts through network and power failures.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use berth_tests::harness::command::output;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::hosts::{HostOptions, Hosts};
 use berth_tests::harness::require_hosts;
@@ -28,6 +30,22 @@ async fn a_lost_hosts_tasks_are_replaced_and_the_surplus_stops_when_it_returns()
     let mut fleet = Fleet::builder().controllers(1).on_hosts().start().await;
     deploy(&fleet, "web", 6).await;
     let lost = Member::Agent(0);
+    // The kernel of a paused agent's host still answers its neighbours.
+    let agent = fleet.pid(lost).unwrap().to_string();
+    output(Command::new("kill").args(["-STOP", &agent])).unwrap();
+    throughout("a paused agent is waited for", Duration::from_secs(5), async || {
+        ensure!(fleet.instances_declared_lost() == 0);
+        Ok(())
+    })
+    .await;
+    // `nsenter` stops together with its child.
+    let parent = output(Command::new("ps").args(["-o", "ppid=", &agent])).unwrap();
+    output(Command::new("kill").args(["-CONT", &agent, parent.trim()])).unwrap();
+    until("the agent is back", SOON, async || {
+        ensure!(fleet.log(Member::Controller(0)).matches("an agent's session started").count() > 3);
+        Ok(())
+    })
+    .await;
     fleet.partition(lost);
     until("the instance is declared lost and its tasks are replaced", LATER, async || {
         let tasks = fleet.running("web", 6).await?;
