@@ -21,5 +21,7 @@ mod options;
 mod process;
 #[path = "docker/sandbox.rs"]
 mod sandbox;
+#[path = "docker/strays.rs"]
+mod strays;
 #[path = "docker/volumes.rs"]
 mod volumes;

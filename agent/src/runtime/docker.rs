@@ -27,7 +27,7 @@ use super::observer::Observer;
 use super::progress::PullProgress;
 use super::{
     Backlog, Container, ContainerSpec, Details, DiskUsage, Error, Event, Host, Image, ListedContainer,
-    LogOptions, LogRecord, Runtime, TaskLimits, UnreadBytes, Volume, label,
+    LogOptions, LogRecord, Runtime, Status, TaskLimits, UnreadBytes, Volume, label,
 };
 use crate::limits;
 
@@ -55,6 +55,7 @@ mod port_ranges;
 mod secrets;
 mod stall;
 mod state;
+mod strays;
 mod sysctls;
 mod version;
 mod volume;
@@ -79,6 +80,7 @@ pub struct Docker {
     ranges: Arc<RangeAllocator>,
     cgroups: TaskCgroups,
     calls: stall::Calls,
+    starts: strays::Starts,
     /// When a health check last got a response to `docker info`.
     described_at: Mutex<Option<tokio::time::Instant>>,
     /// The configuration directory of the `docker` command.
@@ -104,6 +106,7 @@ impl Docker {
             observed: Mutex::default(),
             ranges: Arc::default(),
             calls: stall::Calls::default(),
+            starts: strays::Starts::default(),
             described_at: Mutex::default(),
             can_limit_disk: AtomicBool::new(true),
             config: login::default_config(),
@@ -329,11 +332,14 @@ impl Runtime for Docker {
         let _call = self.calls.begin(Duration::ZERO);
         self.announce_start(runtime_id).await;
         let client = self.client_with_timeout(limits::START_TIMEOUT).await?;
+        let start = self.starts.begin(runtime_id);
         let started = client.start_container(runtime_id, None).await.map_err(to_runtime_error);
+        drop(start);
         // Release the reservation of the host ports, because Docker has now tried to bind them.
         self.ranges.release(runtime_id);
         match started.inspect(|()| self.calls.note_start()) {
             Err(error) if !matches!(error, Error::Unavailable(_)) => {
+                self.kill_strays(vec![runtime_id.to_owned()]).await;
                 Err(secrets::masked(error, &self.secrets(runtime_id).await?))
             }
             other => other,
@@ -386,6 +392,7 @@ impl Runtime for Docker {
             Err(error) if !is_status(&error, 404) => Err(to_runtime_error(error)),
             _ => {
                 self.ranges.release(runtime_id);
+                self.kill_strays(vec![runtime_id.to_owned()]).await;
                 Ok(())
             }
         }
@@ -404,7 +411,11 @@ impl Runtime for Docker {
         let options =
             ListContainersOptions { all: true, filters: Some(self.instance_filter()), ..Default::default() };
         let found = self.client().await?.list_containers(Some(options)).await.map_err(to_runtime_error)?;
-        Ok(found.into_iter().filter_map(state::listed).collect())
+        let listed: Vec<ListedContainer> = found.into_iter().filter_map(state::listed).collect();
+        let created = listed.iter().filter(|it| it.status == Status::Created);
+        let created: Vec<String> = created.map(|it| it.runtime_id.clone()).collect();
+        self.kill_strays(created).await;
+        Ok(listed)
     }
 
     fn events(&self) -> BoxStream<'static, Event> {

@@ -11,6 +11,18 @@ pub(crate) const IMAGE: &str = "berth-test/busybox:1";
 
 static READY: OnceLock<Option<String>> = OnceLock::new();
 
+/// Prints and records that a test is skipped. Panics in CI.
+pub(crate) fn skip(test: &str, needed: &str) {
+    let line = format!("skipped: {test} needs {needed}");
+    assert!(std::env::var("CI").as_deref() != Ok("true"), "under CI nothing may be {line}");
+    let _ = writeln!(std::io::stderr(), "{line}");
+    // Append to the run's list of skipped tests, which `make test` summarises at the end.
+    if let Some(list) = std::env::var_os("BERTH_SKIP_LIST") {
+        let file = OpenOptions::new().create(true).append(true).open(list);
+        let _ = file.and_then(|mut file| writeln!(file, "{line}"));
+    }
+}
+
 /// Returns the address of a Docker daemon that has [`IMAGE`]. Without Docker, prints and records that the test is
 /// skipped, and returns `None`.
 ///
@@ -24,14 +36,7 @@ pub(crate) fn docker(test: &str) -> Option<String> {
         (responses && make_image(&host)).then_some(host)
     });
     if ready.is_none() {
-        let line = format!("skipped: {test} needs a container engine, and busybox (`make setup`)");
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "under CI nothing may be {line}");
-        let _ = writeln!(std::io::stderr(), "{line}");
-        // Append to the run's list of skipped tests, which `make test` summarises at the end.
-        if let Some(list) = std::env::var_os("BERTH_SKIP_LIST") {
-            let file = OpenOptions::new().create(true).append(true).open(list);
-            let _ = file.and_then(|mut file| writeln!(file, "{line}"));
-        }
+        skip(test, "a container engine, and busybox (`make setup`)");
     }
     ready.clone()
 }

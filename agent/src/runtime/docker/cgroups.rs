@@ -112,15 +112,7 @@ impl TaskCgroups {
 
     /// Returns the ids of the tasks that have a cgroup.
     pub(super) async fn tasks(&self, client: &Client, socket: Option<&Path>) -> Vec<String> {
-        let known = self.state.lock().location.clone();
-        let place = match known {
-            Some(place) => place,
-            None => {
-                let Ok(about) = client.info().await else { return Vec::new() };
-                let Ok(place) = self.detect_location(&about, socket).await else { return Vec::new() };
-                place
-            }
-        };
+        let Some(place) = self.location(client, socket).await else { return Vec::new() };
         let start = format!("{PREFIX}_{}_", self.instance_id);
         let list = move || {
             let names = place.parent_directories().into_iter().flat_map(|tree| cgroupfs::names(&tree));
@@ -130,6 +122,31 @@ impl TaskCgroups {
             tasks
         };
         tokio::task::spawn_blocking(list).await.unwrap_or_default()
+    }
+
+    /// Returns those of these containers whose cgroups contain a process, each with the cgroup's directory.
+    pub(super) async fn used_by_containers(
+        &self,
+        client: &Client,
+        socket: Option<&Path>,
+        runtime_ids: Vec<String>,
+    ) -> Vec<(String, PathBuf)> {
+        let Some(place) = self.location(client, socket).await else { return Vec::new() };
+        let start = format!("{PREFIX}_{}_", self.instance_id);
+        let find = move || {
+            let wanted: BTreeMap<String, String> =
+                runtime_ids.into_iter().map(|id| (place.container_dir_name(&id), id)).collect();
+            let parent = place.main_parent_directory();
+            let tasks = cgroupfs::names(&parent).into_iter().filter(|it| place.task_of(it, &start).is_some());
+            let mut found = Vec::new();
+            for above in tasks.map(|task| parent.join(task)).chain([parent.clone()]) {
+                let groups = cgroupfs::names(&above).into_iter();
+                found.extend(groups.filter_map(|name| Some((wanted.get(&name)?.clone(), above.join(name)))));
+            }
+            found.retain(|(_, group)| cgroupfs::is_used(group));
+            found
+        };
+        tokio::task::spawn_blocking(find).await.unwrap_or_default()
     }
 
     /// Removes a task's cgroup. Fails if it still contains a process.
@@ -176,6 +193,14 @@ impl TaskCgroups {
         }
     }
 
+    async fn location(&self, client: &Client, socket: Option<&Path>) -> Option<CgroupLocation> {
+        let known = self.state.lock().location.clone();
+        match known {
+            Some(place) => Some(place),
+            None => self.detect_location(&client.info().await.ok()?, socket).await.ok(),
+        }
+    }
+
     /// Detects and caches the current location of task cgroups. Returns an error if this agent cannot create them.
     async fn detect_location(
         &self,
@@ -200,15 +225,33 @@ impl TaskCgroups {
 impl CgroupLocation {
     /// Returns the parent directory of the task cgroups in each cgroup hierarchy.
     fn parent_directories(&self) -> Vec<PathBuf> {
-        let below = match &self.parent {
-            Parent::Directory(path) => path.trim_start_matches('/').to_owned(),
-            Parent::Slice(name) => slices::path(name),
-        };
+        let below = self.parent_path();
         let tops = match self.version {
             Version::V2 => vec![PathBuf::from(CGROUP_ROOT)],
             Version::V1 => cgroupfs::hierarchies(Path::new(CGROUP_ROOT)),
         };
         tops.into_iter().map(|top| top.join(&below)).collect()
+    }
+
+    /// Returns the parent directory in one hierarchy that has every container. Docker requires `devices` with cgroup v1.
+    fn main_parent_directory(&self) -> PathBuf {
+        let hierarchy = if self.version == Version::V1 { "devices" } else { "" };
+        Path::new(CGROUP_ROOT).join(hierarchy).join(self.parent_path())
+    }
+
+    fn parent_path(&self) -> String {
+        match &self.parent {
+            Parent::Directory(path) => path.trim_start_matches('/').to_owned(),
+            Parent::Slice(name) => slices::path(name),
+        }
+    }
+
+    /// Returns the directory name of the cgroup that Docker creates for a container.
+    fn container_dir_name(&self, runtime_id: &str) -> String {
+        match self.parent {
+            Parent::Directory(_) => runtime_id.to_owned(),
+            Parent::Slice(_) => format!("docker-{runtime_id}.scope"),
+        }
     }
 
     /// Returns the directory name of the cgroup with this name.
@@ -229,6 +272,11 @@ impl CgroupLocation {
         };
         Some(dir.strip_prefix(before)?.strip_suffix(after)?.to_owned())
     }
+}
+
+/// Kills the processes of a cgroup and its descendants, and returns how many there were.
+pub(super) async fn kill_processes(group: PathBuf) -> Result<usize, String> {
+    blocking(move || cgroupfs::kill(&group)).await
 }
 
 /// Returns the cgroup version and the parent cgroup that Docker uses for its containers.

@@ -4,6 +4,9 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process};
+
 use super::Version;
 use super::values::{self, WeightFormula};
 use crate::runtime::TaskLimits;
@@ -66,6 +69,19 @@ pub(super) fn remove(groups: &[PathBuf]) -> Result<(), String> {
 pub(super) fn is_used(group: &Path) -> bool {
     let is_empty = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default().is_empty();
     !is_empty || children(group).iter().any(|child| is_used(child))
+}
+
+pub(super) fn kill(group: &Path) -> Result<usize, String> {
+    let mut killed = children(group).iter().map(|child| kill(child)).sum::<Result<usize, String>>()?;
+    let listed = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+    for pid in listed.lines().filter_map(|line| Pid::from_raw(line.parse().ok()?)) {
+        match kill_process(pid, Signal::KILL) {
+            Ok(()) => killed += 1,
+            Err(Errno::SRCH) => {}
+            Err(error) => return Err(format!("kill a process of {}: {error}", group.display())),
+        }
+    }
+    Ok(killed)
 }
 
 /// Creates the cgroup and enables the `cpu` and `memory` controllers in all its ancestors, as cgroup v2 requires for
