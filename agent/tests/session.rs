@@ -149,6 +149,23 @@ async fn a_manifest_is_applied_and_its_outcome_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_report_that_closely_follows_another_is_delayed() {
+    let (world, shutdown) = (World::new(), Shutdown::new());
+    let controller = Controller::start(&world.network, "a:1", &shutdown);
+    world.agent(&["a:1"], &shutdown).await;
+    let (mut peer, _) = controller.welcome().await;
+    let delay = agent::Options::default().report_delay;
+    tokio::time::sleep(delay * 2).await;
+    let began = tokio::time::Instant::now();
+    peer.send(manifest(1, vec![task("t", "nginx")])).await;
+    reports(&mut peer).await;
+    assert!(began.elapsed() < delay, "{:?}", began.elapsed());
+    peer.send(manifest(2, vec![task("t", "nginx"), task("u", "nginx")])).await;
+    reports(&mut peer).await;
+    assert!(began.elapsed() >= delay, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn reports_are_sent_again_until_they_are_acknowledged() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let controller = Controller::start(&world.network, "a:1", &shutdown);

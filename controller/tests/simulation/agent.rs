@@ -85,12 +85,13 @@ impl Agent {
         self
     }
 
-    /// Registers the capabilities that tasks with persistent volumes need.
+    /// Registers the capabilities that tasks with persistent volumes or `atMostOne` need.
     pub(crate) fn with_volumes(mut self) -> Self {
         let names = [
             "com.amazonaws.ecs.capability.docker-remote-api.1.25",
             "ecs.capability.docker-plugin.local",
             "berth.capability.persistent-volumes",
+            "berth.capability.fencing",
         ];
         self.hello
             .attributes

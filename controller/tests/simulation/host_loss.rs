@@ -23,18 +23,23 @@ async fn wait(seconds: u64) {
 
 /// Starts four hosts. The first runs both tasks of the service, so that spreading would not keep them.
 async fn start(world: &World, volumes: Value, deployment: Value) -> [Agent; 4] {
-    let host = |number: u8| Agent::new(world, HOME, number).with_task_network().start(number.into());
+    start_with(world, 2, volumes, deployment).await
+}
+
+async fn start_with(world: &World, tasks: usize, volumes: Value, deployment: Value) -> [Agent; 4] {
+    let host =
+        |number: u8| Agent::new(world, HOME, number).with_task_network().with_volumes().start(number.into());
     let (api, first) = (world.api(), host(1));
     let container = json!({"name": "main", "image": "web", "memory": 16});
     let definition = json!({"family": "web", "container_definitions": [container], "volumes": volumes});
     api.must_call("ecs.RegisterTaskDefinition", definition).await;
     let service = json!({
-        "service_name": "web", "task_definition": "web", "desired_count": 2, "deployment_configuration": deployment,
+        "service_name": "web", "task_definition": "web", "desired_count": tasks, "deployment_configuration": deployment,
         "availability_zone_rebalancing": "AVAILABILITY_ZONE_REBALANCING_DISABLED",
     });
     api.must_call("ecs.CreateService", service).await;
     until("the tasks run", async || {
-        ensure!(first.running(GROUP) == 2);
+        ensure!(first.running(GROUP) == tasks);
         Ok(())
     })
     .await;
@@ -100,6 +105,23 @@ fn a_host_with_data_gets_the_whole_timeout() {
     scenario(1, async |world| {
         let volumes = json!([{"name": "data", "host": {"source_path": "/srv/data"}}]);
         assert_waits(&start(&world, volumes, json!({})).await).await;
+    });
+}
+
+#[test]
+fn a_host_with_a_persistent_volume_gets_the_whole_timeout() {
+    scenario(1, async |world| {
+        let docker =
+            json!({"scope": "SCOPE_SHARED", "autoprovision": true, "labels": {"berth.volume": "data"}});
+        let volumes = json!([{"name": "data", "docker_volume_configuration": docker}]);
+        assert_waits(&start_with(&world, 1, volumes, json!({})).await).await;
+    });
+}
+
+#[test]
+fn a_service_with_at_most_one_task_gets_the_whole_timeout() {
+    scenario(1, async |world| {
+        assert_waits(&start_with(&world, 1, json!([]), json!({"at_most_one": true})).await).await;
     });
 }
 
