@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use berth_proto::ecs::v1::Service;
 use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
-use berth_tests::harness::wait::{until, until_precisely};
+use berth_tests::harness::wait::{until, until_every, until_precisely};
 use tokio::time::Instant;
 
 use super::{rate, report};
@@ -14,6 +14,8 @@ const INSTANCES: usize = 5_000;
 /// The maximum number of tasks in one service.
 const TASKS: usize = 5_000;
 const DEADLINE: Duration = Duration::from_secs(300);
+/// Placement takes about half a second, so a longer pause would be a large part of the result.
+const POLL: Duration = Duration::from_millis(10);
 
 pub(crate) async fn measure() {
     let fleet =
@@ -31,7 +33,7 @@ pub(crate) async fn measure() {
     let began = Instant::now();
     let count = i32::try_from(TASKS).expect("the count fits an i32");
     fleet.create_service(&ServiceSpec::new("web", count)).await.expect("create a service");
-    until_precisely("all tasks are placed", DEADLINE, async || {
+    until_every(POLL, "all tasks are placed", DEADLINE, async || {
         placed(&fleet, |it| it.pending_count() + it.running_count()).await
     })
     .await;

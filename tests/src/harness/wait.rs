@@ -37,7 +37,7 @@ async fn repeat<T>(
 ) -> Result<T> {
     let deadline = deadline * timeout_factor();
     let end = Instant::now() + deadline;
-    let mut pause = FIRST_PAUSE;
+    let mut pause = FIRST_PAUSE.min(longest_pause);
     let mut missing = anyhow::anyhow!("the first attempt did not even end");
     loop {
         // Apply the deadline to each attempt too, because an attempt may hang, as calls to a partitioned controller do.
@@ -72,7 +72,20 @@ pub async fn until_precisely<T>(
     deadline: Duration,
     condition: impl AsyncFnMut() -> Result<T>,
 ) -> T {
-    repeat(deadline, POLL_INTERVAL, condition).await.unwrap_or_else(|error| panic!("{claim}: {error:#}"))
+    until_every(POLL_INTERVAL, claim, deadline, condition).await
+}
+
+/// Like [`until`], but pauses for at most `pause` between attempts.
+///
+/// # Panics
+/// If the condition does not hold by the deadline.
+pub async fn until_every<T>(
+    pause: Duration,
+    claim: &str,
+    deadline: Duration,
+    condition: impl AsyncFnMut() -> Result<T>,
+) -> T {
+    repeat(deadline, pause, condition).await.unwrap_or_else(|error| panic!("{claim}: {error:#}"))
 }
 
 /// Checks `invariant` every 100 ms for the whole of `period`.
