@@ -5,6 +5,7 @@
 //! on a second runtime. The kernel shares the cores between the two, so no request can hold up a heartbeat.
 
 use std::convert::Infallible;
+use std::pin::pin;
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
@@ -96,14 +97,17 @@ async fn respond(call: impl Future<Output = Response>, mut head: oneshot::Sender
     }
     let (parts, mut body) = response.into_parts();
     let (frames, waiting) = mpsc::channel(FRAMES);
+    let mut forward = pin!(async {
+        while let Some(frame) = body.frame().await
+            && frames.send(frame).await.is_ok()
+        {}
+    });
+    // Queue the frames that are ready first. The connection then wakes once, and writes a unary response in one packet.
+    let is_complete = futures::poll!(&mut forward).is_ready();
     drop(head.send(Response::from_parts(parts, Body::new(StreamBody::new(ReceiverStream::new(waiting))))));
-    let forward = async {
-        while let Ok(room) = frames.reserve().await
-            && let Some(frame) = body.frame().await
-        {
-            room.send(frame);
-        }
-    };
+    if is_complete {
+        return;
+    }
     tokio::select! {
         biased;
         // Not cancel-safe, and need not be: once the receiver is closed, the rest of the body is never read.
@@ -123,6 +127,22 @@ mod tests {
     use tower::ServiceExt as _;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_stream_sends_its_head_before_its_first_message_and_ends_with_its_client() {
+        let (messages, body) = mpsc::channel::<Result<&str, Infallible>>(1);
+        let (head, response) = oneshot::channel();
+        let client = async {
+            let mut body: Body = Response::into_body(response.await.unwrap());
+            for message in ["a", "b", "c", "d"] {
+                messages.send(Ok(message)).await.unwrap();
+                assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), message);
+            }
+        };
+        let call = async { Response::new(Body::from_stream(ReceiverStream::new(body))) };
+        tokio::join!(respond(call, head), client);
+        assert!(messages.is_closed());
+    }
 
     /// The test's own runtime has a single thread. If the blocking handler ran on that thread, the test would hang.
     #[tokio::test]

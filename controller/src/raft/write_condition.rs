@@ -48,6 +48,8 @@ pub(super) struct FreshnessHeuristic {
     heartbeat: Duration,
     /// When the leader last rejected a command for having been validated against stale state.
     rejected: Arc<Mutex<Option<Instant>>>,
+    /// When the leader was last known to have been heard from. Asking openraft costs two switches between threads.
+    heard: Arc<Mutex<Option<Instant>>>,
 }
 
 /// A flag bit in the term field of a forwarded proposal. If it is set, the field holds a state revision instead of a
@@ -103,7 +105,7 @@ impl LeaderStatus {
 
 impl FreshnessHeuristic {
     pub(super) fn new(raft: OpenRaft, heartbeat: Duration) -> Self {
-        Self { raft, heartbeat, rejected: Arc::default() }
+        Self { raft, heartbeat, rejected: Arc::default(), heard: Arc::default() }
     }
 
     /// Returns whether the local state `view` is probably current: this follower has applied its whole log and has
@@ -124,9 +126,14 @@ impl FreshnessHeuristic {
         }
         // openraft sends a heartbeat every 1.5 times the configured heartbeat interval.
         let recent = self.heartbeat * 2;
-        let heard =
-            tokio::time::timeout(recent, self.raft.with_raft_state(|state| state.vote_last_modified()));
-        matches!(heard.await, Ok(Ok(Some(at))) if at.elapsed() < recent)
+        let is_recent = || self.heard.lock().is_some_and(|at| at.elapsed() < recent);
+        if !is_recent() {
+            let asked = self.raft.with_raft_state(|state| state.vote_last_modified());
+            if let Ok(Ok(heard)) = tokio::time::timeout(recent, asked).await {
+                *self.heard.lock() = heard;
+            }
+        }
+        is_recent()
     }
 
     /// Records that the leader rejected a command because it was validated against stale state. This means that other
