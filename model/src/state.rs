@@ -48,7 +48,6 @@ mod usage;
 
 pub use history::{EndedResource, HistoryEntry};
 pub(crate) use index::Index;
-use index::remove_from;
 pub use installation::Installation;
 pub use listing::TaskSet;
 
@@ -445,8 +444,10 @@ impl State {
     }
 
     pub(crate) fn put_instance(&mut self, instance: ContainerInstance) {
-        let ids = self.index.instances_by_cluster.entry(instance.cluster.clone()).or_default();
-        ids.insert(instance.id);
+        if let Some(old) = self.instances.get(&instance.id) {
+            self.index.remove_instance(old);
+        }
+        self.index.add_instance(&instance);
         self.recount_instance(instance.id, |state| {
             drop(state.instances.insert(instance.id, Arc::new(instance)))
         });
@@ -454,7 +455,7 @@ impl State {
 
     pub(crate) fn remove_instance(&mut self, id: InstanceId) {
         if let Some(instance) = self.instances.remove(&id) {
-            remove_from(&mut self.index.instances_by_cluster, &instance.cluster, &id);
+            self.index.remove_instance(&instance);
         }
     }
 
@@ -479,7 +480,7 @@ impl State {
             self.index.add_name(name);
         }
         for instance in self.instances.values() {
-            self.index.instances_by_cluster.entry(instance.cluster.clone()).or_default().insert(instance.id);
+            self.index.add_instance(instance);
         }
     }
 }

@@ -96,10 +96,9 @@ fn check_instance(
 /// address space.
 fn check_block(state: &Installation, offer: &ContainerInstance) -> Result<(), Rejection> {
     let Some(place) = offer.network else { return Ok(()) };
-    let taken = state.blocks_in_use().find(|(id, block)| *id != offer.id && block.overlaps(place.block));
-    match taken {
+    match state.other_holder(place.block, offer.id) {
         None => Ok(()),
-        Some((id, _)) => Err(Rejection::AddressesTaken { block: place.block.to_string(), instance: id }),
+        Some(id) => Err(Rejection::AddressesTaken { block: place.block.to_string(), instance: id }),
     }
 }
 

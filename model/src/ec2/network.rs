@@ -9,7 +9,6 @@ use core::fmt;
 // Import the address type from `core::net`, which contains no I/O.
 use core::net::Ipv4Addr;
 use core::str::FromStr;
-use std::collections::BTreeSet;
 
 use berth_proto::ecs::v1 as pb;
 use ipnet::IpNet;
@@ -246,19 +245,13 @@ impl Addressing {
         1 << (self.block_prefix - self.range.prefix)
     }
 
-    /// Returns the first block that overlaps none of `taken`. The search starts at an offset derived from the instance
-    /// id, and wraps around.
-    pub(super) fn first_free_block(&self, instance: InstanceId, taken: &[Block]) -> Option<Block> {
-        let same: BTreeSet<Block> = taken.iter().copied().collect();
-        let odd: Vec<Block> =
-            taken.iter().copied().filter(|block| block.prefix != self.block_prefix).collect();
+    /// Returns all blocks of the range. They start at an offset derived from the instance id, and wrap around.
+    pub(super) fn candidate_blocks(&self, instance: InstanceId) -> impl Iterator<Item = Block> {
         let start = u32::try_from(instance.number() % u128::from(self.blocks())).unwrap_or(0);
         let size = 1_u32 << (32 - self.block_prefix);
-        (0..self.blocks()).map(|step| (start + step) % self.blocks()).find_map(|number| {
-            let first = Ipv4Addr::from_bits(self.range.first.to_bits() + number * size);
-            let block = Block { first, prefix: self.block_prefix };
-            let is_free = !same.contains(&block) && !odd.iter().any(|other| other.overlaps(block));
-            is_free.then_some(block)
+        (start..self.blocks()).chain(0..start).map(move |number| Block {
+            first: Ipv4Addr::from_bits(self.range.first.to_bits() + number * size),
+            prefix: self.block_prefix,
         })
     }
 

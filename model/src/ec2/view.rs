@@ -60,10 +60,19 @@ impl Addressing {
         if let Some(own) = own.filter(|own| self.range.contains_block(*own)) {
             return Some(own);
         }
-        let others = |(id, block)| (id != instance).then_some(block);
-        let remembered: Vec<Block> = state.all_recorded_blocks().filter_map(others).collect();
-        let used: Vec<Block> = state.blocks_in_use().filter_map(others).collect();
-        self.first_free_block(instance, &remembered).or_else(|| self.first_free_block(instance, &used))
+        let is_unrecorded = |block: &Block| {
+            state
+                .every_region()
+                .flat_map(|region| region.index.instances_overlapping(*block))
+                .all(|id| id == instance)
+        };
+        let is_released = |block: &Block| state.other_holder(*block, instance).is_none();
+        let candidates = || self.candidate_blocks(instance);
+        candidates().find(is_unrecorded).or_else(|| {
+            // A second search of a full range is slow, and can only find a block that was released.
+            let has_released = |region: &State| region.instances().any(|it| !region.holds_block(it));
+            if state.every_region().any(has_released) { candidates().find(is_released) } else { None }
+        })
     }
 }
 
@@ -98,11 +107,12 @@ impl Installation {
         })
     }
 
-    /// Returns the address block of every instance in the state, in any region, including deregistered instances that
-    /// are not purged yet.
-    fn all_recorded_blocks(&self) -> impl Iterator<Item = (InstanceId, Block)> {
-        let instances = self.every_region().flat_map(State::instances);
-        instances.filter_map(|instance| Some((instance.id, instance.network?.block)))
+    /// Returns an instance other than `own`, in any region, that holds addresses of `block`.
+    pub(crate) fn other_holder(&self, block: Block, own: InstanceId) -> Option<InstanceId> {
+        self.every_region().find_map(|region| {
+            let others = region.index.instances_overlapping(block).filter(|id| *id != own);
+            others.filter(|id| region.instance(*id).is_some_and(|other| region.holds_block(other))).min()
+        })
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use crate::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
+use crate::ec2::network::Block;
 use crate::ec2::security_group::SecurityGroup;
+use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::quota::Usage;
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
@@ -24,6 +26,11 @@ pub(crate) struct Index {
     /// Queued tasks, which wait for placement.
     pub(crate) queued_by_cluster: OrdMap<ClusterName, OrdSet<TaskId>>,
     pub(crate) instances_by_cluster: OrdMap<ClusterName, OrdSet<InstanceId>>,
+    /// Instances by the prefix length and the first address of their block. Registration looks blocks up on Raft's
+    /// threads, where reading every instance would delay heartbeats when a whole fleet joins.
+    instances_by_block: OrdMap<u8, OrdSet<(Ipv4Addr, InstanceId)>>,
+    /// Instances whose host has an address other than a loopback address.
+    pub(crate) routable_instances: OrdSet<InstanceId>,
     /// Tasks that were started as replacements for other tasks (`scheduling.replaces`).
     pub(crate) moved_by_cluster: OrdMap<ClusterName, OrdSet<TaskId>>,
     /// Tasks that have an IP address from their VPC subnet, including stopped tasks.
@@ -41,6 +48,34 @@ pub(crate) struct Index {
 // === impl Index ===
 
 impl Index {
+    pub(super) fn add_instance(&mut self, instance: &ContainerInstance) {
+        self.instances_by_cluster.entry(instance.cluster.clone()).or_default().insert(instance.id);
+        if let Some(block) = instance.network.map(|network| network.block) {
+            self.instances_by_block.entry(block.prefix()).or_default().insert((block.first(), instance.id));
+        }
+        if instance.address.is_some_and(|address| !address.is_loopback()) {
+            self.routable_instances.insert(instance.id);
+        }
+    }
+
+    pub(super) fn remove_instance(&mut self, instance: &ContainerInstance) {
+        remove_from(&mut self.instances_by_cluster, &instance.cluster, &instance.id);
+        if let Some(block) = instance.network.map(|network| network.block) {
+            remove_from(&mut self.instances_by_block, &block.prefix(), &(block.first(), instance.id));
+        }
+        self.routable_instances.remove(&instance.id);
+    }
+
+    /// Returns the instances whose blocks overlap `block`, including deregistered ones.
+    pub(crate) fn instances_overlapping(&self, block: Block) -> impl Iterator<Item = InstanceId> {
+        self.instances_by_block.iter().flat_map(move |(prefix, instances)| {
+            // Two CIDR blocks overlap only if the larger one contains the other.
+            let larger = Block::containing(block.first(), block.prefix().min(*prefix));
+            let from = instances.range((larger.first(), InstanceId::new(0))..);
+            from.take_while(move |(first, _)| larger.contains(*first)).map(|(_, id)| *id)
+        })
+    }
+
     pub(super) fn update_service(&mut self, service: &Service) {
         if service.is_daemon() {
             self.daemons.insert(service.key.clone());

@@ -1,5 +1,7 @@
 //! Tests of address blocks: parsing, allocation, and that no two instances share a block.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::command::Command;
 use crate::fixture::{self, Machine};
@@ -75,6 +77,28 @@ fn allocation_avoids_a_used_block_of_another_size() {
     let addressing = Addressing { range: block("10.0.0.0/22"), block_prefix: 24, ..Addressing::DEFAULT };
     let free = addressing.choose(&machine.state, InstanceId::new(4)).expect("half of the range is free");
     assert!(!free.overlaps(block("10.0.0.0/23")), "{free}");
+}
+
+#[test]
+fn the_index_finds_exactly_the_overlapping_blocks() {
+    let sizes =
+        |last: u8| [0, 28, 29, 30, 32].map(|prefix| Block::containing([10, 0, 0, last].into(), prefix));
+    let blocks: Vec<Block> = (0..32).step_by(3).flat_map(sizes).collect();
+    let mut machine = Machine::new();
+    // Each instance gets several blocks in turn, and some are removed, so stale entries would show.
+    for (number, place) in (1..=17).cycle().zip(&blocks) {
+        let mut instance = fixture::instance(number, "a", 1024, 1024);
+        instance.network = Some(InstanceNetwork { address: place.first(), block: *place, public_key: None });
+        machine.state.put_instance(instance);
+        if number == 9 {
+            machine.state.remove_instance(InstanceId::new(4));
+        }
+        for wanted in &blocks {
+            let found: BTreeSet<_> = machine.state.index.instances_overlapping(*wanted).collect();
+            let scanned = machine.state.blocks_in_use().filter(|(_, block)| block.overlaps(*wanted));
+            assert_eq!(found, scanned.map(|(id, _)| id).collect::<BTreeSet<_>>(), "{wanted}");
+        }
+    }
 }
 
 #[test]

@@ -106,11 +106,10 @@ pub fn instance_network(
 /// A loopback address cannot be used once there is another host, whose proxy would send requests to itself.
 fn host_address(hello: &agent::Hello, id: InstanceId, view: &State) -> Option<Ipv4Addr> {
     let has_other_host = || {
-        view.instances().any(|other| {
+        view.index.routable_instances.iter().filter_map(|other| view.instance(*other)).any(|other| {
             other.id != id
                 && other.status != InstanceStatus::Inactive
                 && other.spec.ec2_instance_id() != hello.host_name
-                && other.address.is_some_and(|address| !address.is_loopback())
         })
     };
     let is_usable = |address: &Ipv4Addr| is_unicast(*address) && !(address.is_loopback() && has_other_host());

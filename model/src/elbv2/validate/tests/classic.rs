@@ -135,7 +135,7 @@ fn a_task_is_behind_the_listeners_of_its_host_ports() {
     let host = world.instance("default");
     let mut instance = (**world.state.instances.get(&host).expect("registered")).clone();
     instance.address = Some([10, 0, 0, 7].into());
-    world.state.instances.insert(host, Arc::new(instance));
+    world.state.put_instance(instance);
     let service = Arc::clone(world.state.services().next().expect("created"));
     let definition = Arc::clone(world.state.task_definition(&key).expect("registered"));
     let mut task = fixture::service_task(
