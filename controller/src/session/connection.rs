@@ -121,6 +121,8 @@ impl Connection {
         hello: pb::Hello,
     ) -> EndReason {
         let greeted = self.send_welcome(&hello).await;
+        // It has a report for every task, and would otherwise stay in memory as long as the session.
+        drop(hello);
         if let Err(end) = greeted {
             return end;
         }
