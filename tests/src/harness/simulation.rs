@@ -214,6 +214,9 @@ async fn spawn(fleet: &Fleet, name: &str, component: &str, flags: &str) -> Resul
     let common = common.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
     let arguments = common.chain(flags.split_whitespace().map(str::to_owned)).collect();
     let mut daemon = Daemon::new(name, binary::path(&format!("berth-{component}"))?, arguments, &dir);
+    // Real hosts have their own CPUs. With an ordinary share of a busy machine, a process that stands for a thousand of
+    // them sends heartbeats seconds late. If `nice` may not raise the priority, it still runs the program.
+    daemon.set_prefix(&["nice", "-n", "-5"]);
     daemon.spawn(&Namespaces::Current)?;
     daemon.ready().await?;
     Ok(daemon)
