@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, bail};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::cgroups;
-use super::command::signal;
+use super::command::{run, signal};
 use super::engine::Engine;
 use super::hosts;
 use super::watchdog::{LIMIT, Watchdog};
@@ -122,8 +122,8 @@ impl Slot {
         std::fs::write(self.dir.join(INSTANCES_FILE), ids.join("\n")).context("write the list of instances")
     }
 
-    /// Removes everything that tests created in this slot: processes, containers, cgroups, interfaces, mounts and
-    /// files.
+    /// Removes everything that tests created in this slot: processes, containers, cgroups, interfaces, firewall
+    /// rules, mounts and files.
     pub fn sweep(&self) {
         // Kill in two passes, because a call to a machine driver may start a machine during the first pass.
         kill_users_of(&self.dir);
@@ -134,7 +134,9 @@ impl Slot {
             for instance in instances.lines() {
                 Engine::local().remove_labelled(&format!("berth.container-instance={instance}"));
                 cgroups::sweep_instance(instance);
-                remove_interface(instance);
+                if remove_interface(instance) {
+                    remove_firewall_rules(&self.dir, instance);
+                }
                 for dir in task_files(instance) {
                     let _ = std::fs::remove_dir_all(dir);
                 }
@@ -160,10 +162,28 @@ pub(super) fn task_files(instance: &str) -> impl Iterator<Item = PathBuf> {
 }
 
 /// Removes the task endpoint's network interface, which a killed agent leaves behind. An agent that shuts down
-/// gracefully removes it itself.
-fn remove_interface(instance: &str) {
+/// gracefully removes it itself. Returns whether there was one.
+fn remove_interface(instance: &str) -> bool {
     let name = format!("berth-{}", instance.get(..8).unwrap_or(instance));
-    let _ = Command::new("ip").args(["link", "delete", "dev", &name]).stderr(Stdio::null()).status();
+    run(&format!("ip link delete dev {name}")).is_ok()
+}
+
+/// Removes the task endpoint's iptables rules, which a killed agent leaves behind. Every packet on the loopback
+/// interface passes them, so hundreds of them slow down later tests and benchmarks.
+fn remove_firewall_rules(dir: &Path, instance: &str) {
+    let port = std::fs::read_dir(dir).into_iter().flatten().flatten().find_map(|member| {
+        let stored = std::fs::read(member.path().join("data/endpoint.json")).ok()?;
+        let stored: serde_json::Value = serde_json::from_slice(&stored).ok()?;
+        stored["port"].as_u64().filter(|_| stored["instance_id"] == instance)
+    });
+    let Some(port) = port else { return };
+    let (listing, comment) = (run("iptables -w 5 -S").unwrap_or_default(), format!("berth-endpoint-{port}"));
+    let own = listing.lines().filter(|rule| rule.split([' ', '"']).any(|word| word == comment));
+    let deletions: String = own.map(|rule| rule.replacen("-A", "-D", 1) + "\n").collect();
+    let script = dir.join("firewall-rules");
+    if std::fs::write(&script, format!("*filter\n{deletions}COMMIT\n")).is_ok() {
+        let _ = Command::new("iptables-restore").args(["-w", "5", "--noflush"]).arg(script).output();
+    }
 }
 
 /// Unmounts everything below `dir`. Otherwise a mount point could not be removed, and the next fleet would find its old
