@@ -47,10 +47,11 @@ compat: build images ## run the tests with large outside tools: OpenTofu, CDK an
 	@tests/compat/cdk.sh
 	@tests/compat/arm64.sh
 
-upgrade: build ## rolling upgrades from formats 1, 2 and 3, while a client writes
+upgrade: build ## rolling upgrades from formats 1 to 4, while a client writes
 	@tests/upgrade.sh 4e39740
 	@tests/upgrade.sh f66c109
 	@tests/upgrade.sh a98e7af6
+	@tests/upgrade.sh 4d875c61
 
 # Only the command line sets it, because other tools use an environment variable of this name.
 ARCH =

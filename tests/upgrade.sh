@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Three controllers and an agent of an earlier commit are replaced one by one by those of this clone, while a client goes on
-# writing:   upgrade.sh [COMMIT]   (format 1 is 4e39740, the default; format 2 is f66c109; format 3 is a98e7af6)
+# writing:   upgrade.sh [COMMIT]   (format 1 is 4e39740, the default; 2 is f66c109; 3 is a98e7af6; 4 is 4d875c61)
 # `upgrade.sh a98e7af6 package` only prints where that commit's Debian package is, and builds it if it is missing.
 # Ends with 1 when a call fails, or when something is not there afterwards.
 set -euo pipefail
@@ -20,7 +20,9 @@ die() {
 
 build() {
     [ -x "$OLD/debug/berth-controller" ] && return
-    [ "$COMMIT" = a98e7af6 ] || command -v mold >/dev/null || die "building $COMMIT needs the mold linker: apt install mold"
+    case $COMMIT in
+    4e39740 | f66c109) command -v mold >/dev/null || die "building $COMMIT needs the mold linker: apt install mold" ;;
+    esac
     rm -rf "$OLD/source"
     git worktree prune
     git worktree add --quiet --detach "$OLD/source" "$COMMIT"
@@ -52,6 +54,8 @@ are_voters() { [ "$(berth controller list --output json | grep -c '"reachable": 
 runs() { [ "$(berth task list --output json | grep -c '"lastStatus": "RUNNING"')" -ge 6 ]; }
 level_raises() { cat "$DIR"/controller-*.log | grep -cE 'raised the feature level|every controller understands what is new' || true; }
 is_audited() { [ "$(berth audit --action CreateCluster --resource "audited-$1" --output name | wc -l)" = 1 ]; }
+# `level_of [COMMIT]`: the highest feature level of that commit, or of the working tree. Format 1 has none.
+level_of() { git grep -h 'pub const SUPPORTED' "$@" -- model/src/level.rs || true; }
 level_was_raised() { [ "$(level_raises)" -gt "$RAISED" ]; }
 
 # `controller PROGRAMS NUMBER`
@@ -121,6 +125,6 @@ wait "$WRITER"
 [ ! -s "$DIR/failed" ] || die "$(wc -l <"$DIR/failed") of $CLUSTERS calls failed: $(head -n 3 "$DIR/errors")"
 await "the service runs" runs
 [ "$(berth cluster list --output name | grep -c '^c')" = $CLUSTERS ] || die "clusters are missing: $(berth cluster list --output name)"
-await "the controllers use what is new" level_was_raised
+[ "$(level_of "$COMMIT")" = "$(level_of)" ] || await "the controllers use what is new" level_was_raised
 roles after
 echo "$CLUSTERS calls while three controllers and an agent were replaced, none failed"

@@ -5,10 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use berth_tests::harness::binary;
+use berth_tests::harness::client::localhost;
 use berth_tests::harness::command::output;
-use berth_tests::harness::fleet::Fleet;
+use berth_tests::harness::fleet::{Fleet, Member, unpack};
+use berth_tests::harness::requirement::require_faketime;
+use berth_tests::harness::slot::acquire_permit;
 use berth_tests::harness::wait::until;
+use berth_tests::harness::{binary, http, require_aws_clients, require_docker};
 use serde_json::Value;
 
 use super::SOON;
@@ -24,7 +27,10 @@ const RECORDED_COMMANDS: [(&str, &[&str]); 6] = [
 ];
 
 /// The fields that describe live state, which are not compared with the recording.
-const LIVE_FIELDS: [&str; 8] = [
+const LIVE_FIELDS: [&str; 12] = [
+    "StateReasonData",
+    "StateTransitionedTimestamp",
+    "StateUpdatedTimestamp",
     "events",
     "runningCount",
     "pendingCount",
@@ -32,6 +38,7 @@ const LIVE_FIELDS: [&str; 8] = [
     "pendingTasksCount",
     "rolloutState",
     "rolloutStateReason",
+    "storedBytes",
     "updatedAt",
 ];
 
@@ -39,12 +46,65 @@ const LIVE_FIELDS: [&str; 8] = [
 /// recorded.
 pub(crate) const REWOUND: &str = "BERTH_TEST_CLOCK_REWOUND";
 
+/// The port of the HTTP listener in the stored fixture data.
+const LISTENER_PORT: u16 = 19_090;
+
 /// An earlier storage format, identified by its directory in `tests/fixtures`.
 pub(crate) struct Format(pub(crate) &'static str);
 
 // === impl Format ===
 
 impl Format {
+    /// Starts a controller, an agent and a proxy on the data of format 3 or later, and checks what they serve. The calling
+    /// test must be called `stored_data_opens`.
+    pub(crate) async fn check_installation(
+        &self,
+        check_additions: impl AsyncFnOnce(&mut Fleet) -> Result<()>,
+    ) {
+        let Some(python) = require_aws_clients().filter(|_| require_docker() && require_faketime()) else {
+            return;
+        };
+        if std::env::var_os(REWOUND).is_none() {
+            let _turn = acquire_permit().await;
+            return self.rerun_after_the_recording(&format!("{}::stored_data_opens", self.module()));
+        }
+        let archive = self.file("stored.tar.gz");
+        let fleet = Fleet::builder().controllers(1).agents(0).spare_agents(1).stored_in(&archive);
+        let fleet = fleet.controller_flag("--instance-lost-after 1h").controller_flag("--regions eu-west-1");
+        let mut fleet = fleet.start().await;
+        self.check_cli_output(&fleet).await;
+        self.check_aws_responses(&python, &fleet);
+        self.check_command(&fleet, "volumes.json", &["volume", "list"]).await;
+        self.check_command(&fleet, "second-volumes.json", &["volume", "list", "--region", "eu-west-1"]).await;
+        self.check_command(&fleet, "runs.json", &["schedule", "history", "yearly"]).await;
+        check_additions(&mut fleet).await.expect("the format's further resources are served");
+
+        // The agent registers as the same instance, and reports that the container of its recorded task does not exist.
+        fleet.berth(&["service", "scale", "web", "0"]).await.expect("the service is scaled");
+        unpack(&archive, "agent", &fleet.data_dir(Member::Agent(0))).expect("the agent's data is unpacked");
+        fleet.join(0).await;
+        assert_eq!(fleet.instance(0), self.text("instance").trim());
+        until("the recorded task stops", SOON, async || {
+            let listed = fleet.berth_json(&["task", "list", "--all", "--service", "web"]).await?;
+            ensure!(listed["tasks"][0]["lastStatus"] == "STOPPED", "{listed}");
+            Ok(())
+        })
+        .await;
+
+        // No controller is running, so the proxy can only know the listener from its own data directory.
+        fleet.stop(Member::Agent(0)).await;
+        fleet.stop(Member::Controller(0)).await;
+        unpack(&archive, "proxy", &fleet.scratch("proxy").join("data"))
+            .expect("the proxy's data is unpacked");
+        let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
+        let body =
+            until("the proxy listens", SOON, async || http::get(localhost(LISTENER_PORT), "/format").await)
+                .await;
+        assert_eq!(body, self.0.replace('-', " "));
+        drop(proxy);
+        fleet.finish().await;
+    }
+
     /// Checks that the CLI's output still contains everything that was recorded for this data.
     pub(crate) async fn check_cli_output(&self, fleet: &Fleet) {
         until("it serves", SOON, async || fleet.api().cluster().await.map(drop)).await;
@@ -61,7 +121,7 @@ impl Format {
     /// Checks that the output of the format's `queries.py` still contains everything in `aws.json`.
     pub(crate) fn check_aws_responses(&self, python: &Path, fleet: &Fleet) {
         let mut command = Command::new(python);
-        command.arg(root().join("tests/e2e").join(self.0.replace('-', "_")).join("queries.py"));
+        command.arg(root().join("tests/e2e").join(self.module()).join("queries.py"));
         command.arg(self.text("recorded-at").trim()).envs([
             ("AWS_ENDPOINT_URL", format!("http://{}", fleet.aws_address()).as_str()),
             ("AWS_ACCESS_KEY_ID", fleet.admin_key().access_key_id.as_str()),
@@ -84,6 +144,11 @@ impl Format {
         command.arg(std::env::current_exe().expect("the test binary exists"));
         let printed = output(command.args(["--exact", test, "--nocapture"]).env(REWOUND, "1"));
         assert!(printed.expect("the test passes").contains(" 1 passed"), "{test} did not run");
+    }
+
+    /// Returns the name of the format's test module, and of the folder with its scripts.
+    fn module(&self) -> String {
+        self.0.replace('-', "_")
     }
 
     fn check_json(&self, name: &str, now: &Value) {
@@ -124,7 +189,7 @@ impl Format {
 
 /// Checks that every field of `then` is in `now` with the same value, except fields that change at run time, such as
 /// task counts.
-fn check_superset(path: &str, then: &Value, now: &Value) -> Result<()> {
+pub(crate) fn check_superset(path: &str, then: &Value, now: &Value) -> Result<()> {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
             for (name, value) in then.iter().filter(|(name, _)| !LIVE_FIELDS.contains(&name.as_str())) {

@@ -39,6 +39,7 @@ mod files;
 mod format_1;
 mod format_2;
 mod format_3;
+mod format_4;
 mod formats;
 mod grace_period;
 mod hooks;

@@ -1,4 +1,4 @@
-"""Records tests/fixtures/format-3 with the binaries of commit a98e7af6:   record.py BINARIES OUTPUT
+"""Records tests/fixtures/format-4 with the binaries of commit 4d875c61:   record.py BINARIES OUTPUT
 
 No test runs this. It documents the fixture and is a starting point for the next format. It needs boto3, root, and a disposable
 Docker engine, on which it leaves an image, a container and a volume.
@@ -92,7 +92,7 @@ def create_blobs() -> None:
     s3.create_bucket(Bucket="files")
     s3.put_bucket_policy(Bucket="files", Policy=policy(
         {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteBucket", "Resource": "arn:aws:s3:::files"}))
-    s3.put_object(Bucket="files", Key="app.env", Body=b"COLOR=blue\n", Metadata={"format": "3"})
+    s3.put_object(Bucket="files", Key="app.env", Body=b"COLOR=blue\n", Metadata={"format": "4"})
     upload = {"Bucket": "files", "Key": "parts"}
     upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
     part = s3.upload_part(**upload, PartNumber=1, Body=b"part " * 1000)
@@ -115,7 +115,7 @@ def create_region(region: str, port: int) -> None:
     ec2.authorize_security_group_ingress(GroupId=group, IpProtocol="tcp", FromPort=5432, ToPort=5432, CidrIp="10.0.0.0/8")
     elb.create_listener(
         LoadBalancerArn=elb.create_load_balancer(Name="web")["LoadBalancers"][0]["LoadBalancerArn"], Protocol="HTTP", Port=port,
-        DefaultActions=[{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "200", "MessageBody": "format 3"}}])
+        DefaultActions=[{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "200", "MessageBody": "format 4"}}])
 
     container = {"name": "web", "image": "sleep:1", "memory": 64, "command": ["/bin/sleep", "3600"], "stopTimeout": 2}
     volume = {"scope": "shared", "autoprovision": True, "labels": {"berth.volume": "data"}}
@@ -155,6 +155,35 @@ def create_group() -> None:
     ecs.create_capacity_provider(name="hosts", autoScalingGroupProvider={"autoScalingGroupArn": group()["AutoScalingGroupARN"]})
 
 
+def create_additions_of_format_4() -> None:
+    """Creates resources of the feature levels 19 to 23, and data that is stored outside Raft."""
+    ec2, logs, guardduty = boto3.client("ec2"), boto3.client("logs"), boto3.client("guardduty")
+    ec2.create_vpc(CidrBlock="10.60.0.0/16", AmazonProvidedIpv6CidrBlock=True)
+    logs.create_log_group(logGroupName="shop")
+    logs.create_log_stream(logGroupName="shop", logStreamName="web")
+    logs.put_log_events(logGroupName="shop", logStreamName="web", logEvents=[{"timestamp": int(time.time() * 1000), "message": "format 4"}])
+    boto3.client("cloudwatch").put_metric_alarm(
+        AlarmName="orders", Namespace="Shop", MetricName="Orders", Statistic="Sum", Period=3600, EvaluationPeriods=1, Threshold=1,
+        ComparisonOperator="GreaterThanThreshold", TreatMissingData="ignore")
+    detector = guardduty.create_detector(Enable=True)["DetectorId"]
+    guardduty.create_filter(DetectorId=detector, Name="low", Action="ARCHIVE", FindingCriteria={"Criterion": {"severity": {"LessThan": 2}}})
+    guardduty.create_sample_findings(DetectorId=detector, FindingTypes=["Execution:Runtime/NewBinaryExecuted"])
+
+    run("berth cluster quota default --tasks 50")
+    run("berth federation enable --issuer https://issuer.example")
+    run("berth notify add http://127.0.0.1:19403/hook --format slack")
+    run("berth acme set --email operator@shop.example --public-addresses 192.0.2.1")
+    run("berth up preview --image sleep:1 --port 8080 --domain preview.shop.example --secret TOKEN=hidden --expires 30d --detach "
+        "-- /bin/sleep 3600")
+    run("berth service scale preview 0")
+    pathlib.Path("passphrase").write_text("the passphrase of format 4")
+    pathlib.Path("store").mkdir()
+    run(f"berth backup enable {os.path.abspath('store')} --every 24h --passphrase-file passphrase")
+    # The volume of the second region is on a simulated host, which makes no backups.
+    run("berth backup run data")
+    run("berth backup run --installation")
+
+
 def save_responses() -> None:
     (OUTPUT / "recorded-at").write_text(f"{int(time.time())}\n")
     (OUTPUT / "aws.json").write_text(run(shlex.join([sys.executable, str(HERE / "queries.py")])))
@@ -162,11 +191,13 @@ def save_responses() -> None:
         "task-definition": "task-definition describe web:1", "parameter": "parameter get /prod/db", "secret": "secret get token",
         "security-groups": "security-group list", "service": "service describe web", "clusters": "cluster list",
         "volumes": "volume list", "second-volumes": f"volume list --region {SECOND}", "runs": "schedule history yearly",
+        "quota": "cluster quota default", "federation": "federation describe", "webhooks": "notify list", "acme": "acme describe",
+        "domains": "domain list", "backups": "backup list",
     }.items():
         (OUTPUT / f"{name}.json").write_text(run(f"berth {command} -o json"))
     for name in FLAGS:
         (OUTPUT / f"berth-{name}.help").write_text(run(f"berth-{name} --help"))
-    (OUTPUT / "proto.lock").write_text(run(f"git -C {ROOT} show a98e7af6:tests/tidy/proto.lock"))
+    (OUTPUT / "proto.lock").write_text(run(f"git -C {ROOT} show 4d875c61:tests/tidy/proto.lock"))
 
 
 with tempfile.TemporaryDirectory() as folder:
@@ -183,7 +214,7 @@ with tempfile.TemporaryDirectory() as folder:
     lines = [f"berth-{name} --identity home/{name}.json --data-dir {folder}/{name} {flags}" for name, flags in FLAGS.items()]
     servers = [subprocess.Popen(shlex.split(f"{line} --log warn --ops-listen 127.0.0.1:0")) for line in [*lines, SECOND_AGENT]]
     try:
-        time.sleep(20)
+        time.sleep(10)
         create_identities()
         create_blobs()
         create_region("us-east-1", 19090)
@@ -191,7 +222,8 @@ with tempfile.TemporaryDirectory() as folder:
         run("berth schedule run yearly --wait")
         (OUTPUT / "instance").write_text(run("berth instance list -o name"))
         create_group()
-        boto3.client("route53").create_hosted_zone(Name="shop.example", CallerReference="format-3")
+        boto3.client("route53").create_hosted_zone(Name="shop.example", CallerReference="format-4")
+        create_additions_of_format_4()
         # Long enough for the audit trail to reach the disk.
         time.sleep(10)
         save_responses()
@@ -202,4 +234,4 @@ with tempfile.TemporaryDirectory() as folder:
             server.wait()
         for machine in pathlib.Path().glob("machines/*/pid"):
             os.kill(int(machine.read_text()), signal.SIGTERM)
-    subprocess.run(["tar", "--sparse", "-czf", OUTPUT / "stored.tar.gz", "home", *FLAGS], check=True)
+    subprocess.run(["tar", "--sparse", "-czf", OUTPUT / "stored.tar.gz", "home", "store", *FLAGS], check=True)
