@@ -55,7 +55,7 @@ impl Envelope {
     pub fn encode(&self) -> Vec<u8> {
         // Most commands fit, so the buffer need not grow step by step.
         let mut bytes = Vec::with_capacity(1_024);
-        rmp_serde::encode::write_named(&mut bytes, self).expect("a command always encodes into memory");
+        messagepack::append(&mut bytes, self);
         bytes
     }
 

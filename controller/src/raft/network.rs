@@ -242,10 +242,7 @@ fn unreachable<E: std::error::Error>(error: &(impl std::error::Error + 'static))
 
 /// Encodes an openraft message as MessagePack.
 pub(super) fn encode(payload: &impl Serialize) -> Vec<u8> {
-    // Most messages fit, so the buffer need not grow step by step.
-    let mut bytes = Vec::with_capacity(256);
-    rmp_serde::encode::write_named(&mut bytes, payload).expect("a message always encodes into memory");
-    bytes
+    messagepack::to_vec(payload)
 }
 
 /// Decodes a message that [`encode`] produced.

@@ -2,6 +2,7 @@
 //! simulated network.
 
 mod cluster;
+mod encoding;
 pub(crate) mod harness;
 mod level;
 mod membership;

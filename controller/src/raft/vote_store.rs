@@ -82,7 +82,7 @@ impl VoteStore {
     }
 
     fn put<T: Serialize>(&self, key: &[u8], value: &T) -> sled::Result<()> {
-        let bytes = rmp_serde::to_vec_named(value).expect("plain numbers always encode");
+        let bytes = messagepack::to_vec(value);
         self.0.insert(key, bytes).map(|_before| ())
     }
 }

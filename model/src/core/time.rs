@@ -111,8 +111,8 @@ mod tests {
         assert_eq!(Timestamp::from_unix_ms(i64::MIN), stamps[0]);
         assert_eq!(Timestamp::default(), Timestamp::from_unix_ms(0));
         assert_eq!(size_of::<Option<Timestamp>>(), size_of::<i64>());
-        let stored = rmp_serde::to_vec(&stamps).unwrap();
-        assert_eq!(stored, rmp_serde::to_vec(&points).unwrap());
+        let stored = crate::core::messagepack::to_vec(&stamps);
+        assert_eq!(stored, crate::core::messagepack::to_vec(&points));
         assert_eq!(crate::core::messagepack::from_slice::<[Timestamp; 6]>(&stored).unwrap(), stamps);
     }
 }

@@ -158,7 +158,7 @@ mod tests {
         assert_eq!([take(Audience::Loopback), take(Audience::Loopback)], ["127.1.0.1", "127.1.0.2"]);
         assert_eq!(tables.addresses().count(), 2, "each machine has the others itself");
         tables.holders.insert(Ipv4Addr::new(10, 0, 0, 254), Holder::default());
-        let stored = rmp_serde::to_vec_named(&tables).expect("the tables serialise");
+        let stored = crate::core::messagepack::to_vec(&tables);
         assert_eq!(
             crate::core::messagepack::from_slice::<Tables>(&stored).expect("the tables deserialise"),
             tables

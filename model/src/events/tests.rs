@@ -176,8 +176,8 @@ fn repeated_commands_are_idempotent_and_removal_leaves_no_state() {
     machine.must_apply(settle.clone().into());
     machine.now = START.plus(std::time::Duration::from_secs(1));
     let before = machine.state.events.clone();
-    let stored = rmp_serde::to_vec_named(&before).unwrap();
-    assert_eq!(rmp_serde::from_slice::<Tables>(&stored).unwrap(), before);
+    let stored = crate::core::messagepack::to_vec(&before);
+    assert_eq!(crate::core::messagepack::from_slice::<Tables>(&stored).unwrap(), before);
     machine.must_apply(settle.into());
     assert_eq!(machine.state.events, before);
     assert_eq!((status(&machine).last_error_code(), status(&machine).is_failing()), ("HTTP503", true));

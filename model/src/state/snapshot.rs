@@ -5,7 +5,6 @@
 //! region.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -59,10 +58,10 @@ impl Installation {
             if self.regions.is_empty() {
                 return fields;
             }
-            write(bytes, &"regions");
+            messagepack::append(bytes, &"regions");
             write_map(bytes, |bytes| {
                 for (name, region) in &self.regions {
-                    write(bytes, name);
+                    messagepack::append(bytes, name);
                     write_map(bytes, |bytes| {
                         write_fields(bytes, &RequiredByEarlierVersions::default())
                             + write_fields(bytes, region)
@@ -92,16 +91,9 @@ impl Installation {
     /// Returns the size of the state's snapshot, accurate to 100 bytes per region. Reads the whole state without
     /// copying it.
     pub fn stored_bytes(&self) -> u64 {
-        let mut counter = Counter(0);
-        write(&mut counter, self);
-        self.every_region().for_each(|region| write(&mut counter, region));
-        counter.0
+        let regions: u64 = self.every_region().map(messagepack::encoded_len).sum();
+        messagepack::encoded_len(self) + regions
     }
-}
-
-fn write(output: &mut impl io::Write, value: &impl Serialize) {
-    let mut serializer = rmp_serde::Serializer::new(output).with_struct_map();
-    value.serialize(&mut serializer).expect("writing into memory cannot fail");
 }
 
 /// Writes a MessagePack map. The closure `entries` writes the entries and returns their number.
@@ -116,24 +108,11 @@ fn write_map(bytes: &mut Vec<u8>, entries: impl FnOnce(&mut Vec<u8>) -> u32) {
 /// Writes the fields of a struct as MessagePack map entries, without the map header. Returns the number of fields.
 fn write_fields(bytes: &mut Vec<u8>, value: &impl Serialize) -> u32 {
     let start = bytes.len();
-    write(bytes, value);
+    messagepack::append(bytes, value);
     let (count, header) = match bytes[start] {
         MAP_16 => (u16::from_be_bytes([bytes[start + 1], bytes[start + 2]]), 3),
         marker => (u16::from(marker & 0x0f), 1),
     };
     bytes.drain(start..start + header);
     count.into()
-}
-
-struct Counter(u64);
-
-impl io::Write for Counter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len() as u64;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

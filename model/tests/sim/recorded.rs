@@ -1,8 +1,7 @@
 //! Replays Raft logs written by older builds: this build must read and replay every recording in `recorded/`.
 //!
-//! Fields of stored types may be added but never renamed or removed, which the compiler cannot check. So each recording
-//! must decode without unknown fields, and its replay must end in the state whose digest is in `NAME.digest`. A
-//! different digest means that `apply` treats old entries differently. Such a change needs a feature level instead.
+//! Each replay must end in the state whose digest is in `NAME.digest`. A different digest means that `apply` treats old
+//! entries differently. Such a change needs a feature level instead. `tests/encoding.rs` checks that no field is lost.
 //!
 //! `BERTH_RECORD=19 cargo test --workspace --test sim recorded` writes `recorded/19.log` with the current types, and a
 //! digest for every recording that lacks one. Run it when the stored types have grown, and keep the older recordings.
@@ -12,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use berth_model::command::{Command, Envelope};
 use berth_model::state::{Installation, invariant};
+use serde::Deserialize as _;
+use serde::de::IgnoredAny;
 
 use crate::fixture::{START, cluster};
 use crate::world::World;
@@ -38,18 +39,17 @@ fn record() -> Vec<u8> {
     entries.flat_map(|entry| entry.encode()).collect()
 }
 
-/// Decodes a recording. Returns its entries, and the paths of all fields that this build does not recognise.
-fn read(bytes: &[u8]) -> (Vec<Envelope>, Vec<String>) {
-    let (mut entries, mut unknown) = (Vec::new(), Vec::new());
-    let mut reader = rmp_serde::Deserializer::new(bytes);
-    while !reader.get_ref().is_empty() {
-        let decoded = Envelope::decode(reader.get_ref());
-        let entry: Result<Envelope, _> =
-            serde_ignored::deserialize(&mut reader, |path| unknown.push(path.to_string()));
-        entry.expect("the entry can be decoded again to collect its unknown fields");
-        entries.push(decoded.expect("this build can decode the entries of older builds"));
+/// Decodes a recording, whose entries follow each other without a separator.
+fn read(bytes: &[u8]) -> Vec<Envelope> {
+    let mut entries = Vec::new();
+    let mut splitter = rmp_serde::Deserializer::new(bytes);
+    while !splitter.get_ref().is_empty() {
+        entries.push(
+            Envelope::decode(splitter.get_ref()).expect("this build can decode the entries of older builds"),
+        );
+        IgnoredAny::deserialize(&mut splitter).expect("the entry was just decoded");
     }
-    (entries, unknown)
+    entries
 }
 
 #[test]
@@ -63,8 +63,7 @@ fn recorded_logs_of_older_builds_are_replayed() {
     let mut count = 0;
     for path in recordings.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
         count += 1;
-        let (entries, unknown) = read(&std::fs::read(&path).unwrap());
-        assert!(unknown.is_empty(), "{}: nothing takes {unknown:?}", path.display());
+        let entries = read(&std::fs::read(&path).unwrap());
         let mut state = Installation::default();
         for (revision, entry) in (1..).zip(&entries) {
             state.apply(revision, entry);
@@ -87,15 +86,4 @@ fn recorded_logs_of_older_builds_are_replayed() {
         assert!(state.tasks().count() > 0, "{}", path.display());
     }
     assert!(count > 0, "there are no recordings");
-}
-
-#[test]
-fn unknown_field_in_a_recording_is_detected() {
-    let entry = Envelope { command: Command::CreateCluster(cluster()), issued_at: START, traceparent: None };
-    // The envelope is a MessagePack map of three entries. Add a fourth, which simulates a field that a later build
-    // removed.
-    let mut bytes = entry.encode();
-    bytes[0] += 1;
-    bytes.extend([rmp_serde::to_vec("removed").unwrap(), rmp_serde::to_vec(&1).unwrap()].concat());
-    assert_eq!(read(&bytes), (vec![entry], vec!["removed".to_owned()]));
 }

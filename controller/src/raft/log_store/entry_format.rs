@@ -35,7 +35,7 @@ const HEADER_BYTES: usize = 3;
 
 /// Encodes an entry as MessagePack for storage.
 pub(super) fn encode(entry: &Entry) -> Encoded {
-    let bytes = rmp_serde::to_vec_named(entry).expect("an entry always encodes into memory");
+    let bytes = messagepack::to_vec(entry);
     Encoded { index: entry.log_id.index, bytes: bytes.into() }
 }
 

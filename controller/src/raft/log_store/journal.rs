@@ -107,7 +107,7 @@ fn fill(file: &File) -> io::Result<()> {
 
 fn encode(record: &Record<'_>, generation: u64) -> Vec<u8> {
     let mut bytes = vec![0; HEADER_BYTES];
-    rmp_serde::encode::write_named(&mut bytes, record).expect("a record always encodes into memory");
+    messagepack::append(&mut bytes, record);
     let length = u32::try_from(bytes.len() - HEADER_BYTES)
         .expect("a record is smaller than 4 GiB: its entries are bounded");
     bytes[8..HEADER_BYTES].copy_from_slice(&generation.to_be_bytes());

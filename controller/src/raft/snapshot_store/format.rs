@@ -40,7 +40,7 @@ const BODY_AT: usize = CHECKSUM_AT + SHA256_OUTPUT_LEN;
 
 /// Builds the header that precedes the encoded state. The state is only hashed and not copied, because it may be large.
 pub(super) fn header(meta: &SnapshotMeta, state: &[u8]) -> Vec<u8> {
-    let description = rmp_serde::to_vec_named(meta).expect("ids and addresses always encode");
+    let description = messagepack::to_vec(meta);
     let length = u32::try_from(description.len()).expect("the metadata lists only a handful of controllers");
     let mut checksum = Context::new(&SHA256);
     for part in [&length.to_be_bytes()[..], &description, state] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::from_slice;
+use super::{encoded_len, from_slice, to_vec as encode};
 use crate::command::Command;
 use crate::core::id::TaskId;
 use crate::fixture::SeededRng;
@@ -44,6 +44,9 @@ struct Everything {
     by_number: BTreeMap<u64, Option<String>>,
     duration: Duration,
     array: [u8; 4],
+    wide: (u128, i128),
+    bytes: bytes::Bytes,
+    address: core::net::IpAddr,
 }
 
 /// Returns a random number with a random bit width.
@@ -84,11 +87,10 @@ fn everything(seeded_rng: &mut SeededRng) -> Everything {
             .collect(),
         duration: Duration::from_nanos(number(seeded_rng)),
         array: [0, 127, 128, 255],
+        wide: (u128::from(number(seeded_rng)) << 60, -i128::from(number(seeded_rng))),
+        bytes: text(seeded_rng).into(),
+        address: [10, 0, 200, 1].into(),
     }
-}
-
-fn encode(value: &impl Serialize) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).unwrap()
 }
 
 fn decode_error<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
@@ -96,23 +98,29 @@ fn decode_error<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn values_round_trip() {
+fn values_round_trip_in_the_bytes_of_rmp_serde() {
     let mut dice = SeededRng::new(7);
     for _ in 0..200 {
         let value = everything(&mut dice);
-        assert_eq!(from_slice::<Everything>(&encode(&value)).unwrap(), value);
+        let bytes = encode(&value);
+        assert_eq!(bytes, rmp_serde::to_vec_named(&value).unwrap());
+        assert_eq!(encoded_len(&value), bytes.len() as u64);
+        assert_eq!(from_slice::<Everything>(&bytes).unwrap(), value);
     }
 }
 
 #[test]
-fn truncated_or_corrupted_input_never_panics() {
+fn damaged_input_is_rejected_or_read_as_rmp_serde_reads_it() {
     let mut dice = SeededRng::new(8);
     let whole = encode(&(kind(&mut dice), everything(&mut dice).kinds, [number(&mut dice); 9]));
     for length in 0..whole.len() {
         from_slice::<(Kind, Vec<Kind>, [u64; 9])>(&whole[..length]).unwrap_err();
         let mut damaged = whole.clone();
         damaged[length] ^= 1 << dice.below(8);
-        let _ = from_slice::<(Kind, Vec<Kind>, [u64; 9])>(&damaged);
+        if let Ok(value) = from_slice::<(Kind, Vec<Kind>, [u64; 9])>(&damaged) {
+            let expected: (Kind, Vec<Kind>, [u64; 9]) = rmp_serde::from_slice(&damaged).unwrap();
+            assert_eq!(encode(&value), encode(&expected));
+        }
     }
 }
 
@@ -134,6 +142,7 @@ fn a_value_of_another_type_or_with_a_false_length_is_rejected() {
     from_slice::<Kind>(&encode(&"Two")).unwrap_err();
     from_slice::<Vec<u8>>(&encode(&(1, "b"))).unwrap_err();
     from_slice::<(u8,)>(&encode(&[1, 2])).unwrap_err();
+    from_slice::<((u8,), u8)>(&encode(&([1, 2], 3))).unwrap_err();
     from_slice::<String>(&[0xa1, 0xff]).unwrap_err();
     from_slice::<Vec<u64>>(&[0xdd, 0xff, 0xff, 0xff, 0xff]).unwrap_err();
 }

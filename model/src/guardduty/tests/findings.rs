@@ -149,7 +149,7 @@ fn the_largest_report_is_printable_and_fits_a_log_entry() {
     };
     let command = batch(&machine, HOST, vec![detection; 64]).unwrap();
     // An entry has 256 KiB. The rest is for the longest names of a cluster, a service, a family and a host.
-    let bytes = rmp_serde::to_vec_named(&command).unwrap().len();
+    let bytes = crate::core::messagepack::to_vec(&command).len();
     assert!(bytes < 210 << 10, "{bytes}");
     machine.must_apply(command);
     let finding = rendered(&machine).remove(0);

@@ -117,9 +117,9 @@ fn an_older_controller_cannot_read_a_limited_key_as_an_administrator() {
     for (id, role, lifetime_s, level) in rows {
         assert_eq!(create_key(&mut world, id, role, lifetime_s).level(), level);
         let key = world.state.access_key(id).unwrap();
-        let bytes = rmp_serde::to_vec_named(key).unwrap();
-        assert_eq!(rmp_serde::from_slice::<AccessKey>(&bytes).unwrap(), *key);
-        let old = rmp_serde::from_slice::<OldKey>(&bytes).ok().map(|key| key.role);
+        let bytes = crate::core::messagepack::to_vec(key);
+        assert_eq!(crate::core::messagepack::from_slice::<AccessKey>(&bytes).unwrap(), *key);
+        let old = crate::core::messagepack::from_slice::<OldKey>(&bytes).ok().map(|key| key.role);
         assert_eq!(old, (level == 0).then_some(OldRole::Admin), "{role} {lifetime_s:?}");
     }
 }

@@ -159,8 +159,9 @@ fn a_denial_names_the_deciding_statement_or_the_layer() {
 #[test]
 fn a_stored_policy_that_does_not_parse_loads_and_denies_everything() {
     let text = r#"{"Statement": {"Effect": "Deny",  "Action": "a:B"}}"#;
-    let stored: Document = rmp_serde::from_slice(&rmp_serde::to_vec(text).unwrap()).unwrap();
-    assert_eq!(rmp_serde::to_vec(&stored).unwrap(), rmp_serde::to_vec(text).unwrap());
+    let stored: Document =
+        crate::core::messagepack::from_slice(&crate::core::messagepack::to_vec(&text)).unwrap();
+    assert_eq!(crate::core::messagepack::to_vec(&stored), crate::core::messagepack::to_vec(&text));
     let allow = identity("allow").unwrap();
     let policies = Policies { identity: vec![attached(&allow), attached(&stored)], ..Policies::default() };
     let request = Request { caller: ANA, action: "a:B", resource: "*", context: &Context::default() };
