@@ -1,4 +1,8 @@
 //! The services of the API, one module each.
+#![allow(
+    refining_impl_trait,
+    reason = "a simple handler returns `Reply`, where the generated trait allows any future"
+)]
 
 use std::sync::LazyLock;
 

@@ -48,17 +48,17 @@ fn server(code: &mut String, service: &Service) -> std::fmt::Result {
     writeln!(code, "    }}\n    #[derive(Clone, Copy, Debug)]\n    pub struct Service;")?;
     writeln!(code, "    impl Named for Service {{ const NAME: &'static str = {:?}; }}", full_name(service))?;
     writeln!(code, "    impl<T: {name}> Methods<T> for Service {{")?;
-    writeln!(code, "        fn method(path: &str) -> Option<fn(Arc<T>, Call) -> ResponseFuture> {{")?;
+    writeln!(code, "        fn method(path: &str) -> Option<Method<T>> {{")?;
     writeln!(code, "            Some(match path {{")?;
     for method in &service.methods {
         let name = &method.name;
         let call = match kind(method) {
-            "unary" => format!(
-                "unary(served, |served, request| Ok(written(Box::pin(served.{name}(open(request)?)))))"
+            "unary" => format!("Unary(|served, request| invoke(served, request, T::{name}))"),
+            kind => format!(
+                "Streaming(|served, call| call.{kind}(|request| async move {{ served.{name}(request).await }}))"
             ),
-            kind => format!("{kind}(|request| async move {{ served.{name}(request).await }})"),
         };
-        writeln!(code, "{:?} => |served, call| call.{call},", path(service, method))?;
+        writeln!(code, "{:?} => Method::{call},", path(service, method))?;
     }
     writeln!(code, "                _ => return None,\n            }})\n        }}\n    }}\n}}")
 }

@@ -1,6 +1,8 @@
 //! The read and write path of all handlers: read a linearizable view, validate, propose, and respond from the resulting
 //! state.
 
+mod typed;
+
 use std::sync::{Arc, OnceLock, Weak};
 
 use berth_model::command::{Command, Outcome, Rejection};
@@ -8,11 +10,11 @@ use berth_model::core::error::ApiError;
 use berth_model::core::id::{Ids, Region, Revision};
 use berth_model::core::time::Timestamp;
 use berth_model::elbv2::address::Pool;
-use berth_model::state::{RegionView, State, View};
-use berth_model::validate::{Accepted, Admission, MaybeAccepted};
+use berth_model::state::{RegionView, View};
+use berth_model::validate::Admission;
 use berth_process::telemetry;
 use tokio::sync::Semaphore;
-use tonic::{Extensions, Request, Response, Status};
+use tonic::{Extensions, Response, Status};
 use tracing::{Span, debug};
 
 use super::auth::grant::Sessions;
@@ -31,6 +33,7 @@ use crate::limits::{CATCH_UP_TIMEOUT, CONFLICT_RETRIES, CONTENDED_RETRIES, METRI
 use crate::region::SelectedRegion;
 
 pub(crate) use super::scope::ScopedRequest;
+pub(crate) use typed::{Reply, WriteResult};
 
 /// Implements every service of the API. Clones share their state.
 #[derive(Clone)]
@@ -73,27 +76,12 @@ struct Caller {
 /// The result type of every gRPC handler.
 pub(crate) type RpcResult<T> = Result<Response<T>, Status>;
 
-/// The result of a write, from which the handler renders its response.
-pub(crate) struct WriteResult<T, S = State> {
-    /// The value that validation returned. It identifies the resource to render in the response.
-    pub(crate) subject: T,
-    /// The outcome of applying the command.
-    pub(crate) outcome: Outcome,
-    /// The state on which the request was validated.
-    pub(crate) before: Arc<S>,
-    /// A snapshot of the replicated state that includes the request's change.
-    pub(crate) view: Arc<S>,
-}
-
 /// The result of a write: like [`WriteResult`], but without the value that validation returned.
 struct CommitResult {
     outcome: Outcome,
     before: View,
     view: View,
 }
-
-/// The panic message if a write succeeded but its validation stored no result, which cannot happen.
-const SUBJECT_IS_SET: &str = "it was decided";
 
 /// A callback that validates a request against a snapshot of the replicated state, and returns the command to propose,
 /// if any.
@@ -129,81 +117,6 @@ impl Handlers {
     pub(crate) fn drivers(&self) -> berth_model::autoscaling::Drivers {
         self.0.parts.consensus.view().asg().drivers.clone()
     }
-
-    /// Serves a read-only request from a linearizable view.
-    pub(crate) async fn read<Q: ScopedRequest, A>(
-        &self,
-        request: Request<Q>,
-        response: impl FnOnce(&Q, &Arc<Q::Scope>) -> Result<A, ApiError>,
-    ) -> RpcResult<A> {
-        let (caller, request) = split_request(request)?;
-        let view = self.0.view_for(&caller).await?;
-        Ok(Response::new(response(&request, &caller.select(&view)).map_err(Error::from)?))
-    }
-
-    /// Serves a read-only request like [`Self::read`], but also passes `answer` an `Admission`, for responses that
-    /// depend on the caller.
-    pub(crate) async fn read_as<Q: ScopedRequest, A>(
-        &self,
-        request: Request<Q>,
-        response: impl FnOnce(&Q, &Arc<Q::Scope>, &Admission) -> Result<A, ApiError>,
-    ) -> RpcResult<A> {
-        let (caller, request) = split_request(request)?;
-        let view = self.0.view_for(&caller).await?;
-        let admission = self.0.admission(&caller, &view, self.0.parts.entropy.u128());
-        Ok(Response::new(response(&request, &caller.select(&view), &admission).map_err(Error::from)?))
-    }
-
-    /// Serves a write: validates the request, proposes its command, and renders the response with `answer`. By the time
-    /// `answer` reads the state, the resource may already have been deleted.
-    pub(crate) async fn change<Q: ScopedRequest, T: Send, A>(
-        &self,
-        request: Request<Q>,
-        validate: impl Fn(&Q, &Q::Scope, &mut Admission) -> Accepted<T> + Sync,
-        response: impl FnOnce(T, &Arc<Q::Scope>) -> Result<A, Error>,
-    ) -> RpcResult<A> {
-        let (caller, request) = split_request(request)?;
-        let mut subject = None;
-        let mut decide = |view: &View, admission: &mut Admission| {
-            let (decided, command) = validate(&request, &caller.select::<Q::Scope>(view), admission)?;
-            subject = Some(decided);
-            Ok(Some(command))
-        };
-        let made = self.0.validate_and_propose(&caller, &mut decide).await?;
-        Ok(Response::new(response(subject.expect(SUBJECT_IS_SET), &caller.select(&made.view))?))
-    }
-
-    /// Serves a write like [`Self::change`], but validation may find that there is nothing to change.
-    pub(crate) async fn decide<Q: ScopedRequest, T: Send, A>(
-        &self,
-        request: Request<Q>,
-        validate: impl Fn(&Q, &Q::Scope, &mut Admission) -> MaybeAccepted<T> + Sync,
-        response: impl FnOnce(WriteResult<T, Q::Scope>) -> Result<A, Error>,
-    ) -> RpcResult<A> {
-        let (caller, request) = split_request(request)?;
-        let mut subject = None;
-        let mut decide = |view: &View, admission: &mut Admission| {
-            let (decided, command) = validate(&request, &caller.select::<Q::Scope>(view), admission)?;
-            subject = Some(decided);
-            Ok(command)
-        };
-        let CommitResult { outcome, before, view } =
-            self.0.validate_and_propose(&caller, &mut decide).await?;
-        let (before, view) = (caller.select(&before), caller.select(&view));
-        Ok(Response::new(response(WriteResult {
-            subject: subject.expect(SUBJECT_IS_SET),
-            outcome,
-            before,
-            view,
-        })?))
-    }
-}
-
-/// Splits a request into its caller and its message.
-fn split_request<Q: ScopedRequest>(request: Request<Q>) -> Result<(Caller, Q), Error> {
-    let (_metadata, extensions, request) = request.into_parts();
-    let caller = Caller::of(&extensions, Q::Scope::IS_REGION, request.cluster())?;
-    Ok((caller, request))
 }
 
 /// Records the request's ECS cluster in the current tracing span.

@@ -8,38 +8,37 @@
 /// * `list(arn, view)` returns the tags.
 macro_rules! tag_handlers {
     ($change:path, $list:path) => {
-        async fn tag_resource(
+        fn tag_resource(
             &self,
             request: tonic::Request<pb::TagResourceRequest>,
-        ) -> $crate::api::handlers::RpcResult<pb::TagResourceResponse> {
+        ) -> $crate::api::handlers::Reply<'_, pb::TagResourceResponse> {
             let tag = |request: &pb::TagResourceRequest, view: &_, _: &mut _| {
                 $change(request.resource_arn(), &request.tags, &[], view)
             };
-            self.change(request, tag, |(), _| Ok(pb::TagResourceResponse {})).await
+            self.change(request, tag, |(), _| Ok(pb::TagResourceResponse {}))
         }
 
-        async fn untag_resource(
+        fn untag_resource(
             &self,
             request: tonic::Request<pb::UntagResourceRequest>,
-        ) -> $crate::api::handlers::RpcResult<pb::UntagResourceResponse> {
+        ) -> $crate::api::handlers::Reply<'_, pb::UntagResourceResponse> {
             let untag = |request: &pb::UntagResourceRequest, view: &_, _: &mut _| {
                 // Tags are a list in some packages and a map in others.
                 let no_tags = pb::TagResourceRequest::default().tags;
                 $change(request.resource_arn(), &no_tags, &request.tag_keys, view)
             };
-            self.change(request, untag, |(), _| Ok(pb::UntagResourceResponse {})).await
+            self.change(request, untag, |(), _| Ok(pb::UntagResourceResponse {}))
         }
 
         #[allow(clippy::needless_update, reason = "only some responses have a next token")]
-        async fn list_tags_for_resource(
+        fn list_tags_for_resource(
             &self,
             request: tonic::Request<pb::ListTagsForResourceRequest>,
-        ) -> $crate::api::handlers::RpcResult<pb::ListTagsForResourceResponse> {
-            let response = self.read(request, |request, view| {
+        ) -> $crate::api::handlers::Reply<'_, pb::ListTagsForResourceResponse> {
+            self.read(request, |request, view| {
                 let tags = $list(request.resource_arn(), view)?;
                 Ok(pb::ListTagsForResourceResponse { tags, ..Default::default() })
-            });
-            response.await
+            })
         }
     };
 }

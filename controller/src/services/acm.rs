@@ -10,7 +10,7 @@ use berth_proto::acm::v1::certificates_server::Certificates;
 use tonic::Request;
 
 use crate::api::error::IntoStatus as _;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 pub mod acme;
 pub(super) mod definition;
@@ -85,18 +85,17 @@ impl Certificates for Handlers {
         response.await
     }
 
-    async fn get_certificate(
+    fn get_certificate(
         &self,
         request: Request<pb::GetCertificateRequest>,
-    ) -> RpcResult<pb::GetCertificateResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::GetCertificateResponse> {
+        self.read(request, |request, view| {
             let found = validate::find(request.certificate_arn(), view)?;
             Ok(pb::GetCertificateResponse {
                 certificate: Some(found.body_pem.clone()),
                 certificate_chain: Some(found.chain_pem.clone()).filter(|chain| !chain.is_empty()),
             })
-        });
-        response.await
+        })
     }
 
     async fn list_certificates(
@@ -114,46 +113,45 @@ impl Certificates for Handlers {
         response.await
     }
 
-    async fn delete_certificate(
+    fn delete_certificate(
         &self,
         request: Request<pb::DeleteCertificateRequest>,
-    ) -> RpcResult<pb::DeleteCertificateResponse> {
+    ) -> Reply<'_, pb::DeleteCertificateResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
-        self.change(request, delete, |(), _| Ok(pb::DeleteCertificateResponse {})).await
+        self.change(request, delete, |(), _| Ok(pb::DeleteCertificateResponse {}))
     }
 
-    async fn add_tags_to_certificate(
+    fn add_tags_to_certificate(
         &self,
         request: Request<pb::AddTagsToCertificateRequest>,
-    ) -> RpcResult<pb::AddTagsToCertificateResponse> {
+    ) -> Reply<'_, pb::AddTagsToCertificateResponse> {
         let add = |request: &pb::AddTagsToCertificateRequest, view: &_, _: &mut _| {
             validate::change_tags(request.certificate_arn(), &request.tags, &[], view)
         };
-        self.change(request, add, |(), _| Ok(pb::AddTagsToCertificateResponse {})).await
+        self.change(request, add, |(), _| Ok(pb::AddTagsToCertificateResponse {}))
     }
 
-    async fn remove_tags_from_certificate(
+    fn remove_tags_from_certificate(
         &self,
         request: Request<pb::RemoveTagsFromCertificateRequest>,
-    ) -> RpcResult<pb::RemoveTagsFromCertificateResponse> {
+    ) -> Reply<'_, pb::RemoveTagsFromCertificateResponse> {
         let remove = |request: &pb::RemoveTagsFromCertificateRequest, view: &_, _: &mut _| {
             validate::change_tags(request.certificate_arn(), &[], &request.tags, view)
         };
-        self.change(request, remove, |(), _| Ok(pb::RemoveTagsFromCertificateResponse {})).await
+        self.change(request, remove, |(), _| Ok(pb::RemoveTagsFromCertificateResponse {}))
     }
 
-    async fn list_tags_for_certificate(
+    fn list_tags_for_certificate(
         &self,
         request: Request<pb::ListTagsForCertificateRequest>,
-    ) -> RpcResult<pb::ListTagsForCertificateResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListTagsForCertificateResponse> {
+        self.read(request, |request, view| {
             let tags = &validate::find(request.certificate_arn(), view)?.tags;
             let tag = |(key, value): (&String, &String)| pb::Tag {
                 key: Some(key.clone()),
                 value: Some(value.clone()),
             };
             Ok(pb::ListTagsForCertificateResponse { tags: tags.iter().map(tag).collect() })
-        });
-        response.await
+        })
     }
 }

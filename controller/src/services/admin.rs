@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::api::RemoveError;
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::backup;
 use crate::region::SelectedRegion;
 
@@ -97,15 +97,14 @@ impl Admin for Handlers {
         Ok(Response::new(pb::ListReconcilersResponse { reconcilers }))
     }
 
-    async fn roll_back_service(
+    fn roll_back_service(
         &self,
         request: Request<pb::RollBackServiceRequest>,
-    ) -> RpcResult<pb::RollBackServiceResponse> {
+    ) -> Reply<'_, pb::RollBackServiceResponse> {
         self.change(request, crate::services::ecs::service_deployment::roll_back, |(key, id), view| {
             let service_deployment_arn = view.scope().service_deployment(&key, id);
             Ok(pb::RollBackServiceResponse { service_deployment_arn })
         })
-        .await
     }
 
     async fn watch_events(
@@ -160,11 +159,11 @@ impl Admin for Handlers {
         keys::update(self, request).await
     }
 
-    async fn delete_access_key(
+    fn delete_access_key(
         &self,
         request: Request<pb::DeleteAccessKeyRequest>,
-    ) -> RpcResult<pb::DeleteAccessKeyResponse> {
-        keys::delete(self, request).await
+    ) -> Reply<'_, pb::DeleteAccessKeyResponse> {
+        keys::delete(self, request)
     }
 
     async fn open_conduit(
@@ -174,32 +173,32 @@ impl Admin for Handlers {
         exec_stream::open(self.shared(), request).await.map(Response::new)
     }
 
-    async fn create_security_group(
+    fn create_security_group(
         &self,
         request: Request<pb::CreateSecurityGroupRequest>,
-    ) -> RpcResult<pb::CreateSecurityGroupResponse> {
-        security_groups::create(self, request).await
+    ) -> Reply<'_, pb::CreateSecurityGroupResponse> {
+        security_groups::create(self, request)
     }
 
-    async fn change_security_group(
+    fn change_security_group(
         &self,
         request: Request<pb::ChangeSecurityGroupRequest>,
-    ) -> RpcResult<pb::ChangeSecurityGroupResponse> {
-        security_groups::change(self, request).await
+    ) -> Reply<'_, pb::ChangeSecurityGroupResponse> {
+        security_groups::change(self, request)
     }
 
-    async fn describe_security_groups(
+    fn describe_security_groups(
         &self,
         request: Request<pb::DescribeSecurityGroupsRequest>,
-    ) -> RpcResult<pb::DescribeSecurityGroupsResponse> {
-        security_groups::describe(self, request).await
+    ) -> Reply<'_, pb::DescribeSecurityGroupsResponse> {
+        security_groups::describe(self, request)
     }
 
-    async fn delete_security_group(
+    fn delete_security_group(
         &self,
         request: Request<pb::DeleteSecurityGroupRequest>,
-    ) -> RpcResult<pb::DeleteSecurityGroupResponse> {
-        security_groups::delete(self, request).await
+    ) -> Reply<'_, pb::DeleteSecurityGroupResponse> {
+        security_groups::delete(self, request)
     }
 
     async fn describe_names(

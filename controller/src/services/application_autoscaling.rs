@@ -5,7 +5,7 @@ use berth_proto::autoscaling::v1 as pb;
 use berth_proto::autoscaling::v1::scalable_targets_server::ScalableTargets;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 use crate::api::tagging::tag_handlers;
 
 pub(super) mod definition;
@@ -13,106 +13,102 @@ mod permissions;
 mod reconcile;
 
 impl ScalableTargets for Handlers {
-    async fn register_scalable_target(
+    fn register_scalable_target(
         &self,
         request: Request<pb::RegisterScalableTargetRequest>,
-    ) -> RpcResult<pb::RegisterScalableTargetResponse> {
+    ) -> Reply<'_, pb::RegisterScalableTargetResponse> {
         let response = |arn, _: &_| Ok(pb::RegisterScalableTargetResponse { scalable_target_arn: Some(arn) });
-        self.change(request, validate::register, response).await
+        self.change(request, validate::register, response)
     }
 
-    async fn deregister_scalable_target(
+    fn deregister_scalable_target(
         &self,
         request: Request<pb::DeregisterScalableTargetRequest>,
-    ) -> RpcResult<pb::DeregisterScalableTargetResponse> {
+    ) -> Reply<'_, pb::DeregisterScalableTargetResponse> {
         let deregister = |request: &_, view: &_, _: &mut _| validate::deregister(request, view);
-        self.change(request, deregister, |(), _| Ok(pb::DeregisterScalableTargetResponse {})).await
+        self.change(request, deregister, |(), _| Ok(pb::DeregisterScalableTargetResponse {}))
     }
 
-    async fn describe_scalable_targets(
+    fn describe_scalable_targets(
         &self,
         request: Request<pb::DescribeScalableTargetsRequest>,
-    ) -> RpcResult<pb::DescribeScalableTargetsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeScalableTargetsResponse> {
+        self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
             Ok(pb::DescribeScalableTargetsResponse {
                 scalable_targets: page.items,
                 next_token: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
-    async fn put_scaling_policy(
+    fn put_scaling_policy(
         &self,
         request: Request<pb::PutScalingPolicyRequest>,
-    ) -> RpcResult<pb::PutScalingPolicyResponse> {
-        self.change(request, policy::put_policy, |response, _| Ok(response)).await
+    ) -> Reply<'_, pb::PutScalingPolicyResponse> {
+        self.change(request, policy::put_policy, |response, _| Ok(response))
     }
 
-    async fn delete_scaling_policy(
+    fn delete_scaling_policy(
         &self,
         request: Request<pb::DeleteScalingPolicyRequest>,
-    ) -> RpcResult<pb::DeleteScalingPolicyResponse> {
+    ) -> Reply<'_, pb::DeleteScalingPolicyResponse> {
         let delete = |request: &_, view: &_, _: &mut _| policy::delete_policy(request, view);
-        self.change(request, delete, |(), _| Ok(pb::DeleteScalingPolicyResponse {})).await
+        self.change(request, delete, |(), _| Ok(pb::DeleteScalingPolicyResponse {}))
     }
 
-    async fn describe_scaling_policies(
+    fn describe_scaling_policies(
         &self,
         request: Request<pb::DescribeScalingPoliciesRequest>,
-    ) -> RpcResult<pb::DescribeScalingPoliciesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeScalingPoliciesResponse> {
+        self.read(request, |request, view| {
             let page = policy::describe_policies(request, view)?;
             Ok(pb::DescribeScalingPoliciesResponse {
                 scaling_policies: page.items,
                 next_token: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
-    async fn put_scheduled_action(
+    fn put_scheduled_action(
         &self,
         request: Request<pb::PutScheduledActionRequest>,
-    ) -> RpcResult<pb::PutScheduledActionResponse> {
-        self.change(request, schedule::put_action, |(), _| Ok(pb::PutScheduledActionResponse {})).await
+    ) -> Reply<'_, pb::PutScheduledActionResponse> {
+        self.change(request, schedule::put_action, |(), _| Ok(pb::PutScheduledActionResponse {}))
     }
 
-    async fn delete_scheduled_action(
+    fn delete_scheduled_action(
         &self,
         request: Request<pb::DeleteScheduledActionRequest>,
-    ) -> RpcResult<pb::DeleteScheduledActionResponse> {
+    ) -> Reply<'_, pb::DeleteScheduledActionResponse> {
         let delete = |request: &_, view: &_, _: &mut _| schedule::delete_action(request, view);
-        self.change(request, delete, |(), _| Ok(pb::DeleteScheduledActionResponse {})).await
+        self.change(request, delete, |(), _| Ok(pb::DeleteScheduledActionResponse {}))
     }
 
-    async fn describe_scheduled_actions(
+    fn describe_scheduled_actions(
         &self,
         request: Request<pb::DescribeScheduledActionsRequest>,
-    ) -> RpcResult<pb::DescribeScheduledActionsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeScheduledActionsResponse> {
+        self.read(request, |request, view| {
             let page = schedule::describe_actions(request, view)?;
             Ok(pb::DescribeScheduledActionsResponse {
                 scheduled_actions: page.items,
                 next_token: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
-    async fn describe_scaling_activities(
+    fn describe_scaling_activities(
         &self,
         request: Request<pb::DescribeScalingActivitiesRequest>,
-    ) -> RpcResult<pb::DescribeScalingActivitiesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeScalingActivitiesResponse> {
+        self.read(request, |request, view| {
             let page = validate::activities(request, view)?;
             Ok(pb::DescribeScalingActivitiesResponse {
                 scaling_activities: page.items,
                 next_token: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
     tag_handlers!(validate::change_tags, validate::tags_of);

@@ -7,7 +7,7 @@ use berth_proto::asg::v1::groups_server::Groups;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult, WriteResult};
+use crate::api::handlers::{Handlers, Reply, WriteResult};
 
 mod attachment;
 mod configuration;
@@ -19,41 +19,41 @@ mod scaling;
 mod worker;
 
 impl Groups for Handlers {
-    async fn create_auto_scaling_group(
+    fn create_auto_scaling_group(
         &self,
         request: Request<pb::CreateAutoScalingGroupRequest>,
-    ) -> RpcResult<pb::CreateAutoScalingGroupResponse> {
+    ) -> Reply<'_, pb::CreateAutoScalingGroupResponse> {
         let create = |request: &_, view: &_, admission: &mut _| {
             group::create(request, view, &self.drivers(), admission)
         };
-        self.change(request, create, |_, _| Ok(pb::CreateAutoScalingGroupResponse {})).await
+        self.change(request, create, |_, _| Ok(pb::CreateAutoScalingGroupResponse {}))
     }
 
-    async fn update_auto_scaling_group(
+    fn update_auto_scaling_group(
         &self,
         request: Request<pb::UpdateAutoScalingGroupRequest>,
-    ) -> RpcResult<pb::UpdateAutoScalingGroupResponse> {
+    ) -> Reply<'_, pb::UpdateAutoScalingGroupResponse> {
         let update = |request: &_, view: &_, admission: &mut _| {
             group::update(request, view, &self.drivers(), admission)
         };
-        self.change(request, update, |_, _| Ok(pb::UpdateAutoScalingGroupResponse {})).await
+        self.change(request, update, |_, _| Ok(pb::UpdateAutoScalingGroupResponse {}))
     }
 
-    async fn delete_auto_scaling_group(
+    fn delete_auto_scaling_group(
         &self,
         request: Request<pb::DeleteAutoScalingGroupRequest>,
-    ) -> RpcResult<pb::DeleteAutoScalingGroupResponse> {
+    ) -> Reply<'_, pb::DeleteAutoScalingGroupResponse> {
         let delete = |request: &_, view: &_, admission: &mut _| {
             group::delete(request, view, &self.drivers(), admission)
         };
-        self.change(request, delete, |_, _| Ok(pb::DeleteAutoScalingGroupResponse {})).await
+        self.change(request, delete, |_, _| Ok(pb::DeleteAutoScalingGroupResponse {}))
     }
 
-    async fn describe_auto_scaling_groups(
+    fn describe_auto_scaling_groups(
         &self,
         request: Request<pb::DescribeAutoScalingGroupsRequest>,
-    ) -> RpcResult<pb::DescribeAutoScalingGroupsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeAutoScalingGroupsResponse> {
+        self.read(request, |request, view| {
             let page = describe::groups(request, view)?;
             let render = |group| {
                 let mut message = render::group(group, view);
@@ -64,67 +64,65 @@ impl Groups for Handlers {
             };
             let auto_scaling_groups = page.items.into_iter().map(render).collect();
             Ok(pb::DescribeAutoScalingGroupsResponse { auto_scaling_groups, next_token: page.next_token })
-        });
-        response.await
+        })
     }
 
-    async fn set_desired_capacity(
+    fn set_desired_capacity(
         &self,
         request: Request<pb::SetDesiredCapacityRequest>,
-    ) -> RpcResult<pb::SetDesiredCapacityResponse> {
-        self.change(request, group::set_desired, |(), _| Ok(pb::SetDesiredCapacityResponse {})).await
+    ) -> Reply<'_, pb::SetDesiredCapacityResponse> {
+        self.change(request, group::set_desired, |(), _| Ok(pb::SetDesiredCapacityResponse {}))
     }
 
-    async fn suspend_processes(
+    fn suspend_processes(
         &self,
         request: Request<pb::SuspendProcessesRequest>,
-    ) -> RpcResult<pb::SuspendProcessesResponse> {
+    ) -> Reply<'_, pb::SuspendProcessesResponse> {
         let suspend = |request: &_, view: &_, _: &mut _| process::suspend(request, view);
-        self.change(request, suspend, |(), _| Ok(pb::SuspendProcessesResponse {})).await
+        self.change(request, suspend, |(), _| Ok(pb::SuspendProcessesResponse {}))
     }
 
-    async fn resume_processes(
+    fn resume_processes(
         &self,
         request: Request<pb::ResumeProcessesRequest>,
-    ) -> RpcResult<pb::ResumeProcessesResponse> {
+    ) -> Reply<'_, pb::ResumeProcessesResponse> {
         let resume = |request: &_, view: &_, _: &mut _| process::resume(request, view);
-        self.change(request, resume, |(), _| Ok(pb::ResumeProcessesResponse {})).await
+        self.change(request, resume, |(), _| Ok(pb::ResumeProcessesResponse {}))
     }
 
-    async fn enable_metrics_collection(
+    fn enable_metrics_collection(
         &self,
         request: Request<pb::EnableMetricsCollectionRequest>,
-    ) -> RpcResult<pb::EnableMetricsCollectionResponse> {
+    ) -> Reply<'_, pb::EnableMetricsCollectionResponse> {
         let enable = |request: &_, view: &_, _: &mut _| process::enable_metrics(request, view);
-        self.change(request, enable, |(), _| Ok(pb::EnableMetricsCollectionResponse {})).await
+        self.change(request, enable, |(), _| Ok(pb::EnableMetricsCollectionResponse {}))
     }
 
-    async fn disable_metrics_collection(
+    fn disable_metrics_collection(
         &self,
         request: Request<pb::DisableMetricsCollectionRequest>,
-    ) -> RpcResult<pb::DisableMetricsCollectionResponse> {
+    ) -> Reply<'_, pb::DisableMetricsCollectionResponse> {
         let disable = |request: &_, view: &_, _: &mut _| process::disable_metrics(request, view);
-        self.change(request, disable, |(), _| Ok(pb::DisableMetricsCollectionResponse {})).await
+        self.change(request, disable, |(), _| Ok(pb::DisableMetricsCollectionResponse {}))
     }
 
-    async fn describe_scaling_activities(
+    fn describe_scaling_activities(
         &self,
         request: Request<pb::DescribeScalingActivitiesRequest>,
-    ) -> RpcResult<pb::DescribeScalingActivitiesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeScalingActivitiesResponse> {
+        self.read(request, |request, view| {
             let page = describe::activities(request, view)?;
             let activities =
                 page.items.into_iter().map(|(group, it)| render::activity(it, group, view)).collect();
             Ok(pb::DescribeScalingActivitiesResponse { activities, next_token: page.next_token })
-        });
-        response.await
+        })
     }
 
-    async fn describe_account_limits(
+    fn describe_account_limits(
         &self,
         request: Request<pb::DescribeAccountLimitsRequest>,
-    ) -> RpcResult<pb::DescribeAccountLimitsResponse> {
-        let response = self.read(request, |_, view| {
+    ) -> Reply<'_, pb::DescribeAccountLimitsResponse> {
+        self.read(request, |_, view| {
             Ok(pb::DescribeAccountLimitsResponse {
                 max_number_of_auto_scaling_groups: render::int(GROUPS),
                 max_number_of_launch_configurations: render::int(berth_model::ec2::limits::LAUNCH_TEMPLATES),
@@ -133,15 +131,14 @@ impl Groups for Handlers {
                     view.launch_templates().iter().filter(|it| it.configuration.is_some()).count(),
                 ),
             })
-        });
-        response.await
+        })
     }
 
-    async fn describe_auto_scaling_instances(
+    fn describe_auto_scaling_instances(
         &self,
         request: Request<pb::DescribeAutoScalingInstancesRequest>,
-    ) -> RpcResult<pb::DescribeAutoScalingInstancesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeAutoScalingInstancesResponse> {
+        self.read(request, |request, view| {
             let page = describe::instances(request, view)?;
             let auto_scaling_instances =
                 page.items.into_iter().map(|it| render::instance_details(it, view)).collect();
@@ -149,98 +146,90 @@ impl Groups for Handlers {
                 auto_scaling_instances,
                 next_token: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
-    async fn set_instance_protection(
+    fn set_instance_protection(
         &self,
         request: Request<pb::SetInstanceProtectionRequest>,
-    ) -> RpcResult<pb::SetInstanceProtectionResponse> {
+    ) -> Reply<'_, pb::SetInstanceProtectionResponse> {
         let protect = |request: &_, view: &_, _: &mut _| instance::protect(request, view);
-        self.decide(request, protect, |_| Ok(pb::SetInstanceProtectionResponse {})).await
+        self.decide(request, protect, |_| Ok(pb::SetInstanceProtectionResponse {}))
     }
 
-    async fn set_instance_health(
+    fn set_instance_health(
         &self,
         request: Request<pb::SetInstanceHealthRequest>,
-    ) -> RpcResult<pb::SetInstanceHealthResponse> {
-        self.decide(request, instance::set_health, |_| Ok(pb::SetInstanceHealthResponse {})).await
+    ) -> Reply<'_, pb::SetInstanceHealthResponse> {
+        self.decide(request, instance::set_health, |_| Ok(pb::SetInstanceHealthResponse {}))
     }
 
-    async fn terminate_instance_in_auto_scaling_group(
+    fn terminate_instance_in_auto_scaling_group(
         &self,
         request: Request<pb::TerminateInstanceInAutoScalingGroupRequest>,
-    ) -> RpcResult<pb::TerminateInstanceInAutoScalingGroupResponse> {
+    ) -> Reply<'_, pb::TerminateInstanceInAutoScalingGroupResponse> {
         let respond = |write_result: WriteResult<_>| {
             render::terminated(&write_result.subject, &write_result.view)
                 .ok_or(Error::DeletedConcurrently("the group"))
         };
-        self.decide(request, instance::terminate, respond).await
+        self.decide(request, instance::terminate, respond)
     }
 
-    async fn create_or_update_tags(
+    fn create_or_update_tags(
         &self,
         request: Request<pb::CreateOrUpdateTagsRequest>,
-    ) -> RpcResult<pb::CreateOrUpdateTagsResponse> {
+    ) -> Reply<'_, pb::CreateOrUpdateTagsResponse> {
         let create = |request: &_, view: &_, _: &mut _| tag::create(request, view, &self.drivers());
-        self.change(request, create, |(), _| Ok(pb::CreateOrUpdateTagsResponse {})).await
+        self.change(request, create, |(), _| Ok(pb::CreateOrUpdateTagsResponse {}))
     }
 
-    async fn delete_tags(
-        &self,
-        request: Request<pb::DeleteTagsRequest>,
-    ) -> RpcResult<pb::DeleteTagsResponse> {
+    fn delete_tags(&self, request: Request<pb::DeleteTagsRequest>) -> Reply<'_, pb::DeleteTagsResponse> {
         let delete = |request: &_, view: &_, _: &mut _| tag::delete(request, view, &self.drivers());
-        self.change(request, delete, |(), _| Ok(pb::DeleteTagsResponse {})).await
+        self.change(request, delete, |(), _| Ok(pb::DeleteTagsResponse {}))
     }
 
-    async fn describe_tags(
+    fn describe_tags(
         &self,
         request: Request<pb::DescribeTagsRequest>,
-    ) -> RpcResult<pb::DescribeTagsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeTagsResponse> {
+        self.read(request, |request, view| {
             let page = describe::tags(request, view)?;
             let tags = page.items.into_iter().map(|(group, key, tag)| render::tag(group, key, tag)).collect();
             Ok(pb::DescribeTagsResponse { tags, next_token: page.next_token })
-        });
-        response.await
+        })
     }
 
-    async fn start_instance_refresh(
+    fn start_instance_refresh(
         &self,
         request: Request<pb::StartInstanceRefreshRequest>,
-    ) -> RpcResult<pb::StartInstanceRefreshResponse> {
+    ) -> Reply<'_, pb::StartInstanceRefreshResponse> {
         let start = |request: &_, view: &_, admission: &mut _| {
             refresh::start(request, view, &self.drivers(), admission)
         };
         self.change(request, start, |id, _| {
             Ok(pb::StartInstanceRefreshResponse { instance_refresh_id: Some(id) })
         })
-        .await
     }
 
-    async fn cancel_instance_refresh(
+    fn cancel_instance_refresh(
         &self,
         request: Request<pb::CancelInstanceRefreshRequest>,
-    ) -> RpcResult<pb::CancelInstanceRefreshResponse> {
+    ) -> Reply<'_, pb::CancelInstanceRefreshResponse> {
         let cancel = |request: &_, view: &_, _: &mut _| refresh::cancel(request, view);
         self.change(request, cancel, |id, _| {
             Ok(pb::CancelInstanceRefreshResponse { instance_refresh_id: Some(id) })
         })
-        .await
     }
 
-    async fn describe_instance_refreshes(
+    fn describe_instance_refreshes(
         &self,
         request: Request<pb::DescribeInstanceRefreshesRequest>,
-    ) -> RpcResult<pb::DescribeInstanceRefreshesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeInstanceRefreshesResponse> {
+        self.read(request, |request, view| {
             let (page, group) = (describe::refreshes(request, view)?, request.auto_scaling_group_name());
             let instance_refreshes =
                 page.items.into_iter().map(|it| render::refresh(it, group, view)).collect();
             Ok(pb::DescribeInstanceRefreshesResponse { instance_refreshes, next_token: page.next_token })
-        });
-        response.await
+        })
     }
 }

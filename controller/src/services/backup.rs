@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use self::vault::Vault;
 use crate::api::error::IntoStatus as _;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 pub(super) mod definition;
 mod installation;
@@ -45,24 +45,20 @@ impl Backups for Handlers {
         .await
     }
 
-    async fn disable_backups(
-        &self,
-        request: Request<pb::DisableBackupsRequest>,
-    ) -> RpcResult<pb::BackupsResponse> {
+    fn disable_backups(&self, request: Request<pb::DisableBackupsRequest>) -> Reply<'_, pb::BackupsResponse> {
         let disabled = |plan: &Plan| ((), Command::PutPlan(Plan { enabled_at: None, ..plan.clone() }).into());
         self.change(
             request,
-            |_, whole, _| validate::plan(whole).map(disabled),
+            move |_, whole, _| validate::plan(whole).map(disabled),
             |(), whole| Ok(all(self, whole)),
         )
-        .await
     }
 
-    async fn describe_backups(
+    fn describe_backups(
         &self,
         request: Request<pb::DescribeBackupsRequest>,
-    ) -> RpcResult<pb::BackupsResponse> {
-        self.read(request, |_, whole| Ok(all(self, whole))).await
+    ) -> Reply<'_, pb::BackupsResponse> {
+        self.read(request, |_, whole| Ok(all(self, whole)))
     }
 
     async fn start_backup_jobs(

@@ -5,22 +5,21 @@ use berth_proto::capacity::v1 as pb;
 use berth_proto::capacity::v1::capacity_server::Capacity;
 use tonic::{Request, Response, Status};
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 pub(super) mod definition;
 mod permissions;
 mod render;
 
 impl Capacity for Handlers {
-    async fn describe_machine_drivers(
+    fn describe_machine_drivers(
         &self,
         request: Request<pb::DescribeMachineDriversRequest>,
-    ) -> RpcResult<pb::DescribeMachineDriversResponse> {
+    ) -> Reply<'_, pb::DescribeMachineDriversResponse> {
         self.read(request, |_, deployment| {
             let drivers = deployment.asg().drivers.values().map(|driver| render::driver(driver)).collect();
             Ok(pb::DescribeMachineDriversResponse { drivers })
         })
-        .await
     }
 
     async fn list_capacity_groups(

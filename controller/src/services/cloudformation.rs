@@ -18,7 +18,7 @@ use self::data_key::compute;
 use self::session::Session;
 use crate::api::authorization::probe::Probe;
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::api::scope::ScopedRequest;
 
 mod change_set;
@@ -82,7 +82,7 @@ fn may_read_template<Q>(request: &Request<Q>, stack: &str, change_set: &str) -> 
 impl Handlers {
     /// Proposes a command that was prepared from a snapshot of the state. The command is rejected if its stack has
     /// changed since that snapshot.
-    async fn commit_stack<Q: ScopedRequest<Scope = State>, A>(
+    async fn commit_stack<Q: ScopedRequest<Scope = State>, A: Send + 'static>(
         &self,
         request: Request<Q>,
         command: Option<Command>,
@@ -92,11 +92,11 @@ impl Handlers {
         self.change(request, |_, _, _| Ok(((), command.clone().into())), |(), _| Ok(response)).await
     }
 
-    async fn change_stack<Q: ScopedRequest<Scope = State>, T: Send, A>(
+    async fn change_stack<Q: ScopedRequest<Scope = State>, T: Send, A: Send + 'static>(
         &self,
         request: Request<Q>,
         decide: impl Fn(&Q, &State, &Session) -> MaybeAccepted<T> + Sync,
-        respond: impl FnOnce(T) -> A,
+        respond: impl FnOnce(T) -> A + Send,
     ) -> RpcResult<A> {
         let session = Session::of(self, &request)?;
         self.decide(
@@ -177,25 +177,22 @@ impl Stacks for Handlers {
         .await
     }
 
-    async fn describe_stacks(
+    fn describe_stacks(
         &self,
         request: Request<pb::DescribeStacksRequest>,
-    ) -> RpcResult<pb::DescribeStacksResponse> {
-        self.read(request, |request, view| describe::stacks(request, view, self.shared())).await
+    ) -> Reply<'_, pb::DescribeStacksResponse> {
+        self.read(request, |request, view| describe::stacks(request, view, self.shared()))
     }
 
-    async fn list_stacks(
-        &self,
-        request: Request<pb::ListStacksRequest>,
-    ) -> RpcResult<pb::ListStacksResponse> {
-        self.read(request, |request, view| describe::summaries(request, view)).await
+    fn list_stacks(&self, request: Request<pb::ListStacksRequest>) -> Reply<'_, pb::ListStacksResponse> {
+        self.read(request, |request, view| describe::summaries(request, view))
     }
 
-    async fn describe_stack_events(
+    fn describe_stack_events(
         &self,
         request: Request<pb::DescribeStackEventsRequest>,
-    ) -> RpcResult<pb::DescribeStackEventsResponse> {
-        self.read(request, |request, view| describe::events(request, view)).await
+    ) -> Reply<'_, pb::DescribeStackEventsResponse> {
+        self.read(request, |request, view| describe::events(request, view))
     }
 
     async fn describe_stack_resource(
@@ -209,18 +206,18 @@ impl Stacks for Handlers {
         Ok(Response::new(response.map_err(Error::from)?))
     }
 
-    async fn describe_stack_resources(
+    fn describe_stack_resources(
         &self,
         request: Request<pb::DescribeStackResourcesRequest>,
-    ) -> RpcResult<pb::DescribeStackResourcesResponse> {
-        self.read(request, |request, view| describe::all_resources(request, view)).await
+    ) -> Reply<'_, pb::DescribeStackResourcesResponse> {
+        self.read(request, |request, view| describe::all_resources(request, view))
     }
 
-    async fn list_stack_resources(
+    fn list_stack_resources(
         &self,
         request: Request<pb::ListStackResourcesRequest>,
-    ) -> RpcResult<pb::ListStackResourcesResponse> {
-        self.read(request, |request, view| describe::resource_summaries(request, view)).await
+    ) -> Reply<'_, pb::ListStackResourcesResponse> {
+        self.read(request, |request, view| describe::resource_summaries(request, view))
     }
 
     async fn create_change_set(
@@ -269,24 +266,20 @@ impl Stacks for Handlers {
         .await
     }
 
-    async fn list_change_sets(
+    fn list_change_sets(
         &self,
         request: Request<pb::ListChangeSetsRequest>,
-    ) -> RpcResult<pb::ListChangeSetsResponse> {
-        self.read(request, |request, view| describe::change_sets(request, view)).await
+    ) -> Reply<'_, pb::ListChangeSetsResponse> {
+        self.read(request, |request, view| describe::change_sets(request, view))
     }
 
-    async fn get_template(
-        &self,
-        request: Request<pb::GetTemplateRequest>,
-    ) -> RpcResult<pb::GetTemplateResponse> {
-        let response = self.read(request, |request, view| {
+    fn get_template(&self, request: Request<pb::GetTemplateRequest>) -> Reply<'_, pb::GetTemplateResponse> {
+        self.read(request, |request, view| {
             let body =
                 describe::template(request.stack_name(), request.change_set_name(), view, self.shared())?;
             let stages_available = vec!["Original".to_owned(), "Processed".to_owned()];
             Ok(pb::GetTemplateResponse { template_body: Some(body), stages_available })
-        });
-        response.await
+        })
     }
 
     async fn get_template_summary(
@@ -318,17 +311,11 @@ impl Stacks for Handlers {
         Ok(Response::new(render::validation(&template)))
     }
 
-    async fn list_exports(
-        &self,
-        request: Request<pb::ListExportsRequest>,
-    ) -> RpcResult<pb::ListExportsResponse> {
-        self.read(request, |request, view| describe::exports(request, view)).await
+    fn list_exports(&self, request: Request<pb::ListExportsRequest>) -> Reply<'_, pb::ListExportsResponse> {
+        self.read(request, |request, view| describe::exports(request, view))
     }
 
-    async fn list_imports(
-        &self,
-        request: Request<pb::ListImportsRequest>,
-    ) -> RpcResult<pb::ListImportsResponse> {
-        self.read(request, |request, view| describe::imports(request, view)).await
+    fn list_imports(&self, request: Request<pb::ListImportsRequest>) -> Reply<'_, pb::ListImportsResponse> {
+        self.read(request, |request, view| describe::imports(request, view))
     }
 }

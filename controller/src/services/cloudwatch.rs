@@ -15,7 +15,7 @@ use berth_proto::peer::v1 as peer;
 use tonic::{Request, Response};
 
 use crate::api::error::{Error, IntoStatus as _};
-use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
+use crate::api::handlers::{Handlers, Reply, RpcResult, ScopedRequest};
 use crate::api::tagging::tag_handlers;
 use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
 
@@ -123,10 +123,10 @@ fn point(region: &str, datum: Datum) -> peer::MetricPoint {
 }
 
 impl Alarms for Handlers {
-    async fn put_metric_alarm(
+    fn put_metric_alarm(
         &self,
         request: Request<pb::PutMetricAlarmRequest>,
-    ) -> RpcResult<pb::PutMetricAlarmResponse> {
+    ) -> Reply<'_, pb::PutMetricAlarmResponse> {
         self.change(
             request,
             |request, view, admission| {
@@ -134,13 +134,12 @@ impl Alarms for Handlers {
             },
             |(), _| Ok(pb::PutMetricAlarmResponse {}),
         )
-        .await
     }
 
-    async fn put_composite_alarm(
+    fn put_composite_alarm(
         &self,
         request: Request<pb::PutCompositeAlarmRequest>,
-    ) -> RpcResult<pb::PutCompositeAlarmResponse> {
+    ) -> Reply<'_, pb::PutCompositeAlarmResponse> {
         self.change(
             request,
             |request, view, admission| {
@@ -148,7 +147,6 @@ impl Alarms for Handlers {
             },
             |(), _| Ok(pb::PutCompositeAlarmResponse {}),
         )
-        .await
     }
 
     async fn describe_alarms(
@@ -196,46 +194,46 @@ impl Alarms for Handlers {
         response.await
     }
 
-    async fn set_alarm_state(
+    fn set_alarm_state(
         &self,
         request: Request<pb::SetAlarmStateRequest>,
-    ) -> RpcResult<pb::SetAlarmStateResponse> {
-        self.change(request, alarm::set_state, |(), _| Ok(pb::SetAlarmStateResponse {})).await
+    ) -> Reply<'_, pb::SetAlarmStateResponse> {
+        self.change(request, alarm::set_state, |(), _| Ok(pb::SetAlarmStateResponse {}))
     }
 
-    async fn delete_alarms(
+    fn delete_alarms(
         &self,
         request: Request<pb::DeleteAlarmsRequest>,
-    ) -> RpcResult<pb::DeleteAlarmsResponse> {
+    ) -> Reply<'_, pb::DeleteAlarmsResponse> {
         let delete = |request: &_, view: &_, _: &mut _| alarm::delete(request, view);
-        self.decide(request, delete, |_| Ok(pb::DeleteAlarmsResponse {})).await
+        self.decide(request, delete, |_| Ok(pb::DeleteAlarmsResponse {}))
     }
 
-    async fn enable_alarm_actions(
+    fn enable_alarm_actions(
         &self,
         request: Request<pb::EnableAlarmActionsRequest>,
-    ) -> RpcResult<pb::EnableAlarmActionsResponse> {
+    ) -> Reply<'_, pb::EnableAlarmActionsResponse> {
         let enable = |request: &pb::EnableAlarmActionsRequest, view: &_, _: &mut _| {
             alarm::enable(&request.alarm_names, true, view)
         };
-        self.decide(request, enable, |_| Ok(pb::EnableAlarmActionsResponse {})).await
+        self.decide(request, enable, |_| Ok(pb::EnableAlarmActionsResponse {}))
     }
 
-    async fn disable_alarm_actions(
+    fn disable_alarm_actions(
         &self,
         request: Request<pb::DisableAlarmActionsRequest>,
-    ) -> RpcResult<pb::DisableAlarmActionsResponse> {
+    ) -> Reply<'_, pb::DisableAlarmActionsResponse> {
         let disable = |request: &pb::DisableAlarmActionsRequest, view: &_, _: &mut _| {
             alarm::enable(&request.alarm_names, false, view)
         };
-        self.decide(request, disable, |_| Ok(pb::DisableAlarmActionsResponse {})).await
+        self.decide(request, disable, |_| Ok(pb::DisableAlarmActionsResponse {}))
     }
 
-    async fn put_alarm_mute_rule(
+    fn put_alarm_mute_rule(
         &self,
         request: Request<pb::PutAlarmMuteRuleRequest>,
-    ) -> RpcResult<pb::PutAlarmMuteRuleResponse> {
-        self.change(request, mute::put, |(), _| Ok(pb::PutAlarmMuteRuleResponse {})).await
+    ) -> Reply<'_, pb::PutAlarmMuteRuleResponse> {
+        self.change(request, mute::put, |(), _| Ok(pb::PutAlarmMuteRuleResponse {}))
     }
 
     async fn get_alarm_mute_rule(
@@ -246,14 +244,14 @@ impl Alarms for Handlers {
         self.read(request, |request, view| mute::get(request.alarm_mute_rule_name(), view, now)).await
     }
 
-    async fn delete_alarm_mute_rule(
+    fn delete_alarm_mute_rule(
         &self,
         request: Request<pb::DeleteAlarmMuteRuleRequest>,
-    ) -> RpcResult<pb::DeleteAlarmMuteRuleResponse> {
+    ) -> Reply<'_, pb::DeleteAlarmMuteRuleResponse> {
         let delete = |request: &pb::DeleteAlarmMuteRuleRequest, view: &_, _: &mut _| {
             Ok(((), mute::delete(request.alarm_mute_rule_name(), view)))
         };
-        self.decide(request, delete, |_| Ok(pb::DeleteAlarmMuteRuleResponse {})).await
+        self.decide(request, delete, |_| Ok(pb::DeleteAlarmMuteRuleResponse {}))
     }
 
     async fn list_alarm_mute_rules(

@@ -13,7 +13,7 @@ use pb::deployments_server::Deployments;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::api::tagging::tag_handlers;
 use crate::document;
 use crate::limits::{APP_SPEC_BYTES, REQUEST_BYTES};
@@ -23,119 +23,114 @@ pub(super) mod definition;
 mod permissions;
 
 impl DeploymentGroups for Handlers {
-    async fn create_application(
+    fn create_application(
         &self,
         request: Request<pb::CreateApplicationRequest>,
-    ) -> RpcResult<pb::CreateApplicationResponse> {
+    ) -> Reply<'_, pb::CreateApplicationResponse> {
         let response = |id, _: &_| Ok(pb::CreateApplicationResponse { application_id: Some(id) });
-        self.change(request, validate::create, response).await
+        self.change(request, validate::create, response)
     }
 
-    async fn get_application(
+    fn get_application(
         &self,
         request: Request<pb::GetApplicationRequest>,
-    ) -> RpcResult<pb::GetApplicationResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::GetApplicationResponse> {
+        self.read(request, |request, view| {
             let found = validate::application(request.application_name(), view)?;
             Ok(pb::GetApplicationResponse { application: Some(validate::render_application(found)) })
-        });
-        response.await
+        })
     }
 
-    async fn list_applications(
+    fn list_applications(
         &self,
         request: Request<pb::ListApplicationsRequest>,
-    ) -> RpcResult<pb::ListApplicationsResponse> {
-        let response = self.read(request, |_, view| {
+    ) -> Reply<'_, pb::ListApplicationsResponse> {
+        self.read(request, |_, view| {
             let applications = view.codedeploy().applications().map(|one| one.name.clone()).collect();
             Ok(pb::ListApplicationsResponse { applications, next_token: None })
-        });
-        response.await
+        })
     }
 
-    async fn delete_application(
+    fn delete_application(
         &self,
         request: Request<pb::DeleteApplicationRequest>,
-    ) -> RpcResult<pb::DeleteApplicationResponse> {
+    ) -> Reply<'_, pb::DeleteApplicationResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
-        self.decide(request, delete, |_| Ok(pb::DeleteApplicationResponse {})).await
+        self.decide(request, delete, |_| Ok(pb::DeleteApplicationResponse {}))
     }
 
-    async fn update_application(
+    fn update_application(
         &self,
         request: Request<pb::UpdateApplicationRequest>,
-    ) -> RpcResult<pb::UpdateApplicationResponse> {
+    ) -> Reply<'_, pb::UpdateApplicationResponse> {
         let rename = |request: &_, view: &_, _: &mut _| validate::rename(request, view);
-        self.decide(request, rename, |_| Ok(pb::UpdateApplicationResponse {})).await
+        self.decide(request, rename, |_| Ok(pb::UpdateApplicationResponse {}))
     }
 
-    async fn batch_get_applications(
+    fn batch_get_applications(
         &self,
         request: Request<pb::BatchGetApplicationsRequest>,
-    ) -> RpcResult<pb::BatchGetApplicationsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::BatchGetApplicationsResponse> {
+        self.read(request, |request, view| {
             let applications_info = describe::applications(&request.application_names, view)?;
             Ok(pb::BatchGetApplicationsResponse { applications_info })
-        });
-        response.await
+        })
     }
 
-    async fn batch_get_deployment_groups(
+    fn batch_get_deployment_groups(
         &self,
         request: Request<pb::BatchGetDeploymentGroupsRequest>,
-    ) -> RpcResult<pb::BatchGetDeploymentGroupsResponse> {
-        self.read(request, |request, view| describe::groups(request, view)).await
+    ) -> Reply<'_, pb::BatchGetDeploymentGroupsResponse> {
+        self.read(request, |request, view| describe::groups(request, view))
     }
 
-    async fn create_deployment_group(
+    fn create_deployment_group(
         &self,
         request: Request<pb::CreateDeploymentGroupRequest>,
-    ) -> RpcResult<pb::CreateDeploymentGroupResponse> {
+    ) -> Reply<'_, pb::CreateDeploymentGroupResponse> {
         let response = |id, _: &_| Ok(pb::CreateDeploymentGroupResponse { deployment_group_id: Some(id) });
-        self.change(request, validate::create_group, response).await
+        self.change(request, validate::create_group, response)
     }
 
-    async fn get_deployment_group(
+    fn get_deployment_group(
         &self,
         request: Request<pb::GetDeploymentGroupRequest>,
-    ) -> RpcResult<pb::GetDeploymentGroupResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::GetDeploymentGroupResponse> {
+        self.read(request, |request, view| {
             let found = validate::group(request.application_name(), request.deployment_group_name(), view)?;
             let shown = describe::group(found, view);
             Ok(pb::GetDeploymentGroupResponse { deployment_group_info: Some(shown) })
-        });
-        response.await
+        })
     }
 
-    async fn update_deployment_group(
+    fn update_deployment_group(
         &self,
         request: Request<pb::UpdateDeploymentGroupRequest>,
-    ) -> RpcResult<pb::UpdateDeploymentGroupResponse> {
+    ) -> Reply<'_, pb::UpdateDeploymentGroupResponse> {
         let update = |request: &_, view: &_, _: &mut _| validate::update_group(request, view);
-        self.change(request, update, |(), _| Ok(pb::UpdateDeploymentGroupResponse {})).await
+        self.change(request, update, |(), _| Ok(pb::UpdateDeploymentGroupResponse {}))
     }
 
-    async fn delete_deployment_group(
+    fn delete_deployment_group(
         &self,
         request: Request<pb::DeleteDeploymentGroupRequest>,
-    ) -> RpcResult<pb::DeleteDeploymentGroupResponse> {
+    ) -> Reply<'_, pb::DeleteDeploymentGroupResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete_group(request, view);
-        self.decide(request, delete, |_| Ok(pb::DeleteDeploymentGroupResponse {})).await
+        self.decide(request, delete, |_| Ok(pb::DeleteDeploymentGroupResponse {}))
     }
 
-    async fn list_deployment_groups(
+    fn list_deployment_groups(
         &self,
         request: Request<pb::ListDeploymentGroupsRequest>,
-    ) -> RpcResult<pb::ListDeploymentGroupsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListDeploymentGroupsResponse> {
+        self.read(request, |request, view| {
             let found = validate::application(request.application_name(), view)?;
             Ok(pb::ListDeploymentGroupsResponse {
                 application_name: Some(found.name.clone()),
                 deployment_groups: found.groups.keys().cloned().collect(),
                 next_token: None,
             })
-        });
-        response.await
+        })
     }
 
     tag_handlers!(validate::change_tags, validate::tags_of);
@@ -172,70 +167,64 @@ impl Deployments for Handlers {
         self.change(request, deployment::create, response).await
     }
 
-    async fn get_deployment(
+    fn get_deployment(
         &self,
         request: Request<pb::GetDeploymentRequest>,
-    ) -> RpcResult<pb::GetDeploymentResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::GetDeploymentResponse> {
+        self.read(request, |request, view| {
             let shown = deployment::get(request.deployment_id(), view)?;
             Ok(pb::GetDeploymentResponse { deployment_info: Some(shown) })
-        });
-        response.await
+        })
     }
 
-    async fn list_deployments(
+    fn list_deployments(
         &self,
         request: Request<pb::ListDeploymentsRequest>,
-    ) -> RpcResult<pb::ListDeploymentsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListDeploymentsResponse> {
+        self.read(request, |request, view| {
             Ok(pb::ListDeploymentsResponse { deployments: deployment::list(request, view), next_token: None })
-        });
-        response.await
+        })
     }
 
-    async fn batch_get_deployments(
+    fn batch_get_deployments(
         &self,
         request: Request<pb::BatchGetDeploymentsRequest>,
-    ) -> RpcResult<pb::BatchGetDeploymentsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::BatchGetDeploymentsResponse> {
+        self.read(request, |request, view| {
             let deployments_info = describe::deployments(&request.deployment_ids, view)?;
             Ok(pb::BatchGetDeploymentsResponse { deployments_info })
-        });
-        response.await
+        })
     }
 
-    async fn list_deployment_targets(
+    fn list_deployment_targets(
         &self,
         request: Request<pb::ListDeploymentTargetsRequest>,
-    ) -> RpcResult<pb::ListDeploymentTargetsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListDeploymentTargetsResponse> {
+        self.read(request, |request, view| {
             let target_ids = vec![describe::target_id(deployment::find(request.deployment_id(), view)?)];
             Ok(pb::ListDeploymentTargetsResponse { target_ids, next_token: None })
-        });
-        response.await
+        })
     }
 
-    async fn get_deployment_target(
+    fn get_deployment_target(
         &self,
         request: Request<pb::GetDeploymentTargetRequest>,
-    ) -> RpcResult<pb::GetDeploymentTargetResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::GetDeploymentTargetResponse> {
+        self.read(request, |request, view| {
             let target = describe::target(request.deployment_id(), request.target_id(), view)?;
             Ok(pb::GetDeploymentTargetResponse { deployment_target: Some(target) })
-        });
-        response.await
+        })
     }
 
-    async fn batch_get_deployment_targets(
+    fn batch_get_deployment_targets(
         &self,
         request: Request<pb::BatchGetDeploymentTargetsRequest>,
-    ) -> RpcResult<pb::BatchGetDeploymentTargetsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::BatchGetDeploymentTargetsResponse> {
+        self.read(request, |request, view| {
             Ok(pb::BatchGetDeploymentTargetsResponse {
                 deployment_targets: describe::targets(request, view)?,
             })
-        });
-        response.await
+        })
     }
 
     async fn get_application_revision(
@@ -250,38 +239,38 @@ impl Deployments for Handlers {
         self.read(request, |request, view| revision::get(request, view)).await
     }
 
-    async fn batch_get_application_revisions(
+    fn batch_get_application_revisions(
         &self,
         request: Request<pb::BatchGetApplicationRevisionsRequest>,
-    ) -> RpcResult<pb::BatchGetApplicationRevisionsResponse> {
-        self.read(request, |request, view| revision::batch(request, view)).await
+    ) -> Reply<'_, pb::BatchGetApplicationRevisionsResponse> {
+        self.read(request, |request, view| revision::batch(request, view))
     }
 
-    async fn list_application_revisions(
+    fn list_application_revisions(
         &self,
         request: Request<pb::ListApplicationRevisionsRequest>,
-    ) -> RpcResult<pb::ListApplicationRevisionsResponse> {
-        self.read(request, |request, view| revision::list(request, view)).await
+    ) -> Reply<'_, pb::ListApplicationRevisionsResponse> {
+        self.read(request, |request, view| revision::list(request, view))
     }
 
-    async fn stop_deployment(
+    fn stop_deployment(
         &self,
         request: Request<pb::StopDeploymentRequest>,
-    ) -> RpcResult<pb::StopDeploymentResponse> {
+    ) -> Reply<'_, pb::StopDeploymentResponse> {
         let stop = |request: &_, view: &_, _: &mut _| deployment::stop(request, view);
         let response = |(), _: &_| {
             let status_message = Some("The deployment is being stopped".to_owned());
             Ok(pb::StopDeploymentResponse { status: Some("Pending".to_owned()), status_message })
         };
-        self.change(request, stop, response).await
+        self.change(request, stop, response)
     }
 
-    async fn continue_deployment(
+    fn continue_deployment(
         &self,
         request: Request<pb::ContinueDeploymentRequest>,
-    ) -> RpcResult<pb::ContinueDeploymentResponse> {
+    ) -> Reply<'_, pb::ContinueDeploymentResponse> {
         let go_on = |request: &_, view: &_, _: &mut _| deployment::continue_deployment(request, view);
-        self.change(request, go_on, |(), _| Ok(pb::ContinueDeploymentResponse {})).await
+        self.change(request, go_on, |(), _| Ok(pb::ContinueDeploymentResponse {}))
     }
 }
 

@@ -9,7 +9,7 @@ use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::networks_server::Networks;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 mod catalog;
 pub(super) mod definition;
@@ -29,11 +29,11 @@ use select::{Selection, page, select};
 use vpc::named;
 
 impl Networks for Handlers {
-    async fn describe_availability_zones(
+    fn describe_availability_zones(
         &self,
         request: Request<pb::DescribeAvailabilityZonesRequest>,
-    ) -> RpcResult<pb::DescribeAvailabilityZonesResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeAvailabilityZonesResponse> {
+        self.read_vpc(request, |request, catalog| {
             let filters = with_zone_names(&request.filters, &catalog.zones);
             let all = letters(request, catalog)?
                 .into_iter()
@@ -42,41 +42,38 @@ impl Networks for Handlers {
             let (availability_zones, _) =
                 select(all, &Selection { filters: &filters, ..Selection::default() })?;
             Ok(pb::DescribeAvailabilityZonesResponse { availability_zones })
-        });
-        response.await
+        })
     }
 
-    async fn describe_vpcs(
+    fn describe_vpcs(
         &self,
         request: Request<pb::DescribeVpcsRequest>,
-    ) -> RpcResult<pb::DescribeVpcsResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeVpcsResponse> {
+        self.read_vpc(request, |request, catalog| {
             let all = named(&request.vpc_ids, catalog)?;
             let all = all.iter().map(|vpc| render::vpc::vpc(vpc, catalog.view, self.task_range())).collect();
             let (vpcs, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeVpcsResponse { vpcs, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn describe_subnets(
+    fn describe_subnets(
         &self,
         request: Request<pb::DescribeSubnetsRequest>,
-    ) -> RpcResult<pb::DescribeSubnetsResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeSubnetsResponse> {
+        self.read_vpc(request, |request, catalog| {
             let filters = with_zone_names(&request.filters, &catalog.zones);
             let all = render::vpc::subnets(&named(&request.subnet_ids, catalog)?, catalog, self.task_range());
             let (subnets, next_token) = select(all, &Selection { filters: &filters, ..page!(request) })?;
             Ok(pb::DescribeSubnetsResponse { subnets, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn describe_security_groups(
+    fn describe_security_groups(
         &self,
         request: Request<pb::DescribeSecurityGroupsRequest>,
-    ) -> RpcResult<pb::DescribeSecurityGroupsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeSecurityGroupsResponse> {
+        self.read(request, |request, view| {
             let requested = Selection {
                 ids: &request.group_ids,
                 filters: &request.filters,
@@ -86,61 +83,57 @@ impl Networks for Handlers {
             let groups = select::named(render::group::all(view), &request.group_names)?;
             let (security_groups, next_token) = select(groups, &requested)?;
             Ok(pb::DescribeSecurityGroupsResponse { security_groups, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn describe_network_interfaces(
+    fn describe_network_interfaces(
         &self,
         request: Request<pb::DescribeNetworkInterfacesRequest>,
-    ) -> RpcResult<pb::DescribeNetworkInterfacesResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeNetworkInterfacesResponse> {
+        self.read_vpc(request, |request, catalog| {
             let filters = with_zone_names(&request.filters, &catalog.zones);
             let requested = Selection { filters: &filters, ..page!(request, &request.network_interface_ids) };
             let (network_interfaces, next_token) = select(render::network_interfaces(catalog), &requested)?;
             Ok(pb::DescribeNetworkInterfacesResponse { network_interfaces, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn describe_route_tables(
+    fn describe_route_tables(
         &self,
         request: Request<pb::DescribeRouteTablesRequest>,
-    ) -> RpcResult<pb::DescribeRouteTablesResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeRouteTablesResponse> {
+        self.read_vpc(request, |request, catalog| {
             let all =
                 render::route::tables(&named(&request.route_table_ids, catalog)?, catalog, self.task_range());
             let (route_tables, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeRouteTablesResponse { route_tables, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn describe_instance_types(
+    fn describe_instance_types(
         &self,
         request: Request<pb::DescribeInstanceTypesRequest>,
-    ) -> RpcResult<pb::DescribeInstanceTypesResponse> {
-        self.read(request, |request, _| catalog::instance_types(request, &self.drivers())).await
+    ) -> Reply<'_, pb::DescribeInstanceTypesResponse> {
+        self.read(request, |request, _| catalog::instance_types(request, &self.drivers()))
     }
 
-    async fn describe_images(
+    fn describe_images(
         &self,
         request: Request<pb::DescribeImagesRequest>,
-    ) -> RpcResult<pb::DescribeImagesResponse> {
-        self.read(request, |request, view| catalog::images(request, view, &self.drivers())).await
+    ) -> Reply<'_, pb::DescribeImagesResponse> {
+        self.read(request, |request, view| catalog::images(request, view, &self.drivers()))
     }
 
-    async fn describe_instances(
+    fn describe_instances(
         &self,
         request: Request<pb::DescribeInstancesRequest>,
-    ) -> RpcResult<pb::DescribeInstancesResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeInstancesResponse> {
+        self.read_vpc(request, |request, catalog| {
             let filters = with_zone_names(&request.filters, &catalog.zones);
             let requested = Selection { filters: &filters, ..page!(request, &request.instance_ids) };
             let (reservations, next_token) = select(render::reservations(catalog), &requested)?;
             Ok(pb::DescribeInstancesResponse { reservations, next_token })
-        });
-        response.await
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use berth_proto::ecr::v1 as pb;
 use berth_proto::ecr::v1::registries_server::Registries;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::api::tagging::tag_handlers;
 
 pub(crate) mod content;
@@ -63,59 +63,55 @@ impl Registries for Handlers {
         .await
     }
 
-    async fn put_image_tag_mutability(
+    fn put_image_tag_mutability(
         &self,
         request: Request<pb::PutImageTagMutabilityRequest>,
-    ) -> RpcResult<pb::PutImageTagMutabilityResponse> {
+    ) -> Reply<'_, pb::PutImageTagMutabilityResponse> {
         self.change(
             request,
             |request, view, _| repository::put_mutability(request, view),
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn set_repository_policy(
+    fn set_repository_policy(
         &self,
         request: Request<pb::SetRepositoryPolicyRequest>,
-    ) -> RpcResult<pb::SetRepositoryPolicyResponse> {
+    ) -> Reply<'_, pb::SetRepositoryPolicyResponse> {
         self.change(
             request,
             |request, view, _| repository::set_policy(request, view),
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn get_repository_policy(
+    fn get_repository_policy(
         &self,
         request: Request<pb::GetRepositoryPolicyRequest>,
-    ) -> RpcResult<pb::GetRepositoryPolicyResponse> {
-        self.read(request, |request, view| repository::get_policy(request, view)).await
+    ) -> Reply<'_, pb::GetRepositoryPolicyResponse> {
+        self.read(request, |request, view| repository::get_policy(request, view))
     }
 
-    async fn delete_repository_policy(
+    fn delete_repository_policy(
         &self,
         request: Request<pb::DeleteRepositoryPolicyRequest>,
-    ) -> RpcResult<pb::DeleteRepositoryPolicyResponse> {
+    ) -> Reply<'_, pb::DeleteRepositoryPolicyResponse> {
         self.change(
             request,
             |request, view, _| repository::delete_policy(request, view),
             |response, _| Ok(response),
         )
-        .await
     }
 
     tag_handlers!(repository::change_tags, repository::tags_of);
 
-    async fn describe_registry(
+    fn describe_registry(
         &self,
         request: Request<pb::DescribeRegistryRequest>,
-    ) -> RpcResult<pb::DescribeRegistryResponse> {
+    ) -> Reply<'_, pb::DescribeRegistryResponse> {
         self.read(request, |_, view| {
             Ok(pb::DescribeRegistryResponse { registry_id: validate::registry_id(view) })
         })
-        .await
     }
 
     async fn batch_check_layer_availability(
@@ -146,11 +142,11 @@ impl Registries for Handlers {
         layers::complete(self, request).await
     }
 
-    async fn get_download_url_for_layer(
+    fn get_download_url_for_layer(
         &self,
         request: Request<pb::GetDownloadUrlForLayerRequest>,
-    ) -> RpcResult<pb::GetDownloadUrlForLayerResponse> {
-        layers::download_url(self, request).await
+    ) -> Reply<'_, pb::GetDownloadUrlForLayerResponse> {
+        layers::download_url(self, request)
     }
 
     async fn put_image(&self, request: Request<pb::PutImageRequest>) -> RpcResult<pb::PutImageResponse> {
@@ -164,118 +160,108 @@ impl Registries for Handlers {
         images::get(self, request).await
     }
 
-    async fn list_images(
-        &self,
-        request: Request<pb::ListImagesRequest>,
-    ) -> RpcResult<pb::ListImagesResponse> {
-        self.read(request, |request, view| image::list(request, view)).await
+    fn list_images(&self, request: Request<pb::ListImagesRequest>) -> Reply<'_, pb::ListImagesResponse> {
+        self.read(request, |request, view| image::list(request, view))
     }
 
-    async fn describe_images(
+    fn describe_images(
         &self,
         request: Request<pb::DescribeImagesRequest>,
-    ) -> RpcResult<pb::DescribeImagesResponse> {
-        self.read(request, |request, view| image::describe(request, view)).await
+    ) -> Reply<'_, pb::DescribeImagesResponse> {
+        self.read(request, |request, view| image::describe(request, view))
     }
 
-    async fn list_image_referrers(
+    fn list_image_referrers(
         &self,
         request: Request<pb::ListImageReferrersRequest>,
-    ) -> RpcResult<pb::ListImageReferrersResponse> {
-        self.read(request, |request, view| image::referrers(request, view)).await
+    ) -> Reply<'_, pb::ListImageReferrersResponse> {
+        self.read(request, |request, view| image::referrers(request, view))
     }
 
-    async fn batch_delete_image(
+    fn batch_delete_image(
         &self,
         request: Request<pb::BatchDeleteImageRequest>,
-    ) -> RpcResult<pb::BatchDeleteImageResponse> {
+    ) -> Reply<'_, pb::BatchDeleteImageResponse> {
         self.decide(
             request,
             |request, view, admission| image::delete(request, view, admission.installation.level()),
             |done| Ok(done.subject),
         )
-        .await
     }
 
-    async fn put_lifecycle_policy(
+    fn put_lifecycle_policy(
         &self,
         request: Request<pb::PutLifecyclePolicyRequest>,
-    ) -> RpcResult<pb::PutLifecyclePolicyResponse> {
+    ) -> Reply<'_, pb::PutLifecyclePolicyResponse> {
         self.change(request, |request, view, _| lifecycle::put(request, view), |response, _| Ok(response))
-            .await
     }
 
-    async fn get_lifecycle_policy(
+    fn get_lifecycle_policy(
         &self,
         request: Request<pb::GetLifecyclePolicyRequest>,
-    ) -> RpcResult<pb::GetLifecyclePolicyResponse> {
-        self.read(request, |request, view| lifecycle::get(request, view)).await
+    ) -> Reply<'_, pb::GetLifecyclePolicyResponse> {
+        self.read(request, |request, view| lifecycle::get(request, view))
     }
 
-    async fn delete_lifecycle_policy(
+    fn delete_lifecycle_policy(
         &self,
         request: Request<pb::DeleteLifecyclePolicyRequest>,
-    ) -> RpcResult<pb::DeleteLifecyclePolicyResponse> {
+    ) -> Reply<'_, pb::DeleteLifecyclePolicyResponse> {
         self.change(request, |request, view, _| lifecycle::delete(request, view), |response, _| Ok(response))
-            .await
     }
 
-    async fn start_lifecycle_policy_preview(
+    fn start_lifecycle_policy_preview(
         &self,
         request: Request<pb::StartLifecyclePolicyPreviewRequest>,
-    ) -> RpcResult<pb::StartLifecyclePolicyPreviewResponse> {
+    ) -> Reply<'_, pb::StartLifecyclePolicyPreviewResponse> {
         self.change(
             request,
             |request, view, _| lifecycle::start_preview(request, view),
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn get_lifecycle_policy_preview(
+    fn get_lifecycle_policy_preview(
         &self,
         request: Request<pb::GetLifecyclePolicyPreviewRequest>,
-    ) -> RpcResult<pb::GetLifecyclePolicyPreviewResponse> {
-        self.read(request, |request, view| lifecycle::preview(request, view, self.shared().now())).await
+    ) -> Reply<'_, pb::GetLifecyclePolicyPreviewResponse> {
+        self.read(request, |request, view| lifecycle::preview(request, view, self.shared().now()))
     }
 
-    async fn create_pull_through_cache_rule(
+    fn create_pull_through_cache_rule(
         &self,
         request: Request<pb::CreatePullThroughCacheRuleRequest>,
-    ) -> RpcResult<pb::CreatePullThroughCacheRuleResponse> {
+    ) -> Reply<'_, pb::CreatePullThroughCacheRuleResponse> {
         self.change(
             request,
             |request, view, admission| cache::create(request, view, admission.now),
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn update_pull_through_cache_rule(
+    fn update_pull_through_cache_rule(
         &self,
         request: Request<pb::UpdatePullThroughCacheRuleRequest>,
-    ) -> RpcResult<pb::UpdatePullThroughCacheRuleResponse> {
+    ) -> Reply<'_, pb::UpdatePullThroughCacheRuleResponse> {
         self.change(
             request,
             |request, view, admission| cache::update(request, view, admission.now),
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn describe_pull_through_cache_rules(
+    fn describe_pull_through_cache_rules(
         &self,
         request: Request<pb::DescribePullThroughCacheRulesRequest>,
-    ) -> RpcResult<pb::DescribePullThroughCacheRulesResponse> {
-        self.read(request, |request, view| cache::describe(request, view)).await
+    ) -> Reply<'_, pb::DescribePullThroughCacheRulesResponse> {
+        self.read(request, |request, view| cache::describe(request, view))
     }
 
-    async fn delete_pull_through_cache_rule(
+    fn delete_pull_through_cache_rule(
         &self,
         request: Request<pb::DeletePullThroughCacheRuleRequest>,
-    ) -> RpcResult<pb::DeletePullThroughCacheRuleResponse> {
+    ) -> Reply<'_, pb::DeletePullThroughCacheRuleResponse> {
         self.change(request, |request, view, _| cache::delete(request, view), |response, _| Ok(response))
-            .await
     }
 
     async fn validate_pull_through_cache_rule(
@@ -285,37 +271,34 @@ impl Registries for Handlers {
         upstream::validate(self, request).await
     }
 
-    async fn put_image_scanning_configuration(
+    fn put_image_scanning_configuration(
         &self,
         request: Request<pb::PutImageScanningConfigurationRequest>,
-    ) -> RpcResult<pb::PutImageScanningConfigurationResponse> {
+    ) -> Reply<'_, pb::PutImageScanningConfigurationResponse> {
         self.change(
             request,
             |request, view, _| repository::put_scanning(request, view),
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn start_image_scan(
+    fn start_image_scan(
         &self,
         request: Request<pb::StartImageScanRequest>,
-    ) -> RpcResult<pb::StartImageScanResponse> {
+    ) -> Reply<'_, pb::StartImageScanResponse> {
         self.read(request, |request, view| {
             let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
             Err(image::scan(request.image_id.as_ref(), repository, EcrError::UnsupportedImageType))
         })
-        .await
     }
 
-    async fn describe_image_scan_findings(
+    fn describe_image_scan_findings(
         &self,
         request: Request<pb::DescribeImageScanFindingsRequest>,
-    ) -> RpcResult<pb::DescribeImageScanFindingsResponse> {
+    ) -> Reply<'_, pb::DescribeImageScanFindingsResponse> {
         self.read(request, |request, view| {
             let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
             Err(image::scan(request.image_id.as_ref(), repository, EcrError::ScanNotFound))
         })
-        .await
     }
 }

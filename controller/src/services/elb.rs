@@ -5,20 +5,19 @@ use berth_proto::classic::v1 as pb;
 use berth_proto::classic::v1::classic_load_balancers_server::ClassicLoadBalancers;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 pub(super) mod definition;
 mod permissions;
 
 impl ClassicLoadBalancers for Handlers {
-    async fn create_load_balancer(
+    fn create_load_balancer(
         &self,
         request: Request<pb::CreateLoadBalancerRequest>,
-    ) -> RpcResult<pb::CreateLoadBalancerResponse> {
+    ) -> Reply<'_, pb::CreateLoadBalancerResponse> {
         self.decide(request, classic::create, |done| {
             Ok(pb::CreateLoadBalancerResponse { dns_name: Some(done.subject) })
         })
-        .await
     }
 
     async fn describe_load_balancers(
@@ -36,54 +35,52 @@ impl ClassicLoadBalancers for Handlers {
         response.await
     }
 
-    async fn delete_load_balancer(
+    fn delete_load_balancer(
         &self,
         request: Request<pb::DeleteLoadBalancerRequest>,
-    ) -> RpcResult<pb::DeleteLoadBalancerResponse> {
-        self.decide(request, classic::delete, |_| Ok(pb::DeleteLoadBalancerResponse {})).await
+    ) -> Reply<'_, pb::DeleteLoadBalancerResponse> {
+        self.decide(request, classic::delete, |_| Ok(pb::DeleteLoadBalancerResponse {}))
     }
 
-    async fn create_load_balancer_listeners(
+    fn create_load_balancer_listeners(
         &self,
         request: Request<pb::CreateLoadBalancerListenersRequest>,
-    ) -> RpcResult<pb::CreateLoadBalancerListenersResponse> {
-        self.change(request, listener::create, |(), _| Ok(pb::CreateLoadBalancerListenersResponse {})).await
+    ) -> Reply<'_, pb::CreateLoadBalancerListenersResponse> {
+        self.change(request, listener::create, |(), _| Ok(pb::CreateLoadBalancerListenersResponse {}))
     }
 
-    async fn delete_load_balancer_listeners(
+    fn delete_load_balancer_listeners(
         &self,
         request: Request<pb::DeleteLoadBalancerListenersRequest>,
-    ) -> RpcResult<pb::DeleteLoadBalancerListenersResponse> {
-        self.change(request, listener::delete, |(), _| Ok(pb::DeleteLoadBalancerListenersResponse {})).await
+    ) -> Reply<'_, pb::DeleteLoadBalancerListenersResponse> {
+        self.change(request, listener::delete, |(), _| Ok(pb::DeleteLoadBalancerListenersResponse {}))
     }
 
-    async fn set_load_balancer_listener_ssl_certificate(
+    fn set_load_balancer_listener_ssl_certificate(
         &self,
         request: Request<pb::SetLoadBalancerListenerSslCertificateRequest>,
-    ) -> RpcResult<pb::SetLoadBalancerListenerSslCertificateResponse> {
+    ) -> Reply<'_, pb::SetLoadBalancerListenerSslCertificateResponse> {
         self.change(request, listener::set_certificate, |(), _| {
             Ok(pb::SetLoadBalancerListenerSslCertificateResponse {})
         })
-        .await
     }
 
-    async fn configure_health_check(
+    fn configure_health_check(
         &self,
         request: Request<pb::ConfigureHealthCheckRequest>,
-    ) -> RpcResult<pb::ConfigureHealthCheckResponse> {
+    ) -> Reply<'_, pb::ConfigureHealthCheckResponse> {
         let response = |check, _: &_| Ok(pb::ConfigureHealthCheckResponse { health_check: Some(check) });
-        self.change(request, instance::configure_health_check, response).await
+        self.change(request, instance::configure_health_check, response)
     }
 
-    async fn describe_load_balancer_attributes(
+    fn describe_load_balancer_attributes(
         &self,
         request: Request<pb::DescribeLoadBalancerAttributesRequest>,
-    ) -> RpcResult<pb::DescribeLoadBalancerAttributesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeLoadBalancerAttributesResponse> {
+        self.read(request, |request, view| {
             let attributes = attribute::describe(request.load_balancer_name(), view)?;
             Ok(pb::DescribeLoadBalancerAttributesResponse { load_balancer_attributes: Some(attributes) })
-        });
-        response.await
+        })
     }
 
     async fn modify_load_balancer_attributes(
@@ -100,43 +97,40 @@ impl ClassicLoadBalancers for Handlers {
         self.change(request, attribute::modify, response).await
     }
 
-    async fn apply_security_groups_to_load_balancer(
+    fn apply_security_groups_to_load_balancer(
         &self,
         request: Request<pb::ApplySecurityGroupsToLoadBalancerRequest>,
-    ) -> RpcResult<pb::ApplySecurityGroupsToLoadBalancerResponse> {
+    ) -> Reply<'_, pb::ApplySecurityGroupsToLoadBalancerResponse> {
         let apply = |request: &_, view: &_, _: &mut _| network::set_security_groups(request, view);
         self.change(request, apply, |security_groups, _| {
             Ok(pb::ApplySecurityGroupsToLoadBalancerResponse { security_groups })
         })
-        .await
     }
 
-    async fn attach_load_balancer_to_subnets(
+    fn attach_load_balancer_to_subnets(
         &self,
         request: Request<pb::AttachLoadBalancerToSubnetsRequest>,
-    ) -> RpcResult<pb::AttachLoadBalancerToSubnetsResponse> {
+    ) -> Reply<'_, pb::AttachLoadBalancerToSubnetsResponse> {
         let change = |request: &pb::AttachLoadBalancerToSubnetsRequest, view: &_, _: &mut _| {
             network::change_subnets(request.load_balancer_name(), &request.subnets, &[], view)
         };
         self.change(request, change, |subnets, _| Ok(pb::AttachLoadBalancerToSubnetsResponse { subnets }))
-            .await
     }
 
-    async fn detach_load_balancer_from_subnets(
+    fn detach_load_balancer_from_subnets(
         &self,
         request: Request<pb::DetachLoadBalancerFromSubnetsRequest>,
-    ) -> RpcResult<pb::DetachLoadBalancerFromSubnetsResponse> {
+    ) -> Reply<'_, pb::DetachLoadBalancerFromSubnetsResponse> {
         let change = |request: &pb::DetachLoadBalancerFromSubnetsRequest, view: &_, _: &mut _| {
             network::change_subnets(request.load_balancer_name(), &[], &request.subnets, view)
         };
         self.change(request, change, |subnets, _| Ok(pb::DetachLoadBalancerFromSubnetsResponse { subnets }))
-            .await
     }
 
-    async fn enable_availability_zones_for_load_balancer(
+    fn enable_availability_zones_for_load_balancer(
         &self,
         request: Request<pb::EnableAvailabilityZonesForLoadBalancerRequest>,
-    ) -> RpcResult<pb::EnableAvailabilityZonesForLoadBalancerResponse> {
+    ) -> Reply<'_, pb::EnableAvailabilityZonesForLoadBalancerResponse> {
         let change =
             |request: &pb::EnableAvailabilityZonesForLoadBalancerRequest, view: &_, admission: &mut _| {
                 network::change_zones(
@@ -149,13 +143,12 @@ impl ClassicLoadBalancers for Handlers {
         self.change(request, change, |availability_zones, _| {
             Ok(pb::EnableAvailabilityZonesForLoadBalancerResponse { availability_zones })
         })
-        .await
     }
 
-    async fn disable_availability_zones_for_load_balancer(
+    fn disable_availability_zones_for_load_balancer(
         &self,
         request: Request<pb::DisableAvailabilityZonesForLoadBalancerRequest>,
-    ) -> RpcResult<pb::DisableAvailabilityZonesForLoadBalancerResponse> {
+    ) -> Reply<'_, pb::DisableAvailabilityZonesForLoadBalancerResponse> {
         let change =
             |request: &pb::DisableAvailabilityZonesForLoadBalancerRequest, view: &_, admission: &mut _| {
                 network::change_zones(
@@ -168,7 +161,6 @@ impl ClassicLoadBalancers for Handlers {
         self.change(request, change, |availability_zones, _| {
             Ok(pb::DisableAvailabilityZonesForLoadBalancerResponse { availability_zones })
         })
-        .await
     }
 
     async fn register_instances_with_load_balancer(
@@ -217,78 +209,71 @@ impl ClassicLoadBalancers for Handlers {
         response.await
     }
 
-    async fn create_lb_cookie_stickiness_policy(
+    fn create_lb_cookie_stickiness_policy(
         &self,
         request: Request<pb::CreateLbCookieStickinessPolicyRequest>,
-    ) -> RpcResult<pb::CreateLbCookieStickinessPolicyResponse> {
+    ) -> Reply<'_, pb::CreateLbCookieStickinessPolicyResponse> {
         self.change(request, policy::create_for_lb_cookie, |(), _| {
             Ok(pb::CreateLbCookieStickinessPolicyResponse {})
         })
-        .await
     }
 
-    async fn create_app_cookie_stickiness_policy(
+    fn create_app_cookie_stickiness_policy(
         &self,
         request: Request<pb::CreateAppCookieStickinessPolicyRequest>,
-    ) -> RpcResult<pb::CreateAppCookieStickinessPolicyResponse> {
+    ) -> Reply<'_, pb::CreateAppCookieStickinessPolicyResponse> {
         self.change(request, policy::create_for_app_cookie, |(), _| {
             Ok(pb::CreateAppCookieStickinessPolicyResponse {})
         })
-        .await
     }
 
-    async fn describe_load_balancer_policies(
+    fn describe_load_balancer_policies(
         &self,
         request: Request<pb::DescribeLoadBalancerPoliciesRequest>,
-    ) -> RpcResult<pb::DescribeLoadBalancerPoliciesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeLoadBalancerPoliciesResponse> {
+        self.read(request, |request, view| {
             Ok(pb::DescribeLoadBalancerPoliciesResponse {
                 policy_descriptions: policy::describe(request, view)?,
             })
-        });
-        response.await
+        })
     }
 
-    async fn set_load_balancer_policies_of_listener(
+    fn set_load_balancer_policies_of_listener(
         &self,
         request: Request<pb::SetLoadBalancerPoliciesOfListenerRequest>,
-    ) -> RpcResult<pb::SetLoadBalancerPoliciesOfListenerResponse> {
-        self.change(request, policy::set, |(), _| Ok(pb::SetLoadBalancerPoliciesOfListenerResponse {})).await
+    ) -> Reply<'_, pb::SetLoadBalancerPoliciesOfListenerResponse> {
+        self.change(request, policy::set, |(), _| Ok(pb::SetLoadBalancerPoliciesOfListenerResponse {}))
     }
 
-    async fn delete_load_balancer_policy(
+    fn delete_load_balancer_policy(
         &self,
         request: Request<pb::DeleteLoadBalancerPolicyRequest>,
-    ) -> RpcResult<pb::DeleteLoadBalancerPolicyResponse> {
-        self.change(request, policy::delete, |(), _| Ok(pb::DeleteLoadBalancerPolicyResponse {})).await
+    ) -> Reply<'_, pb::DeleteLoadBalancerPolicyResponse> {
+        self.change(request, policy::delete, |(), _| Ok(pb::DeleteLoadBalancerPolicyResponse {}))
     }
 
-    async fn add_tags(&self, request: Request<pb::AddTagsRequest>) -> RpcResult<pb::AddTagsResponse> {
+    fn add_tags(&self, request: Request<pb::AddTagsRequest>) -> Reply<'_, pb::AddTagsResponse> {
         let change = |request: &pb::AddTagsRequest, view: &_, _: &mut _| {
             classic::change_tags(&request.load_balancer_names, &request.tags, &[], view)
         };
-        self.change(request, change, |(), _| Ok(pb::AddTagsResponse {})).await
+        self.change(request, change, |(), _| Ok(pb::AddTagsResponse {}))
     }
 
-    async fn remove_tags(
-        &self,
-        request: Request<pb::RemoveTagsRequest>,
-    ) -> RpcResult<pb::RemoveTagsResponse> {
+    fn remove_tags(&self, request: Request<pb::RemoveTagsRequest>) -> Reply<'_, pb::RemoveTagsResponse> {
         let change = |request: &pb::RemoveTagsRequest, view: &_, _: &mut _| {
             classic::change_tags(&request.load_balancer_names, &[], &request.tags, view)
         };
-        self.change(request, change, |(), _| Ok(pb::RemoveTagsResponse {})).await
+        self.change(request, change, |(), _| Ok(pb::RemoveTagsResponse {}))
     }
 
-    async fn describe_tags(
+    fn describe_tags(
         &self,
         request: Request<pb::DescribeTagsRequest>,
-    ) -> RpcResult<pb::DescribeTagsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeTagsResponse> {
+        self.read(request, |request, view| {
             Ok(pb::DescribeTagsResponse {
                 tag_descriptions: classic::tags(&request.load_balancer_names, view)?,
             })
-        });
-        response.await
+        })
     }
 }

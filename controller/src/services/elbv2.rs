@@ -8,7 +8,7 @@ use berth_proto::elb::v2::load_balancers_server::LoadBalancers;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 pub(super) mod definition;
 mod listener;
@@ -49,94 +49,84 @@ impl LoadBalancers for Handlers {
         response.await
     }
 
-    async fn delete_load_balancer(
+    fn delete_load_balancer(
         &self,
         request: Request<pb::DeleteLoadBalancerRequest>,
-    ) -> RpcResult<pb::DeleteLoadBalancerResponse> {
+    ) -> Reply<'_, pb::DeleteLoadBalancerResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete_balancer(request, view);
-        self.decide(request, delete, |_| Ok(pb::DeleteLoadBalancerResponse {})).await
+        self.decide(request, delete, |_| Ok(pb::DeleteLoadBalancerResponse {}))
     }
 
-    async fn describe_load_balancer_attributes(
+    fn describe_load_balancer_attributes(
         &self,
         request: Request<pb::DescribeLoadBalancerAttributesRequest>,
-    ) -> RpcResult<pb::DescribeLoadBalancerAttributesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeLoadBalancerAttributesResponse> {
+        self.read(request, |request, view| {
             let attributes = validate::balancer_attributes(request, view)?;
             Ok(pb::DescribeLoadBalancerAttributesResponse { attributes })
-        });
-        response.await
+        })
     }
 
-    async fn modify_load_balancer_attributes(
+    fn modify_load_balancer_attributes(
         &self,
         request: Request<pb::ModifyLoadBalancerAttributesRequest>,
-    ) -> RpcResult<pb::ModifyLoadBalancerAttributesResponse> {
-        let response = self.change(request, validate::modify_balancer_attributes, |attributes, _| {
+    ) -> Reply<'_, pb::ModifyLoadBalancerAttributesResponse> {
+        self.change(request, validate::modify_balancer_attributes, |attributes, _| {
             Ok(pb::ModifyLoadBalancerAttributesResponse { attributes })
-        });
-        response.await
+        })
     }
 
-    async fn set_subnets(
-        &self,
-        request: Request<pb::SetSubnetsRequest>,
-    ) -> RpcResult<pb::SetSubnetsResponse> {
-        self.change(request, validate::set_subnets, |response, _| Ok(response)).await
+    fn set_subnets(&self, request: Request<pb::SetSubnetsRequest>) -> Reply<'_, pb::SetSubnetsResponse> {
+        self.change(request, validate::set_subnets, |response, _| Ok(response))
     }
 
-    async fn set_security_groups(
+    fn set_security_groups(
         &self,
         request: Request<pb::SetSecurityGroupsRequest>,
-    ) -> RpcResult<pb::SetSecurityGroupsResponse> {
+    ) -> Reply<'_, pb::SetSecurityGroupsResponse> {
         let set = |request: &_, view: &_, _: &mut _| validate::set_security_groups(request, view);
-        let response = self.change(request, set, |security_group_ids, _| {
+        self.change(request, set, |security_group_ids, _| {
             Ok(pb::SetSecurityGroupsResponse { security_group_ids })
-        });
-        response.await
+        })
     }
 
-    async fn set_ip_address_type(
+    fn set_ip_address_type(
         &self,
         request: Request<pb::SetIpAddressTypeRequest>,
-    ) -> RpcResult<pb::SetIpAddressTypeResponse> {
-        let response = self.decide(request, validate::address_type::set, |done| {
+    ) -> Reply<'_, pb::SetIpAddressTypeResponse> {
+        self.decide(request, validate::address_type::set, |done| {
             Ok(pb::SetIpAddressTypeResponse { ip_address_type: Some(done.subject) })
-        });
-        response.await
+        })
     }
 
-    async fn describe_capacity_reservation(
+    fn describe_capacity_reservation(
         &self,
         request: Request<pb::DescribeCapacityReservationRequest>,
-    ) -> RpcResult<pb::DescribeCapacityReservationResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeCapacityReservationResponse> {
+        self.read(request, |request, view| {
             let minimum_load_balancer_capacity = validate::capacity::describe(request, view)?;
             Ok(pb::DescribeCapacityReservationResponse { minimum_load_balancer_capacity })
-        });
-        response.await
+        })
     }
 
-    async fn modify_capacity_reservation(
+    fn modify_capacity_reservation(
         &self,
         request: Request<pb::ModifyCapacityReservationRequest>,
-    ) -> RpcResult<pb::ModifyCapacityReservationResponse> {
+    ) -> Reply<'_, pb::ModifyCapacityReservationResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::capacity::modify(request, view);
-        let response = self.change(request, modify, |minimum_load_balancer_capacity, _| {
+        self.change(request, modify, |minimum_load_balancer_capacity, _| {
             Ok(pb::ModifyCapacityReservationResponse { minimum_load_balancer_capacity })
-        });
-        response.await
+        })
     }
 
-    async fn describe_account_limits(
+    fn describe_account_limits(
         &self,
         request: Request<pb::DescribeAccountLimitsRequest>,
-    ) -> RpcResult<pb::DescribeAccountLimitsResponse> {
-        let response = self.read(request, |request, _| {
+    ) -> Reply<'_, pb::DescribeAccountLimitsResponse> {
+        self.read(request, |request, _| {
             let page = validate::limits(request)?;
             Ok(pb::DescribeAccountLimitsResponse { limits: page.items, next_marker: page.next_token })
-        });
-        response.await
+        })
     }
 }
 

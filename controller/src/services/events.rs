@@ -8,7 +8,7 @@ use berth_proto::events::v1 as pb;
 use berth_proto::events::v1::event_bridge_server::EventBridge;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::api::handlers::{Handlers, Reply, Shared};
 use crate::api::tagging::tag_handlers;
 
 mod attempt;
@@ -32,167 +32,153 @@ impl Sealer for Shared {
 }
 
 impl EventBridge for Handlers {
-    async fn create_event_bus(
+    fn create_event_bus(
         &self,
         request: Request<pb::CreateEventBusRequest>,
-    ) -> RpcResult<pb::CreateEventBusResponse> {
-        self.change(request, bus::create, |response, _| Ok(response)).await
+    ) -> Reply<'_, pb::CreateEventBusResponse> {
+        self.change(request, bus::create, |response, _| Ok(response))
     }
 
-    async fn describe_event_bus(
+    fn describe_event_bus(
         &self,
         request: Request<pb::DescribeEventBusRequest>,
-    ) -> RpcResult<pb::DescribeEventBusResponse> {
-        self.read(request, |request, view| bus::describe(request, view)).await
+    ) -> Reply<'_, pb::DescribeEventBusResponse> {
+        self.read(request, |request, view| bus::describe(request, view))
     }
 
-    async fn update_event_bus(
+    fn update_event_bus(
         &self,
         request: Request<pb::UpdateEventBusRequest>,
-    ) -> RpcResult<pb::UpdateEventBusResponse> {
-        self.change(request, bus::update, |response, _| Ok(response)).await
+    ) -> Reply<'_, pb::UpdateEventBusResponse> {
+        self.change(request, bus::update, |response, _| Ok(response))
     }
 
-    async fn list_event_buses(
+    fn list_event_buses(
         &self,
         request: Request<pb::ListEventBusesRequest>,
-    ) -> RpcResult<pb::ListEventBusesResponse> {
-        self.read(request, |request, view| bus::list(request, view)).await
+    ) -> Reply<'_, pb::ListEventBusesResponse> {
+        self.read(request, |request, view| bus::list(request, view))
     }
 
-    async fn delete_event_bus(
+    fn delete_event_bus(
         &self,
         request: Request<pb::DeleteEventBusRequest>,
-    ) -> RpcResult<pb::DeleteEventBusResponse> {
-        self.change(request, bus::delete, |response, _| Ok(response)).await
+    ) -> Reply<'_, pb::DeleteEventBusResponse> {
+        self.change(request, bus::delete, |response, _| Ok(response))
     }
 
-    async fn put_rule(&self, request: Request<pb::PutRuleRequest>) -> RpcResult<pb::PutRuleResponse> {
-        self.change(request, rule::put, |response, _| Ok(response)).await
+    fn put_rule(&self, request: Request<pb::PutRuleRequest>) -> Reply<'_, pb::PutRuleResponse> {
+        self.change(request, rule::put, |response, _| Ok(response))
     }
 
-    async fn describe_rule(
+    fn describe_rule(
         &self,
         request: Request<pb::DescribeRuleRequest>,
-    ) -> RpcResult<pb::DescribeRuleResponse> {
-        self.read(request, |request, view| rule::describe(request, view)).await
+    ) -> Reply<'_, pb::DescribeRuleResponse> {
+        self.read(request, |request, view| rule::describe(request, view))
     }
 
-    async fn list_rules(&self, request: Request<pb::ListRulesRequest>) -> RpcResult<pb::ListRulesResponse> {
-        self.read(request, |request, view| rule::list(request, view)).await
+    fn list_rules(&self, request: Request<pb::ListRulesRequest>) -> Reply<'_, pb::ListRulesResponse> {
+        self.read(request, |request, view| rule::list(request, view))
     }
 
-    async fn enable_rule(
-        &self,
-        request: Request<pb::EnableRuleRequest>,
-    ) -> RpcResult<pb::EnableRuleResponse> {
-        self.change(request, rule::enable, |response, _| Ok(response)).await
+    fn enable_rule(&self, request: Request<pb::EnableRuleRequest>) -> Reply<'_, pb::EnableRuleResponse> {
+        self.change(request, rule::enable, |response, _| Ok(response))
     }
 
-    async fn disable_rule(
-        &self,
-        request: Request<pb::DisableRuleRequest>,
-    ) -> RpcResult<pb::DisableRuleResponse> {
-        self.change(request, rule::disable, |response, _| Ok(response)).await
+    fn disable_rule(&self, request: Request<pb::DisableRuleRequest>) -> Reply<'_, pb::DisableRuleResponse> {
+        self.change(request, rule::disable, |response, _| Ok(response))
     }
 
-    async fn delete_rule(
-        &self,
-        request: Request<pb::DeleteRuleRequest>,
-    ) -> RpcResult<pb::DeleteRuleResponse> {
-        self.change(request, rule::delete, |response, _| Ok(response)).await
+    fn delete_rule(&self, request: Request<pb::DeleteRuleRequest>) -> Reply<'_, pb::DeleteRuleResponse> {
+        self.change(request, rule::delete, |response, _| Ok(response))
     }
 
-    async fn put_targets(
-        &self,
-        request: Request<pb::PutTargetsRequest>,
-    ) -> RpcResult<pb::PutTargetsResponse> {
-        self.change(request, target::put, |response, _| Ok(response)).await
+    fn put_targets(&self, request: Request<pb::PutTargetsRequest>) -> Reply<'_, pb::PutTargetsResponse> {
+        self.change(request, target::put, |response, _| Ok(response))
     }
 
-    async fn remove_targets(
+    fn remove_targets(
         &self,
         request: Request<pb::RemoveTargetsRequest>,
-    ) -> RpcResult<pb::RemoveTargetsResponse> {
-        self.change(request, target::remove, |response, _| Ok(response)).await
+    ) -> Reply<'_, pb::RemoveTargetsResponse> {
+        self.change(request, target::remove, |response, _| Ok(response))
     }
 
-    async fn list_targets_by_rule(
+    fn list_targets_by_rule(
         &self,
         request: Request<pb::ListTargetsByRuleRequest>,
-    ) -> RpcResult<pb::ListTargetsByRuleResponse> {
-        self.read(request, |request, view| target::list(request, view)).await
+    ) -> Reply<'_, pb::ListTargetsByRuleResponse> {
+        self.read(request, |request, view| target::list(request, view))
     }
 
-    async fn list_rule_names_by_target(
+    fn list_rule_names_by_target(
         &self,
         request: Request<pb::ListRuleNamesByTargetRequest>,
-    ) -> RpcResult<pb::ListRuleNamesByTargetResponse> {
-        self.read(request, |request, view| rule::list_by_target(request, view)).await
+    ) -> Reply<'_, pb::ListRuleNamesByTargetResponse> {
+        self.read(request, |request, view| rule::list_by_target(request, view))
     }
 
-    async fn put_events(&self, request: Request<pb::PutEventsRequest>) -> RpcResult<pb::PutEventsResponse> {
-        self.decide(request, event::put, |done| Ok(done.subject)).await
+    fn put_events(&self, request: Request<pb::PutEventsRequest>) -> Reply<'_, pb::PutEventsResponse> {
+        self.decide(request, event::put, |done| Ok(done.subject))
     }
 
-    async fn test_event_pattern(
+    fn test_event_pattern(
         &self,
         request: Request<pb::TestEventPatternRequest>,
-    ) -> RpcResult<pb::TestEventPatternResponse> {
-        self.read(request, |request, view| event::test(request, view)).await
+    ) -> Reply<'_, pb::TestEventPatternResponse> {
+        self.read(request, |request, view| event::test(request, view))
     }
 
     tag_handlers!(bus::change_tags, bus::tags_of);
 
-    async fn create_connection(
+    fn create_connection(
         &self,
         request: Request<pb::CreateConnectionRequest>,
-    ) -> RpcResult<pb::CreateConnectionResponse> {
+    ) -> Reply<'_, pb::CreateConnectionResponse> {
         self.change(
             request,
             |request, view, admission| connection::create(request, &**self.shared(), view, admission),
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn update_connection(
+    fn update_connection(
         &self,
         request: Request<pb::UpdateConnectionRequest>,
-    ) -> RpcResult<pb::UpdateConnectionResponse> {
+    ) -> Reply<'_, pb::UpdateConnectionResponse> {
         self.change(
             request,
             |request, view, admission| connection::update(request, &**self.shared(), view, admission),
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn describe_connection(
+    fn describe_connection(
         &self,
         request: Request<pb::DescribeConnectionRequest>,
-    ) -> RpcResult<pb::DescribeConnectionResponse> {
-        self.read(request, |request, view| connection::describe(request, view)).await
+    ) -> Reply<'_, pb::DescribeConnectionResponse> {
+        self.read(request, |request, view| connection::describe(request, view))
     }
 
-    async fn list_connections(
+    fn list_connections(
         &self,
         request: Request<pb::ListConnectionsRequest>,
-    ) -> RpcResult<pb::ListConnectionsResponse> {
-        self.read(request, |request, view| connection::list(request, view)).await
+    ) -> Reply<'_, pb::ListConnectionsResponse> {
+        self.read(request, |request, view| connection::list(request, view))
     }
 
-    async fn delete_connection(
+    fn delete_connection(
         &self,
         request: Request<pb::DeleteConnectionRequest>,
-    ) -> RpcResult<pb::DeleteConnectionResponse> {
-        self.change(request, connection::delete, |response, _| Ok(response)).await
+    ) -> Reply<'_, pb::DeleteConnectionResponse> {
+        self.change(request, connection::delete, |response, _| Ok(response))
     }
 
-    async fn create_api_destination(
+    fn create_api_destination(
         &self,
         request: Request<pb::CreateApiDestinationRequest>,
-    ) -> RpcResult<pb::CreateApiDestinationResponse> {
+    ) -> Reply<'_, pb::CreateApiDestinationResponse> {
         self.change(
             request,
             |request, view, admission| {
@@ -200,13 +186,12 @@ impl EventBridge for Handlers {
             },
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn update_api_destination(
+    fn update_api_destination(
         &self,
         request: Request<pb::UpdateApiDestinationRequest>,
-    ) -> RpcResult<pb::UpdateApiDestinationResponse> {
+    ) -> Reply<'_, pb::UpdateApiDestinationResponse> {
         self.change(
             request,
             |request, view, admission| {
@@ -214,28 +199,27 @@ impl EventBridge for Handlers {
             },
             |response, _| Ok(response),
         )
-        .await
     }
 
-    async fn describe_api_destination(
+    fn describe_api_destination(
         &self,
         request: Request<pb::DescribeApiDestinationRequest>,
-    ) -> RpcResult<pb::DescribeApiDestinationResponse> {
-        self.read(request, |request, view| destination::describe(request, &**self.shared(), view)).await
+    ) -> Reply<'_, pb::DescribeApiDestinationResponse> {
+        self.read(request, |request, view| destination::describe(request, &**self.shared(), view))
     }
 
-    async fn list_api_destinations(
+    fn list_api_destinations(
         &self,
         request: Request<pb::ListApiDestinationsRequest>,
-    ) -> RpcResult<pb::ListApiDestinationsResponse> {
-        self.read(request, |request, view| destination::list(request, &**self.shared(), view)).await
+    ) -> Reply<'_, pb::ListApiDestinationsResponse> {
+        self.read(request, |request, view| destination::list(request, &**self.shared(), view))
     }
 
-    async fn delete_api_destination(
+    fn delete_api_destination(
         &self,
         request: Request<pb::DeleteApiDestinationRequest>,
-    ) -> RpcResult<pb::DeleteApiDestinationResponse> {
-        self.change(request, destination::delete, |response, _| Ok(response)).await
+    ) -> Reply<'_, pb::DeleteApiDestinationResponse> {
+        self.change(request, destination::delete, |response, _| Ok(response))
     }
 }
 

@@ -7,7 +7,7 @@ use berth_proto::host::v1::hosts_server::Hosts;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::region::SelectedRegion;
 use crate::services::acm::parse::not_after;
 
@@ -57,16 +57,15 @@ impl Hosts for Handlers {
         .await
     }
 
-    async fn delete_join_token(
+    fn delete_join_token(
         &self,
         request: Request<pb::DeleteJoinTokenRequest>,
-    ) -> RpcResult<pb::DeleteJoinTokenResponse> {
+    ) -> Reply<'_, pb::DeleteJoinTokenResponse> {
         self.change(
             request,
             |request, view, _| validate::delete_token(&request.token_id, view),
             |(), _| Ok(pb::DeleteJoinTokenResponse {}),
         )
-        .await
     }
 
     async fn list_hosts(&self, request: Request<pb::ListHostsRequest>) -> RpcResult<pb::ListHostsResponse> {
@@ -104,10 +103,7 @@ impl Hosts for Handlers {
         .await
     }
 
-    async fn revoke_host(
-        &self,
-        request: Request<pb::RevokeHostRequest>,
-    ) -> RpcResult<pb::RevokeHostResponse> {
+    fn revoke_host(&self, request: Request<pb::RevokeHostRequest>) -> Reply<'_, pb::RevokeHostResponse> {
         self.decide(
             request,
             |request, view, _| validate::revoke(&request.host_id, view),
@@ -117,7 +113,6 @@ impl Hosts for Handlers {
                 Ok(pb::RevokeHostResponse { host: Some(render::host(host, &done.view)) })
             },
         )
-        .await
     }
 
     async fn update_shared_keys(

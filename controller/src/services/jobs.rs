@@ -6,26 +6,22 @@ use berth_proto::jobs::v1 as pb;
 use berth_proto::jobs::v1::jobs_server::Jobs;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 pub(super) mod definition;
 mod permissions;
 mod render;
 
 impl Jobs for Handlers {
-    async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> RpcResult<pb::ListJobsResponse> {
+    fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> Reply<'_, pb::ListJobsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let jobs = page.items.iter().map(|key| render::job(key, view)).collect();
             Ok(pb::ListJobsResponse { jobs, next_token: page.next_token.unwrap_or_default() })
         })
-        .await
     }
 
-    async fn describe_job(
-        &self,
-        request: Request<pb::DescribeJobRequest>,
-    ) -> RpcResult<pb::DescribeJobResponse> {
+    fn describe_job(&self, request: Request<pb::DescribeJobRequest>) -> Reply<'_, pb::DescribeJobResponse> {
         self.read(request, |request, view| {
             let key = validate::describe(request, view)?;
             let runs =
@@ -35,30 +31,26 @@ impl Jobs for Handlers {
                 runs: runs.map(|run| render::run(run)).collect(),
             })
         })
-        .await
     }
 
-    async fn put_job(&self, request: Request<pb::PutJobRequest>) -> RpcResult<pb::PutJobResponse> {
+    fn put_job(&self, request: Request<pb::PutJobRequest>) -> Reply<'_, pb::PutJobResponse> {
         self.decide(request, validate::put, |done| {
             let is_changed = done.outcome != Outcome::Unchanged;
             Ok(pb::PutJobResponse { job: Some(render::job(&done.subject, &done.view)), is_changed })
         })
-        .await
     }
 
-    async fn update_job(&self, request: Request<pb::UpdateJobRequest>) -> RpcResult<pb::UpdateJobResponse> {
+    fn update_job(&self, request: Request<pb::UpdateJobRequest>) -> Reply<'_, pb::UpdateJobResponse> {
         self.change(request, validate::update, |key, view| {
             Ok(pb::UpdateJobResponse { job: Some(render::job(&key, view)) })
         })
-        .await
     }
 
-    async fn run_job(&self, request: Request<pb::RunJobRequest>) -> RpcResult<pb::RunJobResponse> {
+    fn run_job(&self, request: Request<pb::RunJobRequest>) -> Reply<'_, pb::RunJobResponse> {
         self.change(request, validate::run, |run, _| Ok(pb::RunJobResponse { run: Some(render::run(&run)) }))
-            .await
     }
 
-    async fn delete_job(&self, request: Request<pb::DeleteJobRequest>) -> RpcResult<pb::DeleteJobResponse> {
-        self.change(request, validate::delete, |(), _| Ok(pb::DeleteJobResponse {})).await
+    fn delete_job(&self, request: Request<pb::DeleteJobRequest>) -> Reply<'_, pb::DeleteJobResponse> {
+        self.change(request, validate::delete, |(), _| Ok(pb::DeleteJobResponse {}))
     }
 }

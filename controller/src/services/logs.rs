@@ -10,7 +10,7 @@ use berth_proto::logs::v1::logs_server::Logs;
 use tonic::{Request, Response, Status};
 
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::api::tagging::tag_handlers;
 use crate::region::SelectedRegion;
 
@@ -25,19 +25,19 @@ mod tail;
 impl Logs for Handlers {
     type StartLiveTailStream = tail::Tail;
 
-    async fn create_log_group(
+    fn create_log_group(
         &self,
         request: Request<pb::CreateLogGroupRequest>,
-    ) -> RpcResult<pb::CreateLogGroupResponse> {
-        self.change(request, validate::create, |(), _| Ok(pb::CreateLogGroupResponse {})).await
+    ) -> Reply<'_, pb::CreateLogGroupResponse> {
+        self.change(request, validate::create, |(), _| Ok(pb::CreateLogGroupResponse {}))
     }
 
-    async fn delete_log_group(
+    fn delete_log_group(
         &self,
         request: Request<pb::DeleteLogGroupRequest>,
-    ) -> RpcResult<pb::DeleteLogGroupResponse> {
+    ) -> Reply<'_, pb::DeleteLogGroupResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::delete(request, view);
-        self.change(request, validate, |(), _| Ok(pb::DeleteLogGroupResponse {})).await
+        self.change(request, validate, |(), _| Ok(pb::DeleteLogGroupResponse {}))
     }
 
     async fn describe_log_groups(
@@ -70,36 +70,33 @@ impl Logs for Handlers {
         Ok(response)
     }
 
-    async fn put_retention_policy(
+    fn put_retention_policy(
         &self,
         request: Request<pb::PutRetentionPolicyRequest>,
-    ) -> RpcResult<pb::PutRetentionPolicyResponse> {
+    ) -> Reply<'_, pb::PutRetentionPolicyResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::put_retention(request, view);
-        self.change(request, validate, |(), _| Ok(pb::PutRetentionPolicyResponse {})).await
+        self.change(request, validate, |(), _| Ok(pb::PutRetentionPolicyResponse {}))
     }
 
-    async fn delete_retention_policy(
+    fn delete_retention_policy(
         &self,
         request: Request<pb::DeleteRetentionPolicyRequest>,
-    ) -> RpcResult<pb::DeleteRetentionPolicyResponse> {
+    ) -> Reply<'_, pb::DeleteRetentionPolicyResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::delete_retention(request, view);
-        self.change(request, validate, |(), _| Ok(pb::DeleteRetentionPolicyResponse {})).await
+        self.change(request, validate, |(), _| Ok(pb::DeleteRetentionPolicyResponse {}))
     }
 
-    async fn put_log_group_deletion_protection(
+    fn put_log_group_deletion_protection(
         &self,
         request: Request<pb::PutLogGroupDeletionProtectionRequest>,
-    ) -> RpcResult<pb::PutLogGroupDeletionProtectionResponse> {
+    ) -> Reply<'_, pb::PutLogGroupDeletionProtectionResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::protect(request, view);
-        self.change(request, validate, |(), _| Ok(pb::PutLogGroupDeletionProtectionResponse {})).await
+        self.change(request, validate, |(), _| Ok(pb::PutLogGroupDeletionProtectionResponse {}))
     }
 
     tag_handlers!(validate::change_resource_tags, validate::tags_of);
 
-    async fn tag_log_group(
-        &self,
-        request: Request<pb::TagLogGroupRequest>,
-    ) -> RpcResult<pb::TagLogGroupResponse> {
+    fn tag_log_group(&self, request: Request<pb::TagLogGroupRequest>) -> Reply<'_, pb::TagLogGroupResponse> {
         let tag = |request: &pb::TagLogGroupRequest, view: &State, _: &mut _| {
             validate::change_tags(
                 validate::find(Some(request.log_group_name()), None, view)?,
@@ -107,13 +104,13 @@ impl Logs for Handlers {
                 &[],
             )
         };
-        self.change(request, tag, |(), _| Ok(pb::TagLogGroupResponse {})).await
+        self.change(request, tag, |(), _| Ok(pb::TagLogGroupResponse {}))
     }
 
-    async fn untag_log_group(
+    fn untag_log_group(
         &self,
         request: Request<pb::UntagLogGroupRequest>,
-    ) -> RpcResult<pb::UntagLogGroupResponse> {
+    ) -> Reply<'_, pb::UntagLogGroupResponse> {
         let untag = |request: &pb::UntagLogGroupRequest, view: &State, _: &mut _| {
             validate::change_tags(
                 validate::find(Some(request.log_group_name()), None, view)?,
@@ -121,18 +118,17 @@ impl Logs for Handlers {
                 &request.tags,
             )
         };
-        self.change(request, untag, |(), _| Ok(pb::UntagLogGroupResponse {})).await
+        self.change(request, untag, |(), _| Ok(pb::UntagLogGroupResponse {}))
     }
 
-    async fn list_tags_log_group(
+    fn list_tags_log_group(
         &self,
         request: Request<pb::ListTagsLogGroupRequest>,
-    ) -> RpcResult<pb::ListTagsLogGroupResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListTagsLogGroupResponse> {
+        self.read(request, |request, view| {
             let group = validate::find(Some(request.log_group_name()), None, view)?;
             Ok(pb::ListTagsLogGroupResponse { tags: group.tags.clone() })
-        });
-        response.await
+        })
     }
 
     async fn create_log_stream(

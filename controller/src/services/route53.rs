@@ -10,7 +10,7 @@ use berth_proto::route53::v1::hosted_zones_server::HostedZones;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
+use crate::api::handlers::{Handlers, Reply, RpcResult, ScopedRequest};
 
 pub(super) mod definition;
 mod permissions;
@@ -19,7 +19,7 @@ mod permissions;
 
 impl Handlers {
     /// Applies a change to a hosted zone, for operations that respond with a `ChangeInfo`.
-    async fn change_zone<Q: ScopedRequest<Scope = Installation>, A>(
+    async fn change_zone<Q: ScopedRequest<Scope = Installation>, A: Send + 'static>(
         &self,
         (comment, request): (Option<String>, Request<Q>),
         validate: fn(&Q, &Installation) -> Accepted<String>,
@@ -49,11 +49,11 @@ impl HostedZones for Handlers {
         response.await
     }
 
-    async fn get_hosted_zone(
+    fn get_hosted_zone(
         &self,
         request: Request<pb::GetHostedZoneRequest>,
-    ) -> RpcResult<pb::GetHostedZoneResponse> {
-        self.read(request, |request, view| read::get(request.id(), view)).await
+    ) -> Reply<'_, pb::GetHostedZoneResponse> {
+        self.read(request, |request, view| read::get(request.id(), view))
     }
 
     async fn delete_hosted_zone(
@@ -67,39 +67,38 @@ impl HostedZones for Handlers {
             .await
     }
 
-    async fn list_hosted_zones(
+    fn list_hosted_zones(
         &self,
         request: Request<pb::ListHostedZonesRequest>,
-    ) -> RpcResult<pb::ListHostedZonesResponse> {
-        self.read(request, |request, view| read::list(request, view)).await
+    ) -> Reply<'_, pb::ListHostedZonesResponse> {
+        self.read(request, |request, view| read::list(request, view))
     }
 
-    async fn list_hosted_zones_by_name(
+    fn list_hosted_zones_by_name(
         &self,
         request: Request<pb::ListHostedZonesByNameRequest>,
-    ) -> RpcResult<pb::ListHostedZonesByNameResponse> {
-        self.read(request, |request, view| read::list_by_name(request, view)).await
+    ) -> Reply<'_, pb::ListHostedZonesByNameResponse> {
+        self.read(request, |request, view| read::list_by_name(request, view))
     }
 
-    async fn list_hosted_zones_by_vpc(
+    fn list_hosted_zones_by_vpc(
         &self,
         request: Request<pb::ListHostedZonesByVpcRequest>,
-    ) -> RpcResult<pb::ListHostedZonesByVpcResponse> {
-        self.read(request, |request, view| read::list_by_vpc(request, view)).await
+    ) -> Reply<'_, pb::ListHostedZonesByVpcResponse> {
+        self.read(request, |request, view| read::list_by_vpc(request, view))
     }
 
-    async fn update_hosted_zone_comment(
+    fn update_hosted_zone_comment(
         &self,
         request: Request<pb::UpdateHostedZoneCommentRequest>,
-    ) -> RpcResult<pb::UpdateHostedZoneCommentResponse> {
+    ) -> Reply<'_, pb::UpdateHostedZoneCommentResponse> {
         let update = |request: &pb::UpdateHostedZoneCommentRequest, view: &_, _: &mut _| {
             validate::edit(request.id(), Edit::Comment(request.comment.clone()), view)
         };
-        let response = self.change(request, update, |id, view| {
+        self.change(request, update, |id, view| {
             let zone = read::get(&id, view).map_err(|_| Error::DeletedConcurrently("the hosted zone"))?;
             Ok(pb::UpdateHostedZoneCommentResponse { hosted_zone: zone.hosted_zone })
-        });
-        response.await
+        })
     }
 
     async fn associate_vpc_with_hosted_zone(
@@ -118,13 +117,12 @@ impl HostedZones for Handlers {
         self.change_zone((request.get_ref().comment.clone(), request), validate::disassociate, respond).await
     }
 
-    async fn get_dnssec(&self, request: Request<pb::GetDnssecRequest>) -> RpcResult<pb::GetDnssecResponse> {
-        let response = self.read(request, |request, view| {
+    fn get_dnssec(&self, request: Request<pb::GetDnssecRequest>) -> Reply<'_, pb::GetDnssecResponse> {
+        self.read(request, |request, view| {
             view.route53().zone(request.hosted_zone_id())?;
             let status = pb::DnssecStatus { serve_signature: Some("NOT_SIGNING".to_owned()) };
             Ok(pb::GetDnssecResponse { status: Some(status), key_signing_keys: Vec::new() })
-        });
-        response.await
+        })
     }
 
     async fn change_resource_record_sets(
@@ -136,11 +134,11 @@ impl HostedZones for Handlers {
         self.change_zone((comment, request), validate::change_records, respond).await
     }
 
-    async fn list_resource_record_sets(
+    fn list_resource_record_sets(
         &self,
         request: Request<pb::ListResourceRecordSetsRequest>,
-    ) -> RpcResult<pb::ListResourceRecordSetsResponse> {
-        self.read(request, |request, view| read::list_records(request, view)).await
+    ) -> Reply<'_, pb::ListResourceRecordSetsResponse> {
+        self.read(request, |request, view| read::list_records(request, view))
     }
 
     async fn get_change(&self, request: Request<pb::GetChangeRequest>) -> RpcResult<pb::GetChangeResponse> {
@@ -159,25 +157,23 @@ impl HostedZones for Handlers {
             .await
     }
 
-    async fn list_tags_for_resource(
+    fn list_tags_for_resource(
         &self,
         request: Request<pb::ListTagsForResourceRequest>,
-    ) -> RpcResult<pb::ListTagsForResourceResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListTagsForResourceResponse> {
+        self.read(request, |request, view| {
             let tags = read::tags(request.resource_type(), request.resource_id(), view)?;
             Ok(pb::ListTagsForResourceResponse { resource_tag_set: Some(tags) })
-        });
-        response.await
+        })
     }
 
-    async fn list_tags_for_resources(
+    fn list_tags_for_resources(
         &self,
         request: Request<pb::ListTagsForResourcesRequest>,
-    ) -> RpcResult<pb::ListTagsForResourcesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListTagsForResourcesResponse> {
+        self.read(request, |request, view| {
             let all = request.resource_ids.iter().map(|id| read::tags(request.resource_type(), id, view));
             Ok(pb::ListTagsForResourcesResponse { resource_tag_sets: all.collect::<Result<_, ApiError>>()? })
-        });
-        response.await
+        })
     }
 }

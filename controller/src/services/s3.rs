@@ -17,7 +17,7 @@ use tonic::{Request, Response};
 use self::cipher::DataKey;
 use self::content::Source;
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult, WriteResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult, WriteResult};
 
 mod archive;
 mod bucket;
@@ -50,7 +50,7 @@ impl Objects for Handlers {
         self.change(request, commit, |object, _| Ok(object)).await
     }
 
-    async fn copy_object(&self, request: Request<pb::CopyObjectRequest>) -> RpcResult<pb::Object> {
+    fn copy_object(&self, request: Request<pb::CopyObjectRequest>) -> Reply<'_, pb::Object> {
         let shared = self.shared();
         let copy = |copy: &pb::CopyObjectRequest, view: &Installation, admission: &mut Admission| {
             let reseal = |source: &pb::CopySource, original: &Object| {
@@ -60,7 +60,7 @@ impl Objects for Handlers {
             };
             object::copy(copy, reseal, view, admission.now)
         };
-        self.change(request, copy, |object, _| Ok(object)).await
+        self.change(request, copy, |object, _| Ok(object))
     }
 
     async fn get_object(&self, request: Request<pb::GetObjectRequest>) -> RpcResult<pb::GetObjectResponse> {
@@ -78,30 +78,27 @@ impl Objects for Handlers {
         Ok(Response::new(pb::GetObjectResponse { head: Some(head), body }))
     }
 
-    async fn head_object(&self, request: Request<pb::GetObjectRequest>) -> RpcResult<pb::HeadObjectResponse> {
-        self.read(request, |request, view| Ok(object::select(request, view)?.head)).await
+    fn head_object(&self, request: Request<pb::GetObjectRequest>) -> Reply<'_, pb::HeadObjectResponse> {
+        self.read(request, |request, view| Ok(object::select(request, view)?.head))
     }
 
-    async fn delete_object(&self, request: Request<pb::DeleteObjectRequest>) -> RpcResult<pb::Changed> {
+    fn delete_object(&self, request: Request<pb::DeleteObjectRequest>) -> Reply<'_, pb::Changed> {
         let delete = |request: &pb::DeleteObjectRequest, view: &Installation, _: &mut Admission| {
             let keys = std::slice::from_ref(&request.key);
             object::delete(&request.bucket_name, keys, request.if_match.as_deref(), view)
         };
-        self.decide(request, delete, |_| Ok(pb::Changed {})).await
+        self.decide(request, delete, |_| Ok(pb::Changed {}))
     }
 
-    async fn delete_objects(&self, request: Request<pb::DeleteObjectsRequest>) -> RpcResult<pb::Changed> {
+    fn delete_objects(&self, request: Request<pb::DeleteObjectsRequest>) -> Reply<'_, pb::Changed> {
         let delete = |request: &pb::DeleteObjectsRequest, view: &Installation, _: &mut Admission| {
             object::delete(&request.bucket_name, &request.keys, None, view)
         };
-        self.decide(request, delete, |_| Ok(pb::Changed {})).await
+        self.decide(request, delete, |_| Ok(pb::Changed {}))
     }
 
-    async fn list_objects(
-        &self,
-        request: Request<pb::ListObjectsRequest>,
-    ) -> RpcResult<pb::ListObjectsResponse> {
-        self.read(request, |request, view| list::objects(request, view)).await
+    fn list_objects(&self, request: Request<pb::ListObjectsRequest>) -> Reply<'_, pb::ListObjectsResponse> {
+        self.read(request, |request, view| list::objects(request, view))
     }
 
     async fn list_object_versions(
@@ -111,29 +108,25 @@ impl Objects for Handlers {
         self.list_objects(request).await
     }
 
-    async fn get_object_tagging(&self, request: Request<pb::ObjectRequest>) -> RpcResult<pb::ObjectTags> {
-        let tags = self.read(request, |request, view| {
+    fn get_object_tagging(&self, request: Request<pb::ObjectRequest>) -> Reply<'_, pb::ObjectTags> {
+        self.read(request, |request, view| {
             let object = view.s3().bucket(&request.bucket_name)?.object(&request.key)?;
             Ok(pb::ObjectTags { tags: object.attributes.tags.clone() })
-        });
-        tags.await
+        })
     }
 
-    async fn put_object_tagging(
-        &self,
-        request: Request<pb::PutObjectTaggingRequest>,
-    ) -> RpcResult<pb::Changed> {
+    fn put_object_tagging(&self, request: Request<pb::PutObjectTaggingRequest>) -> Reply<'_, pb::Changed> {
         let tag = |request: &pb::PutObjectTaggingRequest, view: &Installation, _: &mut Admission| {
             object::tag(&request.bucket_name, &request.key, &request.tags, view)
         };
-        self.change(request, tag, |(), _| Ok(pb::Changed {})).await
+        self.change(request, tag, |(), _| Ok(pb::Changed {}))
     }
 
-    async fn delete_object_tagging(&self, request: Request<pb::ObjectRequest>) -> RpcResult<pb::Changed> {
+    fn delete_object_tagging(&self, request: Request<pb::ObjectRequest>) -> Reply<'_, pb::Changed> {
         let untag = |request: &pb::ObjectRequest, view: &Installation, _: &mut Admission| {
             object::tag(&request.bucket_name, &request.key, &BTreeMap::new(), view)
         };
-        self.change(request, untag, |(), _| Ok(pb::Changed {})).await
+        self.change(request, untag, |(), _| Ok(pb::Changed {}))
     }
 
     async fn create_multipart_upload(
@@ -196,22 +189,22 @@ impl Objects for Handlers {
             .await
     }
 
-    async fn abort_multipart_upload(&self, request: Request<pb::UploadRequest>) -> RpcResult<pb::Changed> {
+    fn abort_multipart_upload(&self, request: Request<pb::UploadRequest>) -> Reply<'_, pb::Changed> {
         let abort = |request: &pb::UploadRequest, view: &Installation, _: &mut Admission| {
             upload::abort(request, view)
         };
-        self.change(request, abort, |(), _| Ok(pb::Changed {})).await
+        self.change(request, abort, |(), _| Ok(pb::Changed {}))
     }
 
-    async fn list_parts(&self, request: Request<pb::UploadRequest>) -> RpcResult<pb::ListPartsResponse> {
-        self.read(request, |request, view| upload::parts(request, view)).await
+    fn list_parts(&self, request: Request<pb::UploadRequest>) -> Reply<'_, pb::ListPartsResponse> {
+        self.read(request, |request, view| upload::parts(request, view))
     }
 
-    async fn list_multipart_uploads(
+    fn list_multipart_uploads(
         &self,
         request: Request<pb::BucketRequest>,
-    ) -> RpcResult<pb::ListMultipartUploadsResponse> {
-        self.read(request, |request, view| upload::list(request, view)).await
+    ) -> Reply<'_, pb::ListMultipartUploadsResponse> {
+        self.read(request, |request, view| upload::list(request, view))
     }
 }
 

@@ -9,7 +9,7 @@ use berth_proto::schedules::v1::schedules_server::Schedules;
 use tonic::Request;
 
 use crate::api::authorization::trusts_service;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 use crate::api::tagging::tag_handlers;
 use crate::client::Client;
 
@@ -18,10 +18,10 @@ mod permissions;
 mod reconcile;
 
 impl Schedules for Handlers {
-    async fn create_schedule(
+    fn create_schedule(
         &self,
         request: Request<pb::CreateScheduleRequest>,
-    ) -> RpcResult<pb::CreateScheduleResponse> {
+    ) -> Reply<'_, pb::CreateScheduleResponse> {
         self.decide(
             request,
             |request, view, admission| {
@@ -30,13 +30,12 @@ impl Schedules for Handlers {
             },
             |done| Ok(pb::CreateScheduleResponse { schedule_arn: Some(done.subject) }),
         )
-        .await
     }
 
-    async fn update_schedule(
+    fn update_schedule(
         &self,
         request: Request<pb::UpdateScheduleRequest>,
-    ) -> RpcResult<pb::UpdateScheduleResponse> {
+    ) -> Reply<'_, pb::UpdateScheduleResponse> {
         self.change(
             request,
             |request, view, admission| {
@@ -45,59 +44,54 @@ impl Schedules for Handlers {
             },
             |arn, _| Ok(pb::UpdateScheduleResponse { schedule_arn: Some(arn) }),
         )
-        .await
     }
 
-    async fn get_schedule(
-        &self,
-        request: Request<pb::GetScheduleRequest>,
-    ) -> RpcResult<pb::GetScheduleResponse> {
-        self.read(request, |request, view| validate::get(request, view)).await
+    fn get_schedule(&self, request: Request<pb::GetScheduleRequest>) -> Reply<'_, pb::GetScheduleResponse> {
+        self.read(request, |request, view| validate::get(request, view))
     }
 
-    async fn list_schedules(
+    fn list_schedules(
         &self,
         request: Request<pb::ListSchedulesRequest>,
-    ) -> RpcResult<pb::ListSchedulesResponse> {
-        self.read(request, |request, view| validate::list(request, view)).await
+    ) -> Reply<'_, pb::ListSchedulesResponse> {
+        self.read(request, |request, view| validate::list(request, view))
     }
 
-    async fn delete_schedule(
+    fn delete_schedule(
         &self,
         request: Request<pb::DeleteScheduleRequest>,
-    ) -> RpcResult<pb::DeleteScheduleResponse> {
-        self.change(request, validate::delete, |(), _| Ok(pb::DeleteScheduleResponse {})).await
+    ) -> Reply<'_, pb::DeleteScheduleResponse> {
+        self.change(request, validate::delete, |(), _| Ok(pb::DeleteScheduleResponse {}))
     }
 
-    async fn create_schedule_group(
+    fn create_schedule_group(
         &self,
         request: Request<pb::CreateScheduleGroupRequest>,
-    ) -> RpcResult<pb::CreateScheduleGroupResponse> {
+    ) -> Reply<'_, pb::CreateScheduleGroupResponse> {
         self.decide(request, group::create, |done| {
             Ok(pb::CreateScheduleGroupResponse { schedule_group_arn: Some(done.subject) })
         })
-        .await
     }
 
-    async fn get_schedule_group(
+    fn get_schedule_group(
         &self,
         request: Request<pb::GetScheduleGroupRequest>,
-    ) -> RpcResult<pb::GetScheduleGroupResponse> {
-        self.read(request, |request, view| group::get(request, view)).await
+    ) -> Reply<'_, pb::GetScheduleGroupResponse> {
+        self.read(request, |request, view| group::get(request, view))
     }
 
-    async fn list_schedule_groups(
+    fn list_schedule_groups(
         &self,
         request: Request<pb::ListScheduleGroupsRequest>,
-    ) -> RpcResult<pb::ListScheduleGroupsResponse> {
-        self.read(request, |request, view| group::list(request, view)).await
+    ) -> Reply<'_, pb::ListScheduleGroupsResponse> {
+        self.read(request, |request, view| group::list(request, view))
     }
 
-    async fn delete_schedule_group(
+    fn delete_schedule_group(
         &self,
         request: Request<pb::DeleteScheduleGroupRequest>,
-    ) -> RpcResult<pb::DeleteScheduleGroupResponse> {
-        self.change(request, group::delete, |(), _| Ok(pb::DeleteScheduleGroupResponse {})).await
+    ) -> Reply<'_, pb::DeleteScheduleGroupResponse> {
+        self.change(request, group::delete, |(), _| Ok(pb::DeleteScheduleGroupResponse {}))
     }
 
     tag_handlers!(group::change_tags, group::tags_of);

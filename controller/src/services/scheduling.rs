@@ -10,7 +10,7 @@ use berth_proto::scheduler::v1::scheduler_server::Scheduler;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult, ScopedRequest as _, note_cluster};
+use crate::api::handlers::{Handlers, Reply, RpcResult, ScopedRequest as _, note_cluster};
 use crate::region::SelectedRegion;
 use crate::services::ecs::render::container_instance::{self as instance, Include};
 
@@ -21,13 +21,12 @@ mod reconcile;
 mod render;
 
 impl Scheduler for Handlers {
-    async fn explain(&self, request: Request<pb::ExplainRequest>) -> RpcResult<pb::ExplainResponse> {
+    fn explain(&self, request: Request<pb::ExplainRequest>) -> Reply<'_, pb::ExplainResponse> {
         self.decide(
             request,
             |request, view, admission| Ok((validate::explain(request, view, admission)?, None)),
             |done| Ok(render::explanation(&done.subject, &done.view)),
         )
-        .await
     }
 
     async fn drain_instances(
@@ -49,10 +48,10 @@ impl Scheduler for Handlers {
         .await
     }
 
-    async fn interrupt_instances(
+    fn interrupt_instances(
         &self,
         request: Request<pb::InterruptInstancesRequest>,
-    ) -> RpcResult<pb::InterruptInstancesResponse> {
+    ) -> Reply<'_, pb::InterruptInstancesResponse> {
         self.decide(
             request,
             |request, view, admission| {
@@ -67,7 +66,6 @@ impl Scheduler for Handlers {
                 Ok(pb::InterruptInstancesResponse { container_instances, failures })
             },
         )
-        .await
     }
 
     async fn describe_drains(

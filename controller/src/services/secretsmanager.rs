@@ -14,7 +14,7 @@ use http::Extensions;
 use tonic::{Request, Status};
 
 use crate::api::error::{Error, IntoStatus};
-use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
 use crate::region::SelectedRegion;
 
 pub(super) mod definition;
@@ -47,18 +47,18 @@ impl Secrets for Handlers {
         .await
     }
 
-    async fn get_secret_value(
+    fn get_secret_value(
         &self,
         request: Request<pb::GetSecretValueRequest>,
-    ) -> RpcResult<pb::GetSecretValueResponse> {
+    ) -> Reply<'_, pb::GetSecretValueResponse> {
         let shared = self.shared();
-        self.read(request, |request, view| shared.secret(request, view)).await
+        self.read(request, |request, view| shared.secret(request, view))
     }
 
-    async fn batch_get_secret_value(
+    fn batch_get_secret_value(
         &self,
         request: Request<pb::BatchGetSecretValueRequest>,
-    ) -> RpcResult<pb::BatchGetSecretValueResponse> {
+    ) -> Reply<'_, pb::BatchGetSecretValueResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             let page = validate::batch(request, view)?;
@@ -78,7 +78,6 @@ impl Secrets for Handlers {
             }
             Ok(response)
         })
-        .await
     }
 
     async fn put_secret_value(
@@ -130,10 +129,10 @@ impl Secrets for Handlers {
         .await
     }
 
-    async fn describe_secret(
+    fn describe_secret(
         &self,
         request: Request<pb::DescribeSecretRequest>,
-    ) -> RpcResult<pb::DescribeSecretResponse> {
+    ) -> Reply<'_, pb::DescribeSecretResponse> {
         self.read(request, |request, view| {
             let secret = validate::find(request.secret_id(), view)?;
             Ok(pb::DescribeSecretResponse {
@@ -148,25 +147,20 @@ impl Secrets for Handlers {
                 tags: validate::tags::render(&secret.tags),
             })
         })
-        .await
     }
 
-    async fn list_secrets(
-        &self,
-        request: Request<pb::ListSecretsRequest>,
-    ) -> RpcResult<pb::ListSecretsResponse> {
+    fn list_secrets(&self, request: Request<pb::ListSecretsRequest>) -> Reply<'_, pb::ListSecretsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let secret_list = page.items.iter().map(|secret| entry(secret, view)).collect();
             Ok(pb::ListSecretsResponse { secret_list, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn list_secret_version_ids(
+    fn list_secret_version_ids(
         &self,
         request: Request<pb::ListSecretVersionIdsRequest>,
-    ) -> RpcResult<pb::ListSecretVersionIdsResponse> {
+    ) -> Reply<'_, pb::ListSecretVersionIdsResponse> {
         self.read(request, |request, view| {
             let secret = validate::find(request.secret_id(), view)?;
             let is_shown =
@@ -184,13 +178,12 @@ impl Secrets for Handlers {
                 name: Some(secret.name.clone()),
             })
         })
-        .await
     }
 
-    async fn update_secret_version_stage(
+    fn update_secret_version_stage(
         &self,
         request: Request<pb::UpdateSecretVersionStageRequest>,
-    ) -> RpcResult<pb::UpdateSecretVersionStageResponse> {
+    ) -> Reply<'_, pb::UpdateSecretVersionStageResponse> {
         self.decide(
             request,
             |request, view, _| validate::stage::change(request, view),
@@ -200,13 +193,12 @@ impl Secrets for Handlers {
                 Ok(pb::UpdateSecretVersionStageResponse { arn, name: Some(done.subject) })
             },
         )
-        .await
     }
 
-    async fn delete_secret(
+    fn delete_secret(
         &self,
         request: Request<pb::DeleteSecretRequest>,
-    ) -> RpcResult<pb::DeleteSecretResponse> {
+    ) -> Reply<'_, pb::DeleteSecretResponse> {
         self.decide(
             request,
             |request, view, admission| validate::delete(request, view, admission),
@@ -216,13 +208,12 @@ impl Secrets for Handlers {
                 Ok(pb::DeleteSecretResponse { arn: Some(arn), name: Some(name), deletion_date })
             },
         )
-        .await
     }
 
-    async fn restore_secret(
+    fn restore_secret(
         &self,
         request: Request<pb::RestoreSecretRequest>,
-    ) -> RpcResult<pb::RestoreSecretResponse> {
+    ) -> Reply<'_, pb::RestoreSecretResponse> {
         self.change(
             request,
             |request, view, _| validate::restore(request, view),
@@ -232,61 +223,55 @@ impl Secrets for Handlers {
                 Ok(pb::RestoreSecretResponse { arn, name: Some(name) })
             },
         )
-        .await
     }
 
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> RpcResult<pb::TagResourceResponse> {
+    fn tag_resource(&self, request: Request<pb::TagResourceRequest>) -> Reply<'_, pb::TagResourceResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::tags::add(request, view);
-        self.change(request, validate, |(), _| Ok(pb::TagResourceResponse {})).await
+        self.change(request, validate, |(), _| Ok(pb::TagResourceResponse {}))
     }
 
-    async fn untag_resource(
+    fn untag_resource(
         &self,
         request: Request<pb::UntagResourceRequest>,
-    ) -> RpcResult<pb::UntagResourceResponse> {
+    ) -> Reply<'_, pb::UntagResourceResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::tags::remove(request, view);
-        self.change(request, validate, |(), _| Ok(pb::UntagResourceResponse {})).await
+        self.change(request, validate, |(), _| Ok(pb::UntagResourceResponse {}))
     }
 
-    async fn get_resource_policy(
+    fn get_resource_policy(
         &self,
         request: Request<pb::GetResourcePolicyRequest>,
-    ) -> RpcResult<pb::GetResourcePolicyResponse> {
-        self.read(request, |request, view| validate::policy::get(request, view)).await
+    ) -> Reply<'_, pb::GetResourcePolicyResponse> {
+        self.read(request, |request, view| validate::policy::get(request, view))
     }
 
-    async fn put_resource_policy(
+    fn put_resource_policy(
         &self,
         request: Request<pb::PutResourcePolicyRequest>,
-    ) -> RpcResult<pb::PutResourcePolicyResponse> {
+    ) -> Reply<'_, pb::PutResourcePolicyResponse> {
         self.change(
             request,
             |request, view, _| validate::policy::put(request, view),
             |(arn, name), _| Ok(pb::PutResourcePolicyResponse { arn: Some(arn), name: Some(name) }),
         )
-        .await
     }
 
-    async fn delete_resource_policy(
+    fn delete_resource_policy(
         &self,
         request: Request<pb::DeleteResourcePolicyRequest>,
-    ) -> RpcResult<pb::DeleteResourcePolicyResponse> {
+    ) -> Reply<'_, pb::DeleteResourcePolicyResponse> {
         self.change(
             request,
             |request, view, _| validate::policy::delete(request, view),
             |(arn, name), _| Ok(pb::DeleteResourcePolicyResponse { arn: Some(arn), name: Some(name) }),
         )
-        .await
     }
 
-    async fn validate_resource_policy(
+    fn validate_resource_policy(
         &self,
         request: Request<pb::ValidateResourcePolicyRequest>,
-    ) -> RpcResult<pb::ValidateResourcePolicyResponse> {
-        self.read(request, |request, view| validate::policy::check(request, view)).await
+    ) -> Reply<'_, pb::ValidateResourcePolicyResponse> {
+        self.read(request, |request, view| validate::policy::check(request, view))
     }
 
     async fn get_random_password(

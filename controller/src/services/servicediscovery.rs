@@ -6,7 +6,7 @@ use berth_proto::discovery::v1 as pb;
 use berth_proto::discovery::v1::namespaces_server::Namespaces;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::api::tagging::tag_handlers;
 
 pub(super) mod definition;
@@ -15,10 +15,10 @@ mod name;
 mod permissions;
 
 impl Namespaces for Handlers {
-    async fn create_http_namespace(
+    fn create_http_namespace(
         &self,
         request: Request<pb::CreateHttpNamespaceRequest>,
-    ) -> RpcResult<pb::CreateHttpNamespaceResponse> {
+    ) -> Reply<'_, pb::CreateHttpNamespaceResponse> {
         let create = |request: &pb::CreateHttpNamespaceRequest, view: &_, admission: &mut _| {
             let new = NewNamespace {
                 kind: Kind::Http,
@@ -30,16 +30,15 @@ impl Namespaces for Handlers {
             };
             validate::create(&new, view, admission)
         };
-        let response = self.decide(request, create, |done| {
+        self.decide(request, create, |done| {
             Ok(pb::CreateHttpNamespaceResponse { operation_id: Some(done.subject) })
-        });
-        response.await
+        })
     }
 
-    async fn create_private_dns_namespace(
+    fn create_private_dns_namespace(
         &self,
         request: Request<pb::CreatePrivateDnsNamespaceRequest>,
-    ) -> RpcResult<pb::CreatePrivateDnsNamespaceResponse> {
+    ) -> Reply<'_, pb::CreatePrivateDnsNamespaceResponse> {
         let create = |request: &pb::CreatePrivateDnsNamespaceRequest, view: &_, admission: &mut _| {
             let new = NewNamespace {
                 kind: Kind::Private,
@@ -52,16 +51,15 @@ impl Namespaces for Handlers {
             validate::check_vpc(request.vpc(), view)?;
             validate::create(&new, view, admission)
         };
-        let response = self.decide(request, create, |done| {
+        self.decide(request, create, |done| {
             Ok(pb::CreatePrivateDnsNamespaceResponse { operation_id: Some(done.subject) })
-        });
-        response.await
+        })
     }
 
-    async fn create_public_dns_namespace(
+    fn create_public_dns_namespace(
         &self,
         request: Request<pb::CreatePublicDnsNamespaceRequest>,
-    ) -> RpcResult<pb::CreatePublicDnsNamespaceResponse> {
+    ) -> Reply<'_, pb::CreatePublicDnsNamespaceResponse> {
         let create = |request: &pb::CreatePublicDnsNamespaceRequest, view: &_, admission: &mut _| {
             let new = NewNamespace {
                 kind: Kind::Public,
@@ -73,37 +71,34 @@ impl Namespaces for Handlers {
             };
             validate::create(&new, view, admission)
         };
-        let response = self.decide(request, create, |done| {
+        self.decide(request, create, |done| {
             Ok(pb::CreatePublicDnsNamespaceResponse { operation_id: Some(done.subject) })
-        });
-        response.await
+        })
     }
 
-    async fn get_namespace(
+    fn get_namespace(
         &self,
         request: Request<pb::GetNamespaceRequest>,
-    ) -> RpcResult<pb::GetNamespaceResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::GetNamespaceResponse> {
+        self.read(request, |request, view| {
             Ok(pb::GetNamespaceResponse { namespace: Some(validate::get(request, view)?) })
-        });
-        response.await
+        })
     }
 
-    async fn list_namespaces(
+    fn list_namespaces(
         &self,
         request: Request<pb::ListNamespacesRequest>,
-    ) -> RpcResult<pb::ListNamespacesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListNamespacesResponse> {
+        self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             Ok(pb::ListNamespacesResponse { namespaces: page.items, next_token: page.next_token })
-        });
-        response.await
+        })
     }
 
-    async fn update_http_namespace(
+    fn update_http_namespace(
         &self,
         request: Request<pb::UpdateHttpNamespaceRequest>,
-    ) -> RpcResult<pb::UpdateHttpNamespaceResponse> {
+    ) -> Reply<'_, pb::UpdateHttpNamespaceResponse> {
         let update = |request: &pb::UpdateHttpNamespaceRequest, view: &_, admission: &mut _| {
             let change = request.namespace.as_ref();
             let change = NamespaceUpdate {
@@ -114,15 +109,13 @@ impl Namespaces for Handlers {
             };
             validate::update(&change, view, admission)
         };
-        let response = self
-            .change(request, update, |id, _| Ok(pb::UpdateHttpNamespaceResponse { operation_id: Some(id) }));
-        response.await
+        self.change(request, update, |id, _| Ok(pb::UpdateHttpNamespaceResponse { operation_id: Some(id) }))
     }
 
-    async fn update_private_dns_namespace(
+    fn update_private_dns_namespace(
         &self,
         request: Request<pb::UpdatePrivateDnsNamespaceRequest>,
-    ) -> RpcResult<pb::UpdatePrivateDnsNamespaceResponse> {
+    ) -> Reply<'_, pb::UpdatePrivateDnsNamespaceResponse> {
         let update = |request: &pb::UpdatePrivateDnsNamespaceRequest, view: &_, admission: &mut _| {
             validate::update(
                 &update_of(Kind::Private, request.id(), request.namespace.as_ref()),
@@ -130,16 +123,15 @@ impl Namespaces for Handlers {
                 admission,
             )
         };
-        let response = self.change(request, update, |id, _| {
+        self.change(request, update, |id, _| {
             Ok(pb::UpdatePrivateDnsNamespaceResponse { operation_id: Some(id) })
-        });
-        response.await
+        })
     }
 
-    async fn update_public_dns_namespace(
+    fn update_public_dns_namespace(
         &self,
         request: Request<pb::UpdatePublicDnsNamespaceRequest>,
-    ) -> RpcResult<pb::UpdatePublicDnsNamespaceResponse> {
+    ) -> Reply<'_, pb::UpdatePublicDnsNamespaceResponse> {
         let update = |request: &pb::UpdatePublicDnsNamespaceRequest, view: &_, admission: &mut _| {
             validate::update(
                 &update_of(Kind::Public, request.id(), request.namespace.as_ref()),
@@ -147,20 +139,18 @@ impl Namespaces for Handlers {
                 admission,
             )
         };
-        let response = self.change(request, update, |id, _| {
+        self.change(request, update, |id, _| {
             Ok(pb::UpdatePublicDnsNamespaceResponse { operation_id: Some(id) })
-        });
-        response.await
+        })
     }
 
-    async fn delete_namespace(
+    fn delete_namespace(
         &self,
         request: Request<pb::DeleteNamespaceRequest>,
-    ) -> RpcResult<pb::DeleteNamespaceResponse> {
-        let response = self.change(request, validate::delete, |id, _| {
+    ) -> Reply<'_, pb::DeleteNamespaceResponse> {
+        self.change(request, validate::delete, |id, _| {
             Ok(pb::DeleteNamespaceResponse { operation_id: Some(id) })
-        });
-        response.await
+        })
     }
 
     async fn get_operation(

@@ -10,7 +10,7 @@ use subtle::ConstantTimeEq as _;
 use tonic::{Request, Response};
 
 use crate::api::error::IntoStatus;
-use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
 use crate::api::tagging::tag_handlers;
 
 pub(super) mod definition;
@@ -20,51 +20,40 @@ mod permissions;
 pub(crate) use deliver::{publish, send};
 
 impl Topics for Handlers {
-    async fn create_topic(
-        &self,
-        request: Request<pb::CreateTopicRequest>,
-    ) -> RpcResult<pb::CreateTopicResponse> {
+    fn create_topic(&self, request: Request<pb::CreateTopicRequest>) -> Reply<'_, pb::CreateTopicResponse> {
         self.decide(request, validate::create, |done| {
             Ok(pb::CreateTopicResponse { topic_arn: Some(done.subject) })
         })
-        .await
     }
 
-    async fn delete_topic(
-        &self,
-        request: Request<pb::DeleteTopicRequest>,
-    ) -> RpcResult<pb::DeleteTopicResponse> {
-        self.decide(request, validate::delete, |_| Ok(pb::DeleteTopicResponse {})).await
+    fn delete_topic(&self, request: Request<pb::DeleteTopicRequest>) -> Reply<'_, pb::DeleteTopicResponse> {
+        self.decide(request, validate::delete, |_| Ok(pb::DeleteTopicResponse {}))
     }
 
-    async fn list_topics(
-        &self,
-        request: Request<pb::ListTopicsRequest>,
-    ) -> RpcResult<pb::ListTopicsResponse> {
-        self.read(request, |request, view| validate::list(request, view)).await
+    fn list_topics(&self, request: Request<pb::ListTopicsRequest>) -> Reply<'_, pb::ListTopicsResponse> {
+        self.read(request, |request, view| validate::list(request, view))
     }
 
-    async fn get_topic_attributes(
+    fn get_topic_attributes(
         &self,
         request: Request<pb::GetTopicAttributesRequest>,
-    ) -> RpcResult<pb::GetTopicAttributesResponse> {
-        self.read(request, |request, view| validate::attributes(request, view)).await
+    ) -> Reply<'_, pb::GetTopicAttributesResponse> {
+        self.read(request, |request, view| validate::attributes(request, view))
     }
 
-    async fn set_topic_attributes(
+    fn set_topic_attributes(
         &self,
         request: Request<pb::SetTopicAttributesRequest>,
-    ) -> RpcResult<pb::SetTopicAttributesResponse> {
-        self.change(request, validate::set_attribute, |(), _| Ok(pb::SetTopicAttributesResponse {})).await
+    ) -> Reply<'_, pb::SetTopicAttributesResponse> {
+        self.change(request, validate::set_attribute, |(), _| Ok(pb::SetTopicAttributesResponse {}))
     }
 
     tag_handlers!(validate::change_tags, validate::tags_of);
 
-    async fn publish(&self, request: Request<pb::PublishRequest>) -> RpcResult<pb::PublishResponse> {
+    fn publish(&self, request: Request<pb::PublishRequest>) -> Reply<'_, pb::PublishResponse> {
         self.decide(request, validate::publish, |done| {
             Ok(pb::PublishResponse { message_id: Some(done.subject) })
         })
-        .await
     }
 
     async fn subscribe(&self, request: Request<pb::SubscribeRequest>) -> RpcResult<pb::SubscribeResponse> {
@@ -98,42 +87,38 @@ impl Topics for Handlers {
         Ok(Response::new(pb::ConfirmSubscriptionResponse { subscription_arn: Some(found.arn.clone()) }))
     }
 
-    async fn unsubscribe(
-        &self,
-        request: Request<pb::UnsubscribeRequest>,
-    ) -> RpcResult<pb::UnsubscribeResponse> {
-        self.decide(request, subscription::unsubscribe, |_| Ok(pb::UnsubscribeResponse {})).await
+    fn unsubscribe(&self, request: Request<pb::UnsubscribeRequest>) -> Reply<'_, pb::UnsubscribeResponse> {
+        self.decide(request, subscription::unsubscribe, |_| Ok(pb::UnsubscribeResponse {}))
     }
 
-    async fn list_subscriptions(
+    fn list_subscriptions(
         &self,
         request: Request<pb::ListSubscriptionsRequest>,
-    ) -> RpcResult<pb::ListSubscriptionsResponse> {
-        self.read(request, |request, view| subscription::list(request, view)).await
+    ) -> Reply<'_, pb::ListSubscriptionsResponse> {
+        self.read(request, |request, view| subscription::list(request, view))
     }
 
-    async fn list_subscriptions_by_topic(
+    fn list_subscriptions_by_topic(
         &self,
         request: Request<pb::ListSubscriptionsByTopicRequest>,
-    ) -> RpcResult<pb::ListSubscriptionsByTopicResponse> {
-        self.read(request, |request, view| subscription::list_by_topic(request, view)).await
+    ) -> Reply<'_, pb::ListSubscriptionsByTopicResponse> {
+        self.read(request, |request, view| subscription::list_by_topic(request, view))
     }
 
-    async fn get_subscription_attributes(
+    fn get_subscription_attributes(
         &self,
         request: Request<pb::GetSubscriptionAttributesRequest>,
-    ) -> RpcResult<pb::GetSubscriptionAttributesResponse> {
-        self.read(request, |request, view| subscription::attributes(request, &**self.shared(), view)).await
+    ) -> Reply<'_, pb::GetSubscriptionAttributesResponse> {
+        self.read(request, |request, view| subscription::attributes(request, &**self.shared(), view))
     }
 
-    async fn set_subscription_attributes(
+    fn set_subscription_attributes(
         &self,
         request: Request<pb::SetSubscriptionAttributesRequest>,
-    ) -> RpcResult<pb::SetSubscriptionAttributesResponse> {
+    ) -> Reply<'_, pb::SetSubscriptionAttributesResponse> {
         self.change(request, subscription::set_attribute, |(), _| {
             Ok(pb::SetSubscriptionAttributesResponse {})
         })
-        .await
     }
 }
 

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::access::Failure;
 use self::operation::Job;
 use crate::api::error::{Error, IntoStatus as _};
-use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
+use crate::api::handlers::{Handlers, Reply, RpcResult, ScopedRequest};
 use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 use crate::region::SelectedRegion;
 
@@ -40,19 +40,18 @@ impl Volumes for Handlers {
     type BackupVolumeStream = Stream<pb::ArchiveChunk>;
     type RestoreVolumeStream = Stream<pb::VolumesResponse>;
 
-    async fn describe_volumes(
+    fn describe_volumes(
         &self,
         request: Request<pb::DescribeVolumesRequest>,
-    ) -> RpcResult<pb::VolumesResponse> {
+    ) -> Reply<'_, pb::VolumesResponse> {
         self.read(request, |request, view| {
             let (whole, now) = (self.shared().parts.consensus.view(), self.shared().now());
             Ok(render::with_backups(&validate::describe(request, view)?, view, &whole, now))
         })
-        .await
     }
 
-    async fn move_volume(&self, request: Request<pb::MoveVolumeRequest>) -> RpcResult<pb::VolumesResponse> {
-        self.change(request, validate::start_move, changed).await
+    fn move_volume(&self, request: Request<pb::MoveVolumeRequest>) -> Reply<'_, pb::VolumesResponse> {
+        self.change(request, validate::start_move, changed)
     }
 
     async fn release_volume(
@@ -87,11 +86,11 @@ impl Volumes for Handlers {
         Box::pin(image::describe(self, request)).await
     }
 
-    async fn describe_archive(
+    fn describe_archive(
         &self,
         request: Request<pb::DescribeArchiveRequest>,
-    ) -> RpcResult<pb::ArchiveResponse> {
-        self.read(request, |request, view| archive::describe(&request.secret_id, view)).await
+    ) -> Reply<'_, pb::ArchiveResponse> {
+        self.read(request, |request, view| archive::describe(&request.secret_id, view))
     }
 
     async fn put_archive_part(
@@ -108,18 +107,15 @@ impl Volumes for Handlers {
         .await
     }
 
-    async fn delete_volume(
-        &self,
-        request: Request<pb::DeleteVolumeRequest>,
-    ) -> RpcResult<pb::VolumesResponse> {
-        self.change(request, validate::delete, changed).await
+    fn delete_volume(&self, request: Request<pb::DeleteVolumeRequest>) -> Reply<'_, pb::VolumesResponse> {
+        self.change(request, validate::delete, changed)
     }
 
-    async fn cancel_volume_operation(
+    fn cancel_volume_operation(
         &self,
         request: Request<pb::CancelVolumeOperationRequest>,
-    ) -> RpcResult<pb::VolumesResponse> {
-        self.change(request, validate::cancel, changed).await
+    ) -> Reply<'_, pb::VolumesResponse> {
+        self.change(request, validate::cancel, changed)
     }
 
     async fn backup_volume(

@@ -4,9 +4,11 @@ use std::any::Any;
 use std::convert::Infallible;
 use std::marker::PhantomData;
 
+use tonic::Extensions;
 use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder};
 use tonic::codegen::{BoxFuture, Bytes, Context, Future, InterceptedService, Pin, Poll, Service, http};
+use tonic::metadata::MetadataMap;
 use tonic::server::{Grpc, NamedService};
 use tonic::service::Interceptor;
 
@@ -15,7 +17,7 @@ pub use tonic::codegen::{Arc, tokio_stream::Stream};
 #[doc(hidden)]
 pub use tonic::{Request, Response, Status, Streaming};
 
-use super::{Portable, Typed, Whole, read};
+use super::{Portable, Typed, Whole, read, unreadable};
 
 /// A server that dispatches the calls of the gRPC service `S` to the implementation `T`.
 #[derive(Debug)]
@@ -41,7 +43,16 @@ pub trait Named {
 /// Maps the methods of a gRPC service to the implementation `T`.
 pub trait Methods<T>: Named {
     /// Returns the handler for a request path, or `None` for an unknown method.
-    fn method(path: &str) -> Option<fn(Arc<T>, Call) -> ResponseFuture>;
+    fn method(path: &str) -> Option<Method<T>>;
+}
+
+/// The handler of one method of `T`.
+#[derive(Debug)]
+pub enum Method<T> {
+    /// One request and one response, with their types erased: it takes and returns encoded bytes.
+    Unary(Unary<T>),
+    /// A stream in either direction.
+    Streaming(fn(Arc<T>, Call) -> ResponseFuture),
 }
 
 /// Checks an encoded request before it is decoded. Middleware puts a `&'static dyn Check` into the request's extensions.
@@ -82,13 +93,12 @@ pub type ResponseFuture = BoxFuture<http::Response<Body>, Infallible>;
 /// The future that a unary method returns.
 type Reply<'a, A> = Pin<Box<dyn Future<Output = Result<Response<A>, Status>> + Send + 'a>>;
 
-/// A unary method of `T` with its message types erased: it takes and returns encoded bytes.
 type Unary<T> = fn(&T, Request<Bytes>) -> Result<Reply<'_, Vec<u8>>, Status>;
 
 /// A future that encodes a response once it is ready.
 struct Written<'a, A>(Reply<'a, A>);
 
-/// A codec that leaves the request encoded for [`open`], and encodes responses of type `M`.
+/// A codec that leaves the request encoded for [`open_stream`], and encodes responses of type `M`.
 struct Unopened<M>(PhantomData<M>);
 
 /// A codec that decodes a stream of requests of type `Q`, authorises the first, and encodes responses of type `M`.
@@ -104,25 +114,49 @@ struct Once<F>(Option<F>);
 /// The panic message if a call's single-use handler ([`Once`]) is invoked twice.
 const ONE: &str = "a call has one request";
 
-/// Checks, decodes and authorises a unary request.
-pub(crate) fn open<Q: Portable>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
-    open_call(request, false)
+/// Decodes and authorises a unary request, and passes it to `method`.
+///
+/// This and [`Written`] are compiled for every operation. They use `match`, because each `map` and `?` on a message's type
+/// would be compiled as further functions.
+pub(crate) fn invoke<'a, T, Q: Portable, A: Portable, F>(
+    served: &'a T,
+    request: Request<Bytes>,
+    method: fn(&'a T, Request<Q>) -> F,
+) -> Result<Reply<'a, Vec<u8>>, Status>
+where
+    F: Future<Output = Result<Response<A>, Status>> + Send + 'a,
+{
+    let message = match Q::read(request.get_ref()) {
+        Ok(message) => message,
+        Err(error) => return Err(unreadable(error)),
+    };
+    let (metadata, extensions) = authorize(request, &message, false)?;
+    Ok(Box::pin(Written(Box::pin(method(served, Request::from_parts(metadata, extensions, message))))))
 }
 
-fn open_call<Q: Portable>(request: Request<Bytes>, is_stream: bool) -> Result<Request<Q>, Status> {
-    if let Some(check) = request.extensions().get::<&'static dyn Check>() {
-        check.check(request.get_ref())?;
-    }
+/// Checks, decodes and authorises the request for a stream of responses.
+fn open_stream<Q: Portable>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
+    check(&request)?;
     let message: Q = read(request.get_ref())?;
-    if let Some(guard) = request.extensions().get::<Arc<dyn Authorize>>() {
-        guard.authorize(Decoded { message: &message, encoded: request.get_ref(), is_stream })?;
-    }
-    Ok(request.map(|_| message))
+    let (metadata, extensions) = authorize(request, &message, true)?;
+    Ok(Request::from_parts(metadata, extensions, message))
 }
 
-/// Wraps a response future so that it yields the encoded message.
-pub(crate) fn written<A: Portable>(reply: Reply<'_, A>) -> Reply<'_, Vec<u8>> {
-    Box::pin(Written(reply))
+fn check(request: &Request<Bytes>) -> Result<(), Status> {
+    request.extensions().get::<&'static dyn Check>().map_or(Ok(()), |check| check.check(request.get_ref()))
+}
+
+/// Authorises the decoded `message` of a request, and returns the request's other parts.
+fn authorize(
+    request: Request<Bytes>,
+    message: &dyn Any,
+    is_stream: bool,
+) -> Result<(MetadataMap, Extensions), Status> {
+    let (metadata, extensions, encoded) = request.into_parts();
+    if let Some(guard) = extensions.get::<Arc<dyn Authorize>>() {
+        guard.authorize(Decoded { message, encoded: &encoded, is_stream })?;
+    }
+    Ok((metadata, extensions))
 }
 
 // === impl Server ===
@@ -163,7 +197,7 @@ impl<T, S: Named> NamedService for Server<T, S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<T, S: Methods<T>> Service<http::Request<Body>> for Server<T, S> {
+impl<T: Send + Sync + 'static, S: Methods<T>> Service<http::Request<Body>> for Server<T, S> {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = ResponseFuture;
@@ -173,8 +207,10 @@ impl<T, S: Methods<T>> Service<http::Request<Body>> for Server<T, S> {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> ResponseFuture {
-        match S::method(request.uri().path()) {
-            Some(method) => method(Arc::clone(&self.served), Call { request, limits: self.limits }),
+        let call = Call { request, limits: self.limits };
+        match S::method(call.request.uri().path()) {
+            Some(Method::Unary(method)) => call.unary(Arc::clone(&self.served), method),
+            Some(Method::Streaming(method)) => method(Arc::clone(&self.served), call),
             None => Box::pin(async { Ok(Status::unimplemented("").into_http()) }),
         }
     }
@@ -184,9 +220,12 @@ impl<T, S: Methods<T>> Service<http::Request<Body>> for Server<T, S> {
 
 impl Call {
     /// Serves a unary call: one request and one response.
-    pub(crate) fn unary<T: Send + Sync + 'static>(self, served: Arc<T>, method: Unary<T>) -> ResponseFuture {
+    fn unary<T: Send + Sync + 'static>(self, served: Arc<T>, method: Unary<T>) -> ResponseFuture {
         let mut grpc = self.grpc(Whole);
-        let method = move |request| async move { method(&served, request)?.await };
+        let method = move |request| async move {
+            check(&request)?;
+            method(&served, request)?.await
+        };
         Box::pin(async move { Ok(grpc.unary(Once(Some(method)), self.request).await) })
     }
 
@@ -201,7 +240,7 @@ impl Call {
     {
         let mut grpc = self.grpc(Unopened::<M>(PhantomData));
         let method = move |request: Request<Bytes>| {
-            let responding = open_call(request, true).map(method);
+            let responding = open_stream(request).map(method);
             async move { responding?.await }
         };
         Box::pin(async move { Ok(grpc.server_streaming(Once(Some(method)), self.request).await) })
@@ -317,7 +356,13 @@ impl<A: Portable> Future for Written<'_, A> {
     type Output = Result<Response<Vec<u8>>, Status>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let response = std::task::ready!(self.0.as_mut().poll(context));
-        Poll::Ready(response.map(|response| response.map(|message| message.written())))
+        match self.0.as_mut().poll(context) {
+            Poll::Ready(Ok(response)) => {
+                let (metadata, message, extensions) = response.into_parts();
+                Poll::Ready(Ok(Response::from_parts(metadata, message.written(), extensions)))
+            }
+            Poll::Ready(Err(status)) => Poll::Ready(Err(status)),
+            Poll::Pending => Poll::Pending,
+        }
     }
 }

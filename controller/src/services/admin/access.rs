@@ -7,7 +7,7 @@ use tonic::Request;
 
 use crate::api::auth::Principal;
 use crate::api::authorization::{grace, has_administrator_rights};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 impl Access for Handlers {
     async fn describe_access_mode(
@@ -26,12 +26,9 @@ impl Access for Handlers {
         .await
     }
 
-    async fn update_access_mode(
-        &self,
-        request: Request<pb::UpdateAccessModeRequest>,
-    ) -> RpcResult<pb::AccessMode> {
+    fn update_access_mode(&self, request: Request<pb::UpdateAccessModeRequest>) -> Reply<'_, pb::AccessMode> {
         let update = |request: &_, view: &_, _: &mut _| validate::update(request, view);
-        self.change(request, update, |(), view| Ok(self.with_warnings(validate::describe(view)))).await
+        self.change(request, update, |(), view| Ok(self.with_warnings(validate::describe(view))))
     }
 }
 

@@ -18,21 +18,18 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response};
 
 use crate::api::error::{Error, IntoStatus as _};
-use crate::api::handlers::{Handlers, RpcResult, Shared, WriteResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult, Shared, WriteResult};
 use crate::limits::{DNS_CHECK_CONCURRENCY, DNS_CHECK_TIMEOUT};
 use crate::services::acm::acme::decode_key;
 use crate::services::acm::dns::{Resolver, Rtype};
 
 impl Domains for Handlers {
-    async fn add_domains(&self, request: Request<pb::AddDomainsRequest>) -> RpcResult<pb::DomainsResponse> {
-        self.decide(request, validate::add, |done| of_service(self.shared(), &done)).await
+    fn add_domains(&self, request: Request<pb::AddDomainsRequest>) -> Reply<'_, pb::DomainsResponse> {
+        self.decide(request, validate::add, |done| of_service(self.shared(), &done))
     }
 
-    async fn remove_domains(
-        &self,
-        request: Request<pb::RemoveDomainsRequest>,
-    ) -> RpcResult<pb::DomainsResponse> {
-        self.decide(request, validate::remove, |done| of_service(self.shared(), &done)).await
+    fn remove_domains(&self, request: Request<pb::RemoveDomainsRequest>) -> Reply<'_, pb::DomainsResponse> {
+        self.decide(request, validate::remove, |done| of_service(self.shared(), &done))
     }
 
     async fn list_domains(&self, request: Request<pb::ListDomainsRequest>) -> RpcResult<pb::DomainsResponse> {
@@ -54,11 +51,11 @@ impl Domains for Handlers {
         Ok(Response::new(pb::DomainsResponse { domains }))
     }
 
-    async fn describe_acme_settings(
+    fn describe_acme_settings(
         &self,
         request: Request<pb::DescribeAcmeSettingsRequest>,
-    ) -> RpcResult<pb::AcmeSettings> {
-        self.read(request, |_, view| Ok(view.acme(flag(self.shared())))).await
+    ) -> Reply<'_, pb::AcmeSettings> {
+        self.read(request, |_, view| Ok(view.acme(flag(self.shared()))))
     }
 
     async fn update_acme_settings(

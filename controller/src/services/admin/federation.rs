@@ -17,7 +17,7 @@ use serde_json::Value;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
 use crate::limits::STS_TIMEOUT;
 use crate::services::sts::{exchange, issuer, signing};
 use crate::web::Body;
@@ -32,11 +32,11 @@ struct Published {
 }
 
 impl federation_server::Federation for Handlers {
-    async fn describe_federation(
+    fn describe_federation(
         &self,
         request: Request<pb::DescribeFederationRequest>,
-    ) -> RpcResult<pb::FederationSettings> {
-        self.read(request, |_, view| Ok(describe(self.shared(), view))).await
+    ) -> Reply<'_, pb::FederationSettings> {
+        self.read(request, |_, view| Ok(describe(self.shared(), view)))
     }
 
     async fn update_federation(
@@ -100,11 +100,11 @@ impl federation_server::Federation for Handlers {
         Ok(Response::new(pb::CheckFederationResponse { checks: checks.collect() }))
     }
 
-    async fn get_federation_trust_policy(
+    fn get_federation_trust_policy(
         &self,
         request: Request<pb::GetFederationTrustPolicyRequest>,
-    ) -> RpcResult<pb::GetFederationTrustPolicyResponse> {
-        self.read(request, |request, view| validate::trust_policy(&request.role, view)).await
+    ) -> Reply<'_, pb::GetFederationTrustPolicyResponse> {
+        self.read(request, |request, view| validate::trust_policy(&request.role, view))
     }
 }
 

@@ -11,7 +11,7 @@ use tonic::{Request, Response};
 
 use crate::api::auth::Principal;
 use crate::api::error::{Error, Unauthenticated};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::region::SelectedRegion;
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the access key");
@@ -66,17 +66,15 @@ pub(super) async fn update(
         .await
 }
 
-pub(super) async fn delete(
+pub(super) fn delete(
     handlers: &Handlers,
     request: Request<pb::DeleteAccessKeyRequest>,
-) -> RpcResult<pb::DeleteAccessKeyResponse> {
-    handlers
-        .change(
-            request,
-            |request, view, _| validate::delete(&request.access_key_id, view),
-            |(), _| Ok(pb::DeleteAccessKeyResponse {}),
-        )
-        .await
+) -> Reply<'_, pb::DeleteAccessKeyResponse> {
+    handlers.change(
+        request,
+        |request, view, _| validate::delete(&request.access_key_id, view),
+        |(), _| Ok(pb::DeleteAccessKeyResponse {}),
+    )
 }
 
 pub(super) async fn caller(

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 use crate::api::auth::login::{self, Completed, Progress};
 use crate::api::auth::{Origin, Principal};
 use crate::api::error::{Error, Unauthenticated};
-use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
 use crate::region::SelectedRegion;
 
 pub(super) mod refresh;
@@ -51,11 +51,11 @@ impl Logins for Handlers {
         Ok(Response::new(pb::LogoutResponse {}))
     }
 
-    async fn describe_login_provider(
+    fn describe_login_provider(
         &self,
         request: Request<pb::DescribeLoginProviderRequest>,
-    ) -> RpcResult<pb::LoginProvider> {
-        self.read(request, |_, view| Ok(render_provider(view))).await
+    ) -> Reply<'_, pb::LoginProvider> {
+        self.read(request, |_, view| Ok(render_provider(view)))
     }
 
     async fn update_login_provider(
@@ -72,30 +72,29 @@ impl Logins for Handlers {
         .await
     }
 
-    async fn delete_login_provider(
+    fn delete_login_provider(
         &self,
         request: Request<pb::DeleteLoginProviderRequest>,
-    ) -> RpcResult<pb::DeleteLoginProviderResponse> {
+    ) -> Reply<'_, pb::DeleteLoginProviderResponse> {
         self.change(
             request,
             |_, view, _| validate::provider(view).map(|_| ((), validate::command(Command::DeleteProvider))),
             |(), _| Ok(pb::DeleteLoginProviderResponse {}),
         )
-        .await
     }
 
-    async fn list_login_sessions(
+    fn list_login_sessions(
         &self,
         request: Request<pb::ListLoginSessionsRequest>,
-    ) -> RpcResult<pb::LoginSessions> {
-        self.read(request, |_, view| Ok(sessions(view, |_| true))).await
+    ) -> Reply<'_, pb::LoginSessions> {
+        self.read(request, |_, view| Ok(sessions(view, |_| true)))
     }
 
-    async fn revoke_login_sessions(
+    fn revoke_login_sessions(
         &self,
         request: Request<pb::RevokeLoginSessionsRequest>,
-    ) -> RpcResult<pb::LoginSessions> {
-        self.change(request, |request, view, _| revoke(&request.name, view), |ended, _| Ok(ended)).await
+    ) -> Reply<'_, pb::LoginSessions> {
+        self.change(request, |request, view, _| revoke(&request.name, view), |ended, _| Ok(ended))
     }
 }
 

@@ -5,32 +5,28 @@ use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::quarantines_server::Quarantines;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Quarantines for Handlers {
-    async fn describe_quarantine(
+    fn describe_quarantine(
         &self,
         request: Request<pb::DescribeQuarantineRequest>,
-    ) -> RpcResult<pb::Quarantine> {
-        self.read(request, |request, view| Ok(validate::describe(&request.finding_id, view))).await
+    ) -> Reply<'_, pb::Quarantine> {
+        self.read(request, |request, view| Ok(validate::describe(&request.finding_id, view)))
     }
 
-    async fn update_quarantine(
-        &self,
-        request: Request<pb::UpdateQuarantineRequest>,
-    ) -> RpcResult<pb::Quarantine> {
+    fn update_quarantine(&self, request: Request<pb::UpdateQuarantineRequest>) -> Reply<'_, pb::Quarantine> {
         self.change(
             request,
             |request, _, _| validate::update(request),
             |(), view| Ok(validate::describe("", view)),
         )
-        .await
     }
 
-    async fn release_quarantined_task(
+    fn release_quarantined_task(
         &self,
         request: Request<pb::ReleaseQuarantinedTaskRequest>,
-    ) -> RpcResult<pb::QuarantinedTask> {
-        self.change(request, |request, view, _| validate::release(request, view), |task, _| Ok(task)).await
+    ) -> Reply<'_, pb::QuarantinedTask> {
+        self.change(request, |request, view, _| validate::release(request, view), |task, _| Ok(task))
     }
 }

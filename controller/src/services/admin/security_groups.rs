@@ -6,50 +6,47 @@ use berth_proto::admin::v1 as pb;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the security group");
 
-pub(super) async fn create(
+pub(super) fn create(
     handlers: &Handlers,
     request: Request<pb::CreateSecurityGroupRequest>,
-) -> RpcResult<pb::CreateSecurityGroupResponse> {
-    let response = handlers.change(request, validate::create, |id, view| {
+) -> Reply<'_, pb::CreateSecurityGroupResponse> {
+    handlers.change(request, validate::create, |id, view| {
         let security_group = Some(render(view.security_group(&id).ok_or(DELETED_ERROR)?));
         Ok(pb::CreateSecurityGroupResponse { security_group })
-    });
-    response.await
+    })
 }
 
-pub(super) async fn change(
+pub(super) fn change(
     handlers: &Handlers,
     request: Request<pb::ChangeSecurityGroupRequest>,
-) -> RpcResult<pb::ChangeSecurityGroupResponse> {
+) -> Reply<'_, pb::ChangeSecurityGroupResponse> {
     let change = |request: &_, view: &_, _: &mut _| validate::change(request, view);
-    let response = handlers.change(request, change, |id, view| {
+    handlers.change(request, change, |id, view| {
         let security_group = Some(render(view.security_group(&id).ok_or(DELETED_ERROR)?));
         Ok(pb::ChangeSecurityGroupResponse { security_group })
-    });
-    response.await
+    })
 }
 
-pub(super) async fn describe(
+pub(super) fn describe(
     handlers: &Handlers,
     request: Request<pb::DescribeSecurityGroupsRequest>,
-) -> RpcResult<pb::DescribeSecurityGroupsResponse> {
-    let response = handlers.read(request, |request, view| {
+) -> Reply<'_, pb::DescribeSecurityGroupsResponse> {
+    handlers.read(request, |request, view| {
         let security_groups = validate::describe(request, view)?.into_iter().map(render).collect();
         Ok(pb::DescribeSecurityGroupsResponse { security_groups })
-    });
-    response.await
+    })
 }
 
-pub(super) async fn delete(
+pub(super) fn delete(
     handlers: &Handlers,
     request: Request<pb::DeleteSecurityGroupRequest>,
-) -> RpcResult<pb::DeleteSecurityGroupResponse> {
+) -> Reply<'_, pb::DeleteSecurityGroupResponse> {
     let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
-    handlers.change(request, delete, |(), _| Ok(pb::DeleteSecurityGroupResponse {})).await
+    handlers.change(request, delete, |(), _| Ok(pb::DeleteSecurityGroupResponse {}))
 }
 
 fn render(group: &SecurityGroup) -> pb::SecurityGroup {

@@ -7,73 +7,65 @@ use berth_proto::asg::v1 as pb;
 use berth_proto::asg::v1::attachments_server::Attachments;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Attachments for Handlers {
-    async fn describe_lifecycle_hooks(
+    fn describe_lifecycle_hooks(
         &self,
         request: Request<pb::DescribeLifecycleHooksRequest>,
-    ) -> RpcResult<pb::DescribeLifecycleHooksResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeLifecycleHooksResponse> {
+        self.read(request, |request, view| {
             find(request.auto_scaling_group_name(), view)?;
             Ok(pb::DescribeLifecycleHooksResponse::default())
-        });
-        response.await
+        })
     }
 
-    async fn put_warm_pool(
-        &self,
-        request: Request<pb::PutWarmPoolRequest>,
-    ) -> RpcResult<pb::PutWarmPoolResponse> {
-        let changed = self.change(
+    fn put_warm_pool(&self, request: Request<pb::PutWarmPoolRequest>) -> Reply<'_, pb::PutWarmPoolResponse> {
+        self.change(
             request,
             |request, view, _| warm_pool::put(request, view),
             |(), _| Ok(pb::PutWarmPoolResponse {}),
-        );
-        changed.await
+        )
     }
 
-    async fn delete_warm_pool(
+    fn delete_warm_pool(
         &self,
         request: Request<pb::DeleteWarmPoolRequest>,
-    ) -> RpcResult<pb::DeleteWarmPoolResponse> {
-        let changed = self.change(
+    ) -> Reply<'_, pb::DeleteWarmPoolResponse> {
+        self.change(
             request,
             |request, view, _| warm_pool::delete(request, view),
             |(), _| Ok(pb::DeleteWarmPoolResponse {}),
-        );
-        changed.await
+        )
     }
 
-    async fn describe_warm_pool(
+    fn describe_warm_pool(
         &self,
         request: Request<pb::DescribeWarmPoolRequest>,
-    ) -> RpcResult<pb::DescribeWarmPoolResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeWarmPoolResponse> {
+        self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             let pool = &find(request.auto_scaling_group_name(), view)?.spec.warm_pool_configuration;
             Ok(pb::DescribeWarmPoolResponse { instances: Vec::new(), warm_pool_configuration: pool.clone() })
-        });
-        response.await
+        })
     }
 
-    async fn describe_traffic_sources(
+    fn describe_traffic_sources(
         &self,
         request: Request<pb::DescribeTrafficSourcesRequest>,
-    ) -> RpcResult<pb::DescribeTrafficSourcesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeTrafficSourcesResponse> {
+        self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             find(request.auto_scaling_group_name(), view)?;
             Ok(pb::DescribeTrafficSourcesResponse::default())
-        });
-        response.await
+        })
     }
 
-    async fn describe_load_balancers(
+    fn describe_load_balancers(
         &self,
         request: Request<pb::DescribeLoadBalancersRequest>,
-    ) -> RpcResult<pb::DescribeLoadBalancersResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeLoadBalancersResponse> {
+        self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             let names = &find(request.auto_scaling_group_name(), view)?.spec.load_balancer_names;
             let shown = |name: &String| pb::LoadBalancerState {
@@ -81,15 +73,14 @@ impl Attachments for Handlers {
                 state: Some("Added".to_owned()),
             };
             Ok(pb::DescribeLoadBalancersResponse { load_balancers: names.iter().map(shown).collect() })
-        });
-        response.await
+        })
     }
 
-    async fn describe_load_balancer_target_groups(
+    fn describe_load_balancer_target_groups(
         &self,
         request: Request<pb::DescribeLoadBalancerTargetGroupsRequest>,
-    ) -> RpcResult<pb::DescribeLoadBalancerTargetGroupsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeLoadBalancerTargetGroupsResponse> {
+        self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             let arns = &find(request.auto_scaling_group_name(), view)?.spec.target_group_arns;
             let shown = |arn: &String| pb::LoadBalancerTargetGroupState {
@@ -99,15 +90,14 @@ impl Attachments for Handlers {
             Ok(pb::DescribeLoadBalancerTargetGroupsResponse {
                 load_balancer_target_groups: arns.iter().map(shown).collect(),
             })
-        });
-        response.await
+        })
     }
 
-    async fn attach_load_balancers(
+    fn attach_load_balancers(
         &self,
         request: Request<pb::AttachLoadBalancersRequest>,
-    ) -> RpcResult<pb::AttachLoadBalancersResponse> {
-        let changed = self.change(
+    ) -> Reply<'_, pb::AttachLoadBalancersResponse> {
+        self.change(
             request,
             |request, view, _| {
                 balancer::change(
@@ -118,15 +108,14 @@ impl Attachments for Handlers {
                 )
             },
             |(), _| Ok(pb::AttachLoadBalancersResponse {}),
-        );
-        changed.await
+        )
     }
 
-    async fn detach_load_balancers(
+    fn detach_load_balancers(
         &self,
         request: Request<pb::DetachLoadBalancersRequest>,
-    ) -> RpcResult<pb::DetachLoadBalancersResponse> {
-        let changed = self.change(
+    ) -> Reply<'_, pb::DetachLoadBalancersResponse> {
+        self.change(
             request,
             |request, view, _| {
                 balancer::change(
@@ -137,15 +126,14 @@ impl Attachments for Handlers {
                 )
             },
             |(), _| Ok(pb::DetachLoadBalancersResponse {}),
-        );
-        changed.await
+        )
     }
 
-    async fn attach_load_balancer_target_groups(
+    fn attach_load_balancer_target_groups(
         &self,
         request: Request<pb::AttachLoadBalancerTargetGroupsRequest>,
-    ) -> RpcResult<pb::AttachLoadBalancerTargetGroupsResponse> {
-        let changed = self.change(
+    ) -> Reply<'_, pb::AttachLoadBalancerTargetGroupsResponse> {
+        self.change(
             request,
             |request, view, _| {
                 balancer::change(
@@ -156,15 +144,14 @@ impl Attachments for Handlers {
                 )
             },
             |(), _| Ok(pb::AttachLoadBalancerTargetGroupsResponse {}),
-        );
-        changed.await
+        )
     }
 
-    async fn detach_load_balancer_target_groups(
+    fn detach_load_balancer_target_groups(
         &self,
         request: Request<pb::DetachLoadBalancerTargetGroupsRequest>,
-    ) -> RpcResult<pb::DetachLoadBalancerTargetGroupsResponse> {
-        let changed = self.change(
+    ) -> Reply<'_, pb::DetachLoadBalancerTargetGroupsResponse> {
+        self.change(
             request,
             |request, view, _| {
                 balancer::change(
@@ -175,19 +162,17 @@ impl Attachments for Handlers {
                 )
             },
             |(), _| Ok(pb::DetachLoadBalancerTargetGroupsResponse {}),
-        );
-        changed.await
+        )
     }
 
-    async fn describe_notification_configurations(
+    fn describe_notification_configurations(
         &self,
         request: Request<pb::DescribeNotificationConfigurationsRequest>,
-    ) -> RpcResult<pb::DescribeNotificationConfigurationsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeNotificationConfigurationsResponse> {
+        self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
             request.auto_scaling_group_names.iter().try_for_each(|name| find(name, view).map(drop))?;
             Ok(pb::DescribeNotificationConfigurationsResponse::default())
-        });
-        response.await
+        })
     }
 }

@@ -6,37 +6,35 @@ use berth_proto::asg::v1::launch_configurations_server::LaunchConfigurations;
 use tonic::Request;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl LaunchConfigurations for Handlers {
-    async fn create_launch_configuration(
+    fn create_launch_configuration(
         &self,
         request: Request<pb::CreateLaunchConfigurationRequest>,
-    ) -> RpcResult<pb::CreateLaunchConfigurationResponse> {
+    ) -> Reply<'_, pb::CreateLaunchConfigurationResponse> {
         self.change(request, configuration::create, |(), _| Ok(pb::CreateLaunchConfigurationResponse {}))
-            .await
     }
 
-    async fn describe_launch_configurations(
+    fn describe_launch_configurations(
         &self,
         request: Request<pb::DescribeLaunchConfigurationsRequest>,
-    ) -> RpcResult<pb::DescribeLaunchConfigurationsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeLaunchConfigurationsResponse> {
+        self.read(request, |request, view| {
             let page = configuration::describe(request, view)?;
             Ok(pb::DescribeLaunchConfigurationsResponse {
                 launch_configurations: page.items,
                 next_token: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
-    async fn delete_launch_configuration(
+    fn delete_launch_configuration(
         &self,
         request: Request<pb::DeleteLaunchConfigurationRequest>,
-    ) -> RpcResult<pb::DeleteLaunchConfigurationResponse> {
+    ) -> Reply<'_, pb::DeleteLaunchConfigurationResponse> {
         let delete = |request: &_, view: &_, _: &mut _| configuration::delete(request, view);
-        self.change(request, delete, |(), _| Ok(pb::DeleteLaunchConfigurationResponse {})).await
+        self.change(request, delete, |(), _| Ok(pb::DeleteLaunchConfigurationResponse {}))
     }
 }
 

@@ -8,7 +8,7 @@ use tonic::Request;
 
 use super::permissions::group;
 use crate::api::authorization::{Operations, declare};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 use crate::api::scope::request_scope;
 
 request_scope! {
@@ -50,74 +50,69 @@ pub(super) fn declare(operations: &mut Operations) {
 }
 
 impl Policies for Handlers {
-    async fn put_scaling_policy(
+    fn put_scaling_policy(
         &self,
         request: Request<pb::PutScalingPolicyRequest>,
-    ) -> RpcResult<pb::PutScalingPolicyResponse> {
+    ) -> Reply<'_, pb::PutScalingPolicyResponse> {
         self.change(request, policy::put, |arn, _| {
             Ok(pb::PutScalingPolicyResponse { policy_arn: Some(arn), alarms: Vec::new() })
         })
-        .await
     }
 
-    async fn describe_policies(
+    fn describe_policies(
         &self,
         request: Request<pb::DescribePoliciesRequest>,
-    ) -> RpcResult<pb::DescribePoliciesResponse> {
+    ) -> Reply<'_, pb::DescribePoliciesResponse> {
         self.read(request, |request, view| {
             let page = policy::describe(request, view)?;
             Ok(pb::DescribePoliciesResponse { scaling_policies: page.items, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn delete_policy(
+    fn delete_policy(
         &self,
         request: Request<pb::DeletePolicyRequest>,
-    ) -> RpcResult<pb::DeletePolicyResponse> {
+    ) -> Reply<'_, pb::DeletePolicyResponse> {
         self.change(
             request,
             |request, view, _| policy::delete(request, view),
             |(), _| Ok(pb::DeletePolicyResponse {}),
         )
-        .await
     }
 
-    async fn execute_policy(
+    fn execute_policy(
         &self,
         request: Request<pb::ExecutePolicyRequest>,
-    ) -> RpcResult<pb::ExecutePolicyResponse> {
+    ) -> Reply<'_, pb::ExecutePolicyResponse> {
         self.decide(
             request,
             |request, view, admission| policy::execute(request, view, admission),
             |_| Ok(pb::ExecutePolicyResponse {}),
         )
-        .await
     }
 
-    async fn put_scheduled_update_group_action(
+    fn put_scheduled_update_group_action(
         &self,
         request: Request<pb::PutScheduledUpdateGroupActionRequest>,
-    ) -> RpcResult<pb::PutScheduledUpdateGroupActionResponse> {
-        self.change(request, schedule::put, |(), _| Ok(pb::PutScheduledUpdateGroupActionResponse {})).await
+    ) -> Reply<'_, pb::PutScheduledUpdateGroupActionResponse> {
+        self.change(request, schedule::put, |(), _| Ok(pb::PutScheduledUpdateGroupActionResponse {}))
     }
 
-    async fn batch_put_scheduled_update_group_action(
+    fn batch_put_scheduled_update_group_action(
         &self,
         request: Request<pb::BatchPutScheduledUpdateGroupActionRequest>,
-    ) -> RpcResult<pb::BatchPutScheduledUpdateGroupActionResponse> {
+    ) -> Reply<'_, pb::BatchPutScheduledUpdateGroupActionResponse> {
         self.decide(request, schedule::put_many, |done| {
             Ok(pb::BatchPutScheduledUpdateGroupActionResponse {
                 failed_scheduled_update_group_actions: done.subject,
             })
         })
-        .await
     }
 
-    async fn describe_scheduled_actions(
+    fn describe_scheduled_actions(
         &self,
         request: Request<pb::DescribeScheduledActionsRequest>,
-    ) -> RpcResult<pb::DescribeScheduledActionsResponse> {
+    ) -> Reply<'_, pb::DescribeScheduledActionsResponse> {
         self.read(request, |request, view| {
             let page = schedule::describe(request, view)?;
             Ok(pb::DescribeScheduledActionsResponse {
@@ -125,30 +120,27 @@ impl Policies for Handlers {
                 next_token: page.next_token,
             })
         })
-        .await
     }
 
-    async fn delete_scheduled_action(
+    fn delete_scheduled_action(
         &self,
         request: Request<pb::DeleteScheduledActionRequest>,
-    ) -> RpcResult<pb::DeleteScheduledActionResponse> {
+    ) -> Reply<'_, pb::DeleteScheduledActionResponse> {
         self.change(
             request,
             |request, view, _| schedule::delete(request, view),
             |(), _| Ok(pb::DeleteScheduledActionResponse {}),
         )
-        .await
     }
 
-    async fn batch_delete_scheduled_action(
+    fn batch_delete_scheduled_action(
         &self,
         request: Request<pb::BatchDeleteScheduledActionRequest>,
-    ) -> RpcResult<pb::BatchDeleteScheduledActionResponse> {
+    ) -> Reply<'_, pb::BatchDeleteScheduledActionResponse> {
         self.decide(
             request,
             |request, view, _| schedule::delete_many(request, view),
             |done| Ok(pb::BatchDeleteScheduledActionResponse { failed_scheduled_actions: done.subject }),
         )
-        .await
     }
 }

@@ -15,7 +15,7 @@ use tonic::Request;
 use super::render::{group_identifier, tags, text};
 use super::select::{page, select};
 use super::vpc::{edits, named};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 /// The VPC endpoint services that are listed by default. Any other service can be requested by name.
 const SERVICES: &str = "autoscaling dynamodb ec2 ec2messages ecr.api ecr.dkr ecs ecs-agent ecs-telemetry \
@@ -26,22 +26,20 @@ impl Endpoints for Handlers {
         modify_vpc_endpoint(ModifyVpcEndpointRequest) = validate::modify;
     }
 
-    async fn create_vpc_endpoint(
+    fn create_vpc_endpoint(
         &self,
         request: Request<pb::CreateVpcEndpointRequest>,
-    ) -> RpcResult<pb::CreateVpcEndpointResponse> {
-        let response =
-            self.edit_vpc(request, validate::create, |created, catalog| pb::CreateVpcEndpointResponse {
-                vpc_endpoint: Some(endpoint(&created, catalog)),
-                client_token: created.client_token,
-            });
-        response.await
+    ) -> Reply<'_, pb::CreateVpcEndpointResponse> {
+        self.edit_vpc(request, validate::create, |created, catalog| pb::CreateVpcEndpointResponse {
+            vpc_endpoint: Some(endpoint(&created, catalog)),
+            client_token: created.client_token,
+        })
     }
 
-    async fn delete_vpc_endpoints(
+    fn delete_vpc_endpoints(
         &self,
         request: Request<pb::DeleteVpcEndpointsRequest>,
-    ) -> RpcResult<pb::DeleteVpcEndpointsResponse> {
+    ) -> Reply<'_, pb::DeleteVpcEndpointsResponse> {
         let item = |id: String| {
             let missing = Endpoint::missing(&id);
             let error = pb::UnsuccessfulItemError {
@@ -50,30 +48,28 @@ impl Endpoints for Handlers {
             };
             pb::UnsuccessfulItem { resource_id: Some(id), error: Some(error) }
         };
-        let response = self.edit_vpc(request, validate::delete, |missing, _| {
-            pb::DeleteVpcEndpointsResponse { unsuccessful: missing.into_iter().map(item).collect() }
-        });
-        response.await
+        self.edit_vpc(request, validate::delete, move |missing, _| pb::DeleteVpcEndpointsResponse {
+            unsuccessful: missing.into_iter().map(item).collect(),
+        })
     }
 
-    async fn describe_vpc_endpoints(
+    fn describe_vpc_endpoints(
         &self,
         request: Request<pb::DescribeVpcEndpointsRequest>,
-    ) -> RpcResult<pb::DescribeVpcEndpointsResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeVpcEndpointsResponse> {
+        self.read_vpc(request, |request, catalog| {
             let all =
                 named(&request.vpc_endpoint_ids, catalog)?.iter().map(|it| endpoint(it, catalog)).collect();
             let (vpc_endpoints, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeVpcEndpointsResponse { vpc_endpoints, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn describe_vpc_endpoint_services(
+    fn describe_vpc_endpoint_services(
         &self,
         request: Request<pb::DescribeVpcEndpointServicesRequest>,
-    ) -> RpcResult<pb::DescribeVpcEndpointServicesResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeVpcEndpointServicesResponse> {
+        self.read_vpc(request, |request, catalog| {
             let given = request.service_names.iter().map(|name| service(name, catalog.view));
             let mut services = given.collect::<Result<BTreeSet<&str>, _>>()?;
             if services.is_empty() {
@@ -85,20 +81,18 @@ impl Endpoints for Handlers {
                 service_details.iter().map(|it| it.service_name().to_owned()).collect();
             let service_names = names.into_iter().collect();
             Ok(pb::DescribeVpcEndpointServicesResponse { service_names, service_details, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn describe_prefix_lists(
+    fn describe_prefix_lists(
         &self,
         request: Request<pb::DescribePrefixListsRequest>,
-    ) -> RpcResult<pb::DescribePrefixListsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribePrefixListsResponse> {
+        self.read(request, |request, view| {
             let all = GATEWAY_SERVICES.map(|service| prefix_list(service, view)).to_vec();
             let (prefix_lists, next_token) = select(all, &page!(request, &request.prefix_list_ids))?;
             Ok(pb::DescribePrefixListsResponse { prefix_lists, next_token })
-        });
-        response.await
+        })
     }
 }
 

@@ -10,30 +10,29 @@ use tonic::Request;
 use super::render::{tags, text};
 use super::select::{Filterable, Selection, select};
 use super::vpc::{edits, named};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl KeyPairs for Handlers {
     edits! {
         delete_key_pair(DeleteKeyPairRequest) = key_pair::delete;
     }
 
-    async fn import_key_pair(
+    fn import_key_pair(
         &self,
         request: Request<pb::ImportKeyPairRequest>,
-    ) -> RpcResult<pb::ImportKeyPairResponse> {
-        let imported = self.edit_vpc(request, key_pair::import, |pair, _| pb::ImportKeyPairResponse {
+    ) -> Reply<'_, pb::ImportKeyPairResponse> {
+        self.edit_vpc(request, key_pair::import, |pair, _| pb::ImportKeyPairResponse {
             key_name: text(&pair.spec.name),
             key_pair_id: text(&pair.id),
             tags: tags(&pair.tags),
-        });
-        imported.await
+        })
     }
 
-    async fn describe_key_pairs(
+    fn describe_key_pairs(
         &self,
         request: Request<pb::DescribeKeyPairsRequest>,
-    ) -> RpcResult<pb::DescribeKeyPairsResponse> {
-        let described = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeKeyPairsResponse> {
+        self.read_vpc(request, |request, catalog| {
             let mut ids = request.key_pair_ids.clone();
             for name in &request.key_names {
                 ids.push(key_pair::by_name(name, catalog)?.id);
@@ -43,8 +42,7 @@ impl KeyPairs for Handlers {
             let (key_pairs, _) =
                 select(all, &Selection { filters: &request.filters, ..Selection::default() })?;
             Ok(pb::DescribeKeyPairsResponse { key_pairs })
-        });
-        described.await
+        })
     }
 }
 

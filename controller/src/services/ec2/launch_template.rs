@@ -17,16 +17,16 @@ use tonic::Request;
 
 use super::render::tags;
 use super::select::{Filterable, Selection, select, text_of};
-use crate::api::handlers::{Handlers, RpcResult, WriteResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult, WriteResult};
 
 /// The maximum page size. Even if every version has the maximum size, a page stays below gRPC's default limit of 4 MiB.
 const VERSIONS_PER_PAGE: i32 = 50;
 
 impl LaunchTemplates for Handlers {
-    async fn create_launch_template(
+    fn create_launch_template(
         &self,
         request: Request<pb::CreateLaunchTemplateRequest>,
-    ) -> RpcResult<pb::CreateLaunchTemplateResponse> {
+    ) -> Reply<'_, pb::CreateLaunchTemplateResponse> {
         let create = |request: &_, view: &State, admission: &mut _| {
             validate::create(request, &|name| self.image_parameter(name, view), view, admission)
         };
@@ -34,13 +34,13 @@ impl LaunchTemplates for Handlers {
             let created = find(Some(&write_result.subject), None, &write_result.view)?;
             Ok(pb::CreateLaunchTemplateResponse { launch_template: Some(render(created)) })
         };
-        self.decide(request, create, respond).await
+        self.decide(request, create, respond)
     }
 
-    async fn describe_launch_templates(
+    fn describe_launch_templates(
         &self,
         request: Request<pb::DescribeLaunchTemplatesRequest>,
-    ) -> RpcResult<pb::DescribeLaunchTemplatesResponse> {
+    ) -> Reply<'_, pb::DescribeLaunchTemplatesResponse> {
         self.read(request, |request, view| {
             let names = &request.launch_template_names;
             let named = names.iter().map(|name| find(None, Some(name), view).map(|found| found.id.clone()));
@@ -56,31 +56,29 @@ impl LaunchTemplates for Handlers {
             let (launch_templates, next_token) = select(all, &requested)?;
             Ok(pb::DescribeLaunchTemplatesResponse { launch_templates, next_token })
         })
-        .await
     }
 
-    async fn modify_launch_template(
+    fn modify_launch_template(
         &self,
         request: Request<pb::ModifyLaunchTemplateRequest>,
-    ) -> RpcResult<pb::ModifyLaunchTemplateResponse> {
+    ) -> Reply<'_, pb::ModifyLaunchTemplateResponse> {
         let modify = |request: &_, view: &State, _: &mut _| validate::modify(request, view, &self.drivers());
         let respond = |write_result: WriteResult<String>| {
             let modified = find(Some(&write_result.subject), None, &write_result.view)?;
             Ok(pb::ModifyLaunchTemplateResponse { launch_template: Some(render(modified)) })
         };
-        self.decide(request, modify, respond).await
+        self.decide(request, modify, respond)
     }
 
-    async fn delete_launch_template(
+    fn delete_launch_template(
         &self,
         request: Request<pb::DeleteLaunchTemplateRequest>,
-    ) -> RpcResult<pb::DeleteLaunchTemplateResponse> {
+    ) -> Reply<'_, pb::DeleteLaunchTemplateResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
             |deleted, _| Ok(pb::DeleteLaunchTemplateResponse { launch_template: Some(render(&deleted)) }),
         )
-        .await
     }
 
     async fn create_launch_template_version(
@@ -101,10 +99,10 @@ impl LaunchTemplates for Handlers {
         self.decide(request, create, respond).await
     }
 
-    async fn describe_launch_template_versions(
+    fn describe_launch_template_versions(
         &self,
         request: Request<pb::DescribeLaunchTemplateVersionsRequest>,
-    ) -> RpcResult<pb::DescribeLaunchTemplateVersionsResponse> {
+    ) -> Reply<'_, pb::DescribeLaunchTemplateVersionsResponse> {
         self.read(request, |request, view| {
             let found = versions(request, view)?.into_iter();
             let all =
@@ -120,16 +118,15 @@ impl LaunchTemplates for Handlers {
             let (launch_template_versions, next_token) = select(all.collect(), &requested)?;
             Ok(pb::DescribeLaunchTemplateVersionsResponse { launch_template_versions, next_token })
         })
-        .await
     }
 
-    async fn delete_launch_template_versions(
+    fn delete_launch_template_versions(
         &self,
         request: Request<pb::DeleteLaunchTemplateVersionsRequest>,
-    ) -> RpcResult<pb::DeleteLaunchTemplateVersionsResponse> {
+    ) -> Reply<'_, pb::DeleteLaunchTemplateVersionsResponse> {
         let delete =
             |request: &_, view: &State, _: &mut _| validate::delete_versions(request, view, &self.drivers());
-        self.decide(request, delete, |done| Ok(done.subject)).await
+        self.decide(request, delete, |done| Ok(done.subject))
     }
 }
 

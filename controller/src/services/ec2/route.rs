@@ -10,7 +10,7 @@ use super::render::route as render;
 use super::render::vpc::state;
 use super::select::{Selection, page, select};
 use super::vpc::{edits, named};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 impl Routes for Handlers {
     edits! {
@@ -25,75 +25,68 @@ impl Routes for Handlers {
         release_address(ReleaseAddressRequest) = gateway::release;
     }
 
-    async fn create_route_table(
+    fn create_route_table(
         &self,
         request: Request<pb::CreateRouteTableRequest>,
-    ) -> RpcResult<pb::CreateRouteTableResponse> {
-        let response =
-            self.edit_vpc(request, route::create_table, |table, catalog| pb::CreateRouteTableResponse {
-                client_token: table.client_token.clone(),
-                route_table: render::tables(&[table], catalog, self.task_range()).pop(),
-            });
-        response.await
+    ) -> Reply<'_, pb::CreateRouteTableResponse> {
+        self.edit_vpc(request, route::create_table, |table, catalog| pb::CreateRouteTableResponse {
+            client_token: table.client_token.clone(),
+            route_table: render::tables(&[table], catalog, self.task_range()).pop(),
+        })
     }
 
-    async fn associate_route_table(
+    fn associate_route_table(
         &self,
         request: Request<pb::AssociateRouteTableRequest>,
-    ) -> RpcResult<pb::AssociateRouteTableResponse> {
-        let response = self.edit_vpc(request, route::associate, |id, _| pb::AssociateRouteTableResponse {
+    ) -> Reply<'_, pb::AssociateRouteTableResponse> {
+        self.edit_vpc(request, route::associate, |id, _| pb::AssociateRouteTableResponse {
             association_id: Some(id),
             association_state: state("associated"),
-        });
-        response.await
+        })
     }
 
-    async fn replace_route_table_association(
+    fn replace_route_table_association(
         &self,
         request: Request<pb::ReplaceRouteTableAssociationRequest>,
-    ) -> RpcResult<pb::ReplaceRouteTableAssociationResponse> {
-        let response = self.edit_vpc(request, route::replace_association, |id, _| {
+    ) -> Reply<'_, pb::ReplaceRouteTableAssociationResponse> {
+        self.edit_vpc(request, route::replace_association, |id, _| {
             let association_state = state("associated");
             pb::ReplaceRouteTableAssociationResponse { new_association_id: Some(id), association_state }
-        });
-        response.await
+        })
     }
 
-    async fn create_internet_gateway(
+    fn create_internet_gateway(
         &self,
         request: Request<pb::CreateInternetGatewayRequest>,
-    ) -> RpcResult<pb::CreateInternetGatewayResponse> {
-        let response = self.edit_vpc(request, gateway::create_internet, |gateway, catalog| {
+    ) -> Reply<'_, pb::CreateInternetGatewayResponse> {
+        self.edit_vpc(request, gateway::create_internet, |gateway, catalog| {
             let internet_gateway = Some(render::internet_gateway(&gateway, catalog.view));
             pb::CreateInternetGatewayResponse { internet_gateway }
-        });
-        response.await
+        })
     }
 
-    async fn describe_internet_gateways(
+    fn describe_internet_gateways(
         &self,
         request: Request<pb::DescribeInternetGatewaysRequest>,
-    ) -> RpcResult<pb::DescribeInternetGatewaysResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeInternetGatewaysResponse> {
+        self.read_vpc(request, |request, catalog| {
             let all = named(&request.internet_gateway_ids, catalog)?;
             let all = all.iter().map(|gateway| render::internet_gateway(gateway, catalog.view)).collect();
             let (internet_gateways, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeInternetGatewaysResponse { internet_gateways, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn create_egress_only_internet_gateway(
+    fn create_egress_only_internet_gateway(
         &self,
         request: Request<pb::CreateEgressOnlyInternetGatewayRequest>,
-    ) -> RpcResult<pb::CreateEgressOnlyInternetGatewayResponse> {
-        let response = self.edit_vpc(request, ipv6::create_gateway, |gateway, _| {
+    ) -> Reply<'_, pb::CreateEgressOnlyInternetGatewayResponse> {
+        self.edit_vpc(request, ipv6::create_gateway, |gateway, _| {
             pb::CreateEgressOnlyInternetGatewayResponse {
                 egress_only_internet_gateway: Some(render::egress_only_gateway(&gateway)),
                 client_token: gateway.client_token,
             }
-        });
-        response.await
+        })
     }
 
     async fn delete_egress_only_internet_gateway(
@@ -104,76 +97,70 @@ impl Routes for Handlers {
         self.edit_vpc(request, ipv6::delete_gateway, |(), _| response).await
     }
 
-    async fn describe_egress_only_internet_gateways(
+    fn describe_egress_only_internet_gateways(
         &self,
         request: Request<pb::DescribeEgressOnlyInternetGatewaysRequest>,
-    ) -> RpcResult<pb::DescribeEgressOnlyInternetGatewaysResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeEgressOnlyInternetGatewaysResponse> {
+        self.read_vpc(request, |request, catalog| {
             // Unlike for other resources, clients expect an unknown id to be left out.
             let (ids, all) = (&request.egress_only_internet_gateway_ids, catalog.all::<EgressOnlyGateway>());
             let named = all.iter().filter(|gateway| ids.is_empty() || ids.contains(&gateway.id));
             let (egress_only_internet_gateways, next_token) =
                 select(named.map(render::egress_only_gateway).collect(), &page!(request))?;
             Ok(pb::DescribeEgressOnlyInternetGatewaysResponse { egress_only_internet_gateways, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn create_nat_gateway(
+    fn create_nat_gateway(
         &self,
         request: Request<pb::CreateNatGatewayRequest>,
-    ) -> RpcResult<pb::CreateNatGatewayResponse> {
-        let response =
-            self.edit_vpc(request, gateway::create_nat, |gateway, catalog| pb::CreateNatGatewayResponse {
-                nat_gateway: Some(render::nat_gateway(&gateway, catalog.view)),
-                client_token: gateway.client_token,
-            });
-        response.await
+    ) -> Reply<'_, pb::CreateNatGatewayResponse> {
+        self.edit_vpc(request, gateway::create_nat, |gateway, catalog| pb::CreateNatGatewayResponse {
+            nat_gateway: Some(render::nat_gateway(&gateway, catalog.view)),
+            client_token: gateway.client_token,
+        })
     }
 
-    async fn delete_nat_gateway(
+    fn delete_nat_gateway(
         &self,
         request: Request<pb::DeleteNatGatewayRequest>,
-    ) -> RpcResult<pb::DeleteNatGatewayResponse> {
-        let response = self.edit_vpc(request, gateway::delete_nat, |id, _| pb::DeleteNatGatewayResponse {
+    ) -> Reply<'_, pb::DeleteNatGatewayResponse> {
+        self.edit_vpc(request, gateway::delete_nat, |id, _| pb::DeleteNatGatewayResponse {
             nat_gateway_id: Some(id),
-        });
-        response.await
+        })
     }
 
-    async fn describe_nat_gateways(
+    fn describe_nat_gateways(
         &self,
         request: Request<pb::DescribeNatGatewaysRequest>,
-    ) -> RpcResult<pb::DescribeNatGatewaysResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeNatGatewaysResponse> {
+        self.read_vpc(request, |request, catalog| {
             let all = named(&request.nat_gateway_ids, catalog)?;
             let all = all.iter().map(|gateway| render::nat_gateway(gateway, catalog.view)).collect();
             let (nat_gateways, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeNatGatewaysResponse { nat_gateways, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn describe_vpn_gateways(
+    fn describe_vpn_gateways(
         &self,
         request: Request<pb::DescribeVpnGatewaysRequest>,
-    ) -> RpcResult<pb::DescribeVpnGatewaysResponse> {
-        let response = self.read(request, |request, _| {
+    ) -> Reply<'_, pb::DescribeVpnGatewaysResponse> {
+        self.read(request, |request, _| {
             let requested = Selection {
                 ids: &request.vpn_gateway_ids,
                 filters: &request.filters,
                 ..Selection::default()
             };
             Ok(pb::DescribeVpnGatewaysResponse { vpn_gateways: select(Vec::new(), &requested)?.0 })
-        });
-        response.await
+        })
     }
 
-    async fn allocate_address(
+    fn allocate_address(
         &self,
         request: Request<pb::AllocateAddressRequest>,
-    ) -> RpcResult<pb::AllocateAddressResponse> {
-        let response = self.edit_vpc(request, gateway::allocate, |address, catalog| {
+    ) -> Reply<'_, pb::AllocateAddressResponse> {
+        self.edit_vpc(request, gateway::allocate, |address, catalog| {
             let pb::Address {
                 allocation_id, public_ip, domain, public_ipv4_pool, network_border_group, ..
             } = render::address(&address, catalog);
@@ -184,25 +171,23 @@ impl Routes for Handlers {
                 public_ipv4_pool,
                 network_border_group,
             }
-        });
-        response.await
+        })
     }
 
-    async fn disassociate_address(
+    fn disassociate_address(
         &self,
         request: Request<pb::DisassociateAddressRequest>,
-    ) -> RpcResult<pb::DoneResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DoneResponse> {
+        self.read_vpc(request, |request, catalog| {
             gateway::disassociate(request, catalog).map(|()| pb::DoneResponse { is_done: Some(true) })
-        });
-        response.await
+        })
     }
 
-    async fn describe_addresses(
+    fn describe_addresses(
         &self,
         request: Request<pb::DescribeAddressesRequest>,
-    ) -> RpcResult<pb::DescribeAddressesResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeAddressesResponse> {
+        self.read_vpc(request, |request, catalog| {
             let mut ids = request.allocation_ids.clone();
             for ip in &request.public_ips {
                 ids.push(gateway::by_ip(ip, catalog)?.id);
@@ -211,15 +196,14 @@ impl Routes for Handlers {
             let (addresses, _) =
                 select(all, &Selection { filters: &request.filters, ..Selection::default() })?;
             Ok(pb::DescribeAddressesResponse { addresses })
-        });
-        response.await
+        })
     }
 
-    async fn describe_addresses_attribute(
+    fn describe_addresses_attribute(
         &self,
         request: Request<pb::DescribeAddressesAttributeRequest>,
-    ) -> RpcResult<pb::DescribeAddressesAttributeResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeAddressesAttributeResponse> {
+        self.read_vpc(request, |request, catalog| {
             let all = named::<Address>(&request.allocation_ids, catalog)?;
             let all = all.iter().map(|address| render::address(address, catalog)).collect();
             let (max_results, next_token) = (request.max_results, request.next_token.as_deref());
@@ -231,7 +215,6 @@ impl Routes for Handlers {
             };
             let addresses = found.into_iter().map(attribute).collect();
             Ok(pb::DescribeAddressesAttributeResponse { addresses, next_token })
-        });
-        response.await
+        })
     }
 }

@@ -9,32 +9,30 @@ use tonic::Request;
 use super::render;
 use super::select::{Selection, select};
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the security group");
 
 impl SecurityGroups for Handlers {
-    async fn create_security_group(
+    fn create_security_group(
         &self,
         request: Request<pb::CreateSecurityGroupRequest>,
-    ) -> RpcResult<pb::CreateSecurityGroupResponse> {
-        let response = self.change(request, validate::create_group, |id, view| {
+    ) -> Reply<'_, pb::CreateSecurityGroupResponse> {
+        self.change(request, validate::create_group, |id, view| {
             let group = view.security_group(&id).ok_or(DELETED_ERROR)?;
             let (tags, arn) = (render::tags(&group.tags), Some(render::arn("security-group", &id, view)));
             Ok(pb::CreateSecurityGroupResponse { group_id: Some(id), tags, arn })
-        });
-        response.await
+        })
     }
 
-    async fn delete_security_group(
+    fn delete_security_group(
         &self,
         request: Request<pb::DeleteSecurityGroupRequest>,
-    ) -> RpcResult<pb::DeleteSecurityGroupResponse> {
+    ) -> Reply<'_, pb::DeleteSecurityGroupResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete_group(request, view);
-        let response = self.change(request, delete, |id, _| {
+        self.change(request, delete, |id, _| {
             Ok(pb::DeleteSecurityGroupResponse { is_done: Some(true), group_id: Some(id) })
-        });
-        response.await
+        })
     }
 
     async fn authorize_security_group_ingress(
@@ -65,11 +63,11 @@ impl SecurityGroups for Handlers {
         self.revoke(request, Direction::Egress).await
     }
 
-    async fn describe_security_group_rules(
+    fn describe_security_group_rules(
         &self,
         request: Request<pb::DescribeSecurityGroupRulesRequest>,
-    ) -> RpcResult<pb::DescribeSecurityGroupRulesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeSecurityGroupRulesResponse> {
+        self.read(request, |request, view| {
             let requested = Selection {
                 ids: &request.rule_ids,
                 filters: &request.filters,
@@ -78,16 +76,15 @@ impl SecurityGroups for Handlers {
             };
             let (rules, next_token) = select(render::group::rules(view), &requested)?;
             Ok(pb::DescribeSecurityGroupRulesResponse { rules, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn modify_security_group_rules(
+    fn modify_security_group_rules(
         &self,
         request: Request<pb::ModifySecurityGroupRulesRequest>,
-    ) -> RpcResult<pb::DoneResponse> {
+    ) -> Reply<'_, pb::DoneResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
-        self.change(request, modify, |(), _| Ok(pb::DoneResponse { is_done: Some(true) })).await
+        self.change(request, modify, |(), _| Ok(pb::DoneResponse { is_done: Some(true) }))
     }
 
     async fn update_security_group_rule_descriptions_ingress(

@@ -7,41 +7,32 @@ use tonic::Request;
 
 use super::render;
 use super::select::{page, select};
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Tags for Handlers {
-    async fn create_tags(
-        &self,
-        request: Request<pb::CreateTagsRequest>,
-    ) -> RpcResult<pb::CreateTagsResponse> {
-        let response = self.edit_vpc(
+    fn create_tags(&self, request: Request<pb::CreateTagsRequest>) -> Reply<'_, pb::CreateTagsResponse> {
+        self.edit_vpc(
             request,
             |request, catalog, _| edit(Edit::Put, &request.resources, &request.tags, catalog),
             |(), _| pb::CreateTagsResponse { is_done: Some(true) },
-        );
-        response.await
+        )
     }
 
-    async fn delete_tags(
-        &self,
-        request: Request<pb::DeleteTagsRequest>,
-    ) -> RpcResult<pb::DeleteTagsResponse> {
-        let response = self.edit_vpc(
+    fn delete_tags(&self, request: Request<pb::DeleteTagsRequest>) -> Reply<'_, pb::DeleteTagsResponse> {
+        self.edit_vpc(
             request,
             |request, catalog, _| edit(Edit::Remove, &request.resources, &request.tags, catalog),
             |(), _| pb::DeleteTagsResponse { is_done: Some(true) },
-        );
-        response.await
+        )
     }
 
-    async fn describe_tags(
+    fn describe_tags(
         &self,
         request: Request<pb::DescribeTagsRequest>,
-    ) -> RpcResult<pb::DescribeTagsResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeTagsResponse> {
+        self.read_vpc(request, |request, catalog| {
             let (tags, next_token) = select(render::tag_descriptions(catalog), &page!(request))?;
             Ok(pb::DescribeTagsResponse { tags, next_token })
-        });
-        response.await
+        })
     }
 }

@@ -14,13 +14,13 @@ use tonic::Request;
 
 use super::render::vpc as render;
 use super::select::{page, select};
-use crate::api::handlers::{Handlers, RpcResult, ScopedRequest};
+use crate::api::handlers::{Handlers, Reply, RpcResult, ScopedRequest};
 
 /// Defines handlers whose response only reports success.
 macro_rules! edits {
     ($($name:ident($request:ident) = $validate:expr;)+) => {
-        $(async fn $name(&self, request: Request<pb::$request>) -> RpcResult<pb::DoneResponse> {
-            self.edit_vpc(request, $validate, |(), _| pb::DoneResponse { is_done: Some(true) }).await
+        $(fn $name(&self, request: Request<pb::$request>) -> $crate::api::handlers::Reply<'_, pb::DoneResponse> {
+            self.edit_vpc(request, $validate, |(), _| pb::DoneResponse { is_done: Some(true) })
         })+
     };
 }
@@ -46,11 +46,10 @@ impl Vpcs for Handlers {
         delete_network_acl_entry(DeleteNetworkAclEntryRequest) = acl::delete_entry;
     }
 
-    async fn create_vpc(&self, request: Request<pb::CreateVpcRequest>) -> RpcResult<pb::CreateVpcResponse> {
-        let response = self.edit_vpc(request, validate::create, |vpc, catalog| pb::CreateVpcResponse {
+    fn create_vpc(&self, request: Request<pb::CreateVpcRequest>) -> Reply<'_, pb::CreateVpcResponse> {
+        self.edit_vpc(request, validate::create, |vpc, catalog| pb::CreateVpcResponse {
             vpc: Some(render::vpc(&vpc, catalog.view, self.task_range())),
-        });
-        response.await
+        })
     }
 
     async fn create_default_vpc(
@@ -62,11 +61,11 @@ impl Vpcs for Handlers {
         self.read(request, |_, _| Err(exists)).await
     }
 
-    async fn describe_vpc_attribute(
+    fn describe_vpc_attribute(
         &self,
         request: Request<pb::DescribeVpcAttributeRequest>,
-    ) -> RpcResult<pb::DescribeVpcAttributeResponse> {
-        let answer = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeVpcAttributeResponse> {
+        self.read_vpc(request, |request, catalog| {
             let vpc = catalog.get::<Vpc>(request.vpc_id())?;
             let mut response =
                 pb::DescribeVpcAttributeResponse { vpc_id: Some(vpc.id), ..Default::default() };
@@ -80,108 +79,98 @@ impl Vpcs for Handlers {
             };
             *member = Some(pb::AttributeBooleanValue { value: Some(value) });
             Ok(response)
-        });
-        answer.await
+        })
     }
 
-    async fn associate_vpc_cidr_block(
+    fn associate_vpc_cidr_block(
         &self,
         request: Request<pb::AssociateVpcCidrBlockRequest>,
-    ) -> RpcResult<pb::AssociateVpcCidrBlockResponse> {
+    ) -> Reply<'_, pb::AssociateVpcCidrBlockResponse> {
         self.edit_vpc(request, validate::associate_cidr, |block, catalog| {
             cidr_block(block, "associated", catalog.view)
         })
-        .await
     }
 
-    async fn disassociate_vpc_cidr_block(
+    fn disassociate_vpc_cidr_block(
         &self,
         request: Request<pb::DisassociateVpcCidrBlockRequest>,
-    ) -> RpcResult<pb::AssociateVpcCidrBlockResponse> {
+    ) -> Reply<'_, pb::AssociateVpcCidrBlockResponse> {
         self.edit_vpc(request, validate::disassociate_cidr, |block, catalog| {
             cidr_block(block, "disassociated", catalog.view)
         })
-        .await
     }
 
-    async fn create_subnet(
+    fn create_subnet(
         &self,
         request: Request<pb::CreateSubnetRequest>,
-    ) -> RpcResult<pb::CreateSubnetResponse> {
-        let response = self.edit_vpc(request, subnet::create, |subnet, catalog| pb::CreateSubnetResponse {
+    ) -> Reply<'_, pb::CreateSubnetResponse> {
+        self.edit_vpc(request, subnet::create, |subnet, catalog| pb::CreateSubnetResponse {
             subnet: Some(render::subnet(&subnet, catalog, self.task_range(), 0)),
-        });
-        response.await
+        })
     }
 
-    async fn associate_subnet_cidr_block(
+    fn associate_subnet_cidr_block(
         &self,
         request: Request<pb::AssociateSubnetCidrBlockRequest>,
-    ) -> RpcResult<pb::AssociateSubnetCidrBlockResponse> {
-        self.edit_vpc(request, ipv6::associate_subnet, |block, _| subnet_block(block, "associated")).await
+    ) -> Reply<'_, pb::AssociateSubnetCidrBlockResponse> {
+        self.edit_vpc(request, ipv6::associate_subnet, |block, _| subnet_block(block, "associated"))
     }
 
-    async fn disassociate_subnet_cidr_block(
+    fn disassociate_subnet_cidr_block(
         &self,
         request: Request<pb::DisassociateSubnetCidrBlockRequest>,
-    ) -> RpcResult<pb::AssociateSubnetCidrBlockResponse> {
+    ) -> Reply<'_, pb::AssociateSubnetCidrBlockResponse> {
         self.edit_vpc(request, ipv6::disassociate_subnet, |block, _| subnet_block(block, "disassociated"))
-            .await
     }
 
-    async fn create_default_subnet(
+    fn create_default_subnet(
         &self,
         request: Request<pb::CreateDefaultSubnetRequest>,
-    ) -> RpcResult<pb::CreateSubnetResponse> {
-        let response = self.edit_vpc(request, subnet::create_default, |subnet, catalog| {
-            pb::CreateSubnetResponse { subnet: Some(render::subnet(&subnet, catalog, self.task_range(), 0)) }
-        });
-        response.await
+    ) -> Reply<'_, pb::CreateSubnetResponse> {
+        self.edit_vpc(request, subnet::create_default, |subnet, catalog| pb::CreateSubnetResponse {
+            subnet: Some(render::subnet(&subnet, catalog, self.task_range(), 0)),
+        })
     }
 
-    async fn create_network_acl(
+    fn create_network_acl(
         &self,
         request: Request<pb::CreateNetworkAclRequest>,
-    ) -> RpcResult<pb::CreateNetworkAclResponse> {
-        let response = self.edit_vpc(request, acl::create, |acl, catalog| pb::CreateNetworkAclResponse {
+    ) -> Reply<'_, pb::CreateNetworkAclResponse> {
+        self.edit_vpc(request, acl::create, |acl, catalog| pb::CreateNetworkAclResponse {
             client_token: acl.client_token.clone(),
             network_acl: render::acls(&[acl], catalog).pop(),
-        });
-        response.await
+        })
     }
 
-    async fn describe_network_acls(
+    fn describe_network_acls(
         &self,
         request: Request<pb::DescribeNetworkAclsRequest>,
-    ) -> RpcResult<pb::DescribeNetworkAclsResponse> {
-        let response = self.read_vpc(request, |request, catalog| {
+    ) -> Reply<'_, pb::DescribeNetworkAclsResponse> {
+        self.read_vpc(request, |request, catalog| {
             let all = render::acls(&named(&request.network_acl_ids, catalog)?, catalog);
             let (network_acls, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeNetworkAclsResponse { network_acls, next_token })
-        });
-        response.await
+        })
     }
 
-    async fn replace_network_acl_association(
+    fn replace_network_acl_association(
         &self,
         request: Request<pb::ReplaceNetworkAclAssociationRequest>,
-    ) -> RpcResult<pb::ReplaceNetworkAclAssociationResponse> {
-        let response = self.edit_vpc(request, acl::replace_association, |id, _| {
-            pb::ReplaceNetworkAclAssociationResponse { new_association_id: Some(id) }
-        });
-        response.await
+    ) -> Reply<'_, pb::ReplaceNetworkAclAssociationResponse> {
+        self.edit_vpc(request, acl::replace_association, |id, _| pb::ReplaceNetworkAclAssociationResponse {
+            new_association_id: Some(id),
+        })
     }
 
-    async fn describe_dhcp_options(
+    fn describe_dhcp_options(
         &self,
         request: Request<pb::DescribeDhcpOptionsRequest>,
-    ) -> RpcResult<pb::DescribeDhcpOptionsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeDhcpOptionsResponse> {
+        self.read(request, |request, view| {
             let requested = page!(request, &request.dhcp_options_ids);
             let (dhcp_options, next_token) = select(vec![render::dhcp_options(view)], &requested)?;
             Ok(pb::DescribeDhcpOptionsResponse { dhcp_options, next_token })
-        });
-        response.await
+        })
     }
 }
 
@@ -196,26 +185,26 @@ impl Handlers {
 
     /// Serves a read like [`Self::read`], but from a `Catalog` of the region's VPC resources, including those of the
     /// default VPC.
-    pub(super) async fn read_vpc<Q: ScopedRequest<Scope = State>, A>(
-        &self,
+    pub(super) fn read_vpc<'a, Q: ScopedRequest<Scope = State> + 'a, A: Send + 'static>(
+        &'a self,
         request: Request<Q>,
-        response: impl FnOnce(&Q, &Catalog<'_>) -> Result<A, ApiError>,
-    ) -> RpcResult<A> {
-        self.read(request, |request, view| response(request, &self.vpc_catalog(view))).await
+        response: impl FnOnce(&Q, &Catalog<'_>) -> Result<A, ApiError> + Send + 'a,
+    ) -> Reply<'a, A> {
+        self.read(request, move |request, view| response(request, &self.vpc_catalog(view)))
     }
 
     /// Serves a write like [`Self::decide`], but with a `Catalog` of the region's VPC resources, including those of the
     /// default VPC.
-    pub(super) async fn edit_vpc<Q: ScopedRequest<Scope = State>, T: Send, A>(
-        &self,
+    pub(super) fn edit_vpc<'a, Q: ScopedRequest<Scope = State> + 'a, T: Send + 'a, A: Send + 'static>(
+        &'a self,
         request: Request<Q>,
         validate: fn(&Q, &Catalog<'_>, &mut Admission) -> MaybeAccepted<T>,
-        response: impl FnOnce(T, &Catalog<'_>) -> A,
-    ) -> RpcResult<A> {
-        let validate = |request: &Q, view: &State, admission: &mut Admission| {
+        response: impl FnOnce(T, &Catalog<'_>) -> A + Send + 'a,
+    ) -> Reply<'a, A> {
+        let validate = move |request: &Q, view: &State, admission: &mut Admission| {
             validate(request, &self.vpc_catalog(view), admission)
         };
-        self.decide(request, validate, |done| Ok(response(done.subject, &self.vpc_catalog(&done.view)))).await
+        self.decide(request, validate, move |done| Ok(response(done.subject, &self.vpc_catalog(&done.view))))
     }
 
     fn vpc_catalog<'a>(&self, view: &'a State) -> Catalog<'a> {

@@ -11,7 +11,7 @@ use tonic::{Request, Response};
 
 use super::content::{Content, Error, blob_error, bytes_stream};
 use super::token;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::region::SelectedRegion;
 use crate::store::blobs::{self, BlobInfo, UploadId};
 
@@ -109,11 +109,11 @@ pub(super) async fn complete(
 }
 
 /// Serves `GetDownloadUrlForLayer`. A layer of a cached image is fetched when the URL is used.
-pub(super) async fn download_url(
+pub(super) fn download_url(
     handlers: &Handlers,
     request: Request<pb::GetDownloadUrlForLayerRequest>,
-) -> RpcResult<pb::GetDownloadUrlForLayerResponse> {
-    let response = handlers.read(request, |request, view| {
+) -> Reply<'_, pb::GetDownloadUrlForLayerResponse> {
+    handlers.read(request, |request, view| {
         let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
         let digest = name::digest(request.layer_digest())?;
         if !repository.layers.contains_key(&digest) {
@@ -124,8 +124,7 @@ pub(super) async fn download_url(
             download_url: Some(token::download_url(handlers.shared(), &region, &repository.name, &digest)),
             layer_digest: request.layer_digest.clone(),
         })
-    });
-    response.await
+    })
 }
 
 /// Returns the content store, the region and the request message, for a handler that does I/O between reading and

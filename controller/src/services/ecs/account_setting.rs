@@ -5,53 +5,49 @@ use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::account_settings_server::AccountSettings;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl AccountSettings for Handlers {
-    async fn put_account_setting(
+    fn put_account_setting(
         &self,
         request: Request<pb::PutAccountSettingRequest>,
-    ) -> RpcResult<pb::PutAccountSettingResponse> {
+    ) -> Reply<'_, pb::PutAccountSettingResponse> {
         self.change(
             request,
             |request, view, admission| validate::put(request, view, admission),
             |setting, _| Ok(pb::PutAccountSettingResponse { setting: Some(setting) }),
         )
-        .await
     }
 
-    async fn put_account_setting_default(
+    fn put_account_setting_default(
         &self,
         request: Request<pb::PutAccountSettingDefaultRequest>,
-    ) -> RpcResult<pb::PutAccountSettingDefaultResponse> {
+    ) -> Reply<'_, pb::PutAccountSettingDefaultResponse> {
         self.change(
             request,
             |request, view, _| validate::put_default(request, view),
             |setting, _| Ok(pb::PutAccountSettingDefaultResponse { setting: Some(setting) }),
         )
-        .await
     }
 
-    async fn list_account_settings(
+    fn list_account_settings(
         &self,
         request: Request<pb::ListAccountSettingsRequest>,
-    ) -> RpcResult<pb::ListAccountSettingsResponse> {
+    ) -> Reply<'_, pb::ListAccountSettingsResponse> {
         self.read_as(request, |request, view, admission| {
             let page = validate::list(request, view, admission)?;
             Ok(pb::ListAccountSettingsResponse { settings: page.items, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn delete_account_setting(
+    fn delete_account_setting(
         &self,
         request: Request<pb::DeleteAccountSettingRequest>,
-    ) -> RpcResult<pb::DeleteAccountSettingResponse> {
+    ) -> Reply<'_, pb::DeleteAccountSettingResponse> {
         self.change(
             request,
             |request, view, admission| validate::delete(request, view, admission),
             |setting, _| Ok(pb::DeleteAccountSettingResponse { setting: Some(setting) }),
         )
-        .await
     }
 }

@@ -8,15 +8,15 @@ use tonic::Request;
 use super::render::cluster::{self, Include};
 use super::render::{Tags, capacity_provider as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the capacity provider");
 
 impl CapacityProviders for Handlers {
-    async fn create_capacity_provider(
+    fn create_capacity_provider(
         &self,
         request: Request<pb::CreateCapacityProviderRequest>,
-    ) -> RpcResult<pb::CreateCapacityProviderResponse> {
+    ) -> Reply<'_, pb::CreateCapacityProviderResponse> {
         self.change(
             request,
             |request, view, admission| validate::create(request, view, &self.drivers(), admission),
@@ -29,13 +29,12 @@ impl CapacityProviders for Handlers {
                 Ok(pb::CreateCapacityProviderResponse { capacity_provider: Some(provider) })
             },
         )
-        .await
     }
 
-    async fn describe_capacity_providers(
+    fn describe_capacity_providers(
         &self,
         request: Request<pb::DescribeCapacityProvidersRequest>,
-    ) -> RpcResult<pb::DescribeCapacityProvidersResponse> {
+    ) -> Reply<'_, pb::DescribeCapacityProvidersResponse> {
         self.read(request, |request, view| {
             let described = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::CapacityProviderField::Tags)?;
@@ -49,13 +48,12 @@ impl CapacityProviders for Handlers {
                 next_token: described.page.next_token,
             })
         })
-        .await
     }
 
-    async fn update_capacity_provider(
+    fn update_capacity_provider(
         &self,
         request: Request<pb::UpdateCapacityProviderRequest>,
-    ) -> RpcResult<pb::UpdateCapacityProviderResponse> {
+    ) -> Reply<'_, pb::UpdateCapacityProviderResponse> {
         self.change(
             request,
             |request, view, admission| validate::update(request, view, &self.drivers(), admission),
@@ -68,13 +66,12 @@ impl CapacityProviders for Handlers {
                 Ok(pb::UpdateCapacityProviderResponse { capacity_provider: Some(provider) })
             },
         )
-        .await
     }
 
-    async fn delete_capacity_provider(
+    fn delete_capacity_provider(
         &self,
         request: Request<pb::DeleteCapacityProviderRequest>,
-    ) -> RpcResult<pb::DeleteCapacityProviderResponse> {
+    ) -> Reply<'_, pb::DeleteCapacityProviderResponse> {
         self.change(
             request,
             |request, view, admission| validate::delete(request, view, admission),
@@ -83,13 +80,12 @@ impl CapacityProviders for Handlers {
                 Ok(pb::DeleteCapacityProviderResponse { capacity_provider: Some(provider) })
             },
         )
-        .await
     }
 
-    async fn put_cluster_capacity_providers(
+    fn put_cluster_capacity_providers(
         &self,
         request: Request<pb::PutClusterCapacityProvidersRequest>,
-    ) -> RpcResult<pb::PutClusterCapacityProvidersResponse> {
+    ) -> Reply<'_, pb::PutClusterCapacityProvidersResponse> {
         self.change(
             request,
             |request, view, _| validate::put_cluster_providers(request, view),
@@ -99,6 +95,5 @@ impl CapacityProviders for Handlers {
                 Ok(pb::PutClusterCapacityProvidersResponse { cluster })
             },
         )
-        .await
     }
 }

@@ -8,60 +8,56 @@ use tonic::Request;
 
 use super::render::cluster::{self as render, Include};
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Clusters for Handlers {
-    async fn create_cluster(
+    fn create_cluster(
         &self,
         request: Request<pb::CreateClusterRequest>,
-    ) -> RpcResult<pb::CreateClusterResponse> {
+    ) -> Reply<'_, pb::CreateClusterResponse> {
         self.change(request, validate::create, |name, view| {
             let cluster = view.cluster(&name).ok_or(Error::DeletedConcurrently("the cluster"))?;
             Ok(pb::CreateClusterResponse { cluster: Some(render::cluster(cluster, view, Include::ECHO)) })
         })
-        .await
     }
 
-    async fn describe_clusters(
+    fn describe_clusters(
         &self,
         request: Request<pb::DescribeClustersRequest>,
-    ) -> RpcResult<pb::DescribeClustersResponse> {
+    ) -> Reply<'_, pb::DescribeClustersResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let include = Include::new(&enums::members("include", &request.include)?);
             let clusters = found.into_iter().map(|cluster| render::cluster(cluster, view, include)).collect();
             Ok(pb::DescribeClustersResponse { clusters, failures })
         })
-        .await
     }
 
-    async fn list_clusters(
+    fn list_clusters(
         &self,
         request: Request<pb::ListClustersRequest>,
-    ) -> RpcResult<pb::ListClustersResponse> {
+    ) -> Reply<'_, pb::ListClustersResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let cluster_arns = page.items.iter().map(|name| view.scope().cluster(name)).collect();
             Ok(pb::ListClustersResponse { cluster_arns, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn update_cluster(
+    fn update_cluster(
         &self,
         request: Request<pb::UpdateClusterRequest>,
-    ) -> RpcResult<pb::UpdateClusterResponse> {
+    ) -> Reply<'_, pb::UpdateClusterResponse> {
         self.change(request, validate::update, |name, view| {
             let cluster = view.cluster(&name).ok_or(Error::DeletedConcurrently("the cluster"))?;
             Ok(pb::UpdateClusterResponse { cluster: Some(render::cluster(cluster, view, Include::ECHO)) })
         })
-        .await
     }
 
-    async fn update_cluster_settings(
+    fn update_cluster_settings(
         &self,
         request: Request<pb::UpdateClusterSettingsRequest>,
-    ) -> RpcResult<pb::UpdateClusterSettingsResponse> {
+    ) -> Reply<'_, pb::UpdateClusterSettingsResponse> {
         self.change(
             request,
             |request, view, _| validate::update_settings(request, view),
@@ -71,13 +67,12 @@ impl Clusters for Handlers {
                 Ok(pb::UpdateClusterSettingsResponse { cluster })
             },
         )
-        .await
     }
 
-    async fn delete_cluster(
+    fn delete_cluster(
         &self,
         request: Request<pb::DeleteClusterRequest>,
-    ) -> RpcResult<pb::DeleteClusterResponse> {
+    ) -> Reply<'_, pb::DeleteClusterResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
@@ -86,6 +81,5 @@ impl Clusters for Handlers {
                 Ok(pb::DeleteClusterResponse { cluster: Some(render::cluster(cluster, view, Include::ECHO)) })
             },
         )
-        .await
     }
 }

@@ -9,7 +9,7 @@ use tonic::Request;
 
 use super::render::container_instance::{self as render, Include};
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the container instance");
 
@@ -28,10 +28,10 @@ impl ContainerInstances for Handlers {
         .await
     }
 
-    async fn describe_container_instances(
+    fn describe_container_instances(
         &self,
         request: Request<pb::DescribeContainerInstancesRequest>,
-    ) -> RpcResult<pb::DescribeContainerInstancesResponse> {
+    ) -> Reply<'_, pb::DescribeContainerInstancesResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let include = Include::new(&enums::members("include", &request.include)?);
@@ -39,13 +39,12 @@ impl ContainerInstances for Handlers {
                 found.into_iter().map(|instance| render::instance(instance, view, include)).collect();
             Ok(pb::DescribeContainerInstancesResponse { container_instances, failures })
         })
-        .await
     }
 
-    async fn list_container_instances(
+    fn list_container_instances(
         &self,
         request: Request<pb::ListContainerInstancesRequest>,
-    ) -> RpcResult<pb::ListContainerInstancesResponse> {
+    ) -> Reply<'_, pb::ListContainerInstancesResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let cluster = name::cluster(request.cluster.as_deref(), view)?;
@@ -55,13 +54,12 @@ impl ContainerInstances for Handlers {
                 next_token: page.next_token,
             })
         })
-        .await
     }
 
-    async fn update_container_instances_state(
+    fn update_container_instances_state(
         &self,
         request: Request<pb::UpdateContainerInstancesStateRequest>,
-    ) -> RpcResult<pb::UpdateContainerInstancesStateResponse> {
+    ) -> Reply<'_, pb::UpdateContainerInstancesStateResponse> {
         self.decide(
             request,
             |request, view, _| {
@@ -76,14 +74,13 @@ impl ContainerInstances for Handlers {
                 Ok(pb::UpdateContainerInstancesStateResponse { container_instances, failures })
             },
         )
-        .await
     }
 
-    async fn update_container_agent(
+    fn update_container_agent(
         &self,
         request: Request<pb::UpdateContainerAgentRequest>,
-    ) -> RpcResult<pb::UpdateContainerAgentResponse> {
-        self.read(request, |request, view| Err(validate::agent_update_error(request, view))).await
+    ) -> Reply<'_, pb::UpdateContainerAgentResponse> {
+        self.read(request, |request, view| Err(validate::agent_update_error(request, view)))
     }
 
     async fn deregister_container_instance(
@@ -102,38 +99,35 @@ impl ContainerInstances for Handlers {
         .await
     }
 
-    async fn put_attributes(
+    fn put_attributes(
         &self,
         request: Request<pb::PutAttributesRequest>,
-    ) -> RpcResult<pb::PutAttributesResponse> {
+    ) -> Reply<'_, pb::PutAttributesResponse> {
         self.change(
             request,
             |request, view, _| validate::put_attributes(request, view),
             |attributes, _| Ok(pb::PutAttributesResponse { attributes }),
         )
-        .await
     }
 
-    async fn list_attributes(
+    fn list_attributes(
         &self,
         request: Request<pb::ListAttributesRequest>,
-    ) -> RpcResult<pb::ListAttributesResponse> {
+    ) -> Reply<'_, pb::ListAttributesResponse> {
         self.read(request, |request, view| {
             let page = validate::list_attributes(request, view)?;
             Ok(pb::ListAttributesResponse { attributes: page.items, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn delete_attributes(
+    fn delete_attributes(
         &self,
         request: Request<pb::DeleteAttributesRequest>,
-    ) -> RpcResult<pb::DeleteAttributesResponse> {
+    ) -> Reply<'_, pb::DeleteAttributesResponse> {
         self.change(
             request,
             |request, view, _| validate::delete_attributes(request, view),
             |attributes, _| Ok(pb::DeleteAttributesResponse { attributes }),
         )
-        .await
     }
 }

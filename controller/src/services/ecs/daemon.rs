@@ -7,15 +7,15 @@ use tonic::Request;
 
 use super::render::daemon as render;
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the daemon");
 
 impl Daemons for Handlers {
-    async fn register_daemon_task_definition(
+    fn register_daemon_task_definition(
         &self,
         request: Request<pb::RegisterDaemonTaskDefinitionRequest>,
-    ) -> RpcResult<pb::RegisterDaemonTaskDefinitionResponse> {
+    ) -> Reply<'_, pb::RegisterDaemonTaskDefinitionResponse> {
         self.change(
             request,
             |request, view, admission| definition::register(request, view, admission),
@@ -24,25 +24,23 @@ impl Daemons for Handlers {
                 Ok(pb::RegisterDaemonTaskDefinitionResponse { daemon_task_definition_arn })
             },
         )
-        .await
     }
 
-    async fn describe_daemon_task_definition(
+    fn describe_daemon_task_definition(
         &self,
         request: Request<pb::DescribeDaemonTaskDefinitionRequest>,
-    ) -> RpcResult<pb::DescribeDaemonTaskDefinitionResponse> {
+    ) -> Reply<'_, pb::DescribeDaemonTaskDefinitionResponse> {
         self.read(request, |request, view| {
             let daemon_task_definition =
                 Some(render::definition(&definition::describe(request, view)?, view));
             Ok(pb::DescribeDaemonTaskDefinitionResponse { daemon_task_definition })
         })
-        .await
     }
 
-    async fn delete_daemon_task_definition(
+    fn delete_daemon_task_definition(
         &self,
         request: Request<pb::DeleteDaemonTaskDefinitionRequest>,
-    ) -> RpcResult<pb::DeleteDaemonTaskDefinitionResponse> {
+    ) -> Reply<'_, pb::DeleteDaemonTaskDefinitionResponse> {
         self.change(
             request,
             |request, view, _| definition::delete(request, view),
@@ -51,13 +49,12 @@ impl Daemons for Handlers {
                 Ok(pb::DeleteDaemonTaskDefinitionResponse { daemon_task_definition_arn })
             },
         )
-        .await
     }
 
-    async fn list_daemon_task_definitions(
+    fn list_daemon_task_definitions(
         &self,
         request: Request<pb::ListDaemonTaskDefinitionsRequest>,
-    ) -> RpcResult<pb::ListDaemonTaskDefinitionsResponse> {
+    ) -> Reply<'_, pb::ListDaemonTaskDefinitionsResponse> {
         self.read(request, |request, view| {
             let page = definition::list(request, view)?;
             Ok(pb::ListDaemonTaskDefinitionsResponse {
@@ -69,48 +66,44 @@ impl Daemons for Handlers {
                 next_token: page.next_token,
             })
         })
-        .await
     }
 
-    async fn create_daemon(
+    fn create_daemon(
         &self,
         request: Request<pb::CreateDaemonRequest>,
-    ) -> RpcResult<pb::CreateDaemonResponse> {
+    ) -> Reply<'_, pb::CreateDaemonResponse> {
         self.decide(request, validate::create, |done| {
             let daemon = render::brief(done.view.service(&done.subject).ok_or(DELETED_ERROR)?, &done.view);
             let pb::DaemonDetail { daemon_arn, status, created_at, deployment_arn, .. } = daemon;
             Ok(pb::CreateDaemonResponse { daemon_arn, status, created_at, deployment_arn })
         })
-        .await
     }
 
-    async fn describe_daemon(
+    fn describe_daemon(
         &self,
         request: Request<pb::DescribeDaemonRequest>,
-    ) -> RpcResult<pb::DescribeDaemonResponse> {
+    ) -> Reply<'_, pb::DescribeDaemonResponse> {
         self.read(request, |request, view| {
             let service = validate::find(request.daemon_arn.as_deref(), view)?;
             Ok(pb::DescribeDaemonResponse { daemon: Some(render::daemon(service, view)) })
         })
-        .await
     }
 
-    async fn update_daemon(
+    fn update_daemon(
         &self,
         request: Request<pb::UpdateDaemonRequest>,
-    ) -> RpcResult<pb::UpdateDaemonResponse> {
+    ) -> Reply<'_, pb::UpdateDaemonResponse> {
         self.change(request, validate::update, |key, view| {
             let daemon = render::brief(view.service(&key).ok_or(DELETED_ERROR)?, view);
             let pb::DaemonDetail { daemon_arn, status, created_at, updated_at, deployment_arn, .. } = daemon;
             Ok(pb::UpdateDaemonResponse { daemon_arn, status, created_at, updated_at, deployment_arn })
         })
-        .await
     }
 
-    async fn delete_daemon(
+    fn delete_daemon(
         &self,
         request: Request<pb::DeleteDaemonRequest>,
-    ) -> RpcResult<pb::DeleteDaemonResponse> {
+    ) -> Reply<'_, pb::DeleteDaemonResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
@@ -121,13 +114,9 @@ impl Daemons for Handlers {
                 Ok(pb::DeleteDaemonResponse { daemon_arn, status, created_at, updated_at, deployment_arn })
             },
         )
-        .await
     }
 
-    async fn list_daemons(
-        &self,
-        request: Request<pb::ListDaemonsRequest>,
-    ) -> RpcResult<pb::ListDaemonsResponse> {
+    fn list_daemons(&self, request: Request<pb::ListDaemonsRequest>) -> Reply<'_, pb::ListDaemonsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let summaries = page.items.iter().map(|service| {
@@ -140,25 +129,23 @@ impl Daemons for Handlers {
                 next_token: page.next_token,
             })
         })
-        .await
     }
 
-    async fn describe_daemon_deployments(
+    fn describe_daemon_deployments(
         &self,
         request: Request<pb::DescribeDaemonDeploymentsRequest>,
-    ) -> RpcResult<pb::DescribeDaemonDeploymentsResponse> {
+    ) -> Reply<'_, pb::DescribeDaemonDeploymentsResponse> {
         self.read(request, |request, view| {
             let (found, failures) = deployment::describe(request, view)?;
             let found = found.iter().map(|it| render::deployment(it.service, it.item, view));
             Ok(pb::DescribeDaemonDeploymentsResponse { failures, daemon_deployments: found.collect() })
         })
-        .await
     }
 
-    async fn list_daemon_deployments(
+    fn list_daemon_deployments(
         &self,
         request: Request<pb::ListDaemonDeploymentsRequest>,
-    ) -> RpcResult<pb::ListDaemonDeploymentsResponse> {
+    ) -> Reply<'_, pb::ListDaemonDeploymentsResponse> {
         self.read(request, |request, view| {
             let page = deployment::list(request, view)?;
             let found = page.items.iter().map(|it| render::deployment_summary(it.service, it.item, view));
@@ -167,18 +154,16 @@ impl Daemons for Handlers {
                 next_token: page.next_token,
             })
         })
-        .await
     }
 
-    async fn describe_daemon_revisions(
+    fn describe_daemon_revisions(
         &self,
         request: Request<pb::DescribeDaemonRevisionsRequest>,
-    ) -> RpcResult<pb::DescribeDaemonRevisionsResponse> {
+    ) -> Reply<'_, pb::DescribeDaemonRevisionsResponse> {
         self.read(request, |request, view| {
             let (found, failures) = deployment::describe_revisions(request, view)?;
             let found = found.iter().map(|it| render::revision(it.service, it.item, view));
             Ok(pb::DescribeDaemonRevisionsResponse { daemon_revisions: found.collect(), failures })
         })
-        .await
     }
 }

@@ -6,15 +6,15 @@ use berth_proto::ecs::v1::gateways_server::Gateways;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the gateway");
 
 impl Gateways for Handlers {
-    async fn create_gateway(
+    fn create_gateway(
         &self,
         request: Request<pb::CreateGatewayRequest>,
-    ) -> RpcResult<pb::CreateGatewayResponse> {
+    ) -> Reply<'_, pb::CreateGatewayResponse> {
         self.decide(request, validate::create, |done| {
             let gateway = done.view.gateways().gateway(&done.subject).ok_or(DELETED_ERROR)?;
             Ok(pb::CreateGatewayResponse {
@@ -23,23 +23,21 @@ impl Gateways for Handlers {
                 status: gateway.spec.status,
             })
         })
-        .await
     }
 
-    async fn describe_gateway(
+    fn describe_gateway(
         &self,
         request: Request<pb::DescribeGatewayRequest>,
-    ) -> RpcResult<pb::DescribeGatewayResponse> {
+    ) -> Reply<'_, pb::DescribeGatewayResponse> {
         self.read(request, |request, view| {
             Ok(pb::DescribeGatewayResponse { gateway: Some(validate::describe(request, view)?) })
         })
-        .await
     }
 
-    async fn describe_gateway_resources(
+    fn describe_gateway_resources(
         &self,
         request: Request<pb::DescribeGatewayResourcesRequest>,
-    ) -> RpcResult<pb::DescribeGatewayResourcesResponse> {
+    ) -> Reply<'_, pb::DescribeGatewayResourcesResponse> {
         self.read(request, |request, view| {
             let (gateway_arn, page) = validate::describe_resources(request, view)?;
             let resources = pb::GatewayInfrastructureResources { host_shared_alb: page.items };
@@ -51,13 +49,12 @@ impl Gateways for Handlers {
                 next_token: page.next_token,
             })
         })
-        .await
     }
 
-    async fn update_gateway(
+    fn update_gateway(
         &self,
         request: Request<pb::UpdateGatewayRequest>,
-    ) -> RpcResult<pb::UpdateGatewayResponse> {
+    ) -> Reply<'_, pb::UpdateGatewayResponse> {
         self.decide(request, validate::update, |done| {
             let gateway = done.view.gateways().gateway(&done.subject).ok_or(DELETED_ERROR)?;
             Ok(pb::UpdateGatewayResponse {
@@ -66,13 +63,12 @@ impl Gateways for Handlers {
                 status: gateway.spec.status,
             })
         })
-        .await
     }
 
-    async fn delete_gateway(
+    fn delete_gateway(
         &self,
         request: Request<pb::DeleteGatewayRequest>,
-    ) -> RpcResult<pb::DeleteGatewayResponse> {
+    ) -> Reply<'_, pb::DeleteGatewayResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
         self.change(request, delete, |gateway, view| {
             Ok(pb::DeleteGatewayResponse {
@@ -81,18 +77,16 @@ impl Gateways for Handlers {
                 status: Some(pb::GatewayStatus::Deleted.into()),
             })
         })
-        .await
     }
 
-    async fn list_gateways(
+    fn list_gateways(
         &self,
         request: Request<pb::ListGatewaysRequest>,
-    ) -> RpcResult<pb::ListGatewaysResponse> {
+    ) -> Reply<'_, pb::ListGatewaysResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             Ok(pb::ListGatewaysResponse { gateways: page.items, next_token: page.next_token })
         })
-        .await
     }
 
     async fn describe_gateway_route(
@@ -119,10 +113,10 @@ impl Gateways for Handlers {
         .await
     }
 
-    async fn associate_gateway_with_cluster(
+    fn associate_gateway_with_cluster(
         &self,
         request: Request<pb::AssociateGatewayWithClusterRequest>,
-    ) -> RpcResult<pb::AssociateGatewayWithClusterResponse> {
+    ) -> Reply<'_, pb::AssociateGatewayWithClusterResponse> {
         let associate = |request: &_, view: &_, _: &mut _| validate::associate(request, view);
         self.decide(request, associate, |done| {
             let (gateway_arn, cluster_arn, status) = done.subject;
@@ -132,13 +126,12 @@ impl Gateways for Handlers {
                 status: Some(status.into()),
             })
         })
-        .await
     }
 
-    async fn disassociate_gateway_from_cluster(
+    fn disassociate_gateway_from_cluster(
         &self,
         request: Request<pb::DisassociateGatewayFromClusterRequest>,
-    ) -> RpcResult<pb::DisassociateGatewayFromClusterResponse> {
+    ) -> Reply<'_, pb::DisassociateGatewayFromClusterResponse> {
         let disassociate = |request: &_, view: &_, _: &mut _| validate::disassociate(request, view);
         self.change(request, disassociate, |(gateway_arn, cluster_arn, status), _| {
             Ok(pb::DisassociateGatewayFromClusterResponse {
@@ -147,13 +140,12 @@ impl Gateways for Handlers {
                 status: Some(status.into()),
             })
         })
-        .await
     }
 
-    async fn list_gateway_cluster_associations(
+    fn list_gateway_cluster_associations(
         &self,
         request: Request<pb::ListGatewayClusterAssociationsRequest>,
-    ) -> RpcResult<pb::ListGatewayClusterAssociationsResponse> {
+    ) -> Reply<'_, pb::ListGatewayClusterAssociationsResponse> {
         self.read(request, |request, view| {
             let page = validate::list_associations(request, view)?;
             Ok(pb::ListGatewayClusterAssociationsResponse {
@@ -161,6 +153,5 @@ impl Gateways for Handlers {
                 next_token: page.next_token,
             })
         })
-        .await
     }
 }

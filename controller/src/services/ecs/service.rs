@@ -7,74 +7,69 @@ use tonic::Request;
 
 use super::render::{Tags, service as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the service");
 
 impl Services for Handlers {
-    async fn create_service(
+    fn create_service(
         &self,
         request: Request<pb::CreateServiceRequest>,
-    ) -> RpcResult<pb::CreateServiceResponse> {
+    ) -> Reply<'_, pb::CreateServiceResponse> {
         self.change(request, validate::create, |key, view| {
             let service = view.service(&key).ok_or(DELETED_ERROR)?;
             Ok(pb::CreateServiceResponse { service: Some(render::service(service, view, Tags::Shown)) })
         })
-        .await
     }
 
-    async fn describe_services(
+    fn describe_services(
         &self,
         request: Request<pb::DescribeServicesRequest>,
-    ) -> RpcResult<pb::DescribeServicesResponse> {
+    ) -> Reply<'_, pb::DescribeServicesResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::ServiceField::Tags)?;
             let services = found.into_iter().map(|service| render::service(service, view, tags)).collect();
             Ok(pb::DescribeServicesResponse { services, failures })
         })
-        .await
     }
 
-    async fn list_services_by_namespace(
+    fn list_services_by_namespace(
         &self,
         request: Request<pb::ListServicesByNamespaceRequest>,
-    ) -> RpcResult<pb::ListServicesByNamespaceResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListServicesByNamespaceResponse> {
+        self.read(request, |request, view| {
             let page = validate::list_by_namespace(request, view)?;
             let service_arns = page.items.iter().map(|key| view.scope().service(key)).collect();
             Ok(pb::ListServicesByNamespaceResponse { service_arns, next_token: page.next_token })
-        });
-        response.await
+        })
     }
 
-    async fn list_services(
+    fn list_services(
         &self,
         request: Request<pb::ListServicesRequest>,
-    ) -> RpcResult<pb::ListServicesResponse> {
+    ) -> Reply<'_, pb::ListServicesResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let service_arns = page.items.iter().map(|key| view.scope().service(key)).collect();
             Ok(pb::ListServicesResponse { service_arns, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn update_service(
+    fn update_service(
         &self,
         request: Request<pb::UpdateServiceRequest>,
-    ) -> RpcResult<pb::UpdateServiceResponse> {
+    ) -> Reply<'_, pb::UpdateServiceResponse> {
         self.change(request, validate::update, |key, view| {
             let service = view.service(&key).ok_or(DELETED_ERROR)?;
             Ok(pb::UpdateServiceResponse { service: Some(render::service(service, view, Tags::Shown)) })
         })
-        .await
     }
 
-    async fn delete_service(
+    fn delete_service(
         &self,
         request: Request<pb::DeleteServiceRequest>,
-    ) -> RpcResult<pb::DeleteServiceResponse> {
+    ) -> Reply<'_, pb::DeleteServiceResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
@@ -83,6 +78,5 @@ impl Services for Handlers {
                 Ok(pb::DeleteServiceResponse { service: Some(render::service(service, view, Tags::Shown)) })
             },
         )
-        .await
     }
 }

@@ -9,26 +9,25 @@ use berth_proto::ecs::v1::service_deployments_server::ServiceDeployments;
 use tonic::Request;
 
 use super::render::service_deployment as render;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 impl ServiceDeployments for Handlers {
-    async fn list_service_deployments(
+    fn list_service_deployments(
         &self,
         request: Request<pb::ListServiceDeploymentsRequest>,
-    ) -> RpcResult<pb::ListServiceDeploymentsResponse> {
+    ) -> Reply<'_, pb::ListServiceDeploymentsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let brief = |(key, id): &(ServiceKey, ServiceDeploymentId)| brief(key, *id, view);
             let service_deployments = page.items.iter().filter_map(brief).collect();
             Ok(pb::ListServiceDeploymentsResponse { service_deployments, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn describe_service_deployments(
+    fn describe_service_deployments(
         &self,
         request: Request<pb::DescribeServiceDeploymentsRequest>,
-    ) -> RpcResult<pb::DescribeServiceDeploymentsResponse> {
+    ) -> Reply<'_, pb::DescribeServiceDeploymentsResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let deployment =
@@ -36,7 +35,6 @@ impl ServiceDeployments for Handlers {
             let service_deployments = found.into_iter().map(deployment).collect();
             Ok(pb::DescribeServiceDeploymentsResponse { service_deployments, failures })
         })
-        .await
     }
 
     async fn describe_service_revisions(
@@ -54,10 +52,10 @@ impl ServiceDeployments for Handlers {
         .await
     }
 
-    async fn stop_service_deployment(
+    fn stop_service_deployment(
         &self,
         request: Request<pb::StopServiceDeploymentRequest>,
-    ) -> RpcResult<pb::StopServiceDeploymentResponse> {
+    ) -> Reply<'_, pb::StopServiceDeploymentResponse> {
         self.change(
             request,
             |request, view, _| validate::stop(request, view),
@@ -66,13 +64,12 @@ impl ServiceDeployments for Handlers {
                 Ok(pb::StopServiceDeploymentResponse { service_deployment_arn })
             },
         )
-        .await
     }
 
-    async fn continue_service_deployment(
+    fn continue_service_deployment(
         &self,
         request: Request<pb::ContinueServiceDeploymentRequest>,
-    ) -> RpcResult<pb::ContinueServiceDeploymentResponse> {
+    ) -> Reply<'_, pb::ContinueServiceDeploymentResponse> {
         self.change(
             request,
             |request, view, _| validate::continue_deployment(request, view),
@@ -81,7 +78,6 @@ impl ServiceDeployments for Handlers {
                 Ok(pb::ContinueServiceDeploymentResponse { service_deployment_arn })
             },
         )
-        .await
     }
 }
 

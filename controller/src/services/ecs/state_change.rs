@@ -6,7 +6,7 @@ use berth_proto::ecs::v1::state_changes_server::StateChanges;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::error::Unavailable;
 
 impl StateChanges for Handlers {
@@ -31,36 +31,33 @@ impl StateChanges for Handlers {
         .await
     }
 
-    async fn submit_task_state_change(
+    fn submit_task_state_change(
         &self,
         request: Request<pb::SubmitTaskStateChangeRequest>,
-    ) -> RpcResult<pb::SubmitTaskStateChangeResponse> {
+    ) -> Reply<'_, pb::SubmitTaskStateChangeResponse> {
         self.read(request, |request, view| {
             validate::task(request, view)?;
             Ok(pb::SubmitTaskStateChangeResponse { acknowledgment: Some(ACKNOWLEDGMENT.into()) })
         })
-        .await
     }
 
-    async fn submit_container_state_change(
+    fn submit_container_state_change(
         &self,
         request: Request<pb::SubmitContainerStateChangeRequest>,
-    ) -> RpcResult<pb::SubmitContainerStateChangeResponse> {
+    ) -> Reply<'_, pb::SubmitContainerStateChangeResponse> {
         self.read(request, |request, view| {
             validate::container(request, view)?;
             Ok(pb::SubmitContainerStateChangeResponse { acknowledgment: Some(ACKNOWLEDGMENT.into()) })
         })
-        .await
     }
 
-    async fn submit_attachment_state_changes(
+    fn submit_attachment_state_changes(
         &self,
         request: Request<pb::SubmitAttachmentStateChangesRequest>,
-    ) -> RpcResult<pb::SubmitAttachmentStateChangesResponse> {
+    ) -> Reply<'_, pb::SubmitAttachmentStateChangesResponse> {
         self.read(request, |request, view| {
             validate::attachments(request, view)?;
             Ok(pb::SubmitAttachmentStateChangesResponse { acknowledgment: Some(ACKNOWLEDGMENT.into()) })
         })
-        .await
     }
 }

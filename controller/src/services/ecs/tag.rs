@@ -5,40 +5,34 @@ use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::tags_server::Tags;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Tags for Handlers {
-    async fn tag_resource(
-        &self,
-        request: Request<pb::TagResourceRequest>,
-    ) -> RpcResult<pb::TagResourceResponse> {
+    fn tag_resource(&self, request: Request<pb::TagResourceRequest>) -> Reply<'_, pb::TagResourceResponse> {
         self.change(
             request,
             |request, view, _| validate::put(request, view),
             |(), _| Ok(pb::TagResourceResponse {}),
         )
-        .await
     }
 
-    async fn untag_resource(
+    fn untag_resource(
         &self,
         request: Request<pb::UntagResourceRequest>,
-    ) -> RpcResult<pb::UntagResourceResponse> {
+    ) -> Reply<'_, pb::UntagResourceResponse> {
         self.change(
             request,
             |request, view, _| validate::remove(request, view),
             |(), _| Ok(pb::UntagResourceResponse {}),
         )
-        .await
     }
 
-    async fn list_tags_for_resource(
+    fn list_tags_for_resource(
         &self,
         request: Request<pb::ListTagsForResourceRequest>,
-    ) -> RpcResult<pb::ListTagsForResourceResponse> {
+    ) -> Reply<'_, pb::ListTagsForResourceResponse> {
         self.read(request, |request, view| {
             Ok(pb::ListTagsForResourceResponse { tags: validate::list(request, view)? })
         })
-        .await
     }
 }

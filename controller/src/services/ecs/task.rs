@@ -11,10 +11,10 @@ use tonic::Request;
 
 use super::render::{Tags, task as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult, WriteResult};
+use crate::api::handlers::{Handlers, Reply, WriteResult};
 
 impl Tasks for Handlers {
-    async fn run_task(&self, request: Request<pb::RunTaskRequest>) -> RpcResult<pb::RunTaskResponse> {
+    fn run_task(&self, request: Request<pb::RunTaskRequest>) -> Reply<'_, pb::RunTaskResponse> {
         self.decide(
             request,
             |request, view, admission| decision(validate::run(request, view, admission)?),
@@ -23,10 +23,9 @@ impl Tasks for Handlers {
                 Ok(pb::RunTaskResponse { tasks, failures })
             },
         )
-        .await
     }
 
-    async fn start_task(&self, request: Request<pb::StartTaskRequest>) -> RpcResult<pb::StartTaskResponse> {
+    fn start_task(&self, request: Request<pb::StartTaskRequest>) -> Reply<'_, pb::StartTaskResponse> {
         self.decide(
             request,
             |request, view, admission| decision(validate::start(request, view, admission)?),
@@ -35,10 +34,9 @@ impl Tasks for Handlers {
                 Ok(pb::StartTaskResponse { tasks, failures })
             },
         )
-        .await
     }
 
-    async fn stop_task(&self, request: Request<pb::StopTaskRequest>) -> RpcResult<pb::StopTaskResponse> {
+    fn stop_task(&self, request: Request<pb::StopTaskRequest>) -> Reply<'_, pb::StopTaskResponse> {
         self.change(
             request,
             |request, view, _| validate::stop(request, view),
@@ -47,30 +45,27 @@ impl Tasks for Handlers {
                 Ok(pb::StopTaskResponse { task: Some(render::task(task, view, Tags::Shown)) })
             },
         )
-        .await
     }
 
-    async fn describe_tasks(
+    fn describe_tasks(
         &self,
         request: Request<pb::DescribeTasksRequest>,
-    ) -> RpcResult<pb::DescribeTasksResponse> {
+    ) -> Reply<'_, pb::DescribeTasksResponse> {
         self.read(request, |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::TaskField::Tags)?;
             let tasks = found.into_iter().map(|task| render::task(task, view, tags)).collect();
             Ok(pb::DescribeTasksResponse { tasks, failures })
         })
-        .await
     }
 
-    async fn list_tasks(&self, request: Request<pb::ListTasksRequest>) -> RpcResult<pb::ListTasksResponse> {
+    fn list_tasks(&self, request: Request<pb::ListTasksRequest>) -> Reply<'_, pb::ListTasksResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let cluster = name::cluster(request.cluster.as_deref(), view)?;
             let task_arns = page.items.iter().map(|id| view.scope().task(&cluster, *id)).collect();
             Ok(pb::ListTasksResponse { task_arns, next_token: page.next_token })
         })
-        .await
     }
 }
 

@@ -8,7 +8,7 @@ use tonic::Request;
 
 use super::render::{tags, task_definition as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 const EMPTY_FIELDS_LEVEL: u32 = 16;
 
@@ -37,10 +37,10 @@ impl TaskDefinitions for Handlers {
         .await
     }
 
-    async fn describe_task_definition(
+    fn describe_task_definition(
         &self,
         request: Request<pb::DescribeTaskDefinitionRequest>,
-    ) -> RpcResult<pb::DescribeTaskDefinitionResponse> {
+    ) -> Reply<'_, pb::DescribeTaskDefinitionResponse> {
         self.read(request, |request, view| {
             let definition = validate::describe(request, view)?;
             let include = enums::members("include", &request.include)?;
@@ -50,37 +50,34 @@ impl TaskDefinitions for Handlers {
                 tags: if with_tags { tags(&definition.tags) } else { Vec::new() },
             })
         })
-        .await
     }
 
-    async fn list_task_definition_families(
+    fn list_task_definition_families(
         &self,
         request: Request<pb::ListTaskDefinitionFamiliesRequest>,
-    ) -> RpcResult<pb::ListTaskDefinitionFamiliesResponse> {
+    ) -> Reply<'_, pb::ListTaskDefinitionFamiliesResponse> {
         self.read(request, |request, view| {
             let page = validate::list_families(request, view)?;
             let families = page.items.iter().map(ToString::to_string).collect();
             Ok(pb::ListTaskDefinitionFamiliesResponse { families, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn list_task_definitions(
+    fn list_task_definitions(
         &self,
         request: Request<pb::ListTaskDefinitionsRequest>,
-    ) -> RpcResult<pb::ListTaskDefinitionsResponse> {
+    ) -> Reply<'_, pb::ListTaskDefinitionsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             let arns = page.items.iter().map(|key| view.scope().task_definition(key)).collect();
             Ok(pb::ListTaskDefinitionsResponse { task_definition_arns: arns, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn deregister_task_definition(
+    fn deregister_task_definition(
         &self,
         request: Request<pb::DeregisterTaskDefinitionRequest>,
-    ) -> RpcResult<pb::DeregisterTaskDefinitionResponse> {
+    ) -> Reply<'_, pb::DeregisterTaskDefinitionResponse> {
         self.change(
             request,
             |request, view, _| validate::deregister(request, view),
@@ -92,13 +89,12 @@ impl TaskDefinitions for Handlers {
                 })
             },
         )
-        .await
     }
 
-    async fn delete_task_definitions(
+    fn delete_task_definitions(
         &self,
         request: Request<pb::DeleteTaskDefinitionsRequest>,
-    ) -> RpcResult<pb::DeleteTaskDefinitionsResponse> {
+    ) -> Reply<'_, pb::DeleteTaskDefinitionsResponse> {
         self.decide(
             request,
             |request, view, _| {
@@ -113,6 +109,5 @@ impl TaskDefinitions for Handlers {
                 Ok(pb::DeleteTaskDefinitionsResponse { task_definitions, failures })
             },
         )
-        .await
     }
 }

@@ -9,50 +9,47 @@ use tonic::Request;
 
 use super::render::{Tags, service as render};
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the task set");
 
 impl TaskSets for Handlers {
-    async fn create_task_set(
+    fn create_task_set(
         &self,
         request: Request<pb::CreateTaskSetRequest>,
-    ) -> RpcResult<pb::CreateTaskSetResponse> {
+    ) -> Reply<'_, pb::CreateTaskSetResponse> {
         self.decide(request, validate::create, |done| {
             Ok(pb::CreateTaskSetResponse { task_set: Some(rendered(&done.subject, &done.view)?) })
         })
-        .await
     }
 
-    async fn describe_task_sets(
+    fn describe_task_sets(
         &self,
         request: Request<pb::DescribeTaskSetsRequest>,
-    ) -> RpcResult<pb::DescribeTaskSetsResponse> {
+    ) -> Reply<'_, pb::DescribeTaskSetsResponse> {
         self.read(request, |request, view| {
             let (service, found, failures) = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::TaskSetField::Tags)?;
             let task_sets = found.into_iter().map(|set| render::task_set(service, set, view, tags)).collect();
             Ok(pb::DescribeTaskSetsResponse { task_sets, failures })
         })
-        .await
     }
 
-    async fn update_task_set(
+    fn update_task_set(
         &self,
         request: Request<pb::UpdateTaskSetRequest>,
-    ) -> RpcResult<pb::UpdateTaskSetResponse> {
+    ) -> Reply<'_, pb::UpdateTaskSetResponse> {
         self.change(
             request,
             |request, view, _| validate::update(request, view),
             |subject, view| Ok(pb::UpdateTaskSetResponse { task_set: Some(rendered(&subject, view)?) }),
         )
-        .await
     }
 
-    async fn update_service_primary_task_set(
+    fn update_service_primary_task_set(
         &self,
         request: Request<pb::UpdateServicePrimaryTaskSetRequest>,
-    ) -> RpcResult<pb::UpdateServicePrimaryTaskSetResponse> {
+    ) -> Reply<'_, pb::UpdateServicePrimaryTaskSetResponse> {
         self.change(
             request,
             |request, view, _| validate::promote(request, view),
@@ -60,13 +57,12 @@ impl TaskSets for Handlers {
                 Ok(pb::UpdateServicePrimaryTaskSetResponse { task_set: Some(rendered(&subject, view)?) })
             },
         )
-        .await
     }
 
-    async fn delete_task_set(
+    fn delete_task_set(
         &self,
         request: Request<pb::DeleteTaskSetRequest>,
-    ) -> RpcResult<pb::DeleteTaskSetResponse> {
+    ) -> Reply<'_, pb::DeleteTaskSetResponse> {
         let validate = |request: &_, view: &State, _: &mut _| {
             validate::delete(request, view).map(|(subject, command)| (subject, Some(command)))
         };
@@ -83,7 +79,6 @@ impl TaskSets for Handlers {
             };
             Ok(pb::DeleteTaskSetResponse { task_set: Some(task_set) })
         })
-        .await
     }
 }
 

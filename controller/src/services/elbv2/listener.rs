@@ -10,7 +10,7 @@ use tonic::Request;
 
 use super::DELETED_ERROR;
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 impl Listeners for Handlers {
     async fn create_listener(
@@ -24,18 +24,17 @@ impl Listeners for Handlers {
         response.await
     }
 
-    async fn describe_listeners(
+    fn describe_listeners(
         &self,
         request: Request<pb::DescribeListenersRequest>,
-    ) -> RpcResult<pb::DescribeListenersResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeListenersResponse> {
+        self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
             let listeners =
                 page.items.into_iter().map(|(balancer, one)| render_listener(balancer, one, view));
             let listeners = listeners.collect();
             Ok(pb::DescribeListenersResponse { listeners, next_marker: page.next_token })
-        });
-        response.await
+        })
     }
 
     async fn modify_listener(
@@ -50,76 +49,69 @@ impl Listeners for Handlers {
         response.await
     }
 
-    async fn delete_listener(
+    fn delete_listener(
         &self,
         request: Request<pb::DeleteListenerRequest>,
-    ) -> RpcResult<pb::DeleteListenerResponse> {
+    ) -> Reply<'_, pb::DeleteListenerResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
-        self.change(request, delete, |(), _| Ok(pb::DeleteListenerResponse {})).await
+        self.change(request, delete, |(), _| Ok(pb::DeleteListenerResponse {}))
     }
 
-    async fn describe_listener_attributes(
+    fn describe_listener_attributes(
         &self,
         request: Request<pb::DescribeListenerAttributesRequest>,
-    ) -> RpcResult<pb::DescribeListenerAttributesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeListenerAttributesResponse> {
+        self.read(request, |request, view| {
             let attributes = validate::attributes(request, view)?;
             Ok(pb::DescribeListenerAttributesResponse { attributes })
-        });
-        response.await
+        })
     }
 
-    async fn modify_listener_attributes(
+    fn modify_listener_attributes(
         &self,
         request: Request<pb::ModifyListenerAttributesRequest>,
-    ) -> RpcResult<pb::ModifyListenerAttributesResponse> {
+    ) -> Reply<'_, pb::ModifyListenerAttributesResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify_attributes(request, view);
-        let response = self
-            .change(request, modify, |attributes, _| Ok(pb::ModifyListenerAttributesResponse { attributes }));
-        response.await
+        self.change(request, modify, |attributes, _| Ok(pb::ModifyListenerAttributesResponse { attributes }))
     }
 
-    async fn add_listener_certificates(
+    fn add_listener_certificates(
         &self,
         request: Request<pb::AddListenerCertificatesRequest>,
-    ) -> RpcResult<pb::AddListenerCertificatesResponse> {
+    ) -> Reply<'_, pb::AddListenerCertificatesResponse> {
         let add = |request: &_, view: &_, _: &mut _| validate::add_certificates(request, view);
-        let response = self
-            .change(request, add, |certificates, _| Ok(pb::AddListenerCertificatesResponse { certificates }));
-        response.await
+        self.change(request, add, |certificates, _| Ok(pb::AddListenerCertificatesResponse { certificates }))
     }
 
-    async fn remove_listener_certificates(
+    fn remove_listener_certificates(
         &self,
         request: Request<pb::RemoveListenerCertificatesRequest>,
-    ) -> RpcResult<pb::RemoveListenerCertificatesResponse> {
+    ) -> Reply<'_, pb::RemoveListenerCertificatesResponse> {
         let remove = |request: &_, view: &_, _: &mut _| validate::remove_certificates(request, view);
-        self.change(request, remove, |(), _| Ok(pb::RemoveListenerCertificatesResponse {})).await
+        self.change(request, remove, |(), _| Ok(pb::RemoveListenerCertificatesResponse {}))
     }
 
-    async fn describe_listener_certificates(
+    fn describe_listener_certificates(
         &self,
         request: Request<pb::DescribeListenerCertificatesRequest>,
-    ) -> RpcResult<pb::DescribeListenerCertificatesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeListenerCertificatesResponse> {
+        self.read(request, |request, view| {
             let page = validate::certificates(request, view)?;
             Ok(pb::DescribeListenerCertificatesResponse {
                 certificates: page.items,
                 next_marker: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
-    async fn describe_ssl_policies(
+    fn describe_ssl_policies(
         &self,
         request: Request<pb::DescribeSslPoliciesRequest>,
-    ) -> RpcResult<pb::DescribeSslPoliciesResponse> {
-        let response = self.read(request, |request, _| {
+    ) -> Reply<'_, pb::DescribeSslPoliciesResponse> {
+        self.read(request, |request, _| {
             let page = validate::policies(request)?;
             Ok(pb::DescribeSslPoliciesResponse { ssl_policies: page.items, next_marker: page.next_token })
-        });
-        response.await
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use berth_proto::elb::v2::rules_server::Rules;
 use tonic::Request;
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 impl Rules for Handlers {
     async fn create_rule(
@@ -21,15 +21,14 @@ impl Rules for Handlers {
         response.await
     }
 
-    async fn describe_rules(
+    fn describe_rules(
         &self,
         request: Request<pb::DescribeRulesRequest>,
-    ) -> RpcResult<pb::DescribeRulesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeRulesResponse> {
+        self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
             Ok(pb::DescribeRulesResponse { rules: page.items, next_marker: page.next_token })
-        });
-        response.await
+        })
     }
 
     async fn modify_rule(
@@ -44,23 +43,19 @@ impl Rules for Handlers {
         response.await
     }
 
-    async fn delete_rule(
-        &self,
-        request: Request<pb::DeleteRuleRequest>,
-    ) -> RpcResult<pb::DeleteRuleResponse> {
+    fn delete_rule(&self, request: Request<pb::DeleteRuleRequest>) -> Reply<'_, pb::DeleteRuleResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
-        self.change(request, delete, |(), _| Ok(pb::DeleteRuleResponse {})).await
+        self.change(request, delete, |(), _| Ok(pb::DeleteRuleResponse {}))
     }
 
-    async fn set_rule_priorities(
+    fn set_rule_priorities(
         &self,
         request: Request<pb::SetRulePrioritiesRequest>,
-    ) -> RpcResult<pb::SetRulePrioritiesResponse> {
+    ) -> Reply<'_, pb::SetRulePrioritiesResponse> {
         let set = |request: &_, view: &_, _: &mut _| validate::set_priorities(request, view);
-        let response = self.change(request, set, |arns, view| {
+        self.change(request, set, |arns, view| {
             Ok(pb::SetRulePrioritiesResponse { rules: render_rules(&arns, view)? })
-        });
-        response.await
+        })
     }
 }
 

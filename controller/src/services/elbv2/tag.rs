@@ -6,7 +6,7 @@ use berth_proto::elb::v2::tags_server::Tags;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::region::SelectedRegion;
 
 /// A change to the tags of one resource: the tags to set, and the keys to remove.
@@ -32,15 +32,14 @@ impl Tags for Handlers {
         Ok(Response::new(pb::RemoveTagsResponse {}))
     }
 
-    async fn describe_tags(
+    fn describe_tags(
         &self,
         request: Request<pb::DescribeTagsRequest>,
-    ) -> RpcResult<pb::DescribeTagsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeTagsResponse> {
+        self.read(request, |request, view| {
             let tag_descriptions = validate::describe(&request.resource_arns, view)?;
             Ok(pb::DescribeTagsResponse { tag_descriptions })
-        });
-        response.await
+        })
     }
 }
 

@@ -9,88 +9,83 @@ use tonic::Request;
 
 use super::DELETED_ERROR;
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 impl TargetGroups for Handlers {
-    async fn create_target_group(
+    fn create_target_group(
         &self,
         request: Request<pb::CreateTargetGroupRequest>,
-    ) -> RpcResult<pb::CreateTargetGroupResponse> {
-        let response = self.decide(request, validate::create, |done| {
+    ) -> Reply<'_, pb::CreateTargetGroupResponse> {
+        self.decide(request, validate::create, |done| {
             Ok(pb::CreateTargetGroupResponse {
                 target_groups: vec![find_and_render(&done.subject, &done.view)?],
             })
-        });
-        response.await
+        })
     }
 
-    async fn describe_target_groups(
+    fn describe_target_groups(
         &self,
         request: Request<pb::DescribeTargetGroupsRequest>,
-    ) -> RpcResult<pb::DescribeTargetGroupsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeTargetGroupsResponse> {
+        self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
             let target_groups = page.items.into_iter().map(|one| render_group(one, view)).collect();
             Ok(pb::DescribeTargetGroupsResponse { target_groups, next_marker: page.next_token })
-        });
-        response.await
+        })
     }
 
-    async fn modify_target_group(
+    fn modify_target_group(
         &self,
         request: Request<pb::ModifyTargetGroupRequest>,
-    ) -> RpcResult<pb::ModifyTargetGroupResponse> {
+    ) -> Reply<'_, pb::ModifyTargetGroupResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
-        let response = self.change(request, modify, |name, view| {
+        self.change(request, modify, |name, view| {
             Ok(pb::ModifyTargetGroupResponse { target_groups: vec![find_and_render(&name, view)?] })
-        });
-        response.await
+        })
     }
 
-    async fn delete_target_group(
+    fn delete_target_group(
         &self,
         request: Request<pb::DeleteTargetGroupRequest>,
-    ) -> RpcResult<pb::DeleteTargetGroupResponse> {
+    ) -> Reply<'_, pb::DeleteTargetGroupResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
-        self.decide(request, delete, |_| Ok(pb::DeleteTargetGroupResponse {})).await
+        self.decide(request, delete, |_| Ok(pb::DeleteTargetGroupResponse {}))
     }
 
-    async fn describe_target_group_attributes(
+    fn describe_target_group_attributes(
         &self,
         request: Request<pb::DescribeTargetGroupAttributesRequest>,
-    ) -> RpcResult<pb::DescribeTargetGroupAttributesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeTargetGroupAttributesResponse> {
+        self.read(request, |request, view| {
             let attributes = validate::attributes(request, view)?;
             Ok(pb::DescribeTargetGroupAttributesResponse { attributes })
-        });
-        response.await
+        })
     }
 
-    async fn modify_target_group_attributes(
+    fn modify_target_group_attributes(
         &self,
         request: Request<pb::ModifyTargetGroupAttributesRequest>,
-    ) -> RpcResult<pb::ModifyTargetGroupAttributesResponse> {
+    ) -> Reply<'_, pb::ModifyTargetGroupAttributesResponse> {
         let modify = |request: &_, view: &_, _: &mut _| validate::modify_attributes(request, view);
-        let response = self.change(request, modify, |attributes, _| {
+        self.change(request, modify, |attributes, _| {
             Ok(pb::ModifyTargetGroupAttributesResponse { attributes })
-        });
-        response.await
+        })
     }
 
-    async fn register_targets(
+    fn register_targets(
         &self,
         request: Request<pb::RegisterTargetsRequest>,
-    ) -> RpcResult<pb::RegisterTargetsResponse> {
+    ) -> Reply<'_, pb::RegisterTargetsResponse> {
         let register = |request: &_, view: &_, _: &mut _| target::register(request, view);
-        self.change(request, register, |(), _| Ok(pb::RegisterTargetsResponse {})).await
+        self.change(request, register, |(), _| Ok(pb::RegisterTargetsResponse {}))
     }
 
-    async fn deregister_targets(
+    fn deregister_targets(
         &self,
         request: Request<pb::DeregisterTargetsRequest>,
-    ) -> RpcResult<pb::DeregisterTargetsResponse> {
+    ) -> Reply<'_, pb::DeregisterTargetsResponse> {
         let deregister = |request: &_, view: &_, _: &mut _| target::deregister(request, view);
-        self.change(request, deregister, |(), _| Ok(pb::DeregisterTargetsResponse {})).await
+        self.change(request, deregister, |(), _| Ok(pb::DeregisterTargetsResponse {}))
     }
 
     async fn describe_target_health(

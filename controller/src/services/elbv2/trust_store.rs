@@ -7,7 +7,7 @@ use tonic::Request;
 
 use self::file::{BUNDLE, REVOCATION_LIST};
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 
 pub(crate) mod download;
 mod file;
@@ -32,15 +32,14 @@ impl TrustStores for Handlers {
         .await
     }
 
-    async fn describe_trust_stores(
+    fn describe_trust_stores(
         &self,
         request: Request<pb::DescribeTrustStoresRequest>,
-    ) -> RpcResult<pb::DescribeTrustStoresResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeTrustStoresResponse> {
+        self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
             Ok(pb::DescribeTrustStoresResponse { trust_stores: page.items, next_marker: page.next_token })
-        });
-        response.await
+        })
     }
 
     async fn modify_trust_store(
@@ -62,45 +61,43 @@ impl TrustStores for Handlers {
         .await
     }
 
-    async fn delete_trust_store(
+    fn delete_trust_store(
         &self,
         request: Request<pb::DeleteTrustStoreRequest>,
-    ) -> RpcResult<pb::DeleteTrustStoreResponse> {
+    ) -> Reply<'_, pb::DeleteTrustStoreResponse> {
         let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
-        self.change(request, delete, |(), _| Ok(pb::DeleteTrustStoreResponse {})).await
+        self.change(request, delete, |(), _| Ok(pb::DeleteTrustStoreResponse {}))
     }
 
-    async fn get_trust_store_ca_certificates_bundle(
+    fn get_trust_store_ca_certificates_bundle(
         &self,
         request: Request<pb::GetTrustStoreCaCertificatesBundleRequest>,
-    ) -> RpcResult<pb::GetTrustStoreCaCertificatesBundleResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::GetTrustStoreCaCertificatesBundleResponse> {
+        self.read(request, |request, view| {
             let url = download::url(self.shared(), request.trust_store_arn(), None, view)?;
             Ok(pb::GetTrustStoreCaCertificatesBundleResponse { location: Some(url) })
-        });
-        response.await
+        })
     }
 
-    async fn describe_trust_store_associations(
+    fn describe_trust_store_associations(
         &self,
         request: Request<pb::DescribeTrustStoreAssociationsRequest>,
-    ) -> RpcResult<pb::DescribeTrustStoreAssociationsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeTrustStoreAssociationsResponse> {
+        self.read(request, |request, view| {
             let page = validate::associations(request, view)?;
             let all = page.items.into_iter().map(|arn| pb::TrustStoreAssociation { resource_arn: Some(arn) });
             Ok(pb::DescribeTrustStoreAssociationsResponse {
                 trust_store_associations: all.collect(),
                 next_marker: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
-    async fn delete_shared_trust_store_association(
+    fn delete_shared_trust_store_association(
         &self,
         request: Request<pb::DeleteSharedTrustStoreAssociationRequest>,
-    ) -> RpcResult<pb::DeleteSharedTrustStoreAssociationResponse> {
-        self.read(request, |request, view| Err(validate::shared_association_error(request, view))).await
+    ) -> Reply<'_, pb::DeleteSharedTrustStoreAssociationResponse> {
+        self.read(request, |request, view| Err(validate::shared_association_error(request, view)))
     }
 
     async fn add_trust_store_revocations(
@@ -123,37 +120,35 @@ impl TrustStores for Handlers {
         .await
     }
 
-    async fn describe_trust_store_revocations(
+    fn describe_trust_store_revocations(
         &self,
         request: Request<pb::DescribeTrustStoreRevocationsRequest>,
-    ) -> RpcResult<pb::DescribeTrustStoreRevocationsResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeTrustStoreRevocationsResponse> {
+        self.read(request, |request, view| {
             let page = validate::revocations(request, view)?;
             Ok(pb::DescribeTrustStoreRevocationsResponse {
                 trust_store_revocations: page.items,
                 next_marker: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
-    async fn remove_trust_store_revocations(
+    fn remove_trust_store_revocations(
         &self,
         request: Request<pb::RemoveTrustStoreRevocationsRequest>,
-    ) -> RpcResult<pb::RemoveTrustStoreRevocationsResponse> {
+    ) -> Reply<'_, pb::RemoveTrustStoreRevocationsResponse> {
         let remove = |request: &_, view: &_, _: &mut _| validate::remove_revocations(request, view);
-        self.change(request, remove, |(), _| Ok(pb::RemoveTrustStoreRevocationsResponse {})).await
+        self.change(request, remove, |(), _| Ok(pb::RemoveTrustStoreRevocationsResponse {}))
     }
 
-    async fn get_trust_store_revocation_content(
+    fn get_trust_store_revocation_content(
         &self,
         request: Request<pb::GetTrustStoreRevocationContentRequest>,
-    ) -> RpcResult<pb::GetTrustStoreRevocationContentResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::GetTrustStoreRevocationContentResponse> {
+        self.read(request, |request, view| {
             let url =
                 download::url(self.shared(), request.trust_store_arn(), Some(request.revocation_id()), view)?;
             Ok(pb::GetTrustStoreRevocationContentResponse { location: Some(url) })
-        });
-        response.await
+        })
     }
 }

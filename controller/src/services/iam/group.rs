@@ -8,17 +8,13 @@ use tonic::Request;
 
 use super::macros::{changes, paged, reads};
 use super::render;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Groups for Handlers {
-    async fn create_group(
-        &self,
-        request: Request<pb::CreateGroupRequest>,
-    ) -> RpcResult<pb::CreateGroupResponse> {
-        let created = self.change(request, validate::create, |created, view| {
+    fn create_group(&self, request: Request<pb::CreateGroupRequest>) -> Reply<'_, pb::CreateGroupResponse> {
+        self.change(request, validate::create, |created, view| {
             Ok(pb::CreateGroupResponse { group: Some(render::group(&created, view)) })
-        });
-        created.await
+        })
     }
 
     changes! {

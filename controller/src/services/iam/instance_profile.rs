@@ -7,19 +7,18 @@ use tonic::Request;
 
 use super::macros::{changes, paged, reads};
 use super::render;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl InstanceProfiles for Handlers {
-    async fn create_instance_profile(
+    fn create_instance_profile(
         &self,
         request: Request<pb::CreateInstanceProfileRequest>,
-    ) -> RpcResult<pb::CreateInstanceProfileResponse> {
-        let created = self.change(request, validate::create, |created, view| {
+    ) -> Reply<'_, pb::CreateInstanceProfileResponse> {
+        self.change(request, validate::create, |created, view| {
             Ok(pb::CreateInstanceProfileResponse {
                 instance_profile: Some(render::instance_profile(&created, view)),
             })
-        });
-        created.await
+        })
     }
 
     changes! {

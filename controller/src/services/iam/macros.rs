@@ -4,16 +4,15 @@
 /// Defines handlers that propose a command and return an empty response.
 macro_rules! changes {
     ($($method:ident($message:ident) -> $response:ident = |$request:ident, $view:ident $(, $admission:ident)?| $body:expr;)+) => {$(
-        async fn $method(&self, request: tonic::Request<pb::$message>) -> RpcResult<pb::$response> {
-            let changed = self.change(
+        fn $method(&self, request: tonic::Request<pb::$message>) -> $crate::api::handlers::Reply<'_, pb::$response> {
+            self.change(
                 request,
                 |$request, $view, _admission| {
                     $(let $admission = _admission;)?
                     $body
                 },
                 |(), _| Ok(pb::$response {}),
-            );
-            changed.await
+            )
         }
     )+};
 }
@@ -21,12 +20,11 @@ macro_rules! changes {
 /// Defines read-only handlers, which compute their response from the request and a snapshot of the state.
 macro_rules! reads {
     ($($method:ident($message:ident) -> $response:ident = |$request:ident, $view:ident $(, $admission:ident)?| $body:expr;)+) => {$(
-        async fn $method(&self, request: tonic::Request<pb::$message>) -> RpcResult<pb::$response> {
-            let read = self.read_as(request, |$request, $view, _admission| {
+        fn $method(&self, request: tonic::Request<pb::$message>) -> $crate::api::handlers::Reply<'_, pb::$response> {
+            self.read_as(request, |$request, $view, _admission| {
                 $(let $admission = _admission;)?
                 Ok($body)
-            });
-            read.await
+            })
         }
     )+};
 }

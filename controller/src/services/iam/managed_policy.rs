@@ -8,31 +8,29 @@ use tonic::Request;
 
 use super::macros::{changes, paged, reads};
 use super::render;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Policies for Handlers {
-    async fn create_policy(
+    fn create_policy(
         &self,
         request: Request<pb::CreatePolicyRequest>,
-    ) -> RpcResult<pb::CreatePolicyResponse> {
-        let created = self.change(request, validate::create, |created, view| {
+    ) -> Reply<'_, pb::CreatePolicyResponse> {
+        self.change(request, validate::create, |created, view| {
             Ok(pb::CreatePolicyResponse {
                 policy: Some(render::policy(&created, &render::Usage::of(view), view)),
             })
-        });
-        created.await
+        })
     }
 
-    async fn create_policy_version(
+    fn create_policy_version(
         &self,
         request: Request<pb::CreatePolicyVersionRequest>,
-    ) -> RpcResult<pb::CreatePolicyVersionResponse> {
-        let created = self.change(request, validate::create_version, |policy, _| {
+    ) -> Reply<'_, pb::CreatePolicyVersionResponse> {
+        self.change(request, validate::create_version, |policy, _| {
             Ok(pb::CreatePolicyVersionResponse {
                 policy_version: policy.versions.last_key_value().map(|last| render::version(&policy, last)),
             })
-        });
-        created.await
+        })
     }
 
     changes! {

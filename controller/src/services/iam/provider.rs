@@ -8,28 +8,27 @@ use tonic::Request;
 use super::macros::{changes, paged, reads};
 use super::render;
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl IdentityProviders for Handlers {
-    async fn create_open_id_connect_provider(
+    fn create_open_id_connect_provider(
         &self,
         request: Request<pb::CreateOpenIdConnectProviderRequest>,
-    ) -> RpcResult<pb::CreateOpenIdConnectProviderResponse> {
+    ) -> Reply<'_, pb::CreateOpenIdConnectProviderResponse> {
         let create = |request: &_, view: &_, admission: &mut _| provider::create(request, view, admission);
-        let response = self.change(request, create, |place, view| {
+        self.change(request, create, |place, view| {
             let provider =
                 view.identity_provider(&place).ok_or(Error::DeletedConcurrently("the identity provider"))?;
             let arn = Some(view.scope().identity_provider(&place));
             Ok(pb::CreateOpenIdConnectProviderResponse { arn, tags: render::tags(&provider.tags) })
-        });
-        response.await
+        })
     }
 
-    async fn get_open_id_connect_provider(
+    fn get_open_id_connect_provider(
         &self,
         request: Request<pb::GetOpenIdConnectProviderRequest>,
-    ) -> RpcResult<pb::GetOpenIdConnectProviderResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::GetOpenIdConnectProviderResponse> {
+        self.read(request, |request, view| {
             let provider = provider::find(request.arn(), view)?;
             Ok(pb::GetOpenIdConnectProviderResponse {
                 url: Some(provider.place.clone()),
@@ -38,21 +37,19 @@ impl IdentityProviders for Handlers {
                 create_date: Some(provider.created_at.to_message()),
                 tags: render::tags(&provider.tags),
             })
-        });
-        response.await
+        })
     }
 
-    async fn list_open_id_connect_providers(
+    fn list_open_id_connect_providers(
         &self,
         request: Request<pb::ListOpenIdConnectProvidersRequest>,
-    ) -> RpcResult<pb::ListOpenIdConnectProvidersResponse> {
-        let response = self.read(request, |_, view| {
+    ) -> Reply<'_, pb::ListOpenIdConnectProvidersResponse> {
+        self.read(request, |_, view| {
             let arn = |place: &str| Some(view.scope().identity_provider(place));
             let entries =
                 view.identity_providers().map(|one| pb::OpenIdConnectProviderEntry { arn: arn(&one.place) });
             Ok(pb::ListOpenIdConnectProvidersResponse { providers: entries.collect() })
-        });
-        response.await
+        })
     }
 
     changes! {

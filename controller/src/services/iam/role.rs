@@ -10,29 +10,25 @@ use tonic::Request;
 use super::macros::{changes, paged, reads};
 use super::render;
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Roles for Handlers {
-    async fn create_role(
-        &self,
-        request: Request<pb::CreateRoleRequest>,
-    ) -> RpcResult<pb::CreateRoleResponse> {
-        let created = self.change(request, validate::create_role, |created, view| {
+    fn create_role(&self, request: Request<pb::CreateRoleRequest>) -> Reply<'_, pb::CreateRoleResponse> {
+        self.change(request, validate::create_role, |created, view| {
             Ok(pb::CreateRoleResponse {
                 role: Some(render::role(
                     view.role(&created).ok_or(Error::DeletedConcurrently("the role"))?,
                     view,
                 )),
             })
-        });
-        created.await
+        })
     }
 
-    async fn update_role_description(
+    fn update_role_description(
         &self,
         request: Request<pb::UpdateRoleDescriptionRequest>,
-    ) -> RpcResult<pb::UpdateRoleDescriptionResponse> {
-        let updated = self.change(
+    ) -> Reply<'_, pb::UpdateRoleDescriptionResponse> {
+        self.change(
             request,
             |request, view, _| validate::update_description(request, view),
             |updated, view| {
@@ -43,42 +39,38 @@ impl Roles for Handlers {
                     )),
                 })
             },
-        );
-        updated.await
+        )
     }
 
-    async fn create_service_linked_role(
+    fn create_service_linked_role(
         &self,
         request: Request<pb::CreateServiceLinkedRoleRequest>,
-    ) -> RpcResult<pb::CreateServiceLinkedRoleResponse> {
-        let created = self.change(request, service_linked::create, |created, view| {
+    ) -> Reply<'_, pb::CreateServiceLinkedRoleResponse> {
+        self.change(request, service_linked::create, |created, view| {
             let role = view.role(&created).ok_or(Error::DeletedConcurrently("the role"))?;
             Ok(pb::CreateServiceLinkedRoleResponse { role: Some(render::role(role, view)) })
-        });
-        created.await
+        })
     }
 
-    async fn delete_service_linked_role(
+    fn delete_service_linked_role(
         &self,
         request: Request<pb::DeleteServiceLinkedRoleRequest>,
-    ) -> RpcResult<pb::DeleteServiceLinkedRoleResponse> {
-        let deleted = self.change(
+    ) -> Reply<'_, pb::DeleteServiceLinkedRoleResponse> {
+        self.change(
             request,
             |request, view, _| service_linked::delete(request, view),
             |task, _| Ok(pb::DeleteServiceLinkedRoleResponse { deletion_task_id: Some(task) }),
-        );
-        deleted.await
+        )
     }
 
-    async fn get_service_linked_role_deletion_status(
+    fn get_service_linked_role_deletion_status(
         &self,
         request: Request<pb::GetServiceLinkedRoleDeletionStatusRequest>,
-    ) -> RpcResult<pb::GetServiceLinkedRoleDeletionStatusResponse> {
-        let read = self.read(request, |request, _| {
+    ) -> Reply<'_, pb::GetServiceLinkedRoleDeletionStatusResponse> {
+        self.read(request, |request, _| {
             let status = service_linked::deletion_status(request.deletion_task_id())?;
             Ok(pb::GetServiceLinkedRoleDeletionStatusResponse { status: Some(status.to_owned()) })
-        });
-        read.await
+        })
     }
 
     changes! {

@@ -5,7 +5,7 @@ use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::simulations_server::Simulations;
 
 use super::macros::reads;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::Handlers;
 
 impl Simulations for Handlers {
     reads! {

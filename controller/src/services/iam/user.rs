@@ -8,17 +8,13 @@ use tonic::Request;
 
 use super::macros::{changes, paged, reads};
 use super::render;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Users for Handlers {
-    async fn create_user(
-        &self,
-        request: Request<pb::CreateUserRequest>,
-    ) -> RpcResult<pb::CreateUserResponse> {
-        let created = self.change(request, validate::create, |created, view| {
+    fn create_user(&self, request: Request<pb::CreateUserRequest>) -> Reply<'_, pb::CreateUserResponse> {
+        self.change(request, validate::create, |created, view| {
             Ok(pb::CreateUserResponse { user: Some(render::user(&created, view)) })
-        });
-        created.await
+        })
     }
 
     changes! {

@@ -5,42 +5,40 @@ use berth_proto::logs::v1 as pb;
 use berth_proto::logs::v1::metric_filters_server::MetricFilters;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl MetricFilters for Handlers {
-    async fn put_metric_filter(
+    fn put_metric_filter(
         &self,
         request: Request<pb::PutMetricFilterRequest>,
-    ) -> RpcResult<pb::PutMetricFilterResponse> {
-        self.change(request, metric_filter::put, |(), _| Ok(pb::PutMetricFilterResponse {})).await
+    ) -> Reply<'_, pb::PutMetricFilterResponse> {
+        self.change(request, metric_filter::put, |(), _| Ok(pb::PutMetricFilterResponse {}))
     }
 
-    async fn describe_metric_filters(
+    fn describe_metric_filters(
         &self,
         request: Request<pb::DescribeMetricFiltersRequest>,
-    ) -> RpcResult<pb::DescribeMetricFiltersResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeMetricFiltersResponse> {
+        self.read(request, |request, view| {
             let page = metric_filter::describe(request, view)?;
             Ok(pb::DescribeMetricFiltersResponse { metric_filters: page.items, next_token: page.next_token })
-        });
-        response.await
+        })
     }
 
-    async fn delete_metric_filter(
+    fn delete_metric_filter(
         &self,
         request: Request<pb::DeleteMetricFilterRequest>,
-    ) -> RpcResult<pb::DeleteMetricFilterResponse> {
+    ) -> Reply<'_, pb::DeleteMetricFilterResponse> {
         let delete = |request: &_, view: &_, _: &mut _| metric_filter::delete(request, view);
-        self.change(request, delete, |(), _| Ok(pb::DeleteMetricFilterResponse {})).await
+        self.change(request, delete, |(), _| Ok(pb::DeleteMetricFilterResponse {}))
     }
 
-    async fn test_metric_filter(
+    fn test_metric_filter(
         &self,
         request: Request<pb::TestMetricFilterRequest>,
-    ) -> RpcResult<pb::TestMetricFilterResponse> {
+    ) -> Reply<'_, pb::TestMetricFilterResponse> {
         self.read(request, |request, _| {
             Ok(pb::TestMetricFilterResponse { matches: metric_filter::test(request)? })
         })
-        .await
     }
 }

@@ -13,7 +13,7 @@ use pb::buckets_server::Buckets;
 use tonic::Request;
 
 use crate::api::error::IntoStatus as _;
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::region::SelectedRegion;
 
 type Put = Request<pb::PutBucketSettingRequest>;
@@ -36,40 +36,35 @@ impl Buckets for Handlers {
         self.decide(request, create, |_| Ok(pb::Changed {})).await
     }
 
-    async fn delete_bucket(&self, request: Delete) -> RpcResult<pb::Changed> {
+    fn delete_bucket(&self, request: Delete) -> Reply<'_, pb::Changed> {
         let delete = |request: &pb::BucketRequest, view: &Installation, _: &mut Admission| {
             bucket::delete(&request.bucket_name, view)
         };
-        self.change(request, delete, |(), _| Ok(pb::Changed {})).await
+        self.change(request, delete, |(), _| Ok(pb::Changed {}))
     }
 
-    async fn head_bucket(&self, request: Request<pb::BucketRequest>) -> RpcResult<pb::Bucket> {
-        let found = self.read(request, |request, view| {
+    fn head_bucket(&self, request: Request<pb::BucketRequest>) -> Reply<'_, pb::Bucket> {
+        self.read(request, |request, view| {
             Ok(bucket::describe(&request.bucket_name, view.s3().bucket(&request.bucket_name)?, view))
-        });
-        found.await
+        })
     }
 
-    async fn list_buckets(
-        &self,
-        request: Request<pb::ListBucketsRequest>,
-    ) -> RpcResult<pb::ListBucketsResponse> {
-        let found = self.read(request, |_, view| {
+    fn list_buckets(&self, request: Request<pb::ListBucketsRequest>) -> Reply<'_, pb::ListBucketsResponse> {
+        self.read(request, |_, view| {
             let buckets = view.s3().buckets().map(|(name, found)| bucket::describe(name, found, view));
             Ok(pb::ListBucketsResponse { buckets: buckets.collect() })
-        });
-        found.await
+        })
     }
 
-    async fn get_bucket_setting(
+    fn get_bucket_setting(
         &self,
         request: Request<pb::GetBucketSettingRequest>,
-    ) -> RpcResult<pb::BucketSettings> {
-        self.read(request, |request, view| bucket::setting(request, view)).await
+    ) -> Reply<'_, pb::BucketSettings> {
+        self.read(request, |request, view| bucket::setting(request, view))
     }
 
-    async fn put_bucket_acl(&self, request: Put) -> RpcResult<pb::Changed> {
-        self.read(request, |request, view| bucket::acl(request, view).map(|()| pb::Changed {})).await
+    fn put_bucket_acl(&self, request: Put) -> Reply<'_, pb::Changed> {
+        self.read(request, |request, view| bucket::acl(request, view).map(|()| pb::Changed {}))
     }
 
     async fn put_bucket_encryption(&self, request: Put) -> RpcResult<pb::Changed> {

@@ -5,28 +5,26 @@ use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::quotas_server::Quotas;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Quotas for Handlers {
-    async fn update_cluster_quota(
+    fn update_cluster_quota(
         &self,
         request: Request<pb::UpdateClusterQuotaRequest>,
-    ) -> RpcResult<pb::UpdateClusterQuotaResponse> {
+    ) -> Reply<'_, pb::UpdateClusterQuotaResponse> {
         let update = |request: &_, view: &_, _: &mut _| quota::update(request, view);
-        let response = self.change(request, update, |cluster, view| {
+        self.change(request, update, |cluster, view| {
             Ok(pb::UpdateClusterQuotaResponse { quota: Some(quota::describe(&cluster, view)) })
-        });
-        response.await
+        })
     }
 
-    async fn describe_cluster_quota(
+    fn describe_cluster_quota(
         &self,
         request: Request<pb::DescribeClusterQuotaRequest>,
-    ) -> RpcResult<pb::DescribeClusterQuotaResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DescribeClusterQuotaResponse> {
+        self.read(request, |request, view| {
             let cluster = quota::find(&request.cluster, view)?;
             Ok(pb::DescribeClusterQuotaResponse { quota: Some(quota::describe(&cluster, view)) })
-        });
-        response.await
+        })
     }
 }

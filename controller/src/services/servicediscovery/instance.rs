@@ -5,81 +5,74 @@ use berth_proto::discovery::v1 as pb;
 use berth_proto::discovery::v1::instances_server::Instances;
 use tonic::Request;
 
-use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::handlers::{Handlers, Reply};
 
 impl Instances for Handlers {
-    async fn register_instance(
+    fn register_instance(
         &self,
         request: Request<pb::RegisterInstanceRequest>,
-    ) -> RpcResult<pb::RegisterInstanceResponse> {
-        let response = self.change(request, validate::register, |id, _| {
+    ) -> Reply<'_, pb::RegisterInstanceResponse> {
+        self.change(request, validate::register, |id, _| {
             Ok(pb::RegisterInstanceResponse { operation_id: Some(id) })
-        });
-        response.await
+        })
     }
 
-    async fn deregister_instance(
+    fn deregister_instance(
         &self,
         request: Request<pb::DeregisterInstanceRequest>,
-    ) -> RpcResult<pb::DeregisterInstanceResponse> {
-        let response = self.change(request, validate::deregister, |id, _| {
+    ) -> Reply<'_, pb::DeregisterInstanceResponse> {
+        self.change(request, validate::deregister, |id, _| {
             Ok(pb::DeregisterInstanceResponse { operation_id: Some(id) })
-        });
-        response.await
+        })
     }
 
-    async fn get_instance(
-        &self,
-        request: Request<pb::GetInstanceRequest>,
-    ) -> RpcResult<pb::GetInstanceResponse> {
-        self.read(request, |request, view| validate::get(request, view)).await
+    fn get_instance(&self, request: Request<pb::GetInstanceRequest>) -> Reply<'_, pb::GetInstanceResponse> {
+        self.read(request, |request, view| validate::get(request, view))
     }
 
-    async fn list_instances(
+    fn list_instances(
         &self,
         request: Request<pb::ListInstancesRequest>,
-    ) -> RpcResult<pb::ListInstancesResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::ListInstancesResponse> {
+        self.read(request, |request, view| {
             let page = validate::list(request, view)?;
             Ok(pb::ListInstancesResponse {
                 resource_owner: Some(view.scope().account.clone()),
                 instances: page.items,
                 next_token: page.next_token,
             })
-        });
-        response.await
+        })
     }
 
-    async fn get_instances_health_status(
+    fn get_instances_health_status(
         &self,
         request: Request<pb::GetInstancesHealthStatusRequest>,
-    ) -> RpcResult<pb::GetInstancesHealthStatusResponse> {
-        self.read(request, |request, view| validate::health(request, view)).await
+    ) -> Reply<'_, pb::GetInstancesHealthStatusResponse> {
+        self.read(request, |request, view| validate::health(request, view))
     }
 
-    async fn update_instance_custom_health_status(
+    fn update_instance_custom_health_status(
         &self,
         request: Request<pb::UpdateInstanceCustomHealthStatusRequest>,
-    ) -> RpcResult<pb::UpdateInstanceCustomHealthStatusResponse> {
+    ) -> Reply<'_, pb::UpdateInstanceCustomHealthStatusResponse> {
         let set = |request: &_, view: &_, _: &mut _| validate::set_health(request, view);
-        self.decide(request, set, |_| Ok(pb::UpdateInstanceCustomHealthStatusResponse {})).await
+        self.decide(request, set, |_| Ok(pb::UpdateInstanceCustomHealthStatusResponse {}))
     }
 
-    async fn discover_instances(
+    fn discover_instances(
         &self,
         request: Request<pb::DiscoverInstancesRequest>,
-    ) -> RpcResult<pb::DiscoverInstancesResponse> {
-        self.read(request, |request, view| validate::discover(request, view)).await
+    ) -> Reply<'_, pb::DiscoverInstancesResponse> {
+        self.read(request, |request, view| validate::discover(request, view))
     }
 
-    async fn discover_instances_revision(
+    fn discover_instances_revision(
         &self,
         request: Request<pb::DiscoverInstancesRevisionRequest>,
-    ) -> RpcResult<pb::DiscoverInstancesRevisionResponse> {
-        let response = self.read(request, |request, view| {
+    ) -> Reply<'_, pb::DiscoverInstancesRevisionResponse> {
+        self.read(request, |request, view| {
             let revision = validate::revision(request, view)?;
             Ok(pb::DiscoverInstancesRevisionResponse { instances_revision: Some(revision) })
-        });
-        response.await
+        })
     }
 }

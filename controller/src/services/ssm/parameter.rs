@@ -13,7 +13,7 @@ use berth_proto::ssm::v1::parameters_server::Parameters;
 use tonic::Request;
 
 use super::public;
-use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
 
 impl Parameters for Handlers {
     async fn put_parameter(
@@ -32,23 +32,22 @@ impl Parameters for Handlers {
         .await
     }
 
-    async fn get_parameter(
+    fn get_parameter(
         &self,
         request: Request<pb::GetParameterRequest>,
-    ) -> RpcResult<pb::GetParameterResponse> {
+    ) -> Reply<'_, pb::GetParameterResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             let decrypted = request.with_decryption();
             let parameter = shared.parameter(request.name(), decrypted, view)?;
             Ok(pb::GetParameterResponse { parameter: Some(parameter) })
         })
-        .await
     }
 
-    async fn get_parameters(
+    fn get_parameters(
         &self,
         request: Request<pb::GetParametersRequest>,
-    ) -> RpcResult<pb::GetParametersResponse> {
+    ) -> Reply<'_, pb::GetParametersResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             validate::check_count(&request.names)?;
@@ -62,13 +61,12 @@ impl Parameters for Handlers {
             }
             Ok(response)
         })
-        .await
     }
 
-    async fn get_parameters_by_path(
+    fn get_parameters_by_path(
         &self,
         request: Request<pb::GetParametersByPathRequest>,
-    ) -> RpcResult<pb::GetParametersByPathResponse> {
+    ) -> Reply<'_, pb::GetParametersByPathResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             if image::public_name(request.path()).is_some() {
@@ -82,13 +80,12 @@ impl Parameters for Handlers {
             let parameters = page.items.iter().map(render).collect::<Result<_, _>>()?;
             Ok(pb::GetParametersByPathResponse { parameters, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn get_parameter_history(
+    fn get_parameter_history(
         &self,
         request: Request<pb::GetParameterHistoryRequest>,
-    ) -> RpcResult<pb::GetParameterHistoryResponse> {
+    ) -> Reply<'_, pb::GetParameterHistoryResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
             let (known, page) = validate::history(request, view)?;
@@ -100,13 +97,12 @@ impl Parameters for Handlers {
             let parameters = versions.map(render).collect::<Result<_, ApiError>>()?;
             Ok(pb::GetParameterHistoryResponse { parameters, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn label_parameter_version(
+    fn label_parameter_version(
         &self,
         request: Request<pb::LabelParameterVersionRequest>,
-    ) -> RpcResult<pb::LabelParameterVersionResponse> {
+    ) -> Reply<'_, pb::LabelParameterVersionResponse> {
         self.decide(
             request,
             |request, view, _| validate::label::add(request, view),
@@ -117,13 +113,12 @@ impl Parameters for Handlers {
                 })
             },
         )
-        .await
     }
 
-    async fn unlabel_parameter_version(
+    fn unlabel_parameter_version(
         &self,
         request: Request<pb::UnlabelParameterVersionRequest>,
-    ) -> RpcResult<pb::UnlabelParameterVersionResponse> {
+    ) -> Reply<'_, pb::UnlabelParameterVersionResponse> {
         self.decide(
             request,
             |request, view, _| validate::label::remove(request, view),
@@ -134,37 +129,34 @@ impl Parameters for Handlers {
                 })
             },
         )
-        .await
     }
 
-    async fn describe_parameters(
+    fn describe_parameters(
         &self,
         request: Request<pb::DescribeParametersRequest>,
-    ) -> RpcResult<pb::DescribeParametersResponse> {
+    ) -> Reply<'_, pb::DescribeParametersResponse> {
         self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
             let parameters = page.items.iter().map(|known| metadata(known, view)).collect();
             Ok(pb::DescribeParametersResponse { parameters, next_token: page.next_token })
         })
-        .await
     }
 
-    async fn delete_parameter(
+    fn delete_parameter(
         &self,
         request: Request<pb::DeleteParameterRequest>,
-    ) -> RpcResult<pb::DeleteParameterResponse> {
+    ) -> Reply<'_, pb::DeleteParameterResponse> {
         self.change(
             request,
             |request, view, _| validate::delete(request, view),
             |(), _| Ok(pb::DeleteParameterResponse {}),
         )
-        .await
     }
 
-    async fn delete_parameters(
+    fn delete_parameters(
         &self,
         request: Request<pb::DeleteParametersRequest>,
-    ) -> RpcResult<pb::DeleteParametersResponse> {
+    ) -> Reply<'_, pb::DeleteParametersResponse> {
         self.decide(
             request,
             |request, view, _| validate::delete_many(request, view),
@@ -175,33 +167,31 @@ impl Parameters for Handlers {
                 })
             },
         )
-        .await
     }
 
-    async fn add_tags_to_resource(
+    fn add_tags_to_resource(
         &self,
         request: Request<pb::AddTagsToResourceRequest>,
-    ) -> RpcResult<pb::AddTagsToResourceResponse> {
+    ) -> Reply<'_, pb::AddTagsToResourceResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::tags::add(request, view);
-        self.change(request, validate, |(), _| Ok(pb::AddTagsToResourceResponse {})).await
+        self.change(request, validate, |(), _| Ok(pb::AddTagsToResourceResponse {}))
     }
 
-    async fn remove_tags_from_resource(
+    fn remove_tags_from_resource(
         &self,
         request: Request<pb::RemoveTagsFromResourceRequest>,
-    ) -> RpcResult<pb::RemoveTagsFromResourceResponse> {
+    ) -> Reply<'_, pb::RemoveTagsFromResourceResponse> {
         let validate = |request: &_, view: &State, _: &mut _| validate::tags::remove(request, view);
-        self.change(request, validate, |(), _| Ok(pb::RemoveTagsFromResourceResponse {})).await
+        self.change(request, validate, |(), _| Ok(pb::RemoveTagsFromResourceResponse {}))
     }
 
-    async fn list_tags_for_resource(
+    fn list_tags_for_resource(
         &self,
         request: Request<pb::ListTagsForResourceRequest>,
-    ) -> RpcResult<pb::ListTagsForResourceResponse> {
+    ) -> Reply<'_, pb::ListTagsForResourceResponse> {
         self.read(request, |request, view| {
             Ok(pb::ListTagsForResourceResponse { tag_list: validate::tags::list(request, view)? })
         })
-        .await
     }
 }
 
