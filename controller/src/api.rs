@@ -31,10 +31,12 @@ pub mod audit;
 pub mod auth;
 pub(crate) mod authorization;
 pub(crate) mod chain;
+pub(crate) mod client;
 pub(crate) mod concurrency;
 pub mod dependencies;
 #[cfg(test)]
 pub(crate) mod descriptors;
+pub(crate) mod document;
 pub mod edge;
 pub(crate) mod error;
 mod expiring;
@@ -65,7 +67,7 @@ use metrics::Metrics;
 use state_budget::StateBudget;
 use usage::Usage;
 
-use crate::region::Regions;
+use crate::config::region::Regions;
 use crate::store::logs::LogArchive;
 
 /// The dependencies and settings of the [`Api`].
@@ -108,7 +110,7 @@ pub struct Parts {
     /// The HTTP client for external servers.
     pub web: crate::web::Client,
     /// The SMTP settings for sending email.
-    pub smtp: crate::mail::Config,
+    pub smtp: crate::web::mail::Config,
     /// The DNS domain of load balancer names.
     pub traffic_domain: String,
     /// The pool of virtual IPs for new load balancers.

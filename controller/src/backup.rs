@@ -22,7 +22,7 @@ use futures::{StreamExt as _, stream};
 use tokio::io::AsyncWriteExt as _;
 use tracing::{info, warn};
 
-use crate::disk_budget::DiskSpace;
+use crate::disk::budget::DiskSpace;
 use crate::raft::Consensus;
 use crate::store::blobs::{Blobs, ByteStream};
 

@@ -14,6 +14,7 @@ use crate::limits::{AUDIT_MIB, CALLS_PER_KEY, LOG_ARCHIVE_MIB, LOG_MIB_BEFORE_SN
 
 pub mod blobs;
 mod derived;
+pub mod region;
 mod validation;
 
 /// A Berth controller: replicates the cluster's state and serves the API.
@@ -176,7 +177,7 @@ pub struct Args {
     #[command(flatten)]
     blob: blobs::Args,
     #[command(flatten)]
-    smtp: crate::mail::Args,
+    smtp: crate::web::mail::Args,
     /// Log filter, in RUST_LOG syntax [default: info,openraft=off,fjall=warn,lsm_tree=warn,rustic_core=off].
     #[arg(long, env = "BERTH_LOG", value_name = "FILTER")]
     log: Option<String>,
@@ -305,7 +306,7 @@ pub struct Config {
     /// The settings of the blob store.
     pub blob: blobs::Config,
     /// The settings of the SMTP server.
-    pub smtp: crate::mail::Config,
+    pub smtp: crate::web::mail::Config,
 }
 
 /// The action that the command line requests.
@@ -389,7 +390,7 @@ impl Default for Config {
             log_json: false,
             otlp_endpoint: None,
             blob: blobs::Config::default(),
-            smtp: crate::mail::Config::default(),
+            smtp: crate::web::mail::Config::default(),
         }
     }
 }

@@ -45,11 +45,11 @@ use crate::api::auth::Authenticator;
 use crate::api::authorization::Authorizer;
 use crate::api::edge::RequestId;
 use crate::api::handlers::Handlers;
-use crate::feed::Feed;
+use crate::config::region::{Regions, SelectedRegion};
 use crate::limits::{ANONYMOUS_BODIES_BYTES, BODIES_BYTES, CONSOLE_PAGES};
 use crate::protocol::Transport;
 use crate::protocol::direct::{self, BodyBudget, Fault};
-use crate::region::{Regions, SelectedRegion};
+use crate::raft::feed::Feed;
 
 /// The state that the console's HTTP handlers share.
 pub(crate) struct Console {

@@ -16,13 +16,13 @@ use berth_process::shutdown::Shutdown;
 use futures::future::BoxFuture;
 use instant_acme::ExternalAccountKey;
 
+use crate::api::client::Client;
 use crate::api::handlers::Handlers;
-use crate::client::Client;
-use crate::feed::Feed;
-use crate::proposer::Proposer;
+use crate::raft::feed::Feed;
+use crate::raft::proposer::Proposer;
 use crate::reconcile::Group;
 pub(crate) use crate::reconcile::{RegionalKey, WholeRegion};
-use crate::samples::Samples;
+use crate::relay::samples::Samples;
 use crate::store::metrics::MetricStore;
 use crate::traffic::ProxyReports;
 use crate::web;

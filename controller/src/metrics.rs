@@ -8,7 +8,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use crate::feed::Feed;
+use crate::raft::feed::Feed;
 use crate::session::Sessions;
 use crate::session::registry::Registry as LiveSessions;
 use crate::store::logs::Disk;

@@ -63,8 +63,8 @@ use crate::api::auth::grant::WebSocketBaseUrl;
 use crate::api::auth::{Authenticator, ResolvedCredential, allows_anonymous};
 use crate::api::edge::RequestId;
 use crate::api::error::{Error, IntoStatus, Unauthenticated};
+use crate::config::region::{Regions, SelectedRegion};
 use crate::limits::{ANONYMOUS_BODIES_BYTES, BODIES_BYTES};
-use crate::region::{Regions, SelectedRegion};
 use crate::services::definition::AwsService;
 
 /// The state that the handlers of the AWS endpoint share.

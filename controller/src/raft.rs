@@ -35,8 +35,8 @@
 //! # Modules
 //!
 //! [`consensus::Consensus`] is the handle that the rest of the controller holds. All writes enter through
-//! [`crate::proposer::Proposer`] and go through [`proposal_queue`], which batches concurrent commands into one log entry. The
-//! [`state_machine`] applies entries, and publishes views and changes to [`crate::feed::Feed`]. [`read_index`] makes
+//! [`crate::raft::proposer::Proposer`] and go through [`proposal_queue`], which batches concurrent commands into one log entry. The
+//! [`state_machine`] applies entries, and publishes views and changes to [`crate::raft::feed::Feed`]. [`read_index`] makes
 //! reads linearizable, and [`write_condition`] does so for writes. [`membership`] adds and removes controllers. [`network`] and
 //! [`service`] are the client and the server side of the RPCs between controllers.
 //!
@@ -54,10 +54,12 @@ mod digests;
 mod disk;
 mod election;
 mod feature_level;
+pub mod feed;
 mod forward;
 mod full_disk;
 mod greeting;
 mod identity;
+pub mod keyring;
 mod keys;
 pub mod leadership;
 mod log_store;
@@ -72,6 +74,7 @@ mod peers;
 mod progress;
 mod proposal;
 mod proposal_queue;
+pub mod proposer;
 mod read_index;
 mod recovery;
 pub mod service;
@@ -84,6 +87,7 @@ mod storage_error;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time;
+pub mod unavailable;
 mod vote_store;
 mod write_condition;
 

@@ -21,11 +21,11 @@ use berth_process::shutdown::Shutdown;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::compute;
-use crate::feed::Changes;
-use crate::peer_evidence::PeerEvidence;
-use crate::proposer::{ProposeError, Proposer};
+use crate::raft::feed::Changes;
+use crate::raft::proposer::{ProposeError, Proposer};
+use crate::relay::peer_evidence::PeerEvidence;
 use crate::store::metrics::RegionMetrics;
+use crate::threads::compute;
 
 /// The delay before the next reconcile run after a proposal has failed.
 const RETRY: Duration = Duration::from_millis(200);

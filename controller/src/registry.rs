@@ -23,9 +23,9 @@ use crate::api::auth::Principal;
 use crate::api::edge::RequestId;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::Handlers;
+use crate::config::region::SelectedRegion;
 use crate::limits::BODIES_BYTES;
 use crate::protocol::direct::{self, BodyBudget};
-use crate::region::SelectedRegion;
 use crate::services::ecr::token;
 
 mod blobs;

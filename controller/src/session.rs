@@ -32,18 +32,18 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::feed::{Event, Feed, FeedClosed};
-use crate::keyring::HostCredential;
+use crate::config::region::SelectedRegion;
 use crate::limits::{
     BROADCAST_MAX_INTERVAL, BROADCAST_PER_SESSION, CONFLICT_RETRIES, NETWORK_DEBOUNCE, SESSION_QUEUE,
     SESSIONS,
 };
-use crate::pacing::TurnQueue;
-use crate::proposer::{ProposeError, Proposer};
 use crate::raft::Consensus;
 use crate::raft::consensus::ReadError;
-use crate::region::SelectedRegion;
-use crate::samples::Samples;
+use crate::raft::feed::{Event, Feed, FeedClosed};
+use crate::raft::keyring::HostCredential;
+use crate::raft::proposer::{ProposeError, Proposer};
+use crate::relay::samples::Samples;
+use crate::threads::pacing::TurnQueue;
 
 mod connection;
 mod credential;

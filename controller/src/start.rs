@@ -20,16 +20,16 @@ use prometheus_client::registry::Registry;
 use crate::api::auth::InvalidSealingKey;
 use crate::config::Config;
 use crate::job::BeforeRound;
-use crate::pacing::PacedListener;
-use crate::proposer::ProposeError;
 use crate::raft::consensus::Setup;
 use crate::raft::membership::MembershipError;
+use crate::raft::proposer::ProposeError;
 use crate::raft::{ClusterOptions, Consensus, StartError, Storage};
 use crate::services::acm::acme;
 use crate::store::blobs::{self, Blobs};
 use crate::store::logs;
 use crate::store::metrics::MetricStore;
 use crate::threads::Threads;
+use crate::threads::pacing::PacedListener;
 use crate::{api, backup, web, wiring};
 
 mod audit;
@@ -215,8 +215,14 @@ pub async fn run<L: Listen>(
     )?;
     served_metrics.set(registry);
     let serving = shutdown.child();
-    let routes = threads.route(crate::warning::report(parts.routes.clone()), &serving);
-    serve_aws(aws_listen, crate::warning::report(parts.aws.clone()), certificates.aws(), &threads, &serving);
+    let routes = threads.route(crate::store::warning::report(parts.routes.clone()), &serving);
+    serve_aws(
+        aws_listen,
+        crate::store::warning::report(parts.aws.clone()),
+        certificates.aws(),
+        &threads,
+        &serving,
+    );
     let (served, certificate) = (serving.clone(), certificates.grpc());
     certificates.follow(&consensus, &shutdown);
     serving.spawn("server", OnError::Shutdown, async move {

@@ -7,4 +7,6 @@ pub(crate) mod copies;
 mod epoch;
 pub mod logs;
 pub mod metrics;
+pub(crate) mod prometheus;
 mod s3_client;
+pub(crate) mod warning;

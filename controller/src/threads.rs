@@ -4,6 +4,9 @@
 //! everything whose delay would cause an election or lose a host. Every other call, the AWS endpoint and the leader's work run
 //! on a second runtime. The kernel shares the cores between the two, so no request can hold up a heartbeat.
 
+pub(crate) mod compute;
+pub mod pacing;
+
 use std::convert::Infallible;
 use std::pin::pin;
 
@@ -24,7 +27,7 @@ use tonic::service::Routes;
 pub struct Threads(Option<Handle>);
 
 /// The gRPC services whose calls run on the same Tokio runtime as Raft. Their agent and proxy sessions are throttled by
-/// [`crate::pacing`].
+/// [`crate::threads::pacing`].
 const RAFT_RUNTIME_SERVICES: [&str; 3] =
     ["/berth.peer.v1.Peers/", "/berth.agent.v1.Agents/", "/berth.traffic.v1.Proxies/"];
 

@@ -28,12 +28,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::api::auth::{InvalidSealingKey, Principal, SealingKey};
-use crate::keyring::HostCredential;
+use crate::config::region::SelectedRegion;
 use crate::limits::{PROXIES, PROXY_SYNCS};
-use crate::pacing::TurnQueue;
 use crate::raft::Consensus;
-use crate::region::SelectedRegion;
+use crate::raft::keyring::HostCredential;
 use crate::store::logs::LogArchive;
+use crate::threads::pacing::TurnQueue;
 
 mod access_log;
 mod activity;

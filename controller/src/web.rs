@@ -1,7 +1,9 @@
-//! The HTTP client for everything that a controller sends to outside servers.
+//! The HTTP client for everything that a controller sends to outside servers. [`mail`] sends email.
 //!
 //! It obeys `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, except for loopback addresses. It follows no redirects and repeats no
 //! request. Its errors never contain the URL, which may hold a secret.
+
+pub mod mail;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -22,17 +22,17 @@ use tonic::{Code, Status, async_trait};
 use crate::api;
 use crate::api::auth::grant::Sessions as Channels;
 use crate::api::dependencies::RemoveError;
-use crate::client_connection::ClientConnection;
 use crate::config::Config;
-use crate::error::Unavailable;
-use crate::exec_stream::{self, Outputs};
-use crate::feed::{Recording, Views};
 use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
-use crate::proposer::Proposer;
+use crate::raft::feed::{Recording, Views};
 use crate::raft::membership::MembershipError;
+use crate::raft::proposer::Proposer;
 use crate::raft::sessions::{AuditStore, LogStream as PeerLogStream, Sessions as PeerSessions};
+use crate::raft::unavailable::Unavailable;
 use crate::raft::{Consensus, ControllerId, Storage};
-use crate::samples::SampleBatch;
+use crate::relay::client_connection::ClientConnection;
+use crate::relay::exec_stream::{self, Outputs};
+use crate::relay::samples::SampleBatch;
 use crate::services::cloudwatch::collect;
 use crate::session::leases::Leases;
 use crate::session::logs::{LogStream, OpenError};
@@ -43,6 +43,7 @@ use crate::store::metrics::{MetricStore, RegionMetrics};
 use crate::traffic::ProxyReports;
 
 mod exec_streams;
+pub(crate) mod leader;
 mod reconcilers;
 mod usage;
 
@@ -259,7 +260,7 @@ impl PeerSessions for PeerBackend {
         // Use a compute thread: storing samples that arrive late requires reading block files from disk, which must not
         // delay Raft.
         let metrics = self.metrics.clone();
-        crate::compute::run_now(move || metrics.store(&request)).await;
+        crate::threads::compute::run_now(move || metrics.store(&request)).await;
     }
 
     async fn copy_metrics(
@@ -267,7 +268,7 @@ impl PeerSessions for PeerBackend {
         request: peer::CopyMetricsRequest,
     ) -> Result<peer::CopyMetricsResponse, Status> {
         let metrics = self.metrics.clone();
-        Ok(crate::compute::run_now(move || metrics.page(&request)).await)
+        Ok(crate::threads::compute::run_now(move || metrics.page(&request)).await)
     }
 
     fn receive_samples(&self, sample_batch: SampleBatch) {

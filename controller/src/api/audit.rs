@@ -46,7 +46,7 @@ use super::auth::Principal;
 use super::chain::Next;
 use super::edge::RequestId;
 use super::error::aws_exception_of;
-use crate::region::{Regions, SelectedRegion};
+use crate::config::region::{Regions, SelectedRegion};
 
 /// The size of the prefix of a gRPC message: its compression flag and its length.
 const PREFIX_BYTES: usize = 5;

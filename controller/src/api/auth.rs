@@ -24,9 +24,9 @@ use tonic::Status;
 use super::Consensus;
 use super::chain::Next;
 use super::error::{Error, Unauthenticated};
-use crate::error::Unavailable;
-use crate::keyring::Keyring;
 use crate::limits::UNKNOWN_CREDENTIAL_WAIT;
+use crate::raft::keyring::Keyring;
+use crate::raft::unavailable::Unavailable;
 
 mod access;
 pub(crate) mod grant;

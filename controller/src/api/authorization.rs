@@ -58,8 +58,8 @@ use super::auth::{self, Principal};
 use super::chain::Next;
 use super::error::{Error, IntoStatus as _};
 use super::state_budget::{StateBudget, adds_to_state};
+use crate::config::region::SelectedRegion;
 use crate::limits::{AUTHORIZATION_CHECKS, STREAM_RECHECK};
-use crate::region::SelectedRegion;
 
 /// The gRPC path of AssumeRole. A role's trust policy can also apply to administrators, so even their
 /// calls must be checked against up-to-date state.

@@ -12,11 +12,11 @@ use futures::stream::BoxStream;
 use tokio::sync::mpsc;
 use tonic::{Status, async_trait};
 
-use crate::client_connection::ClientConnection;
-use crate::error::Unavailable;
-use crate::feed::{Recording, Views};
-pub use crate::proposer::ProposeError;
 pub use crate::raft::Condition;
+use crate::raft::feed::{Recording, Views};
+pub use crate::raft::proposer::ProposeError;
+use crate::raft::unavailable::Unavailable;
+use crate::relay::client_connection::ClientConnection;
 use crate::store::metrics::RegionMetrics;
 
 /// The replicated Raft log, and the state that results from applying it.

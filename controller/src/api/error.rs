@@ -13,8 +13,8 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use super::ProposeError;
-use crate::error::Unavailable;
 use crate::limits::RETRY_DELAY;
+use crate::raft::unavailable::Unavailable;
 
 /// The `domain` of every `google.rpc.ErrorInfo`.
 const DOMAIN: &str = "berth.ecs";

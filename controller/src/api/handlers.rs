@@ -29,8 +29,8 @@ use super::keyed_lock::KeyedLock;
 use super::scope::Scope;
 use super::transport::Transport;
 use super::{Basis, Condition, Parts, ProposeError};
+use crate::config::region::SelectedRegion;
 use crate::limits::{CATCH_UP_TIMEOUT, CONFLICT_RETRIES, CONTENDED_RETRIES, METRIC_READS};
-use crate::region::SelectedRegion;
 
 pub(crate) use super::scope::ScopedRequest;
 pub(crate) use typed::{Reply, WriteResult};

@@ -7,7 +7,7 @@ use berth_process::region::METADATA;
 
 use super::chain::Next;
 use super::error::IntoStatus;
-use crate::region::{Regions, SelectedRegion};
+use crate::config::region::{Regions, SelectedRegion};
 
 /// Puts the region named in a call's metadata into its extensions. A region that is already in the extensions takes
 /// precedence. A call that names no region uses the installation's home region.

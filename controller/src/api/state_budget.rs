@@ -173,7 +173,7 @@ impl StateBudget {
     fn measure(&self, turn: OwnedSemaphorePermit) -> impl Future<Output = ()> + use<> {
         let (size, counted) = (Arc::clone(&self.size), self.size().admitted_bytes);
         let (view, began) = (self.consensus.view(), Instant::now());
-        crate::compute::start(move || {
+        crate::threads::compute::start(move || {
             let bytes = view.stored_bytes();
             let due_at = Some(began + (began.elapsed() * PAUSE_FACTOR).max(MIN_PAUSE));
             let mut size = size.lock();

@@ -1,11 +1,11 @@
-//! The trait through which the controller calls its own API. The protocol layer implements it, and [`crate::client`]
+//! The trait through which the controller calls its own API. The protocol layer implements it, and [`crate::api::client`]
 //! uses it.
 
 use berth_stack::Failure;
 use serde_json::Value;
 
 use super::auth::Principal;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 /// Makes in-process API calls with JSON, through the routes and all their middleware. `service` is the service's name
 /// in botocore.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Config;
-use crate::region::Regions;
+use crate::config::region::Regions;
 
 impl Config {
     /// Validates the settings, and returns a message for each error.

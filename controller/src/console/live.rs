@@ -23,9 +23,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::login::unauthenticated_response;
 use super::{Console, error_response, origin, text};
 use crate::api::auth;
-use crate::feed::{Event, Subscription};
 use crate::limits::{CONSOLE_BATCH, CONSOLE_CHANGES, CONSOLE_HEARTBEAT};
 use crate::protocol::direct::Fault;
+use crate::raft::feed::{Event, Subscription};
 
 /// A caller may open the console's event stream if its type of credential may call this operation. Each change is then
 /// authorised individually.
@@ -206,7 +206,7 @@ impl ChangedResource {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::feed::Changes;
+    use crate::raft::feed::Changes;
 
     fn changed(revision: Revision, region: Option<Region>, changes: Vec<Change>) -> Event {
         Event::Changed(Changes { revision, region, changes: changes.into() })

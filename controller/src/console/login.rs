@@ -23,10 +23,10 @@ use super::{Console, error_response, json_response, origin, sso, text};
 use crate::api::auth::{self, Principal};
 use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, IntoStatus as _};
-use crate::error::Unavailable;
 use crate::limits::{LOGIN_ADDRESSES, LOGIN_ATTEMPTS, LOGIN_DURATION, LOGIN_PERIOD};
 use crate::protocol::Transport;
 use crate::protocol::direct::Fault;
+use crate::raft::unavailable::Unavailable;
 
 /// The failed logins by client address and period, and the login links that have been used.
 #[derive(Default)]

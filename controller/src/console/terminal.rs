@@ -23,9 +23,9 @@ use tonic::transport::server::TcpConnectInfo;
 use super::login::unauthenticated_response;
 use super::{Console, origin};
 use crate::api::auth::Principal;
-use crate::exec_stream::Outputs;
 use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 use crate::protocol::exec::Opener;
+use crate::relay::exec_stream::Outputs;
 
 /// How long the page may take to send its first message, which names the container and the command.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(10);

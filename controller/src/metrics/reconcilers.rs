@@ -7,7 +7,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use crate::leader::ActiveReconcilers;
+use crate::wiring::leader::ActiveReconcilers;
 
 #[derive(Debug)]
 struct Failures(ActiveReconcilers);

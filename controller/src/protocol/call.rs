@@ -13,7 +13,7 @@ use super::target::Operation;
 use crate::api::auth::Principal;
 use crate::api::auth::grant::WebSocketBaseUrl;
 use crate::api::edge::RequestId;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 /// The size of gRPC's message prefix: the compression flag and the length.
 pub(super) const PREFIX_BYTES: usize = 5;

@@ -10,7 +10,7 @@ use super::fault::Fault;
 use super::json::{self, ReadError};
 use super::schema::{Cardinality, FieldSchema, Index, Schema, Shape};
 use super::target;
-use crate::document::Size;
+use crate::api::document::Size;
 use crate::services::definition::AwsService;
 
 /// The content type of CBOR requests and responses.

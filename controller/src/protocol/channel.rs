@@ -40,9 +40,9 @@ use crate::api::ExecStreamSource;
 use crate::api::auth::grant::{Grant, GrantedCommand, GrantedPort, Sessions};
 use crate::api::auth::{Authenticator, Principal};
 use crate::api::authorization::GrantedBy;
-use crate::client_connection::ClientConnection;
+use crate::config::region::{Regions, SelectedRegion};
 use crate::limits::{EXEC_CHUNKS_IN_FLIGHT, OPENING_CHANNELS};
-use crate::region::{Regions, SelectedRegion};
+use crate::relay::client_connection::ClientConnection;
 
 /// The URL path of a session's data channel.
 pub(super) const PATH: &str = "/v1/data-channel/{session_id}";

@@ -22,7 +22,7 @@ use crate::api::auth::Principal;
 use crate::api::auth::grant::WebSocketBaseUrl;
 use crate::api::authorization::Authorizer;
 use crate::api::edge::RequestId;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 pub(crate) use super::body::{BodyBudget, discard};
 pub(crate) use super::fault::Fault;
@@ -101,7 +101,8 @@ pub(crate) fn authorizer(api: &Api) -> Authorizer {
 }
 
 fn requests(document: &[u8]) -> Result<Vec<serde_json::Value>, Fault> {
-    let document = crate::document::json(document).map_err(|error| Fault::malformed(error.to_string()))?;
+    let document =
+        crate::api::document::json(document).map_err(|error| Fault::malformed(error.to_string()))?;
     Ok(match document {
         serde_json::Value::Array(requests) => requests,
         request => vec![request],

@@ -12,8 +12,8 @@ use tonic::transport::server::TcpConnectInfo;
 
 use crate::api::auth::Principal;
 use crate::api::authorization::GrantedBy;
-use crate::exec_stream::Outputs;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
+use crate::relay::exec_stream::Outputs;
 
 /// Opens exec streams on behalf of the principal that requested the session.
 pub(crate) struct Opener {

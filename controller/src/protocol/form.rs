@@ -10,7 +10,7 @@ use form_urlencoded::parse;
 use serde_json::{Map, Value};
 
 use super::schema::{Cardinality, FieldSchema, Index, Message, Schema, Shape};
-use crate::document::{Size, TooLarge};
+use crate::api::document::{Size, TooLarge};
 
 /// The maximum number of dot-separated parts in a parameter name. A test checks that no supported parameter has more.
 const MAX_NAME_PARTS: usize = 32;

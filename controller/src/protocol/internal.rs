@@ -19,7 +19,7 @@ use crate::api::auth::Principal;
 use crate::api::edge::RequestId;
 use crate::api::error::THROTTLING;
 use crate::api::transport::Transport;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 /// The protobuf package of each service whose package is not `berth.NAME.v1`, keyed by the service's name in botocore.
 const PACKAGES: [(&str, &str); 6] = [

@@ -22,9 +22,9 @@ use super::{Endpoint, body, call, credential_fault, target};
 use crate::api::auth::Principal;
 use crate::api::edge::RequestId;
 use crate::api::error;
+use crate::config::region::SelectedRegion;
 use crate::limits::{REMOTE_WRITE_BYTES, REQUEST_BYTES};
-use crate::prometheus::{NAME, NAMESPACE, Series, WriteRequest};
-use crate::region::SelectedRegion;
+use crate::store::prometheus::{NAME, NAMESPACE, Series, WriteRequest};
 
 /// The conventional URL path of Prometheus remote write.
 pub(super) const PATH: &str = "/api/v1/write";

@@ -13,7 +13,7 @@ use super::target::Operation;
 pub(super) fn read(operation: &Operation, bound: Map<String, Value>, body: &[u8]) -> Result<Vec<u8>, Fault> {
     let mut members = Map::new();
     if !body.is_empty() {
-        match crate::document::json(body).map_err(|error| Fault::malformed(error.to_string()))? {
+        match crate::api::document::json(body).map_err(|error| Fault::malformed(error.to_string()))? {
             Value::Object(given) => members = given,
             _ => return Err(Fault::malformed("The request body must be a JSON object.")),
         }

@@ -17,8 +17,8 @@ use super::fault::Fault;
 use super::schema::{Cardinality, Index, Schema, Shape};
 use super::target::Operation;
 use super::{json, rest};
+use crate::api::document::Size;
 use crate::api::edge::RequestId;
-use crate::document::Size;
 
 const PROLOG: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
 const NAMESPACE: &str = "https://route53.amazonaws.com/doc/2013-04-01/";

@@ -32,7 +32,7 @@ use crate::api::auth::Principal;
 use crate::api::auth::grant::WebSocketBaseUrl;
 use crate::api::edge::RequestId;
 use crate::api::handlers::Handlers;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 use crate::services::s3::Transfer;
 use crate::services::s3::limits::XML_BYTES;
 

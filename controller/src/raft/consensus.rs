@@ -1,6 +1,6 @@
 //! `Consensus`, the handle through which the rest of the controller starts Raft, reads the state and stops Raft.
 //!
-//! Writes go through [`crate::proposer::Proposer`] instead, and membership changes are in [`super::membership`].
+//! Writes go through [`crate::raft::proposer::Proposer`] instead, and membership changes are in [`super::membership`].
 
 mod assemble;
 
@@ -41,8 +41,8 @@ use super::startup_check::{self, CheckedDataDir, Stores};
 use super::time::ClusterTime;
 use super::write_condition::{Condition, FreshnessHeuristic, LeaderStatus};
 use super::{Config, ControllerId, OpenRaft, compaction};
-use crate::disk_budget::DiskSpace;
-use crate::feed::{self, Feed};
+use crate::disk::budget::DiskSpace;
+use crate::raft::feed::{self, Feed};
 use assemble::{NodeContext, spawn_until, start_with};
 
 /// A handle to this controller's Raft node, which is a member of the cluster or about to become one. Cheap to clone.

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tracing::error;
 
 use super::ControllerId;
-use crate::compute;
+use crate::threads::compute;
 
 /// The interval between two checkpoints. It is long because a digest reads the whole state.
 const PERIOD_MS: i64 = 600_000;

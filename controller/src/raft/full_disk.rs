@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::Consensus;
-use crate::disk_budget::DiskSpace;
+use crate::disk::budget::DiskSpace;
 
 // === impl Consensus ===
 

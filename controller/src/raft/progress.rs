@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Consensus;
-use crate::disk_budget::DiskSpace;
+use crate::disk::budget::DiskSpace;
 
 /// The interval at which a pending watchdog probe checks for a full disk.
 const DISK_POLL: Duration = Duration::from_secs(1);

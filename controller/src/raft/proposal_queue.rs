@@ -346,7 +346,8 @@ mod tests {
         let waiting: Vec<_> = (0..10).map(|_| submit(&submitter, 1)).collect();
         drop(submitter);
         let sizes = parking_lot::Mutex::new(Vec::new());
-        let time = ClusterTime::new(berth_process::clock::Clock::simulated(0), crate::feed::channel().1);
+        let time =
+            ClusterTime::new(berth_process::clock::Clock::simulated(0), crate::raft::feed::channel().1);
         run_batcher(submissions, BatchLimits { in_flight: 2, commands: 4 }, &time, async |batch| {
             sizes.lock().push(batch.len());
             tokio::task::yield_now().await;

@@ -219,7 +219,7 @@ async fn check_no_leader(before: &MembershipFile, setup: &Setup, peers: &Peers) 
 async fn rebuild_state(dir: &Path, setup: &Setup) -> Result<Installation, StartError> {
     let (snapshots, newest) = SnapshotStore::open(dir)?;
     let snapshot = newest.as_ref().and_then(|(meta, _state)| meta.last_log_id).map(|last| last.index);
-    let (publisher, _feed) = crate::feed::channel();
+    let (publisher, _feed) = crate::raft::feed::channel();
     let mut state_machine = StateMachine::new(Default::default(), snapshots, newest, publisher);
     let first = snapshot.map_or(0, |snapshot| snapshot + 1);
     let (damage, entries) = match Disk::open(dir).and_then(|disk| log_store::readable(&disk, first)) {
@@ -281,7 +281,7 @@ async fn build_data_dir(
     };
     let aside = dir.join(QUARANTINE_DIR);
     empty(&draft).map_err(failed)?;
-    crate::set_aside::vacate(&aside).and_then(|()| fs::create_dir(&aside)).map_err(failed)?;
+    crate::disk::set_aside::vacate(&aside).and_then(|()| fs::create_dir(&aside)).map_err(failed)?;
     let id = identity::load_or_generate(&Arc::new(Disk::open(&draft)?), &setup.entropy)?;
     let now = Timestamp::from_unix_ms(setup.clock.unix_ms());
     let revision = next_revision(&state, now);

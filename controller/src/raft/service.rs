@@ -42,11 +42,11 @@ use super::peers::{NOT_PROPOSED, TARGET_ID_KEY};
 use super::proposal_queue::{ProposalResult, SubmitError};
 use super::read_index::Index;
 use super::sessions::{AuditStore, LogStream, Sessions};
-use crate::client_connection::{self, ClientConnection};
-use crate::exec_stream::Outputs;
-use crate::keyring::Keyring;
 use crate::limits::{FORWARD_COMMANDS, PEER_MESSAGE_BYTES, PROPOSAL_BYTES};
-use crate::samples::SampleBatch;
+use crate::raft::keyring::Keyring;
+use crate::relay::client_connection::{self, ClientConnection};
+use crate::relay::exec_stream::Outputs;
+use crate::relay::samples::SampleBatch;
 
 mod authentication;
 

@@ -16,9 +16,9 @@ use futures::stream::BoxStream;
 use tonic::Status;
 
 use super::ControllerId;
-use crate::client_connection::ClientConnection;
-use crate::exec_stream::Outputs;
-use crate::samples::SampleBatch;
+use crate::relay::client_connection::ClientConnection;
+use crate::relay::exec_stream::Outputs;
+use crate::relay::samples::SampleBatch;
 
 /// A stream of log chunks.
 pub type LogStream = Pin<Box<dyn Stream<Item = Result<LogChunk, Status>> + Send>>;

@@ -266,7 +266,7 @@ pub(super) fn check_cluster(dir: &Path, found: &str, expected: &str) -> Result<(
 /// Moves all consensus data in `dir` to the quarantine directory, and returns that directory's path.
 pub(super) fn quarantine(dir: &Path) -> io::Result<PathBuf> {
     let aside = dir.join(QUARANTINE_DIR);
-    crate::set_aside::vacate(&aside)?;
+    crate::disk::set_aside::vacate(&aside)?;
     fs::create_dir(&aside)?;
     for name in DATA_FILES.into_iter().chain([recovery::MARKER_FILE]) {
         move_if_exists(&dir.join(name), &aside.join(name))?;

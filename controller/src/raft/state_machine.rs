@@ -21,7 +21,7 @@ use super::proposal::{Proposal, Replies};
 use super::snapshot_store::{SnapshotError, SnapshotIo, SnapshotStore};
 use super::storage_error::storage_error;
 use super::{ControllerId, Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
-use crate::feed::{Changes, Publisher};
+use crate::raft::feed::{Changes, Publisher};
 
 /// One controller's replica of the state, to which openraft applies log entries.
 pub(super) struct StateMachine {

@@ -27,7 +27,7 @@ struct OnDisk;
 struct InMemory;
 
 fn state_machine(snapshots: SnapshotStore) -> StateMachine {
-    let (publisher, _feed) = crate::feed::channel();
+    let (publisher, _feed) = crate::raft::feed::channel();
     StateMachine::new(ControllerId::from(1), snapshots, None, publisher)
 }
 

@@ -24,7 +24,7 @@ use tracing::{debug, info, warn};
 use super::Consensus;
 use super::comparison::PeerReport;
 use super::peers::Peers;
-use crate::feed::Feed;
+use crate::raft::feed::Feed;
 
 /// The source of command timestamps: this controller's clock, but no earlier than the newest timestamp in the state.
 #[derive(Clone)]

@@ -13,7 +13,7 @@ use crate::api::RemoveError;
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::backup;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 mod access;
 mod blob_sweep;

@@ -11,7 +11,7 @@ use tonic::{Request, Response};
 
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 use crate::store::audit::{EVENTS, event_stream};
 
 pub(super) mod definition;

@@ -41,7 +41,8 @@ impl Handlers {
         let (request, view) =
             self.read(request, |request, view| Ok((request.clone(), view.clone()))).await?.into_inner();
         let source = self.shared().parts.metrics.for_region(&view.scope().region);
-        let response = crate::compute::run_for_request(move || response(&request, &view, &source, now)).await;
+        let response =
+            crate::threads::compute::run_for_request(move || response(&request, &view, &source, now)).await;
         Ok(Response::new(response.map_err(|error| Error::from(error).into_status())?))
     }
 }

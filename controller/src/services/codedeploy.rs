@@ -12,10 +12,10 @@ use pb::deployment_groups_server::DeploymentGroups;
 use pb::deployments_server::Deployments;
 use tonic::Request;
 
+use crate::api::document;
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::api::tagging::tag_handlers;
-use crate::document;
 use crate::limits::{APP_SPEC_BYTES, REQUEST_BYTES};
 
 mod config;

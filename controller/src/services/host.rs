@@ -8,7 +8,7 @@ use tonic::{Request, Response};
 
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 use crate::services::acm::parse::not_after;
 
 mod credential;

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::api::tagging::tag_handlers;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 pub(super) mod definition;
 mod event;

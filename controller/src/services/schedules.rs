@@ -9,9 +9,9 @@ use berth_proto::schedules::v1::schedules_server::Schedules;
 use tonic::Request;
 
 use crate::api::authorization::trusts_service;
+use crate::api::client::Client;
 use crate::api::handlers::{Handlers, Reply};
 use crate::api::tagging::tag_handlers;
-use crate::client::Client;
 
 pub(super) mod definition;
 mod permissions;

@@ -11,7 +11,7 @@ use tonic::{Request, Response};
 
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply, RpcResult, ScopedRequest as _, note_cluster};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 use crate::services::ecs::render::container_instance::{self as instance, Include};
 
 pub(super) mod definition;

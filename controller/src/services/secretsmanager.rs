@@ -15,7 +15,7 @@ use tonic::{Request, Status};
 
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 pub(super) mod definition;
 mod permissions;

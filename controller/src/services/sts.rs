@@ -18,7 +18,7 @@ use crate::api::authorization::grace::refuses_web_identities;
 use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, RpcResult, Shared};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 pub(super) mod definition;
 pub(super) mod exchange;

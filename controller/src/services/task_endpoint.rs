@@ -25,7 +25,7 @@ use crate::api::authorization::execution::ExecutionRole;
 use crate::api::authorization::{Workload, resources};
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Handlers, RpcResult};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 use crate::services::ecs::render;
 use crate::services::sts::exchange;
 

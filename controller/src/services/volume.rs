@@ -21,8 +21,8 @@ use self::access::Failure;
 use self::operation::Job;
 use crate::api::error::{Error, IntoStatus as _};
 use crate::api::handlers::{Handlers, Reply, RpcResult, ScopedRequest};
+use crate::config::region::SelectedRegion;
 use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
-use crate::region::SelectedRegion;
 
 pub(super) mod access;
 pub(super) mod definition;

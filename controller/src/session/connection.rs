@@ -7,9 +7,9 @@ use super::network::SentNetwork;
 use super::reports::{Batch, PendingReports, commit};
 use super::restore::{DeferredStops, stale_reports};
 use super::*;
-use crate::pacing::Turn;
-use crate::proposer::ProposeError;
 use crate::raft::peer_addresses::PeerAddresses;
+use crate::raft::proposer::ProposeError;
+use crate::threads::pacing::Turn;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;

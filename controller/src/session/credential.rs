@@ -7,7 +7,7 @@ use berth_proto::agent::v1 as pb;
 use tonic::Status;
 
 use super::{Sessions, proposal_status};
-use crate::keyring::HostCredential;
+use crate::raft::keyring::HostCredential;
 
 // === impl Sessions ===
 

@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
 use super::registry::Registry;
-use crate::exec_stream::{Outputs, error_output, is_last};
 use crate::limits::{EXEC_CHUNKS_IN_FLIGHT, EXEC_OPEN_TIMEOUT, EXEC_STREAMS};
+use crate::relay::exec_stream::{Outputs, error_output, is_last};
 
 /// Why an exec stream could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::witnesses::{SilenceReports, WITNESSES};
-use crate::peer_evidence::PeerEvidence;
+use crate::relay::peer_evidence::PeerEvidence;
 
 /// A lease that was not renewed for this long has missed a liveness report.
 pub const OVERDUE: Duration = Duration::from_millis(1_250);

@@ -110,7 +110,7 @@ impl Monitoring {
             // A stale replica could lack the detector, the tag or a filter, and discarding is final.
             let state = sessions.consensus.linearize().await.ok()?.in_region(region.as_ref());
             let (now, mut ids) = (sessions.proposer.now(), Ids::from_seed(sessions.entropy.u128()));
-            let command = crate::compute::run_for_request(move || {
+            let command = crate::threads::compute::run_for_request(move || {
                 report::command(instance, status, batch.as_ref(), &state, (now, &mut ids))
                     .map(|it| state.addressed(it))
             });

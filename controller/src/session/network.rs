@@ -12,8 +12,8 @@ use berth_proto::agent::v1::controller_message::Message;
 use tokio::time::Instant;
 
 use super::Sessions;
-use crate::feed::{Changes, Event, Feed, FeedClosed, Subscription};
 use crate::limits::NETWORK_DEBOUNCE;
+use crate::raft::feed::{Changes, Event, Feed, FeedClosed, Subscription};
 
 /// The task network state that a session has sent to its agent, and the agent's capabilities.
 #[derive(Default)]

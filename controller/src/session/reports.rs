@@ -13,7 +13,7 @@ use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 
 use crate::limits::REPORTS_PER_COMMAND;
-use crate::proposer::{ProposeError, Proposer};
+use crate::raft::proposer::{ProposeError, Proposer};
 
 /// The task reports that are not proposed yet, and the sequence number to acknowledge once they are committed.
 #[derive(Debug, Default)]

@@ -20,9 +20,9 @@ use berth_proto::ecs::v1::CreateClusterRequest;
 use super::Error;
 use crate::api::auth::SealingKey;
 use crate::config::Config;
-use crate::proposer::ProposeError;
 use crate::raft::Consensus;
 use crate::raft::consensus::ReadError;
+use crate::raft::proposer::ProposeError;
 
 /// The pause between attempts to write a new installation's initial state. Each attempt also waits for a leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

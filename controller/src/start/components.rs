@@ -17,21 +17,20 @@ use tonic::service::Routes;
 
 use super::Error;
 use super::audit::Audit;
+use crate::api::client::Client;
 use crate::api::usage::Usage;
 use crate::api::{self, Api};
-use crate::client::Client;
 use crate::config::Config;
+use crate::config::region::Regions;
 use crate::console::Console;
 use crate::job::{Acme, BeforeRound, Job};
 use crate::limits::PROXY_REPORT_BYTES;
-use crate::pacing::TurnQueue;
-use crate::proposer::Proposer;
 use crate::protocol::internal::Internal;
 use crate::protocol::{Endpoint, Transport};
 use crate::raft::Consensus;
+use crate::raft::proposer::Proposer;
 use crate::raft::service::PeerService;
 use crate::reconcile::Context;
-use crate::region::Regions;
 use crate::services::acm::acme;
 use crate::services::ecr;
 use crate::services::logs::filtering::FilteredArchive;
@@ -42,13 +41,15 @@ use crate::store::copies::Copies;
 use crate::store::logs::{self, Disk, ReplicatedArchive};
 use crate::store::metrics::MetricStore;
 use crate::threads::Threads;
+use crate::threads::pacing::TurnQueue;
 use crate::traffic::observations::{self, Targets};
 use crate::traffic::{Proxies, ProxyReports, heartbeat};
+use crate::wiring::leader;
 use crate::wiring::{
     ExecStreamRouter, LogStreams, Members, PeerBackend, ReconcilerStatuses, ReplicatedMetrics, Store,
     UsageRouter,
 };
-use crate::{leader, metrics, services, store, web};
+use crate::{metrics, services, store, web};
 
 /// How often the last-used times of access keys are proposed to the Raft log. Most uses of a key need no update,
 /// because a recent use is already recorded.

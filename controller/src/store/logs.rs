@@ -17,7 +17,7 @@
 use berth_proto::peer::v1 as peer;
 use tonic::async_trait;
 
-use crate::error::Unavailable;
+use crate::raft::unavailable::Unavailable;
 
 pub(crate) mod backfill;
 mod catch_up;

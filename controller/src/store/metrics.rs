@@ -145,7 +145,9 @@ impl MetricStore {
     /// points.
     pub fn for_region(&self, region: &str) -> RegionMetrics {
         if self.0.head.lock().is_copying {
-            crate::warning::add("Older data points may be missing: this controller is still copying them.");
+            crate::store::warning::add(
+                "Older data points may be missing: this controller is still copying them.",
+            );
         }
         RegionMetrics { store: self.clone(), region: region.to_owned() }
     }

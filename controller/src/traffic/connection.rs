@@ -13,8 +13,8 @@ use tonic::Streaming;
 
 use super::publisher::{DesiredRouting, Progress};
 use super::{Proxies, credential};
-use crate::keyring::HostCredential;
 use crate::limits::{PROXY_SYNC_SLOT_TIMEOUT, ROUTE_PART_BYTES};
+use crate::raft::keyring::HostCredential;
 
 /// A session without a report for this long is closed. Proxies send one every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -3,7 +3,7 @@
 
 use berth_proto::traffic::v1::Report;
 
-use crate::keyring::HostCredential;
+use crate::raft::keyring::HostCredential;
 
 /// The separator in a full proxy id, between the id of the joined host and the id that the proxy chose.
 const SEPARATOR: char = '/';

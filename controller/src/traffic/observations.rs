@@ -17,7 +17,7 @@ use super::{Proxies, ProxyReports};
 use crate::api::ProxySource;
 use crate::limits::OBSERVATION_BYTES;
 use crate::raft::Consensus;
-use crate::samples::{SampleBatch, Samples};
+use crate::relay::samples::{SampleBatch, Samples};
 
 /// The interval at which urgent changes are sent to the leader: target health, and acknowledgements of routing tables.
 const URGENT_INTERVAL: Duration = Duration::from_millis(200);

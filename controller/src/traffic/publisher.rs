@@ -154,7 +154,8 @@ impl Proxies {
                 // Run the update on another thread, because it may render a whole routing table, which would block
                 // Raft's threads for too long.
                 let proxies = self.clone();
-                regions = crate::compute::run_now(move || proxies.update(regions, &view, key_sets)).await;
+                regions =
+                    crate::threads::compute::run_now(move || proxies.update(regions, &view, key_sets)).await;
             }
             sleep(BATCH_INTERVAL).await;
             tokio::select! {

@@ -97,7 +97,7 @@ impl ProxyReports {
         call: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
         let heard = self.clone();
-        crate::compute::run_now(move || call(&heard)).await
+        crate::threads::compute::run_now(move || call(&heard)).await
     }
 
     /// Clears all reports and heartbeats, so that a new leader starts empty.

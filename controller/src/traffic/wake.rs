@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Proxies;
-use crate::proposer::ProposeError;
+use crate::raft::proposer::ProposeError;
 
 /// The services to wake. Each is listed once, however many proxies ask.
 #[derive(Debug, Default)]

@@ -18,9 +18,9 @@ use tonic::{Status, async_trait};
 
 use super::{PEER_TIMEOUT, unavailable};
 use crate::api;
-use crate::client_connection::{self, ClientConnection};
-use crate::error::Unavailable;
+use crate::raft::unavailable::Unavailable;
 use crate::raft::{Consensus, PeerClient};
+use crate::relay::client_connection::{self, ClientConnection};
 use crate::session::Sessions;
 
 /// Opens exec streams into containers through whichever controller has the agent's session.

@@ -7,9 +7,9 @@ use tonic::async_trait;
 
 use super::PEER_TIMEOUT;
 use crate::api;
-use crate::error::Unavailable;
-use crate::leader::ActiveReconcilers;
 use crate::raft::Consensus;
+use crate::raft::unavailable::Unavailable;
+use crate::wiring::leader::ActiveReconcilers;
 
 /// Provides the status of the reconcilers and background jobs to the API.
 pub(crate) struct ReconcilerStatuses {

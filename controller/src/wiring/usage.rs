@@ -7,7 +7,7 @@ use tonic::async_trait;
 
 use super::{PEER_TIMEOUT, UsageRouter, unavailable};
 use crate::api;
-use crate::error::Unavailable;
+use crate::raft::unavailable::Unavailable;
 use crate::session::usage::QueryError;
 
 // === impl UsageRouter ===

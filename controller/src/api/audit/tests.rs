@@ -18,7 +18,7 @@ use serde_json::Value;
 use super::super::error::IntoStatus as _;
 use super::*;
 use crate::api::descriptors::POOL;
-use crate::error::Unavailable;
+use crate::raft::unavailable::Unavailable;
 use crate::store::logs::LogArchive;
 
 /// The fields that hold secrets, or free text in which users put secrets.

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{Authenticator, Claims, Principal};
-use crate::client_connection::ClientConnection;
+use crate::relay::client_connection::ClientConnection;
 
 /// The associated data with which grant tokens are encrypted, so that they are not valid for any other purpose.
 const SUBJECT: &str = "data-channel";

@@ -22,9 +22,9 @@ use super::super::chain::Next;
 use super::super::error::{Error, Unauthenticated};
 use super::super::handlers::Handlers;
 use super::{Authenticator, Principal, SealingKey};
-use crate::error::Unavailable;
-use crate::keyring::{HostCredential, Keyring};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
+use crate::raft::keyring::{HostCredential, Keyring};
+use crate::raft::unavailable::Unavailable;
 
 /// This method needs no access key: the join token in the request authenticates the caller.
 pub(super) const JOIN: &str = "/berth.host.v1.HostCredentials/JoinHost";

@@ -5,7 +5,7 @@ use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use super::table::{Limits, Operation};
-use crate::document::{Size, TooLarge};
+use crate::api::document::{Size, TooLarge};
 use crate::limits::REQUEST_DEPTH;
 
 /// The reason why a request is rejected. The message never quotes a value, which could be a secret.

@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::smux::{self, Frame, FrameDecoder};
-use crate::exec_stream::{Outputs, error_output};
 use crate::limits::{CHANNEL_CONNECTIONS, EXEC_CHUNKS_IN_FLIGHT};
+use crate::relay::exec_stream::{Outputs, error_output};
 
 /// A function that opens the connection with the given id. It takes the connection's input, and returns its output.
 pub(super) type Dial =

@@ -30,8 +30,8 @@ use super::message::{Kind, Message, payload};
 use super::sequence::{Arrival, ReceiveWindow, SendWindow};
 use crate::api::auth::grant::SessionRegistration;
 use crate::api::edge::RequestId;
-use crate::client_connection::ClientConnection;
-use crate::exec_stream::Outputs;
+use crate::relay::client_connection::ClientConnection;
+use crate::relay::exec_stream::Outputs;
 
 /// The maximum payload of one output message, which is how much the client reads at a time.
 const PAYLOAD_BYTES: usize = 4 << 10;

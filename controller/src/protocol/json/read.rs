@@ -29,7 +29,8 @@ pub fn read(message: Index, document: &[u8]) -> Result<Vec<u8>, ReadError> {
     if document.is_empty() {
         return Ok(bytes);
     }
-    let value = crate::document::json(document).map_err(|error| ReadError::Malformed(error.to_string()))?;
+    let value =
+        crate::api::document::json(document).map_err(|error| ReadError::Malformed(error.to_string()))?;
     Reader { schema: Schema::get(), path: String::new() }.message(message, &value, &mut bytes)?;
     Ok(bytes)
 }

@@ -25,7 +25,7 @@ use super::super::time::ClusterTime;
 use super::super::write_condition::{FreshnessHeuristic, LeaderStatus};
 use super::super::{ControllerId, OpenRaft, SnapshotMeta, StartError, proposal_queue};
 use super::{Consensus, Inner, Setup};
-use crate::feed;
+use crate::raft::feed;
 
 /// The identity, peers and disk that a controller starts Raft with.
 pub(super) struct NodeContext {

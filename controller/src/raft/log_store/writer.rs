@@ -26,7 +26,7 @@ use super::entry_format;
 use super::journal::{Journal, Record};
 use super::tail::Tail;
 use super::watermark::{MAX_SYNC_DELAY, Watermark, WatermarkFile};
-use crate::disk_budget::wait_for_space;
+use crate::disk::budget::wait_for_space;
 use crate::limits::LOG_SWEEP_KEYS;
 
 /// A handle to the log writer thread. Clones write to the same log, and the thread ends when the last one is dropped.

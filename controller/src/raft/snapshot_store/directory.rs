@@ -13,7 +13,7 @@ use super::super::SnapshotMeta;
 use super::super::disk::sync_dir;
 use super::io::Temporary;
 use super::{SnapshotError, SnapshotIo, decode, format};
-use crate::disk_budget::wait_for_space;
+use crate::disk::budget::wait_for_space;
 
 /// The files of one controller's snapshots.
 pub(crate) struct Directory {

@@ -7,10 +7,10 @@ use tokio::time::Instant;
 
 use super::harness::*;
 use super::throttled_stream;
-use crate::feed::Event;
-use crate::proposer::ProposeError;
 use crate::raft::Condition;
 use crate::raft::consensus::ReadError;
+use crate::raft::feed::Event;
+use crate::raft::proposer::ProposeError;
 
 const UNREACHABLE_MESSAGE: &str = "a controller is unreachable";
 const REACHABLE_MESSAGE: &str = "a controller is reachable again";

@@ -24,7 +24,7 @@ use super::super::consensus::Setup;
 use super::super::service::PeerService;
 use super::super::sessions::{LogStream, Sessions};
 use super::super::{ClusterOptions, Config, Consensus, ControllerId, MemoryDisk, Storage};
-use crate::proposer::ProposeError;
+use crate::raft::proposer::ProposeError;
 
 /// The timeout of every wait in these tests. The tests wait for conditions, so it only ends a test that hangs.
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -5,7 +5,7 @@ use berth_model::level::SUPPORTED;
 use berth_process::shutdown::Shutdown;
 
 use super::harness::Cluster;
-use crate::proposer::ProposeError;
+use crate::raft::proposer::ProposeError;
 
 #[tokio::test(start_paused = true)]
 async fn a_command_above_the_feature_level_is_not_proposed() {

@@ -30,7 +30,7 @@ use self::server::Server;
 use crate::api::auth::SealingKey;
 use crate::job::{self, Job};
 use crate::limits::{ACME_ORDER_TIMEOUT, ACME_REASON_CHARS};
-use crate::proposer::ProposeError;
+use crate::raft::proposer::ProposeError;
 use crate::services::acm::dns::Edit;
 use crate::services::acm::parse::parse_pem;
 

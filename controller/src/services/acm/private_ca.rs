@@ -18,7 +18,7 @@ use rcgen::{
 
 use super::parse::parse_pem;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
-use crate::proposer::ProposeError;
+use crate::raft::proposer::ProposeError;
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// The validity period of an issued certificate. Source: ACM user guide, "Certificate characteristics".

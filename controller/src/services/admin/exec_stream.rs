@@ -23,9 +23,9 @@ use crate::api::auth::Principal;
 use crate::api::error::{Error, IntoStatus, Unauthenticated};
 use crate::api::handlers::Shared;
 use crate::api::{Parts, ProposeError};
-use crate::exec_stream;
+use crate::config::region::SelectedRegion;
 use crate::limits::{EXEC_CHUNKS_IN_FLIGHT, TERMINAL_IDLE_TIMEOUT};
-use crate::region::SelectedRegion;
+use crate::relay::exec_stream;
 
 mod audit;
 mod transcript;

@@ -12,7 +12,7 @@ use tonic::{Request, Response};
 use crate::api::auth::Principal;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, Reply, RpcResult};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the access key");
 

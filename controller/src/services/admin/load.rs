@@ -9,7 +9,7 @@ use tonic::Status;
 
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{ScopedRequest as _, Shared, note_cluster};
-use crate::samples::used;
+use crate::relay::samples::used;
 
 /// Returns a cluster's capacity, and the reserved and used resources of each running task.
 pub(super) async fn describe(

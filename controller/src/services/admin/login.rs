@@ -14,7 +14,7 @@ use crate::api::auth::login::{self, Completed, Progress};
 use crate::api::auth::{Origin, Principal};
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 pub(super) mod refresh;
 

@@ -14,7 +14,7 @@ pub(super) use self::machine::Machines;
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 use crate::job::Job;
-use crate::proposer::Proposer;
+use crate::raft::proposer::Proposer;
 
 mod catalog;
 mod machine;

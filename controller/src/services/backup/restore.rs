@@ -46,7 +46,7 @@ impl Worker for Recoveries {
     async fn round(&self, _: WholeRegion, now: Timestamp) -> Outcome {
         let (whole, mut ids) = (self.0.parts.consensus.view(), Ids::from_seed(self.0.parts.entropy.u128()));
         let mut outcome = Outcome::quiescent("no recovery is due");
-        for command in crate::compute::run(move || recovery::plan(&whole, now, &mut ids)).await {
+        for command in crate::threads::compute::run(move || recovery::plan(&whole, now, &mut ids)).await {
             if let Err(error) = self.0.commit(command).await {
                 outcome = Outcome::failed(error);
             }

@@ -21,7 +21,7 @@ use super::{installation, one_line, point};
 use crate::api::handlers::Shared;
 use crate::api::keyed_lock::KeyedLock;
 use crate::job::{self, Job, Outcome, Settings, Worker};
-use crate::proposer::Proposer;
+use crate::raft::proposer::Proposer;
 use crate::services::volume::access::Failure;
 use crate::services::volume::operation::retry;
 

@@ -46,9 +46,10 @@ pub(super) async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     // Catch a panic, so that it fails only one request or one stack.
-    let result =
-        crate::compute::run_for_request(|| std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)))
-            .await;
+    let result = crate::threads::compute::run_for_request(|| {
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(work))
+    })
+    .await;
     result.map_err(|_| ApiError::new(Exception::Server, "The template could not be evaluated."))
 }
 

@@ -19,10 +19,10 @@ use super::proposal::TargetStack;
 use super::source;
 use super::stack_client::{SERVICE_PRINCIPAL, StackClient};
 use crate::api::auth::Principal;
+use crate::api::client::{Caller, Client};
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, Shared};
-use crate::client::{Caller, Client};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 /// The longest name of a stack or change set. Source: CloudFormation's API.
 const NAME_BYTES: usize = 128;

@@ -8,7 +8,7 @@ use berth_stack::{Api, Failure};
 use serde_json::{Value, json};
 
 use crate::api::audit::secrets::CallerSecrets;
-use crate::client::{Caller, Client};
+use crate::api::client::{Caller, Client};
 
 /// The service principal that assumes the role of a stack.
 pub(super) const SERVICE_PRINCIPAL: &str = "cloudformation.amazonaws.com";

@@ -15,12 +15,12 @@ use tracing::warn;
 use self::load_balancers::ProxyCounters;
 use self::points::Points;
 use self::usage::Minute;
-use crate::compute;
 use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::limits::METRIC_BATCH_BYTES;
 use crate::raft::Consensus;
-use crate::samples::Samples;
+use crate::relay::samples::Samples;
 use crate::store::metrics::{MetricStore, minute};
+use crate::threads::compute;
 
 mod clusters;
 mod groups;

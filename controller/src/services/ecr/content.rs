@@ -14,8 +14,8 @@ use ring::digest::{SHA256, SHA512};
 
 pub(crate) use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Shared};
-use crate::error::Unavailable;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
+use crate::raft::unavailable::Unavailable;
 use crate::store::blobs::{self, BlobInfo, ByteStream};
 
 mod cache;

@@ -9,9 +9,9 @@ use tokio::time::sleep;
 
 use super::content::Content;
 use crate::api::handlers::Handlers;
-use crate::compute;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
-use crate::proposer::Proposer;
+use crate::raft::proposer::Proposer;
+use crate::threads::compute;
 
 /// The interval between garbage collections of the registry. The blob store's grace period is used instead if it is
 /// shorter.

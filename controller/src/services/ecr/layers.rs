@@ -12,7 +12,7 @@ use tonic::{Request, Response};
 use super::content::{Content, Error, blob_error, bytes_stream};
 use super::token;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 use crate::store::blobs::{self, BlobInfo, UploadId};
 
 /// Parses the id of a layer upload.

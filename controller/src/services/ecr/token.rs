@@ -23,7 +23,7 @@ use tonic::Request;
 use crate::api::auth::{Claims, Principal};
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, RpcResult, Shared};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 /// The user name that goes with a registry password. Source: ECR API.
 pub(crate) const USER: &str = "AWS";

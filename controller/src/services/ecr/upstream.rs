@@ -22,8 +22,8 @@ use super::content::digest_of;
 use super::token::{self, Credentials};
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::config::region::SelectedRegion;
 use crate::limits::WEB_MAX_RETRY_AFTER;
-use crate::region::SelectedRegion;
 use crate::store::blobs::ByteStream;
 use crate::web::parse_retry_after;
 

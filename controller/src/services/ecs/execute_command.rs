@@ -14,8 +14,8 @@ use crate::api::auth::Principal;
 use crate::api::auth::grant::{self, Grant, GrantedCommand, WebSocketBaseUrl};
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, RpcResult, Shared};
+use crate::config::region::SelectedRegion;
 use crate::limits::SESSION_TOKEN_TTL;
-use crate::region::SelectedRegion;
 
 impl Commands for Handlers {
     async fn execute_command(

@@ -16,8 +16,8 @@ use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
 
-use crate::peer_evidence::PeerEvidence;
 use crate::reconcile::{Context, Group, RegionalKey, WholeRegion, row, whole_region};
+use crate::relay::peer_evidence::PeerEvidence;
 
 /// The interval at which every service is reconciled even if nothing has triggered it. This is only a safety net:
 /// changes must still trigger the reconciler.

@@ -7,7 +7,7 @@ use tonic::Request;
 
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
-use crate::error::Unavailable;
+use crate::raft::unavailable::Unavailable;
 
 impl StateChanges for Handlers {
     /// Returns the endpoint for agent sessions: any controller, preferably one that is known to be reachable.

@@ -7,7 +7,7 @@ use tonic::{Request, Response};
 
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 /// A change to the tags of one resource: the tags to set, and the keys to remove.
 type Change = (Vec<pb::Tag>, Vec<String>);

@@ -23,7 +23,7 @@ use super::limits::{ATTEMPT_TIMEOUT, CAPACITY_WAIT};
 use super::permissions;
 use super::webhook::{self, TokenCache};
 use crate::api::authorization::{Resource, resources, service_role};
-use crate::client::{Caller, Failure};
+use crate::api::client::{Caller, Failure};
 use crate::job::Job;
 use crate::services::cloudwatch::alarm_url;
 use crate::services::sns;

@@ -22,7 +22,7 @@ use super::attempt::Deliverer;
 use super::limiter::{Limiter, Permit, Priority};
 use super::limits::{ATTEMPTS_PER_QUEUE, BATCH_DELAY, RESYNC, RETRY_DELAY, SETTLE_RESULTS, TICK};
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
-use crate::proposer::ProposeError;
+use crate::raft::proposer::ProposeError;
 
 /// The job that delivers the events in the outbox.
 pub(super) struct Dispatcher {

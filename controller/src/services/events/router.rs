@@ -21,8 +21,8 @@ use tokio::time::Instant;
 use super::limits::{BATCH_DELAY, RESYNC, RETRY_DELAY, ROUTE_BYTES, ROUTE_EVENTS, ROUTE_MATCHES, ROUTE_TIME};
 use super::render;
 use crate::api::transport::Transport;
-use crate::compute;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, WholeRegion, Worker};
+use crate::threads::compute;
 
 /// The background job that matches events against rules and moves them to the outbox.
 pub(super) struct Router {

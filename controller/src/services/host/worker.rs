@@ -20,8 +20,8 @@ use tokio::time::Instant;
 use super::rotation::activate;
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
-use crate::compute;
 use crate::job::{self, Job, Outcome, Settings, WholeRegion, Worker};
+use crate::threads::compute;
 
 /// The size at which a batch of re-encrypted values is complete. Even with the largest secret added, a batch stays far
 /// below `PROPOSAL_BYTES`.

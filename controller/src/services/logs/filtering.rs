@@ -23,9 +23,9 @@ use tokio::time::{Instant, sleep};
 use tonic::async_trait;
 
 use crate::api::MetricSource;
-use crate::error::Unavailable;
-use crate::feed::Feed;
 use crate::limits::FILTERED_POINTS;
+use crate::raft::feed::Feed;
+use crate::raft::unavailable::Unavailable;
 use crate::store::logs::{LogArchive, ReplicatedArchive};
 use crate::store::metrics::minute;
 

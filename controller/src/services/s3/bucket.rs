@@ -14,7 +14,7 @@ use tonic::Request;
 
 use crate::api::error::IntoStatus as _;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 type Put = Request<pb::PutBucketSettingRequest>;
 type Delete = Request<pb::BucketRequest>;

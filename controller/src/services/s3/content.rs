@@ -25,7 +25,7 @@ use super::cipher::{DataKey, sealed_range};
 use super::limits::{IDLE_TIMEOUT, MAX_CONCURRENT_UPLOADS, MIN_BYTES_PER_SECOND};
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
-use crate::error::Unavailable;
+use crate::raft::unavailable::Unavailable;
 use crate::store::blobs::{self, BlobInfo, Blobs, ByteStream};
 
 /// Limits concurrent uploads. Each upload counts against the API's limit on concurrent calls, and uploads must leave

@@ -24,11 +24,11 @@ use percent_encoding::percent_decode_str;
 use super::permissions;
 use crate::api::auth::CONFIRMATION_PATH;
 use crate::api::authorization::service_role;
-use crate::client::Failure;
+use crate::api::client::Failure;
 use crate::job::Job;
 use crate::limits::WEBHOOK_TIMEOUT;
-use crate::mail::Mail;
 use crate::web;
+use crate::web::mail::Mail;
 
 /// Publishes to a topic on behalf of the rule or schedule group `source_arn`. The target's role must allow publishing.
 /// If the target has no role, the topic's policy must allow it.

@@ -10,7 +10,7 @@ use tonic::{Request, Response};
 use crate::api::auth::grant::{Grant, GrantedCommand, GrantedPort, WebSocketBaseUrl};
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 use crate::services::ecs::execute_command::principal;
 
 impl Sessions for Handlers {

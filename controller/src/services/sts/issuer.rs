@@ -20,7 +20,7 @@ use crate::api::auth::Principal;
 use crate::api::authorization::resources;
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult, Shared};
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 impl WebIdentityTokens for Handlers {
     async fn get_web_identity_token(

@@ -19,7 +19,7 @@ use rsa::traits::PublicKeyParts as _;
 use serde_json::json;
 
 use crate::api::handlers::Shared;
-use crate::compute;
+use crate::threads::compute;
 
 /// Source: RFC 7518, section 3.3.
 const RSA_BITS: usize = 2_048;

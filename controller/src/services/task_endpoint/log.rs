@@ -14,7 +14,7 @@ use tonic::{Code, Request, Status};
 use super::Caller;
 use crate::api::error::{Error, IntoStatus, aws_exception_of};
 use crate::api::handlers::Handlers;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 /// The prefix of Fargate's error message for a log stream that cannot be created.
 const FAILED: &str = "failed to validate logger args: create stream has been retried 1 times: failed to create \

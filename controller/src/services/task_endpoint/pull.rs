@@ -22,8 +22,8 @@ use crate::api::authorization::Workload;
 use crate::api::authorization::pull::Puller;
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult};
+use crate::config::region::SelectedRegion;
 use crate::limits::IMAGE_DOWNLOAD_REQUESTS;
-use crate::region::SelectedRegion;
 use crate::services::ecr::content::Content;
 
 mod archive;

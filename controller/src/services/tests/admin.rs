@@ -22,8 +22,8 @@ use super::controller::{exception, exception_and_message};
 use super::fixture::{id_of, small_definition};
 use crate::api::dependencies::{ProposeError, RemoveError};
 use crate::api::{ExecStreamSource, LogSource, Membership, ProxySource, Reconcilers, UsageSource};
-use crate::client_connection::ClientConnection;
-use crate::error::Unavailable;
+use crate::raft::unavailable::Unavailable;
+use crate::relay::client_connection::ClientConnection;
 use crate::store::logs::LogArchive;
 
 mod events;

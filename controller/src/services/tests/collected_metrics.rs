@@ -10,7 +10,7 @@ use berth_proto::traffic::v1 as traffic;
 
 use super::controller::Controller;
 use super::fixture::web_container;
-use crate::samples::{SampleBatch, Samples};
+use crate::relay::samples::{SampleBatch, Samples};
 use crate::services::cloudwatch::collect::Accumulator;
 
 const MINUTE: u32 = 29_000_000;

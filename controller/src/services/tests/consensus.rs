@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tonic::async_trait;
 
 use crate::api::{Basis, Condition, Consensus, ProposeError};
-use crate::error::Unavailable;
-use crate::feed::Views;
+use crate::raft::feed::Views;
+use crate::raft::unavailable::Unavailable;
 
 /// A single-node fake of [`Consensus`] that holds the log and the state in memory.
 pub(super) struct FakeConsensus {

@@ -40,7 +40,7 @@ use super::consensus::FakeConsensus;
 use super::coverage::Kind;
 use crate::api::auth::SealingKey;
 use crate::api::{Api, Consensus, MetricSource, Parts};
-use crate::region::Regions;
+use crate::config::region::Regions;
 use crate::services;
 use crate::store::metrics::{MetricStore, RegionMetrics};
 
@@ -141,7 +141,7 @@ impl Controller {
             pool: berth_model::elbv2::address::Pool::default(),
             acme: crate::api::AcmeConfig::default(),
             aws_address: "127.0.0.1:7402".to_owned(),
-            smtp: crate::mail::Config::default(),
+            smtp: crate::web::mail::Config::default(),
             aws_tls: false,
             blobs: crate::store::blobs::Blobs::temporary(),
             registry_host: "registry.test:7701".to_owned(),

@@ -27,8 +27,8 @@ use tower::ServiceExt as _;
 
 use self::requests::Generator;
 use super::controller::Controller;
+use crate::api::client::Client;
 use crate::api::descriptors::POOL;
-use crate::client::Client;
 use crate::protocol::internal::Internal;
 use crate::services;
 

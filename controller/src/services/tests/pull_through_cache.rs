@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::controller::Controller;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 use crate::services::ecr::content::{Content, digest_of};
 
 /// A registry with one tag, whose image has one blob.

@@ -12,8 +12,8 @@ use tonic::{Request, Response};
 
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult};
-use crate::error::Unavailable;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
+use crate::raft::unavailable::Unavailable;
 use crate::services::ecr::content::Content;
 
 /// Serves `DescribeImageVolumes`.

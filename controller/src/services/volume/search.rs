@@ -14,8 +14,8 @@ use tonic::{Request, Status};
 use super::access;
 use crate::api::error::Error;
 use crate::api::handlers::Handlers;
+use crate::config::region::SelectedRegion;
 use crate::limits::VOLUME_PROBES;
-use crate::region::SelectedRegion;
 
 /// How long a host may take to answer. A probe visits every file, so this allows for millions.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10 * 60);

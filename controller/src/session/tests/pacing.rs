@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::codec::Codec as _;
 
 use super::*;
-use crate::keyring::Keyring;
+use crate::raft::keyring::Keyring;
 
 async fn sessions(turn_queue: TurnQueue) -> Sessions {
     let shutdown = Shutdown::new();

@@ -27,7 +27,7 @@ use super::hash::digest_of;
 use super::limits::{CHUNK_BYTES, FULL_FOR, SCRUB_BYTES_PER_SECOND, VERIFIED_FOR, VERIFY_CLAIM_WINDOW};
 use super::metrics::{Metrics, signed};
 use super::{blocking, file};
-use crate::disk_budget::DiskSpace;
+use crate::disk::budget::DiskSpace;
 
 const ROOT: &str = "blobs";
 const UPLOADS: &str = "uploads";

@@ -17,7 +17,7 @@ use super::catch_up::CatchUp;
 use super::copy::{self, Page};
 use super::writer::{Change, WriteError};
 use super::{Disk, completeness};
-use crate::error::Unavailable;
+use crate::raft::unavailable::Unavailable;
 
 /// The interval between checks of the set of voters.
 const PERIOD: Duration = Duration::from_secs(1);

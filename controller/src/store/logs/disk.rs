@@ -16,7 +16,7 @@ use super::catch_up::Status;
 use super::slices::Slices;
 use super::writer::{Change, QueuedChange, WriteError, Writer};
 use super::{Kind, copy, key, read};
-use crate::disk_budget::DiskSpace;
+use crate::disk::budget::DiskSpace;
 use crate::limits::{ARCHIVE_CACHE_BYTES, ARCHIVE_READS, ARCHIVE_WRITES};
 
 /// The maximum journal size. This is the smallest value that fjall accepts, and twice what the memtables of a few of
@@ -120,7 +120,7 @@ impl Disk {
                 kept = %aside.display(),
                 "the log archive is damaged; starting with an empty one"
             );
-            let moved = crate::set_aside::vacate(&aside).and_then(|()| std::fs::rename(&path, &aside));
+            let moved = crate::disk::set_aside::vacate(&aside).and_then(|()| std::fs::rename(&path, &aside));
             moved
                 .map_err(fjall::Error::from)
                 .and_then(|()| files.open().map(drop))

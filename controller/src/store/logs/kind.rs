@@ -3,7 +3,7 @@
 use berth_proto::peer::v1 as pb;
 use tonic::{Code, Request, Response, Status};
 
-use crate::disk_budget::DiskSpace;
+use crate::disk::budget::DiskSpace;
 use crate::raft::PeerClient;
 
 /// The kind of data that an archive stores.

@@ -17,9 +17,9 @@ use tonic::{Response, async_trait};
 use super::backfill::{ArchivePeers, Voters};
 use super::catch_up::PendingWrite;
 use super::{Disk, Kind, completeness, merge};
-use crate::error::Unavailable;
 use crate::limits::{ARCHIVE_COPIES, ARCHIVE_STREAMS_PER_LIST};
 use crate::raft::membership::Member;
+use crate::raft::unavailable::Unavailable;
 use crate::raft::{Consensus, ControllerId, PeerClient};
 use crate::store::logs::LogArchive;
 
@@ -158,7 +158,7 @@ impl ReplicatedArchive {
         }
         let is_complete = is_enough(&responses);
         if !is_complete {
-            crate::warning::add(INCOMPLETE);
+            crate::store::warning::add(INCOMPLETE);
         }
         Ok((responses, is_complete))
     }

@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 
 use super::key::Key;
 use super::{MetricStore, minute};
-use crate::prometheus::NAMESPACE;
+use crate::store::prometheus::NAMESPACE;
 
 /// The name of the Prometheus metric family that holds all CloudWatch metrics.
 pub(super) const FAMILY: &str = "berth_metric";

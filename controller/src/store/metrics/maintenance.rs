@@ -15,7 +15,7 @@ use super::chunk::{MINUTES, Minutes};
 use super::journal::{Journal, Record};
 use super::key::Key;
 use super::{Head, METRIC_RETENTION, MetricStore, Mode, minute};
-use crate::disk_budget::DiskSpace;
+use crate::disk::budget::DiskSpace;
 
 /// The interval at which new data points are written to disk. A crash loses this much data locally, but the other
 /// controllers still have it.
@@ -70,7 +70,7 @@ pub async fn maintain(store: MetricStore, clock: Clock) {
         ticks.tick().await;
         let now = minute(berth_model::core::time::Timestamp::from_unix_ms(clock.unix_ms()));
         let round = store.clone();
-        let done = crate::compute::run_now(move || round.maintain_once(now)).await;
+        let done = crate::threads::compute::run_now(move || round.maintain_once(now)).await;
         if let Err(error) = done
             && reported.is_none_or(|reported| reported.elapsed() >= ERROR_LOG_INTERVAL)
         {

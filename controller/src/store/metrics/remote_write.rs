@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use super::exposition::{self, FAMILY, STATISTICS};
 use super::{MetricStore, time};
 use crate::limits::WEBHOOK_TIMEOUT;
-use crate::prometheus::{Label, NAME, Sample, Series, WriteRequest};
+use crate::store::prometheus::{Label, NAME, Sample, Series, WriteRequest};
 use crate::web;
 
 /// The maximum number of series in one remote write request.

@@ -217,7 +217,7 @@ async fn a_read_warns_while_older_data_points_are_being_copied() {
     let store = MetricStore::open(None);
     let reader = store.clone();
     let router = axum::Router::new().fallback(async move || drop(reader.for_region("us-east-1")));
-    let router = crate::warning::report(router.into()).into_axum_router();
+    let router = crate::store::warning::report(router.into()).into_axum_router();
     for is_copying in [true, false] {
         store.0.head.lock().is_copying = is_copying;
         let response = router.clone().oneshot(http::Request::new(axum::body::Body::empty())).await.unwrap();

@@ -13,10 +13,10 @@ use tonic::Streaming;
 use tonic::codec::Codec as _;
 
 use super::*;
-use crate::keyring::Keyring;
-use crate::pacing::TurnQueue;
+use crate::raft::keyring::Keyring;
 use crate::raft::tests::harness::Cluster;
 use crate::store::logs::ReplicatedArchive;
+use crate::threads::pacing::TurnQueue;
 use crate::traffic::connection::Connection;
 
 async fn proxies(turn_queue: TurnQueue) -> Proxies {

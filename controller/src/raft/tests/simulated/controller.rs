@@ -17,8 +17,8 @@ use super::super::harness::{NoSessions, put};
 use super::history::History;
 use super::network::{Listener, connector};
 use super::{Bug, CONTROLLERS, name};
-use crate::proposer::ProposeError;
 use crate::raft::consensus::{ClusterOptions, Setup};
+use crate::raft::proposer::ProposeError;
 use crate::raft::service::PeerService;
 use crate::raft::{Condition, Config, Consensus, Storage};
 

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::server::Server;
 use crate::limits::WEB_TIMEOUT;
-use crate::proposer::Proposer;
+use crate::raft::proposer::Proposer;
 use crate::web;
 
 /// An HTTP client for the ACME server. Clones share the recorded `Retry-After`.

@@ -19,8 +19,8 @@ use tonic::Status;
 
 use crate::api::Consensus;
 use crate::api::error::Error;
+use crate::config::region::{Regions, SelectedRegion};
 use crate::limits::ARCHIVE_TAIL;
-use crate::region::{Regions, SelectedRegion};
 use crate::store::logs::LogArchive;
 
 /// The polling interval for a log that is followed.

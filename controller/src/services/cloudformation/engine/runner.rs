@@ -23,7 +23,7 @@ use super::super::stack_client::{SERVICE_PRINCIPAL, StackClient};
 use super::plan::{OutputReferences, Planner, is_full};
 use super::step::{Call, CallResult};
 use crate::job::{self, Job};
-use crate::proposer::ProposeError;
+use crate::raft::proposer::ProposeError;
 
 /// The polling interval for changes to the stack, such as a cancellation, and to its parent stack.
 const TICK: Duration = Duration::from_millis(100);

@@ -17,7 +17,7 @@ use super::super::stack_client::StackClient;
 use super::super::{secrets, truncate_reason};
 use super::plan::{Planner, is_rollback};
 use crate::api::audit::secrets::CallerSecrets;
-use crate::client::{Caller, Client};
+use crate::api::client::{Caller, Client};
 
 /// The time after which a step that is still waiting or retrying fails. Resource types have their own, shorter limits.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4 * 3600);

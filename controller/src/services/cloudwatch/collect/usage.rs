@@ -9,7 +9,7 @@ use berth_model::ecs::task_definition::{ContainerFacts, Facts};
 use berth_model::state::State;
 use berth_proto::agent::v1::{ContainerSample, HostSample, TaskSample, UsageSample};
 
-use crate::samples::{Samples, in_reservation_units, task_total};
+use crate::relay::samples::{Samples, in_reservation_units, task_total};
 
 /// The names of the network and storage throughput metrics, in bytes per second.
 pub(super) const THROUGHPUT_METRICS: [&str; 4] =

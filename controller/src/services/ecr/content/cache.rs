@@ -17,7 +17,7 @@ use futures::future::{BoxFuture, FutureExt as _};
 use tokio::sync::oneshot;
 
 use super::{Content, Error, blob_error, bytes_stream, digest_of, image_not_found};
-use crate::error::Unavailable;
+use crate::raft::unavailable::Unavailable;
 use crate::services::ecr::upstream::{Failure, Upstream};
 use crate::store::blobs::BlobInfo;
 

@@ -20,7 +20,7 @@ use crate::api::authorization::trusts_service;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, Shared};
 use crate::api::transport::Transport;
-use crate::region::SelectedRegion;
+use crate::config::region::SelectedRegion;
 
 /// The timeout of a call. It is longer than the time that a write may wait for a leader.
 const TIMEOUT: Duration = Duration::from_secs(60);

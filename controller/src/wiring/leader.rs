@@ -13,9 +13,9 @@ use berth_process::reconcile::Status;
 use berth_process::shutdown::{OnError, Shutdown};
 use parking_lot::Mutex;
 
-use crate::feed::{Event, Feed, FeedClosed};
 use crate::job::Job;
 use crate::raft::Consensus;
+use crate::raft::feed::{Event, Feed, FeedClosed};
 use crate::reconcile::{Context, Reconcilers};
 use crate::services;
 
