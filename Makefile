@@ -1,7 +1,7 @@
 # `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build images demo demo-down test vm compat upgrade package lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
+.PHONY: help setup build images demo demo-down test test-all test-tools vm compat upgrade package lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
 
 # The programs report this commit with their version. It is empty outside a clone.
 BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
@@ -29,29 +29,25 @@ demo-down: ## stop the demo and remove its containers and data
 	@deploy/demo.sh down
 	@deploy/images.sh remove
 
-test: ## formatting, lints and all tests
+test: test-tools ## formatting, lints and the quick tests; SLICE=N adds a slice of the slow ones
+	@tests/run.sh --tier quick $(if $(SLICE),--slice $(SLICE))
+
+test-all: test-tools ## every test and job, slice by slice; continues where an earlier run stopped
+	@tests/run.sh --all
+
+test-tools:
 	@deploy/setup.sh tests
 	@deploy/images.sh
-	@tests/run.sh
 
 vm: build ## run the systemd and kernel tests in a Debian virtual machine
 	@tests/vm.sh test
 
-compat: build images ## run the tests with large outside tools: OpenTofu, CDK and a Debian system; needs root
-	@deploy/setup.sh tests
-	@tests/run.sh --compat
-	@tests/compat/terraform.sh
-	@tests/compat/terraform-versions.sh
-	@tests/compat/with-aws.sh
-	@tests/compat/capacity.sh
-	@tests/compat/cdk.sh
+compat: test-tools ## run the tests with large outside tools: OpenTofu, CDK and a Debian system; needs root
+	@tests/run.sh --tier compat
 	@tests/compat/arm64.sh
 
-upgrade: build ## rolling upgrades from formats 1 to 4, while a client writes
-	@tests/upgrade.sh 4e39740
-	@tests/upgrade.sh f66c109
-	@tests/upgrade.sh a98e7af6
-	@tests/upgrade.sh 4d875c61
+upgrade: test-tools ## rolling upgrades from formats 1 to 4, while a client writes
+	@tests/run.sh --tier upgrade
 
 # Only the command line sets it, because other tools use an environment variable of this name.
 ARCH =
@@ -78,11 +74,11 @@ bench: images ## run the benchmarks; prints results, asserts nothing
 	@$(or $(CARGO_TARGET_DIR),target)/release/berth-bench
 
 soak: images ## churn for SOAK_MINUTES (10) and watch memory and disk
-	cargo build --locked --workspace
+	cargo build --locked --workspace --profile test
 	@$(or $(CARGO_TARGET_DIR),target)/debug/berth-soak $(or $(SOAK_MINUTES),10)
 
 chaos: images ## inject faults for CHAOS_MINUTES (10) from CHAOS_SEED, or test the checks with CHAOS_PLANT=all; needs root
-	cargo build --locked --workspace
+	cargo build --locked --workspace --profile test
 	@$(or $(CARGO_TARGET_DIR),target)/debug/berth-chaos --minutes $(or $(CHAOS_MINUTES),10) \
 		$(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(CHAOS_PLANT),--plant $(CHAOS_PLANT))
 

@@ -51,6 +51,7 @@ flock util-linux
 chrt util-linux
 ps procps
 mmdebstrap mmdebstrap
+mold mold
 python3 python3
 chromium chromium
 mkfs.btrfs btrfs-progs

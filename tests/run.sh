@@ -1,8 +1,13 @@
 #!/usr/bin/env bash
 # Runs formatting, lints, the build and the tests, quickest first. Ends with the duration of each step, the slowest tests,
 # the causes of failures, and the line `N passed, N failed, N skipped`.
-#   run.sh NAME...    builds, and runs only the tests whose names contain a NAME
-#   run.sh --compat   builds, and runs the tests in compat/tests.txt
+#   run.sh                         the quick tier of tiers.txt
+#   run.sh --all                   every tier, continuing an unfinished run
+#   run.sh --tier TIER             one tier
+#   run.sh --slice NUMBER|commit   one slice of the slower tiers; may follow --tier
+#   run.sh NAME...                 the tests whose names contain a NAME
+#   run.sh --test BINARY NAME...   the same, but builds only the programs and that test binary, such as e2e
+# Formatting and the lints of scripts are checked only with the quick tier.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -25,12 +30,16 @@ if [ ! -x "$(rustc --print sysroot)/bin/clippy-driver" ]; then
     exit 1
 fi
 
-if [ $# = 0 ]; then
+targets=(--all-targets)
+case "${1:-} ${2:-}" in
+' ' | '--all '* | '--tier quick')
     step formatting cargo fmt --all --check
     step 'licences, and Python, shell and JavaScript lints' tests/lint.sh
-fi
+    ;;
+'--test '*) targets=(--bins --test "$2") ;;
+esac
 tests/dependencies.sh restore
-step 'Rust lints and build' cargo build --locked --workspace --all-targets
-tests/dependencies.sh keep
+step 'Rust lints and build' cargo build --locked --workspace --profile test "${targets[@]}"
+[ "${1:-}" = --test ] || tests/dependencies.sh keep
 printf '\n== tests\n'
 python3 tests/runner.py --steps "$STEPS" "$@"

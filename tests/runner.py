@@ -1,8 +1,6 @@
-"""Runs the compiled tests from one queue, longest first. Called by run.sh.
+"""Runs the jobs of tiers.txt: compiled tests from one queue, longest first, and then scripts. Called by run.sh.
 
-    runner.py [--compat] [NAME...]
-
-Without arguments it runs all tests except those in compat/tests.txt. The last line is `N passed, N failed, N skipped`.
+The last line is `N passed, N failed, N skipped`.
 """
 
 import argparse
@@ -14,23 +12,20 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent
-DURATIONS = TESTS / "durations.txt"
-CORES = len(os.sched_getaffinity(0))
+import tiers
+from tiers import SCRIPT, TESTS, Entry
 
-# Three jobs and the idle-priority tests keep two cores busy. A fourth shortens nothing, and brings tests closer to their timeouts.
-SLOTS = int(os.environ.get("BERTH_TEST_SLOTS", 3))
+CORES = len(os.sched_getaffinity(0))
+SLOTS = int(os.environ.get("BERTH_TEST_SLOTS", tiers.SLOTS))
 # Each test of these binaries is a job of its own. Any other binary is one job.
 CLUSTER_BINARIES = {"api", "e2e"}
 # These use no real time, so they run at idle priority, on whatever CPU time the other tests leave.
 IDLE_BINARIES = {"berth_model", "footprint", "sim", "simulation"}
-# Shorter jobs are not listed in durations.txt, because their order does not matter.
-LONG_SECONDS = 20
 # In CI, nobody is there to interrupt a test that hangs.
 TIMEOUT_SECONDS = 3600 if os.environ.get("CI") else None
 
@@ -57,6 +52,7 @@ class Outcome:
     passed: int
     failed: int
     skipped: list[str]
+    note: str = ""
 
 
 def first_words(path: Path) -> dict[str, str]:
@@ -65,29 +61,49 @@ def first_words(path: Path) -> dict[str, str]:
     return {first: rest.strip() for first, _, rest in lines}
 
 
-def binaries() -> Iterable[Job]:
-    build = ["cargo", "test", "--locked", "--workspace", "--tests", "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
+def git(*arguments: str) -> str:
+    return subprocess.run(["git", "-C", TESTS, *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+def binaries(target: str | None) -> Iterable[Job]:
+    build = ["cargo", "test", "--locked", "--workspace", "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
+    build += ["--test", target] if target else ["--tests"]
     for line in subprocess.run(build, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines():
         artifact = json.loads(line)
         if artifact.get("executable") and artifact["profile"]["test"]:
             yield Job(artifact["target"]["name"], (artifact["executable"],), Path(artifact["manifest_path"]).parent)
 
 
-def plan(filters: list[str], is_compat: bool) -> list[Job]:
-    compat, jobs = set(first_words(TESTS / "compat/tests.txt")), []
-    for binary in binaries():
+def compiled_jobs(target: str | None, filters: list[str]) -> Iterable[Job]:
+    for binary in binaries(target):
         listed = subprocess.run([*binary.command, "--list", *filters], check=True, stdout=subprocess.PIPE, text=True).stdout
         tests = re.findall(r"^(\S+): test$", listed, re.MULTILINE)
         if binary.binary in CLUSTER_BINARIES:
-            tests = [test for test in tests if (test in compat) == is_compat or (filters and not is_compat)]
-            jobs += [Job(binary.binary, (*binary.command, "--exact", test), binary.directory, test) for test in tests]
-        elif tests and not is_compat:
-            jobs.append(Job(binary.binary, (*binary.command, *filters), binary.directory))
-    missing = compat - {job.test for job in jobs} if is_compat and not filters else set()
-    if missing or not jobs:
-        sys.exit(f"no test matches {' '.join(sorted(missing) or filters)}")
-    seconds = {name: int(seconds) for seconds, name in (line.split(maxsplit=1) for line in DURATIONS.read_text().splitlines()[1:])}
-    return sorted(jobs, key=lambda job: -seconds.get(job.name, 0))
+            yield from (Job(binary.binary, (*binary.command, "--exact", test), binary.directory, test) for test in tests)
+        elif tests:
+            yield Job(binary.binary, (*binary.command, *filters), binary.directory)
+
+
+def script_job(entry: Entry) -> Job:
+    command = entry.job.removeprefix(f"{SCRIPT} ")
+    return Job(SCRIPT, ("bash", "-c", command), TESTS.parent, command)
+
+
+def all_jobs(entries: list[Entry]) -> dict[str, Job]:
+    """Returns the job of each entry by its name. Exits unless the entries are exactly the tests that exist."""
+    compiled = list(compiled_jobs(None, []))
+    jobs = {job.name: job for job in compiled}
+    objections = tiers.objections(entries, jobs, tiers.scripts())
+    objections += [f"two test binaries are called {job.name}" for job in compiled if jobs[job.name] is not job]
+    if objections:
+        print("tests/tiers.txt must list every test:", *objections, sep="\n  ")
+        print("0 passed, 1 failed, 0 skipped")
+        sys.exit(1)
+    return jobs | {entry.job: script_job(entry) for entry in entries if entry.is_script}
+
+
+def longest_first(entries: Iterable[Entry], jobs: dict[str, Job]) -> list[Job]:
+    return [jobs[entry.job] for entry in sorted(entries, key=lambda entry: -entry.seconds)]
 
 
 def run(job: Job) -> Outcome:
@@ -108,12 +124,13 @@ def run(job: Job) -> Outcome:
         status, seconds = process.wait(), time.monotonic() - began
         log.seek(0)
         output, skipped = log.read(), skips.read().splitlines()
-    results = RESULT.findall(output)
+    # A script counts as one test, and its exit status is the result.
+    results = [(1, 0, 0)] * (status == 0) if job.binary == SCRIPT else RESULT.findall(output)
     passed, failed, ignored = map(int, results[-1]) if results else (0, 0, 0)
     # A binary that crashes or exits early reports no failed test.
     if failed == 0 and (status != 0 or not results):
         failed = 1
-        output += f"\n---- {job.test or job.binary} stdout ----\nthread main panicked at exit: status {status}\n{output[-2000:]}\nfailures:\n"
+        output += f"\n---- {job.name.replace(' ', '_')} stdout ----\nthread main panicked at exit: status {status}\n{output[-2000:]}\nfailures:\n"
     # A test that skips itself returns normally, so it was counted as passed.
     return Outcome(job, output, seconds, passed - len(skipped), failed, skipped + [f"ignored: a test of {job.name}"] * ignored)
 
@@ -127,61 +144,139 @@ def report(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def run_all(jobs: list[Job]) -> list[Outcome]:
+def run_all(jobs: list[Job], on_outcome: Callable[[Outcome], None] = lambda _: None) -> list[Outcome]:
+    outcomes = []
+
+    def finish(outcome: Outcome) -> None:
+        outcomes.append(outcome)
+        on_outcome(outcome)
+
+    tests = [job for job in jobs if job.binary != SCRIPT]
+    failed = []
     with ThreadPoolExecutor(SLOTS) as queue, ThreadPoolExecutor(1) as idle:
         try:
-            started = [(idle if job.binary in IDLE_BINARIES else queue).submit(run, job) for job in jobs]
-            return [report(future.result()) for future in as_completed(started)]
+            for future in as_completed([(idle if job.binary in IDLE_BINARIES else queue).submit(run, job) for job in tests]):
+                outcome = report(future.result())
+                (failed.append if outcome.failed else finish)(outcome)
         finally:
             # After Ctrl-C, which the running tests get too, start no others.
             for pool in (queue, idle):
                 pool.shutdown(wait=False, cancel_futures=True)
+    for outcome in failed:
+        finish(retry(outcome))
+    # Scripts compile on all cores or use the default ports, so each runs alone.
+    for job in jobs:
+        if job.binary == SCRIPT:
+            finish(report(run(job)))
+    return outcomes
 
 
-def retry(outcome: Outcome, notes: list[str]) -> Outcome:
+def retry(outcome: Outcome) -> Outcome:
     """Runs a failed test again, alone, if retries.txt allows it."""
     reason = first_words(TESTS / "retries.txt").get(outcome.job.test)
-    if not outcome.failed or not reason:
+    if not reason:
         return outcome
     again = report(run(outcome.job))
     if not again.failed:
-        notes.append(f"FLAKY (passed only on retry): {outcome.job.test}: {reason}")
+        again.note = f"FLAKY (passed only on retry): {outcome.job.test}: {reason}"
     return again
 
 
-def store_durations(outcomes: list[Outcome]) -> None:
-    lines = [f"{outcome.seconds:.0f} {outcome.job.name}" for outcome in outcomes if outcome.seconds >= LONG_SECONDS]
-    DURATIONS.write_text("\n".join([DURATIONS.read_text().splitlines()[0], *lines, ""]))
+def run_everything(entries: list[Entry], jobs: dict[str, Job], progress: Path) -> list[Outcome]:
+    """Runs all tiers, slice by slice. The file `progress` lists the jobs that have passed, and is deleted once all have."""
+    passed = dict(reversed(line.split(" ", 1)) for line in progress.read_text().splitlines()) if progress.exists() else {}
+    commit = git("describe", "--always", "--dirty") if (TESTS.parent / ".git").exists() else "unknown"
+
+    def record(outcome: Outcome) -> None:
+        if not outcome.failed:
+            with progress.open("a") as file:
+                file.write(f"{commit} {outcome.job.name}\n")
+
+    slices = tiers.slices(entries)
+    parts = {"the quick tier": [entry for entry in entries if entry.tier == "quick"]}
+    parts |= {f"slice {number} of {len(slices)}": part for number, part in enumerate(slices, 1)}
+    parts["the release tier"] = [entry for entry in entries if entry.tier == "release"]
+    outcomes = []
+    for title, part in parts.items():
+        left = [entry for entry in part if entry.job not in passed]
+        print(f"\n== {title}: {len(left)} of {len(part)} jobs are left", flush=True)
+        outcomes += run_all(longest_first(left, jobs), record)
+    if passed:
+        commits = ", ".join(sorted(set(passed.values())))
+        print(f"\n{len(passed)} jobs passed in earlier runs, at {commits}. To repeat them, delete {progress}")
+    if not any(outcome.failed for outcome in outcomes):
+        progress.unlink(missing_ok=True)
+    return outcomes
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--compat", action="store_true", help="run the tests in compat/tests.txt")
-    parser.add_argument("--steps", type=Path, help="a file with the durations of earlier steps, for the summary")
-    parser.add_argument("names", nargs="*", help="run only the tests whose names contain one of these")
-    arguments = parser.parse_args()
+def choose_slice(entries: list[Entry], wanted: str) -> list[Entry]:
+    slices = tiers.slices(entries)
+    if wanted == "commit":
+        # Successive commits take the slices in turn. A shallow clone cannot count commits, and goes by the hash.
+        is_shallow = git("rev-parse", "--is-shallow-repository") == "true"
+        turn = int(git("rev-parse", "HEAD"), 16) if is_shallow else int(git("rev-list", "--count", "HEAD"))
+        wanted = str(turn % len(slices) + 1)
+    if not wanted.isdecimal() or not 1 <= int(wanted) <= len(slices):
+        sys.exit(f"there is no slice {wanted}: give a number from 1 to {len(slices)}, or `commit`")
+    print(f"with slice {wanted} of {len(slices)}; `tests/run.sh --slice {wanted}` repeats it", flush=True)
+    return slices[int(wanted) - 1]
 
-    began = time.monotonic()
-    notes: list[str] = []
-    outcomes = [retry(outcome, notes) for outcome in run_all(plan(arguments.names, arguments.compat))]
-    outcomes.sort(key=lambda outcome: -outcome.seconds)
-    if os.environ.get("BERTH_UPDATE_DURATIONS") and not arguments.names and not arguments.compat:
-        store_durations(outcomes)
 
+def run_chosen(arguments: argparse.Namespace, entries: list[Entry]) -> list[Outcome]:
+    if arguments.names or arguments.test:
+        named = list(compiled_jobs(arguments.test, arguments.names))
+        if not named:
+            sys.exit(f"no test matches {' '.join(arguments.names)}")
+        seconds = {entry.job: entry.seconds for entry in entries}
+        return run_all(sorted(named, key=lambda job: -seconds.get(job.name, 0)))
+    jobs = all_jobs(entries)
+    if arguments.all:
+        return run_everything(entries, jobs, TESTS.parent / os.environ.get("CARGO_TARGET_DIR", "target") / "test-all.progress")
+    tier = arguments.tier or (None if arguments.slice else "quick")
+    chosen = [entry for entry in entries if entry.tier == tier]
+    chosen += choose_slice(entries, arguments.slice) if arguments.slice else []
+    return run_all(longest_first(dict.fromkeys(chosen), jobs))
+
+
+def summarise(outcomes: list[Outcome], steps: str, seconds: float) -> None:
     print("\n== the slowest jobs")
     for outcome in [outcome for outcome in outcomes if outcome.job.binary not in IDLE_BINARIES][:20]:
         print(f"{outcome.seconds:7.1f} s  {outcome.job.name}")
-    print("\n== steps")
-    print(arguments.steps.read_text() if arguments.steps else "", end="")
+    print(f"\n== steps\n{steps}", end="")
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    print(f"{time.monotonic() - began:7.0f} s  tests ({usage.ru_utime + usage.ru_stime:.0f} s of CPU time in their own processes)\n")
+    print(f"{seconds:7.0f} s  tests ({usage.ru_utime + usage.ru_stime:.0f} s of CPU time in their own processes)\n")
     skipped = [line for outcome in outcomes for line in outcome.skipped]
-    print(*notes, *sorted(set(skipped)), sep="\n", flush=True)
+    print(*(outcome.note for outcome in outcomes if outcome.note), *sorted(set(skipped)), sep="\n", flush=True)
     failures = "".join(outcome.output for outcome in outcomes if outcome.failed)
     subprocess.run(["awk", "-f", TESTS / "failures.awk"], input=failures, text=True, check=True)
     passed, failed = sum(outcome.passed for outcome in outcomes), sum(outcome.failed for outcome in outcomes)
     print(f"{passed} passed, {failed} failed, {len(skipped)} skipped")
-    return 1 if failed else 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--tier", choices=tiers.TIERS, help="run this tier; without any option, the quick one")
+    parser.add_argument("--compat", action="store_const", const="compat", dest="tier", help="short for --tier compat")
+    parser.add_argument("--slice", help="run the slice with this number, or `commit` for the one that the commit decides")
+    parser.add_argument("--all", action="store_true", help="run every job that has not passed since the last complete run")
+    parser.add_argument("--test", help="run only tests of this test binary, such as e2e")
+    parser.add_argument("--steps", type=Path, help="a file with the durations of earlier steps, for the summary")
+    parser.add_argument("names", nargs="*", help="run only the tests whose names contain one of these")
+    arguments = parser.parse_args()
+    try:
+        entries = tiers.parse(tiers.LIST.read_text())
+    except ValueError as error:
+        sys.exit(str(error))
+
+    began = time.monotonic()
+    outcomes = sorted(run_chosen(arguments, entries), key=lambda outcome: -outcome.seconds)
+    if os.environ.get("BERTH_UPDATE_DURATIONS"):
+        complete = [outcome for outcome in outcomes if not outcome.failed and not outcome.skipped]
+        # A name selects only some tests of a binary that is one job.
+        seconds = {outcome.job.name: outcome.seconds for outcome in complete if outcome.job.test or not arguments.names}
+        tiers.LIST.write_text(tiers.with_durations(tiers.LIST.read_text(), seconds))
+    summarise(outcomes, arguments.steps.read_text() if arguments.steps else "", time.monotonic() - began)
+    return 1 if any(outcome.failed for outcome in outcomes) else 0
 
 
 if __name__ == "__main__":

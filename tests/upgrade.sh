@@ -6,8 +6,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 COMMIT=${1:-4e39740}
-TARGET=${CARGO_TARGET_DIR:-$PWD/target}
-OLD=$TARGET/upgrade/$COMMIT
+TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+OLD=$(realpath -m "${BERTH_CACHE:-$TARGET}")/upgrade/$COMMIT
+SOURCE=$TARGET/upgrade/source
 NEW=$TARGET/debug
 PORT=${BERTH_UPGRADE_PORT:-23300}
 CLUSTERS=40
@@ -18,30 +19,39 @@ die() {
     exit 1
 }
 
+# Builds the programs of the earlier commit, unless they are in the cache. All commits share their compiled dependencies.
 build() {
-    [ -x "$OLD/debug/berth-controller" ] && return
+    [ ! -d "$OLD/debug" ] || return 0
     case $COMMIT in
     4e39740 | f66c109) command -v mold >/dev/null || die "building $COMMIT needs the mold linker: apt install mold" ;;
     esac
-    rm -rf "$OLD/source"
-    git worktree prune
-    git worktree add --quiet --detach "$OLD/source" "$COMMIT"
-    (cd "$OLD/source" && CARGO_TARGET_DIR=$OLD cargo build --locked --config 'profile.dev.package."*".opt-level=0' \
-        --package berth --package berth-controller --package berth-agent)
-    git worktree remove --force "$OLD/source"
+    local programs=(berth berth-controller berth-agent)
+    unpack
+    [ ! -d "$SOURCE/proxy" ] || programs+=(berth-proxy)
+    (cd "$SOURCE" && CARGO_TARGET_DIR=$TARGET/upgrade/build CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none \
+        cargo build --locked --config 'profile.dev.package."*".opt-level=0' "${programs[@]/#/--package=}")
+    mkdir -p "$OLD/unfinished"
+    cp "${programs[@]/#/$TARGET/upgrade/build/debug/}" "$OLD/unfinished"
+    mv "$OLD/unfinished" "$OLD/debug"
+    rm -rf "$SOURCE"
+}
+
+# Files get the current time. With that of the commit, cargo would take another commit's programs to be up to date.
+unpack() {
+    rm -rf "$SOURCE"
+    mkdir -p "$SOURCE"
+    git archive "$COMMIT" | tar -C "$SOURCE" --touch -x
 }
 
 package() {
     if [ ! -d "$OLD/package" ]; then
-        rm -rf "$OLD/source" "$OLD/packaging"
-        mkdir -p "$OLD/source"
-        git archive "$COMMIT" | tar -C "$OLD/source" -x
-        (cd "$OLD/source" && CARGO_TARGET_DIR=$OLD cargo build --locked --config 'profile.dev.package."*".opt-level=0' \
-            --package berth --package berth-controller --package berth-agent --package berth-proxy)
+        build
+        unpack
+        rm -rf "$OLD/packaging"
         BERTH_BIN_DIR=$OLD/debug CARGO_TARGET_DIR=$OLD/packaging DPKG_DEB_COMPRESSOR_TYPE=none DEB_BUILD_OPTIONS=noautodbgsym \
-            "$OLD/source/deploy/package.sh" deb >&2
+            "$SOURCE/deploy/package.sh" deb >&2
         mv "$OLD/packaging/package" "$OLD/package"
-        rm -rf "$OLD/source" "$OLD/packaging"
+        rm -rf "$SOURCE" "$OLD/packaging"
     fi
     ls "$OLD"/package/berth_*.deb
 }

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # A machine of its own: Debian 12 with systemd, cgroup v2 and Debian's kernel, in QEMU.
 #   vm.sh test         runs in it what other machines skip or see only half of, and stops it
+#   vm.sh test-if-kvm  the same, but skipped without KVM, where it takes ten times as long
 #   vm.sh libvirt      tests the libvirt driver with guests of its own; `test` ends with this
 #   vm.sh disk         builds its disk from Debian's packages, if there is none
 #   vm.sh start        starts it and waits until it answers
@@ -184,8 +185,9 @@ run_tests() {
 
 case ${1:-} in
 test) run_tests ;;
+test-if-kvm) if [ -w /dev/kvm ]; then run_tests; else echo "skipped: \`make vm\` without KVM" | tee --append "${BERTH_SKIP_LIST:-/dev/null}"; fi ;;
 disk | start | stop | libvirt) "$1" ;;
 wait) wait_for_it ;;
 run) shift; run "$@" ;;
-*) sed -n '2,11p' "$0"; exit 2 ;;
+*) sed -n '2,12p' "$0"; exit 2 ;;
 esac

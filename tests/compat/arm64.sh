@@ -16,7 +16,7 @@ die() {
 
 # Without a tool the test is skipped, except in CI.
 skip() {
-    echo "arm64: skipped: $*" >&2
+    echo "skipped: arm64: $*" | tee --append "${BERTH_SKIP_LIST:-/dev/null}" >&2
     [ "${CI:-}" != true ] || exit 1
     exit 0
 }

@@ -1,7 +1,7 @@
 //! Takes blank machines through the life of a cluster, with the commands of an operator on another machine: install,
 //! the shop, a power cut, an upgrade and uninstall.
 //!
-//! `make test` runs the first test. `make compat` runs the others, which repeat it on less friendly hosts.
+//! The tests after the first repeat it on less friendly hosts.
 
 mod changes;
 mod drill;

@@ -15,7 +15,6 @@ use berth_tests::harness::command::output;
 use berth_tests::harness::daemon::Daemon;
 use berth_tests::harness::hosts::{HostOptions, Hosts, copy_images};
 use berth_tests::harness::slot::Slot;
-use berth_tests::harness::timing::ELECTION_TIMEOUT;
 use berth_tests::harness::{cgroups, wait};
 
 use super::{Cluster, IMAGES, OPS_PORTS, RPC_PORT, Server, host_name, mount_point};
@@ -148,11 +147,10 @@ impl Cluster {
         let name = format!("{}-{role}", host_name(host));
         let dir = self.logs.join(&name);
         fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
-        // As in the other tests, controllers run at a higher priority and with a longer election timeout.
+        // Controllers keep their shipped timeouts. They run at a higher priority, because all hosts share this machine.
         let niceness = if program == Program::Controller { "-5" } else { "0" };
         let mut arguments = ["sh", "-c", LAUNCHER, niceness].map(str::to_owned).to_vec();
         arguments.extend([
-            format!("{}={}", ELECTION_TIMEOUT.0, ELECTION_TIMEOUT.1),
             format!("LD_PRELOAD={}", libfaketime()?),
             format!("FAKETIME_TIMESTAMP_FILE={}", self.clock_file(host).display()),
             "FAKETIME_CACHE_DURATION=1".to_owned(),

@@ -1,0 +1,81 @@
+"""Tests the list of tiers, and the choice of jobs from it."""
+
+import random
+import tempfile
+import unittest
+from pathlib import Path
+
+import runner
+import tiers
+from tiers import Entry
+
+TEXT = """# A comment
+quick      3 e2e agents::restart
+slow     100 e2e shop::orders
+
+compat   200 script tests/compat/terraform.sh dns
+"""
+
+
+def random_entries(dice):
+    kinds = ["e2e test_", "script tests/job_"]
+    return [
+        Entry(dice.choice(tiers.TIERS), dice.randrange(1, 300), f"{dice.choices(kinds, [9, 1])[0]}{number}")
+        for number in range(dice.randrange(400))
+    ]
+
+
+class Tiers(unittest.TestCase):
+    def test_a_job_in_no_tier_and_a_missing_job_are_named(self):
+        entries = tiers.parse(TEXT)
+        self.assertEqual(tiers.objections(entries, ["e2e agents::restart", "e2e shop::orders"], ["terraform.sh", "dns"]), [])
+        self.assertEqual(
+            tiers.objections(entries, ["e2e agents::restart", "sim"], ["terraform.sh", "cdk.sh"]),
+            ["in no tier: cdk.sh", "in no tier: sim", "listed, but does not exist: e2e shop::orders"],
+        )
+
+    def test_a_bad_line_is_rejected_with_its_number(self):
+        for line in ["later 3 sim", "quick sim", "quick soon sim", "quick -1 sim", "slow 5 e2e shop::orders"]:
+            with self.assertRaisesRegex(ValueError, "tiers.txt:6: "):
+                tiers.parse(TEXT + line)
+
+    def test_new_durations_change_nothing_else(self):
+        self.assertEqual(tiers.with_durations(TEXT, {"e2e shop::orders": 6.2}), TEXT.replace(" 100 ", "   7 "))
+
+    def test_every_sliced_job_is_in_one_slice_of_bounded_length(self):
+        for seed in range(100):
+            entries = random_entries(random.Random(seed))
+            parts = tiers.slices(tiers.parse("".join(f"{entry.tier} {entry.seconds} {entry.job}\n" for entry in entries)))
+            sliced = [entry for entry in entries if entry.tier in tiers.SLICED_TIERS]
+            self.assertCountEqual([entry for part in parts for entry in part], sliced)
+            self.assertLess(max(map(tiers.duration, parts)), 2 * tiers.SLICE_SECONDS)
+
+    def test_a_long_job_gets_a_slice_of_its_own(self):
+        long = Entry("upgrade", 5 * tiers.SLICE_SECONDS, "script upgrade.sh")
+        self.assertEqual(tiers.slices([*tiers.parse(TEXT), long])[0], [long])
+
+
+class AllJobs(unittest.TestCase):
+    def test_a_second_run_repeats_only_what_did_not_pass_and_a_third_starts_again(self):
+        with tempfile.TemporaryDirectory() as folder:
+            log, fixed, progress = (Path(folder, name) for name in ("log", "fixed", "progress"))
+            entries = [
+                Entry("quick", 1, f"script echo quick >>{log}"),
+                Entry("slow", 1, f"script echo slow >>{log}; test -e {fixed}"),
+                Entry("release", 1, f"script echo release >>{log}"),
+            ]
+            jobs = {entry.job: runner.script_job(entry) for entry in entries}
+
+            def run():
+                log.write_text("")
+                failed = sum(outcome.failed for outcome in runner.run_everything(entries, jobs, progress))
+                return log.read_text().split(), failed
+
+            self.assertEqual(run(), (["quick", "slow", "release"], 1))
+            fixed.touch()
+            self.assertEqual(run(), (["slow"], 0))
+            self.assertEqual(run(), (["quick", "slow", "release"], 0))
+
+
+if __name__ == "__main__":
+    unittest.main(buffer=True)
