@@ -43,7 +43,7 @@ build() {
     [ -z "$given" ] || { realpath "$given"; return; }
     # Which lines are where is a sixth of the time that compiling takes, and most of a program's size: only what Debian's tools
     # put beside the programs has it.
-    RUSTC_WORKSPACE_WRAPPER=$PWD/deploy/static.sh CARGO_PROFILE_RELEASE_DEBUG=line-tables-only \
+    RUSTC_WORKSPACE_WRAPPER=$PWD/deploy/release/rustc.sh CARGO_PROFILE_RELEASE_DEBUG=line-tables-only \
         "${cross[@]}" cargo build --locked --release "${PROGRAMS[@]/#/--package=}" ||
         die "the binaries for $1 could not be built"
     echo "$folder/release/${2:-}"
