@@ -4,9 +4,9 @@
 //! Policies are in [`crate::iam`]. These settings decide what a role may do in the cases that its policies do not
 //! settle.
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 
 pub(crate) mod apply;
@@ -26,11 +26,11 @@ pub struct Tables {
     /// The names of the roles in audit mode, each with its role id if the role existed in IAM. A role that is deleted
     /// and recreated gets a different id, so it is no longer in audit mode.
     #[serde(default)]
-    pub(crate) audited: OrdMap<String, Option<String>>,
+    pub(crate) audited: NameMap<Option<String>>,
     /// The roles that give tasks no default rights, even outside strict mode. An entry outlives its role for as long as
     /// a task definition or a task refers to the role.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) restricted: OrdMap<String, Restriction>,
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
+    pub(crate) restricted: NameMap<Restriction>,
 }
 
 /// Why a role without a policy gives tasks no default rights.

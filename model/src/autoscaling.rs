@@ -8,6 +8,8 @@ use std::sync::Arc;
 use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
+use crate::core::name_map::NameMap;
+
 pub mod activity;
 pub(crate) mod apply;
 mod command;
@@ -40,14 +42,14 @@ pub(crate) const GROUP_ATTRIBUTE: &str = "berth.autoscaling-group";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
-    pub(crate) groups: OrdMap<String, Arc<Group>>,
-    pub(crate) statuses: OrdMap<String, Arc<Status>>,
+    pub(crate) groups: NameMap<Arc<Group>>,
+    pub(crate) statuses: NameMap<Arc<Status>>,
     /// The machines, keyed by group name and machine id.
     pub(crate) machines: OrdMap<(String, String), Arc<Machine>>,
     /// The scaling activities of each group, oldest first.
-    pub(crate) activities: OrdMap<String, Vector<Activity>>,
+    pub(crate) activities: NameMap<Vector<Activity>>,
     /// The instance refreshes of each group, oldest first. Only the last one can be in progress.
-    pub(crate) refreshes: OrdMap<String, Vector<Refresh>>,
+    pub(crate) refreshes: NameMap<Vector<Refresh>>,
     /// Scaling policies and scheduled actions.
     pub scaling: scaling::Tables,
     /// The machine drivers. They are stored only in the installation's home region.

@@ -12,8 +12,10 @@ pub mod view;
 
 use std::sync::Arc;
 
-use imbl::{OrdMap, Vector};
+use imbl::Vector;
 use serde::{Deserialize, Serialize};
+
+use crate::core::name_map::NameMap;
 
 pub use command::{Begin, Command, Edit, Origin, Source};
 pub use resource::{PhysicalResource, Policy, Resource, ResourceStatus, RetireReason, Stage, Step, Verb};
@@ -32,7 +34,7 @@ pub const DETAILS_LEVEL: u32 = 23;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
     /// The existing stacks, by name.
-    pub(crate) stacks: OrdMap<String, Arc<Stack>>,
+    pub(crate) stacks: NameMap<Arc<Stack>>,
     /// The most recently deleted stacks, oldest first, without their templates.
     pub(crate) deleted: Vector<Arc<Stack>>,
 }

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_proto::cloudwatch::v1 as pb;
-use imbl::{OrdMap, Vector};
+use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
 use crate::core::arn::Scope;
 use crate::core::id::Generation;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
@@ -47,16 +48,16 @@ use suppress::Suppressor;
 pub struct Tables {
     /// The alarms, by name.
     #[serde(default)]
-    pub(crate) alarms: OrdMap<String, Arc<Alarm>>,
+    pub(crate) alarms: NameMap<Arc<Alarm>>,
     /// The alarm mute rules, by name.
     #[serde(default)]
-    pub(crate) mutes: OrdMap<String, Arc<MuteRule>>,
+    pub(crate) mutes: NameMap<Arc<MuteRule>>,
     /// The alarm history, oldest first.
     #[serde(default)]
     pub(crate) history: Vector<Arc<HistoryItem>>,
     /// The dashboards, by name.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) dashboards: OrdMap<String, Arc<Dashboard>>,
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
+    pub(crate) dashboards: NameMap<Arc<Dashboard>>,
 }
 
 /// An alarm's configuration and current state.

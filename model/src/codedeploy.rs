@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_proto::codedeploy::v1 as pb;
-use imbl::{OrdMap, Vector};
+use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::{Generation, ServiceDeploymentId, ServiceKey};
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
@@ -24,13 +25,13 @@ pub mod view;
 pub struct Tables {
     /// The applications, by name.
     #[serde(default)]
-    pub(crate) applications: OrdMap<String, Arc<Application>>,
+    pub(crate) applications: NameMap<Arc<Application>>,
     /// The deployments, oldest first. At most [`limits::CODE_DEPLOYMENTS`] are retained.
     #[serde(default)]
     pub(crate) deployments: Vector<Arc<Deployment>>,
     /// Deployment configurations that users created, by name.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) configs: OrdMap<String, Wire<pb::DeploymentConfigInfo>>,
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
+    pub(crate) configs: NameMap<Wire<pb::DeploymentConfigInfo>>,
 }
 
 /// A CodeDeploy application, which contains deployment groups.

@@ -14,6 +14,7 @@ pub mod id;
 pub mod limits;
 pub mod mask;
 pub mod messagepack;
+pub mod name_map;
 pub mod page;
 pub mod pattern;
 pub mod port_range;

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::digest::Digest;
 use crate::core::http_url;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 
 pub(crate) mod apply;
@@ -44,9 +44,9 @@ pub const ROLLBACK_TAG: &str = "berth:rollback-deployments";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
     /// The repositories, by name.
-    pub repositories: OrdMap<String, Arc<Repository>>,
+    pub repositories: NameMap<Arc<Repository>>,
     /// The pull-through cache rules, by repository prefix.
-    pub cache_rules: OrdMap<String, CacheRule>,
+    pub cache_rules: NameMap<CacheRule>,
     /// The registry host names that controllers put into `repositoryUri`, oldest first. Image names with one of these
     /// hosts are pulled from the built-in registry.
     pub hosts: Vec<String>,

@@ -20,6 +20,7 @@ use self::health::{GroupHealth, HealthUpdate};
 use crate::core::arn::Scope;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{Generation, TaskId};
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
@@ -48,20 +49,20 @@ pub const HOSTED_ZONE: &str = "ZBERTH00000000";
 pub struct Tables {
     /// The load balancers, keyed by name.
     #[serde(default)]
-    pub(crate) balancers: OrdMap<String, Arc<LoadBalancer>>,
+    pub(crate) balancers: NameMap<Arc<LoadBalancer>>,
     /// The target groups, keyed by name.
     #[serde(default)]
-    pub(crate) groups: OrdMap<String, Arc<TargetGroup>>,
+    pub(crate) groups: NameMap<Arc<TargetGroup>>,
     /// The proxy that currently holds each virtual IP of a load balancer.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) holders: OrdMap<Ipv4Addr, Holder>,
     /// For each target group name, the proxies that run its health checks and their majority results. A group that is
     /// not listed is checked by every proxy.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) health: OrdMap<String, Arc<GroupHealth>>,
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
+    pub(crate) health: NameMap<Arc<GroupHealth>>,
     /// The trust stores, keyed by name.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) trust_stores: OrdMap<String, Arc<trust_store::TrustStore>>,
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
+    pub(crate) trust_stores: NameMap<Arc<trust_store::TrustStore>>,
     /// Empty until a login is used, and again after the last load balancer is deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) sealed_login_key: Vec<u8>,

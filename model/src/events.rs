@@ -14,6 +14,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::Revision;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 
 pub(crate) mod apply;
@@ -52,13 +53,13 @@ pub const NOTIFY_NAME: &str = "berth-notifications";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
     /// The event buses, keyed by name. The default bus is stored only while it has settings or tags.
-    pub buses: OrdMap<String, Arc<Bus>>,
+    pub buses: NameMap<Arc<Bus>>,
     /// The rules, keyed by bus and rule name.
     pub rules: OrdMap<RuleKey, Arc<Rule>>,
     /// The connections, keyed by name.
-    pub connections: OrdMap<String, Arc<Connection>>,
+    pub connections: NameMap<Arc<Connection>>,
     /// The API destinations, keyed by name.
-    pub destinations: OrdMap<String, Arc<ApiDestination>>,
+    pub destinations: NameMap<Arc<ApiDestination>>,
     /// The events that are waiting to be matched against rules.
     pub inbox: Inbox,
     /// The deliveries that are waiting to be attempted.

@@ -14,6 +14,7 @@ use self::finding::Finding;
 use crate::core::arn::Scope;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{Generation, InstanceId, TaskId};
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
@@ -37,12 +38,12 @@ pub type Tags = BTreeMap<String, String>;
 pub struct Tables {
     pub(crate) detector: Option<Arc<Detector>>,
     /// By name.
-    pub(crate) filters: OrdMap<String, Arc<Filter>>,
+    pub(crate) filters: NameMap<Arc<Filter>>,
     /// By id.
-    pub(crate) findings: OrdMap<String, Arc<Finding>>,
+    pub(crate) findings: NameMap<Arc<Finding>>,
     pub(crate) sensors: OrdMap<InstanceId, Arc<Sensor>>,
     /// The ARNs of the clusters and instances whose last coverage event was Unhealthy, with its time.
-    pub(crate) gaps: OrdMap<String, Timestamp>,
+    pub(crate) gaps: NameMap<Timestamp>,
 }
 
 /// Saved criteria, which can suppress findings.

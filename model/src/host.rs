@@ -8,6 +8,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::{ClusterName, InstanceId, Region};
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::iam::access_key::AccessKey;
 
@@ -23,8 +24,8 @@ pub const ID_PREFIX: &str = "host-";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
-    pub(crate) hosts: OrdMap<String, Arc<Host>>,
-    pub(crate) tokens: OrdMap<String, JoinToken>,
+    pub(crate) hosts: NameMap<Arc<Host>>,
+    pub(crate) tokens: NameMap<JoinToken>,
     /// The id of the only host that may act for each instance. An entry remains after the host is revoked, so that an
     /// agent with the shared agent key cannot take over the instance.
     pub(crate) owners: OrdMap<InstanceId, String>,

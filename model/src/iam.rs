@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use self::entity::{Group, InstanceProfile, ManagedPolicy, User};
 use self::policy::Document;
 use crate::core::id::Generation;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 
 pub mod access_key;
@@ -29,10 +29,10 @@ pub mod view;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
-    pub(crate) users: OrdMap<String, Arc<User>>,
-    pub(crate) groups: OrdMap<String, Arc<Group>>,
-    pub(crate) policies: OrdMap<String, Arc<ManagedPolicy>>,
-    pub(crate) instance_profiles: OrdMap<String, Arc<InstanceProfile>>,
+    pub(crate) users: NameMap<Arc<User>>,
+    pub(crate) groups: NameMap<Arc<Group>>,
+    pub(crate) policies: NameMap<Arc<ManagedPolicy>>,
+    pub(crate) instance_profiles: NameMap<Arc<InstanceProfile>>,
     /// The issuer of outbound identity federation, once it has been configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) federation: Option<Arc<federation::Federation>>,

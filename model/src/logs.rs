@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use berth_proto::logs::v1 as pb;
 use berth_proto::peer::v1 as peer;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::Generation;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
@@ -31,7 +31,7 @@ pub const RETENTION_DAYS: [u32; 22] =
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The resource policies of a region, by name, or by the ARN of their log group. They are stored and have no effect.
-pub type Policies = OrdMap<String, Arc<ResourcePolicy>>;
+pub type Policies = NameMap<Arc<ResourcePolicy>>;
 
 /// A CloudWatch Logs resource policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,6 +10,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::error::{ApiError, Route53Error};
+use crate::core::name_map::NameMap;
 use crate::core::wire::Wire;
 
 pub(crate) mod apply;
@@ -25,7 +26,7 @@ pub const LEVEL: u32 = 16;
 /// All hosted zones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    zones: OrdMap<String, Arc<Zone>>,
+    zones: NameMap<Arc<Zone>>,
     records: OrdMap<Key, RecordSet>,
     /// The sum of [`record::size`] over all record sets.
     bytes: usize,

@@ -12,6 +12,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::digest::Digest;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::iam::policy::Document;
@@ -27,7 +28,7 @@ pub mod view;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
     #[serde(default)]
-    pub(crate) buckets: OrdMap<String, Arc<Bucket>>,
+    pub(crate) buckets: NameMap<Arc<Bucket>>,
 }
 
 /// An S3 bucket, with its objects and multipart uploads.
@@ -41,9 +42,9 @@ pub struct Bucket {
     /// The bucket's other settings. The region, the policy and the ACL are not set in this message.
     pub settings: Wire<pb::BucketSettings>,
     /// The objects, by key.
-    pub objects: OrdMap<String, Arc<Object>>,
+    pub objects: NameMap<Arc<Object>>,
     /// Multipart uploads in progress, by id.
-    pub uploads: OrdMap<String, Arc<Upload>>,
+    pub uploads: NameMap<Arc<Upload>>,
     /// The bytes that the bucket's objects and uploads count against [`limits::INDEX_BYTES`].
     pub(crate) index_bytes: usize,
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::arn::Scope;
 use crate::core::id::Generation;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::events::outbox::{Delivery, Origin};
@@ -42,7 +43,7 @@ pub const PRINCIPAL: &str = "scheduler.amazonaws.com";
 #[serde(default)]
 pub struct Tables {
     /// The schedule groups, by name. The default group is stored only after it has been tagged.
-    pub(crate) groups: OrdMap<String, Arc<Group>>,
+    pub(crate) groups: NameMap<Arc<Group>>,
     /// The schedules, by group and name.
     pub(crate) schedules: OrdMap<(String, String), Arc<Schedule>>,
     /// The run histories, by job. Every schedule has one, as does every recently deleted job. A rule has one if it has

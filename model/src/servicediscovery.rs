@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_proto::discovery::v1 as pb;
-use imbl::{OrdMap, Vector};
+use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
 use crate::core::arn::Scope;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{Generation, ServiceKey};
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 
 pub(crate) mod apply;
@@ -30,10 +31,10 @@ pub mod view;
 pub struct Tables {
     /// The namespaces, by id.
     #[serde(default)]
-    pub(crate) namespaces: OrdMap<String, Arc<Namespace>>,
+    pub(crate) namespaces: NameMap<Arc<Namespace>>,
     /// The Cloud Map services, by id.
     #[serde(default)]
-    pub(crate) names: OrdMap<String, Arc<CloudMapService>>,
+    pub(crate) names: NameMap<Arc<CloudMapService>>,
     /// The recent operations, oldest first.
     #[serde(default)]
     pub(crate) operations: Vector<Arc<Operation>>,
@@ -98,7 +99,7 @@ pub struct CloudMapService {
     pub generation: Generation,
     /// The manually registered instances, by id.
     #[serde(default)]
-    pub instances: OrdMap<String, Arc<Instance>>,
+    pub instances: NameMap<Arc<Instance>>,
     /// When a manually registered instance was last added, removed or given different attributes.
     #[serde(default)]
     pub instances_at: Timestamp,
@@ -218,8 +219,9 @@ impl Tables {
 
     /// Returns a copy of the tables with this Cloud Map service added.
     pub(crate) fn with_service(&self, cloud_map_service: CloudMapService) -> Self {
-        let names = self.names.update(cloud_map_service.id.clone(), Arc::new(cloud_map_service));
-        Self { names, ..self.clone() }
+        let mut tables = self.clone();
+        tables.names.insert(cloud_map_service.id.clone(), Arc::new(cloud_map_service));
+        tables
     }
 
     /// Returns the recorded operations, newest first.
@@ -284,7 +286,7 @@ impl CloudMapService {
 pub(crate) fn next_generation(cloud_map_service: &CloudMapService) -> CloudMapService {
     CloudMapService {
         generation: cloud_map_service.generation + 1,
-        instances: imbl::OrdMap::new(),
+        instances: NameMap::new(),
         ..cloud_map_service.clone()
     }
 }

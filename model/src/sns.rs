@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::arn::Scope;
 use crate::core::id::Generation;
+use crate::core::name_map::NameMap;
 use crate::iam::policy::Document;
 
 pub(crate) mod apply;
@@ -27,9 +27,9 @@ pub const LEVEL: u32 = 16;
 #[serde(default)]
 pub struct Tables {
     /// Topics, keyed by name.
-    pub(crate) topics: OrdMap<String, Arc<Topic>>,
+    pub(crate) topics: NameMap<Arc<Topic>>,
     /// Subscriptions, keyed by ARN. A subscription's ARN starts with its topic's ARN.
-    pub(crate) subscriptions: OrdMap<String, Arc<Subscription>>,
+    pub(crate) subscriptions: NameMap<Arc<Subscription>>,
 }
 
 /// An SNS topic.

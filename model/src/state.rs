@@ -16,6 +16,7 @@ use crate::core::arn::Scope;
 use crate::core::id::{
     ClusterName, Family, InstanceId, Region, Revision, ServiceKey, ServiceName, TaskDefinitionKey, TaskId,
 };
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::ec2::security_group::SecurityGroup;
 use crate::ecs::capacity_provider::CapacityProvider;
@@ -82,7 +83,7 @@ pub struct State {
     pub(crate) instances: OrdMap<InstanceId, Arc<ContainerInstance>>,
     pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
     #[serde(default)]
-    pub(crate) capacity_providers: OrdMap<String, CapacityProvider>,
+    pub(crate) capacity_providers: NameMap<CapacityProvider>,
     /// ECS account settings, keyed by principal and setting name. An empty principal holds the account-wide default.
     #[serde(default)]
     pub(crate) account_settings: OrdMap<(String, String), String>,
@@ -91,18 +92,18 @@ pub struct State {
     pub(crate) protections: OrdMap<TaskId, Timestamp>,
     /// Systems Manager parameters, keyed by name.
     #[serde(default)]
-    pub(crate) parameters: OrdMap<String, Arc<Parameter>>,
+    pub(crate) parameters: NameMap<Arc<Parameter>>,
     /// Secrets Manager secrets, keyed by name.
     #[serde(default)]
-    pub(crate) secrets: OrdMap<String, Arc<Secret>>,
+    pub(crate) secrets: NameMap<Arc<Secret>>,
     /// Security groups, keyed by id.
     #[serde(default)]
-    pub(crate) security_groups: OrdMap<String, Arc<SecurityGroup>>,
+    pub(crate) security_groups: NameMap<Arc<SecurityGroup>>,
     /// Log groups, keyed by name.
     #[serde(default)]
-    pub(crate) log_groups: OrdMap<String, Arc<LogGroup>>,
+    pub(crate) log_groups: NameMap<Arc<LogGroup>>,
     /// Resource policies of CloudWatch Logs.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
     pub(crate) log_policies: crate::logs::Policies,
     /// The Elastic Load Balancing tables.
     #[serde(default, skip_serializing_if = "elbv2::Tables::is_empty")]
@@ -122,8 +123,8 @@ pub struct State {
     #[serde(default, skip_serializing_if = "gateway::Tables::is_empty")]
     pub(crate) gateways: gateway::Tables,
     /// ACM certificates, keyed by id.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) certificates: OrdMap<String, Arc<Certificate>>,
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
+    pub(crate) certificates: NameMap<Arc<Certificate>>,
     /// Persistent volumes, keyed by cluster and name.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) volumes: OrdMap<(ClusterName, String), Arc<Volume>>,

@@ -29,7 +29,7 @@ pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) 
         }
         Command::Restrict(names) => {
             for name in names {
-                access.restricted.entry(name.clone()).or_insert(Restriction::Passed(context.now));
+                access.restricted.get_or_insert(name, Restriction::Passed(context.now));
             }
         }
     }

@@ -153,7 +153,7 @@ fn start_refresh(context: &mut Context<'_>, name: &str, refresh: &Refresh) -> Re
     let mut refresh = refresh.clone();
     refresh.machines.sort_unstable();
     record_event(context, name, &format!("starts instance refresh {}.", refresh.id));
-    let all = context.state.asg.refreshes.entry(name.to_owned()).or_default();
+    let all = context.state.asg.refreshes.get_or_insert(name, Default::default());
     all.push_back(refresh);
     if all.len() > REFRESHES {
         all.pop_front();
@@ -236,7 +236,7 @@ fn store(context: &mut Context<'_>, mut group: Group) {
 
 fn status<'a>(context: &'a mut Context<'_>, group: &str) -> &'a mut Status {
     context.changed(Change::Group(group.to_owned()));
-    Arc::make_mut(context.state.asg.statuses.entry(group.to_owned()).or_default())
+    Arc::make_mut(context.state.asg.statuses.get_or_insert(group, Arc::default()))
 }
 
 fn put_machine(context: &mut Context<'_>, machine: Machine) {
@@ -265,7 +265,7 @@ fn begin_activity(context: &mut Context<'_>, machine: &Machine, is_launch: bool,
         started_at: context.now,
         ended_at: None,
     };
-    let all = context.state.asg.activities.entry(machine.group.clone()).or_default();
+    let all = context.state.asg.activities.get_or_insert(&machine.group, Default::default());
     all.push_back(activity);
     while all.len() > ACTIVITIES {
         let Some(oldest) = all.iter().position(|activity| activity.ended_at.is_some()) else { break };

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 
 /// The configured drivers, by name.
-pub type Drivers = OrdMap<String, Arc<Driver>>;
+pub type Drivers = NameMap<Arc<Driver>>;
 
 /// A machine driver that the operator has configured on the controllers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_proto::asg::v1 as pb;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Group, SetDesired};
 use crate::application_autoscaling::step::StepScaling;
 use crate::application_autoscaling::{Activity, TargetTracking};
 use crate::core::arn::Scope;
+use crate::core::name_map::NameMap;
 use crate::core::schedule::{ParseScheduleError, Schedule};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
@@ -37,7 +37,7 @@ const DEFAULT_COOLDOWN_S: i32 = 300;
 #[serde(default)]
 pub struct Tables {
     /// Keyed by group name. A group without policies or scheduled actions has no entry.
-    pub(crate) groups: OrdMap<String, Arc<Scaling>>,
+    pub(crate) groups: NameMap<Arc<Scaling>>,
 }
 
 /// The scaling policies and scheduled actions of one group, and its last policy-driven changes.

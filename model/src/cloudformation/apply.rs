@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use imbl::{OrdMap, Vector};
+use imbl::Vector;
 
 use super::limits::{CHANGE_SETS, DELETED_STACKS, EVENTS, EVENTS_PER_RESOURCE, STACKS, STORED_BYTES};
 use super::view::{export_conflicts, exports_of, invalid};
@@ -14,6 +14,7 @@ use super::{
 use crate::apply::{APPLIED, Context, gone};
 use crate::command::{Rejection, Reply};
 use crate::core::error::{ApiError, Exception, StackError};
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 
 /// The copy of a stack to which a command's edits are applied.
@@ -89,11 +90,11 @@ fn original(command: &Command, tables: &Tables, now: Timestamp) -> Result<Stack,
             definition: None,
             stable: None,
             operation: None,
-            resources: OrdMap::new(),
-            retired: OrdMap::new(),
+            resources: NameMap::new(),
+            retired: NameMap::new(),
             outputs: Arc::default(),
             events: Vector::new(),
-            change_sets: OrdMap::new(),
+            change_sets: NameMap::new(),
         }),
     }
 }
@@ -114,7 +115,7 @@ fn strip_deleted(stack: Stack) -> Stack {
         sealed_key,
         events,
         outputs: Arc::default(),
-        change_sets: OrdMap::new(),
+        change_sets: NameMap::new(),
         ..stack
     }
 }

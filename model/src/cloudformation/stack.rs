@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::{OrdMap, Vector};
+use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
 use super::resource::{Resource, Verb};
 use crate::core::id::Generation;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 
 /// Text that is encrypted with the data key of its stack.
@@ -44,15 +45,15 @@ pub struct Stack {
     /// The latest operation. It is in progress unless its phase is [`Phase::Done`].
     pub operation: Option<Arc<Operation>>,
     /// The current resources, by logical id.
-    pub resources: OrdMap<String, Arc<Resource>>,
+    pub resources: NameMap<Arc<Resource>>,
     /// The replaced or removed resources that are waiting for cleanup, by token.
-    pub retired: OrdMap<String, Arc<Resource>>,
+    pub retired: NameMap<Arc<Resource>>,
     /// The outputs of the last operation that succeeded.
     pub outputs: Arc<Vec<Output>>,
     /// The stack's events, oldest first.
     pub events: Vector<Arc<Event>>,
     /// The change sets, by name.
-    pub change_sets: OrdMap<String, Arc<ChangeSet>>,
+    pub change_sets: NameMap<Arc<ChangeSet>>,
 }
 
 /// The status of a stack.

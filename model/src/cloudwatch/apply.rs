@@ -18,7 +18,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     match command {
         Command::PutAlarm(alarm) => put(context, alarm),
         Command::DeleteAlarms(names) => {
-            let known = |name: &&String| context.state.cloudwatch.alarms.contains_key(*name);
+            let known = |name: &&String| context.state.cloudwatch.alarms.contains_key(name);
             if let Some(lost) = names.iter().find(|name| !known(name)) {
                 return Err(gone("alarm", lost));
             }

@@ -3,15 +3,32 @@
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-/// Returns the keys whose values differ between two maps, each with its old and new value.
-pub fn changes<'a, K: Ord, V: PartialEq>(
-    old: &'a OrdMap<K, V>,
-    new: &'a OrdMap<K, V>,
-) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
-    let items = (!old.ptr_eq(new)).then(|| old.diff(new));
-    items.into_iter().flatten().map(|item| match item {
-        DiffItem::Add(key, new) => (key, None, Some(new)),
-        DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
-        DiffItem::Remove(key, old) => (key, Some(old), None),
-    })
+/// A key whose value differs between two maps, with its old and its new value.
+pub type Change<'a, K, V> = (&'a K, Option<&'a V>, Option<&'a V>);
+
+/// A map whose versions share their unchanged parts.
+pub trait Map {
+    type Key;
+    type Value;
+
+    fn changes<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = Change<'a, Self::Key, Self::Value>>;
+}
+
+/// Returns the keys whose values differ between two maps.
+pub fn changes<'a, M: Map>(old: &'a M, new: &'a M) -> impl Iterator<Item = Change<'a, M::Key, M::Value>> {
+    old.changes(new)
+}
+
+impl<K: Ord, V: PartialEq> Map for OrdMap<K, V> {
+    type Key = K;
+    type Value = V;
+
+    fn changes<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = Change<'a, K, V>> {
+        let items = (!self.ptr_eq(new)).then(|| self.diff(new));
+        items.into_iter().flatten().map(|item| match item {
+            DiffItem::Add(key, new) => (key, None, Some(new)),
+            DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
+            DiffItem::Remove(key, old) => (key, Some(old), None),
+        })
+    }
 }

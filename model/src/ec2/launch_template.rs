@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::user_data::Settings;
 use crate::core::id::Generation;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
@@ -22,7 +23,7 @@ pub const DEFAULT: &str = "$Default";
 #[serde(default)]
 pub struct Tables {
     /// The templates, by id.
-    pub(crate) templates: OrdMap<String, Arc<LaunchTemplate>>,
+    pub(crate) templates: NameMap<Arc<LaunchTemplate>>,
 }
 
 /// An EC2 launch template with all its versions.

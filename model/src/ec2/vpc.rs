@@ -8,13 +8,13 @@ use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::network::Block;
 use super::security_group::{Ipv6Block, Rule};
 use super::zone::ZoneLetters;
 use crate::core::id::Generation;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 
 mod kind;
@@ -30,7 +30,7 @@ pub type Cidr = Block;
 /// The VPCs of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
-    pub(crate) resources: OrdMap<String, Arc<Resource>>,
+    pub(crate) resources: NameMap<Arc<Resource>>,
     /// The zone letters (the `a` of `us-east-1a`). They are first stored when the first VPC resource is created, and
     /// are then updated whenever a host registers in a new zone.
     #[serde(default, skip_serializing_if = "ZoneLetters::is_empty")]

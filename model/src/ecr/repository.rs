@@ -11,6 +11,7 @@ use super::manifest::Manifest;
 use super::{PutImage, RETENTION_LEVEL, ROLLBACK_TAG, Reference};
 use crate::core::digest::Digest;
 use crate::core::error::{ApiError, EcrError, Exception};
+use crate::core::name_map::NameMap;
 use crate::core::pattern::matches_wildcard;
 use crate::core::time::Timestamp;
 use crate::iam::policy::Document;
@@ -37,7 +38,7 @@ pub struct Repository {
     /// The images, by manifest digest.
     pub images: OrdMap<Digest, Arc<Image>>,
     /// The image tags, by name.
-    pub tags: OrdMap<String, TagTarget>,
+    pub tags: NameMap<TagTarget>,
     /// The layer and configuration blobs, by digest.
     pub layers: OrdMap<Digest, Layer>,
     /// The number of entries (manifests, layers, child images and annotations) of all images, which counts towards the

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::arn::Scope;
 use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, Generation, ServiceKey};
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ecs::domain::Domain;
@@ -24,7 +25,7 @@ use crate::ecs::service::{Service, ServiceStatus};
 pub struct Tables {
     /// The gateways (automatically managed load balancers), by name.
     #[serde(default)]
-    pub(crate) gateways: OrdMap<String, Arc<Gateway>>,
+    pub(crate) gateways: NameMap<Arc<Gateway>>,
     /// The routes, by service and gateway name.
     #[serde(default)]
     pub(crate) routes: OrdMap<(ServiceKey, String), Arc<Route>>,
@@ -32,8 +33,8 @@ pub struct Tables {
     #[serde(default)]
     pub(crate) express: OrdMap<ServiceKey, Express>,
     /// The custom domains of services, by name.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) domains: OrdMap<String, Arc<Domain>>,
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
+    pub(crate) domains: NameMap<Arc<Domain>>,
 }
 
 /// A gateway: an automatically managed load balancer that services share.

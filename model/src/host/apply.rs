@@ -47,7 +47,7 @@ fn create_token(context: &mut Context<'_, Installation>, token: &JoinToken) -> R
     for old in tables.tokens.clone().values().filter(|old| now.since(old.expires_at) > TOKEN_RETENTION) {
         tables.tokens.remove(&old.id);
     }
-    tables.tokens.entry(token.id.clone()).or_insert_with(|| token.clone());
+    tables.tokens.get_or_insert(&token.id, token.clone());
     APPLIED
 }
 

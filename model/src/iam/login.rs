@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::Generation;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::iam::limits::LOGIN_GRACE;
 use crate::iam::preset::Preset;
@@ -25,7 +25,7 @@ pub const PATH: &str = "/berth/login/";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tables {
     pub(crate) provider: Option<Arc<Provider>>,
-    pub(crate) sessions: OrdMap<String, Arc<Session>>,
+    pub(crate) sessions: NameMap<Arc<Session>>,
 }
 
 /// An OpenID Connect provider, and the client that is registered with it.

@@ -35,7 +35,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         }
         Command::Unsubscribe(arn) => unsubscribe(state, arn),
         Command::Send { id, payload, subscriptions } => {
-            for arn in subscriptions.iter().filter(|arn| state.sns.subscriptions.contains_key(*arn)) {
+            for arn in subscriptions.iter().filter(|arn| state.sns.subscriptions.contains_key(arn)) {
                 let target = Arc::new(Target::plain(Destination::Subscriber(arn.clone())));
                 let delivery = Delivery::new(id.clone(), target, Arc::clone(payload), context.now);
                 // If the outbox is full, the message is counted as dropped for this subscription. The other

@@ -48,7 +48,7 @@ pub(crate) fn label_parameter(context: &mut Context<'_>, change: &LabelParameter
 }
 
 pub(crate) fn delete_parameters(context: &mut Context<'_>, names: &[String]) -> Reply {
-    if let Some(missing) = names.iter().find(|name| !context.state.parameters.contains_key(*name)) {
+    if let Some(missing) = names.iter().find(|name| !context.state.parameters.contains_key(name)) {
         return Err(gone("parameter", missing));
     }
     for name in names {

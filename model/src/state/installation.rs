@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{RegionView, State};
 use crate::acm::PrivateCa;
 use crate::core::id::Region;
+use crate::core::name_map::NameMap;
 use crate::core::time::Timestamp;
 use crate::ec2::network::InitialAddressing;
 use crate::iam::access_key::AccessKey;
@@ -31,13 +32,13 @@ pub struct Installation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) initial_addressing: Option<InitialAddressing>,
     /// Access keys, keyed by id.
-    pub(crate) keys: OrdMap<String, AccessKey>,
+    pub(crate) keys: NameMap<AccessKey>,
     /// IAM roles, keyed by name.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) roles: OrdMap<String, Arc<Role>>,
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
+    pub(crate) roles: NameMap<Arc<Role>>,
     /// OIDC identity providers, keyed by URL without the scheme.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) identity_providers: OrdMap<String, Arc<IdentityProvider>>,
+    #[serde(default, skip_serializing_if = "NameMap::is_empty")]
+    pub(crate) identity_providers: NameMap<Arc<IdentityProvider>>,
     /// IAM users, groups, managed policies and instance profiles.
     #[serde(default, skip_serializing_if = "iam::Tables::is_empty")]
     pub(crate) iam: iam::Tables,
@@ -109,7 +110,7 @@ impl Installation {
     }
 
     /// Returns the sessions of the people who are logged in, by id.
-    pub fn login_sessions(&self) -> &OrdMap<String, Arc<iam::login::Session>> {
+    pub fn login_sessions(&self) -> &NameMap<Arc<iam::login::Session>> {
         &self.logins.sessions
     }
 

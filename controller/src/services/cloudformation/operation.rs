@@ -208,7 +208,7 @@ pub(super) fn delete(request: &pb::DeleteStackRequest, view: &State, session: &S
 /// to be skipped.
 fn check_named(logical_ids: &[String], stack: &Stack) -> Result<(), ApiError> {
     let is_known = |id: &&String| {
-        stack.resources.contains_key(*id) || stack.retired.values().any(|it| it.logical_id == **id)
+        stack.resources.contains_key(id) || stack.retired.values().any(|it| it.logical_id == **id)
     };
     match logical_ids.iter().find(|id| !is_known(id)) {
         Some(id) => Err(invalid(format!("Resource {id} does not exist for stack {}", stack.name))),

@@ -5,11 +5,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use imbl::OrdMap;
-
 use crate::apply::{APPLIED, Context, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
+use crate::core::name_map::{NameMap, Value};
 use crate::iam::command::Command;
 use crate::iam::entity::{Group, Header, User};
 use crate::state::Installation;
@@ -97,12 +96,7 @@ fn check_policies(state: &Installation, attached: &BTreeSet<String>) -> Result<(
 }
 
 /// Replaces the entity stored under `name` with `next`, which must be its next generation.
-fn put<T: Clone>(
-    table: &mut OrdMap<String, Arc<T>>,
-    header: fn(&T) -> &Header,
-    name: &str,
-    next: &T,
-) -> Reply {
+fn put<T: Value>(table: &mut NameMap<Arc<T>>, header: fn(&T) -> &Header, name: &str, next: &T) -> Reply {
     let (known, new) = (table.get(name).map(|known| header(known)), header(next));
     let current = known.map_or(0, |known| known.generation);
     let is_name_taken = new.name != name && table.contains_key(&new.name);
@@ -114,8 +108,8 @@ fn put<T: Clone>(
     APPLIED
 }
 
-fn delete<T>(
-    table: &mut OrdMap<String, Arc<T>>,
+fn delete<T: Value>(
+    table: &mut NameMap<Arc<T>>,
     header: fn(&T) -> &Header,
     seen: &Header,
     is_used: bool,

@@ -154,7 +154,7 @@ pub fn delete(
         return Err(ApiError::invalid(format!("One request can delete 1 to {KEYS_PER_CALL} objects.")));
     }
     let found = view.s3().bucket(bucket)?;
-    let keys = keys.iter().filter(|key| if_match.is_some() || found.objects.contains_key(*key));
+    let keys = keys.iter().filter(|key| if_match.is_some() || found.objects.contains_key(key));
     let keys: Vec<_> = keys.cloned().collect();
     if keys.is_empty() {
         return Ok(((), None));

@@ -12,6 +12,7 @@ use super::address_strings;
 use crate::core::checksum;
 use crate::core::diff::changes;
 use crate::core::id::{InstanceId, TaskId};
+use crate::core::name_map::NameMap;
 use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup, render};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::elbv2::LoadBalancer;
@@ -26,10 +27,10 @@ use crate::task_network::{EXEMPT_GROUP, OWN_HOST_GROUP};
 pub(super) struct Groups {
     /// The stored security groups as of the last update, retained to detect changes. `balancers` retains the load
     /// balancers for the same reason.
-    stored: OrdMap<String, Arc<SecurityGroup>>,
-    balancers: OrdMap<String, Arc<LoadBalancer>>,
+    stored: NameMap<Arc<SecurityGroup>>,
+    balancers: NameMap<Arc<LoadBalancer>>,
     /// The stored security groups, plus the synthetic groups that allow traffic from proxies.
-    groups: OrdMap<String, Arc<SecurityGroup>>,
+    groups: NameMap<Arc<SecurityGroup>>,
     /// Each task's contribution to `members` and `used`, recorded so that it can be undone when the task changes.
     tasks: OrdMap<TaskId, Membership>,
     /// The addresses in each security group, with the number of tasks that have each address. A stopping task may still

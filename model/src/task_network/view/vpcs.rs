@@ -16,6 +16,7 @@ use super::groups::{Counts, count};
 use crate::core::checksum;
 use crate::core::diff::changes;
 use crate::core::id::{InstanceId, ServiceKey, TaskId};
+use crate::core::name_map::NameMap;
 use crate::ec2::network::{Block, Interface};
 use crate::ec2::view::network::vpc_block;
 use crate::ec2::view::vpc;
@@ -31,9 +32,9 @@ use crate::state::State;
 pub(super) struct Vpcs {
     /// The VPC resources as of the last update, retained to detect changes. The next two fields do the same for load
     /// balancers and target groups.
-    resources: OrdMap<String, Arc<Resource>>,
-    balancers: OrdMap<String, Arc<LoadBalancer>>,
-    target_groups: OrdMap<String, Arc<TargetGroup>>,
+    resources: NameMap<Arc<Resource>>,
+    balancers: NameMap<Arc<LoadBalancer>>,
+    target_groups: NameMap<Arc<TargetGroup>>,
     layout: Arc<pb::VpcLayout>,
     layout_digest: u64,
     /// The services whose tasks are reachable from other VPCs, with their Service Connect listeners.

@@ -45,7 +45,7 @@ fn drivers() -> Drivers {
         instance_types: BTreeMap::from([("r5.24xlarge".to_owned(), "big".to_owned())]),
         ..Driver::default()
     };
-    Drivers::unit(driver.name.clone(), Arc::new(driver))
+    Drivers::from_iter([(driver.name.clone(), Arc::new(driver))])
 }
 
 fn read(name: &str) -> Result<String, ApiError> {
@@ -257,6 +257,6 @@ fn an_empty_fleet_has_default_zones_even_after_a_group_is_created() {
     store(&mut world, Group { template: None, ..group("", "") });
     assert_eq!(names(&world, &drivers()), format!("rack1 {region}b {region}c"));
     let shapes = vec![Shape { zones: vec!["rack2".to_owned()], ..Shape::default() }];
-    let zoned = Drivers::unit("kvm".to_owned(), Arc::new(Driver { shapes, ..Driver::default() }));
+    let zoned = Drivers::from_iter([("kvm".to_owned(), Arc::new(Driver { shapes, ..Driver::default() }))]);
     assert_eq!(names(&world, &zoned), "rack1 rack2");
 }

@@ -95,7 +95,8 @@ fn a_group_launches_in_the_zones_that_its_zone_letters_map_to() {
     let zones = |world: &World, offered: &[&str]| {
         let shapes =
             vec![Shape { zones: offered.iter().map(ToString::to_string).collect(), ..Shape::default() }];
-        let drivers = Drivers::unit("kvm".to_owned(), Arc::new(Driver { shapes, ..Driver::default() }));
+        let drivers =
+            Drivers::from_iter([("kvm".to_owned(), Arc::new(Driver { shapes, ..Driver::default() }))]);
         let zones = ['a', 'b', 'c'].map(|letter| format!("{region}{letter}")).to_vec();
         machine_zones(&Group { driver: "kvm".to_owned(), zones, ..Group::default() }, &world.state, &drivers)
             .join(" ")

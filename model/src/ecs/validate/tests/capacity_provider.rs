@@ -36,7 +36,7 @@ fn drivers() -> Drivers {
         ("gpu", 8, 64, 1, "x86_64"),
     ];
     let driver = Driver { name: "test".into(), shapes: shapes.map(shape).to_vec(), ..Driver::default() };
-    Drivers::unit("test".to_owned(), driver.into())
+    Drivers::from_iter([("test".to_owned(), driver.into())])
 }
 
 fn commit<T>(world: &mut World, accepted: Accepted<T>) -> Result<T, ApiError> {

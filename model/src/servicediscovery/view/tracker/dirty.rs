@@ -8,6 +8,7 @@ use imbl::OrdMap;
 use super::access::Access;
 use crate::core::diff::changes;
 use crate::core::id::{ClusterName, InstanceId, ServiceKey, TaskDefinitionKey, TaskId};
+use crate::core::name_map::NameMap;
 use crate::ec2::security_group::SecurityGroup;
 use crate::ec2::vpc::Resource;
 use crate::ecs::cluster::Cluster;
@@ -30,12 +31,12 @@ pub(super) struct Inputs {
     instances: OrdMap<InstanceId, Arc<ContainerInstance>>,
     definitions: OrdMap<TaskDefinitionKey, Arc<TaskDefinition>>,
     clusters: OrdMap<ClusterName, Cluster>,
-    groups: OrdMap<String, Arc<SecurityGroup>>,
-    vpcs: OrdMap<String, Arc<Resource>>,
-    namespaces: OrdMap<String, Arc<Namespace>>,
-    names: OrdMap<String, Arc<CloudMapService>>,
-    balancers: OrdMap<String, Arc<LoadBalancer>>,
-    gateways: OrdMap<String, Arc<Gateway>>,
+    groups: NameMap<Arc<SecurityGroup>>,
+    vpcs: NameMap<Arc<Resource>>,
+    namespaces: NameMap<Arc<Namespace>>,
+    names: NameMap<Arc<CloudMapService>>,
+    balancers: NameMap<Arc<LoadBalancer>>,
+    gateways: NameMap<Arc<Gateway>>,
     routes: OrdMap<(ServiceKey, String), Arc<Route>>,
 }
 
