@@ -15,6 +15,7 @@ pub mod limits;
 pub mod mask;
 pub mod messagepack;
 pub mod name_map;
+pub(crate) mod opaque;
 pub mod page;
 pub mod pattern;
 pub mod port_range;

@@ -12,6 +12,6 @@ impl Installation {
     /// Fields that are empty, zero or absent are skipped, so Berth versions that differ only in new fields compute the
     /// same digest.
     pub fn digest(&self) -> u128 {
-        canonical::digest(&(self, &self.home, &self.regions))
+        canonical::digest(&(self, &*self.home, &*self.regions))
     }
 }

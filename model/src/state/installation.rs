@@ -12,6 +12,7 @@ use super::{RegionView, State};
 use crate::acm::PrivateCa;
 use crate::core::id::Region;
 use crate::core::name_map::NameMap;
+use crate::core::opaque::Opaque;
 use crate::core::time::Timestamp;
 use crate::ec2::network::InitialAddressing;
 use crate::iam::access_key::AccessKey;
@@ -75,10 +76,10 @@ pub struct Installation {
     pub(crate) abandoned_time: Option<(Timestamp, Timestamp)>,
     /// The home region. Its revision is also the revision of the installation.
     #[serde(skip)]
-    pub(crate) home: RegionView,
+    pub(crate) home: Opaque<RegionView>,
     /// All regions except the home region.
     #[serde(default, skip_serializing)]
-    pub(crate) regions: OrdMap<Region, RegionView>,
+    pub(crate) regions: Opaque<OrdMap<Region, RegionView>>,
 }
 
 // === impl Installation ===
@@ -117,7 +118,7 @@ impl Installation {
     /// Applies `change` to every region, including the home region.
     pub(crate) fn change_regions(&mut self, change: impl Fn(&mut State)) {
         change(self);
-        for name in self.regions.clone().keys() {
+        for name in OrdMap::clone(&self.regions).keys() {
             self.regions.get_mut(name).map(Arc::make_mut).into_iter().for_each(&change);
         }
     }

@@ -42,7 +42,7 @@ fn check_regions(state: &Installation, violations: &mut Vec<Violation>) {
             violations.push(format!("{id} is in two regions"));
         }
     }
-    for (name, region) in &state.regions {
+    for (name, region) in &*state.regions {
         let is_own = region.region.as_ref() == Some(name) && region.scope.region == name.as_str();
         if !is_own || region.is_vacant() || region.revision > state.revision {
             violations.push(format!("region {name} is not what a region is"));

@@ -37,7 +37,7 @@ impl Installation {
 
     /// Returns the home region, followed by every other region that has resources.
     pub fn every_region(&self) -> impl Iterator<Item = &State> {
-        std::iter::once(&*self.home).chain(self.regions.values().map(AsRef::as_ref))
+        std::iter::once(&**self.home).chain(self.regions.values().map(AsRef::as_ref))
     }
 
     /// Looks up a task in all regions.

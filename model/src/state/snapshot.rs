@@ -54,13 +54,13 @@ impl Installation {
         let version = if self.regions.is_empty() { ONE_REGION } else { LAYOUT_VERSION };
         let mut bytes = vec![version];
         write_map(&mut bytes, |bytes| {
-            let fields = write_fields(bytes, self) + write_fields(bytes, &self.home);
+            let fields = write_fields(bytes, self) + write_fields(bytes, &*self.home);
             if self.regions.is_empty() {
                 return fields;
             }
             messagepack::append(bytes, &"regions");
             write_map(bytes, |bytes| {
-                for (name, region) in &self.regions {
+                for (name, region) in &*self.regions {
                     messagepack::append(bytes, name);
                     write_map(bytes, |bytes| {
                         write_fields(bytes, &RequiredByEarlierVersions::default())
@@ -83,7 +83,7 @@ impl Installation {
         // Decode the body twice, once for the installation's fields and once for the home region's. `serde(flatten)`
         // would hold a second copy of the state in memory.
         let mut state: Self = messagepack::from_slice(body).map_err(DecodeError::Malformed)?;
-        state.home = Arc::new(messagepack::from_slice(body).map_err(DecodeError::Malformed)?);
+        *state.home = Arc::new(messagepack::from_slice(body).map_err(DecodeError::Malformed)?);
         state.change_regions(State::rebuild_index);
         Ok(state)
     }
