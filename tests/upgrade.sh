@@ -13,9 +13,10 @@ NEW=$TARGET/debug
 PORT=${BERTH_UPGRADE_PORT:-23300}
 CLUSTERS=40
 
+# The cause comes last, because CI keeps only the end of the output.
 die() {
-    printf 'upgrade: %s\n' "$*" >&2
     [ -z "${DIR:-}" ] || tail --lines 5 "$DIR"/*.log >&2
+    printf 'upgrade: %s\n' "$*" >&2
     exit 1
 }
 
@@ -89,10 +90,18 @@ roles() {
     [ "$COMMIT" != f66c109 ] || "$(deploy/aws-clients.sh)/bin/python" tests/upgrade/roles.py "$1" "$DIR" "http://$(at 1 2)" "$NEW/berth"
 }
 
+# Before 0.5.0, the CLI leaves it to the user to retry a write that was in flight when the leader stopped.
+create_cluster() {
+    local create=("$OLD/debug/berth" cluster create "$1" --quiet) error
+    error=$("${create[@]}" 2>&1 >/dev/null) && return
+    [[ $error == *'result of this request is unknown'* ]] || { echo "$error" >&2; return 1; }
+    "${create[@]}" >/dev/null
+}
+
 write() {
     local number
     for number in $(seq "$CLUSTERS"); do
-        "$OLD/debug/berth" cluster create "c$number" --quiet >/dev/null 2>>"$DIR/errors" || echo "$number" >>"$DIR/failed"
+        create_cluster "c$number" 2>>"$DIR/errors" || echo "$number" >>"$DIR/failed"
         sleep 0.3
     done
 }

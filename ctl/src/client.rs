@@ -102,6 +102,8 @@ enum CallError {
         reason: String,
         unreachable: bool,
     },
+    /// The controller does not know whether an idempotent request took effect, as when the leader stops during a write.
+    UnknownOutcome(Failure),
     Fatal(Failure),
 }
 
@@ -251,6 +253,7 @@ impl Client {
     ) -> Result<Box<dyn Any + Send>, Failure> {
         let started = Instant::now();
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1), Entropy::system());
+        let mut unknown_outcome = None;
         loop {
             let mut refusals = Vec::new();
             let mut any_reached = false;
@@ -268,6 +271,10 @@ impl Client {
                         return Ok(response);
                     }
                     Err(CallError::Fatal(failure)) => return Err(failure),
+                    Err(CallError::UnknownOutcome(failure)) => {
+                        any_reached = true;
+                        unknown_outcome = Some(failure);
+                    }
                     Err(CallError::TryNext { reason, unreachable }) => {
                         any_reached |= !unreachable;
                         refusals.push((controller.address.as_str(), reason));
@@ -280,7 +287,8 @@ impl Client {
                 (false, false) => Duration::ZERO,
             };
             if started.elapsed() >= patience {
-                return Err(all_controllers_failed(&refusals, any_reached));
+                // That the request may have taken effect matters more to the user than why later attempts failed.
+                return Err(unknown_outcome.unwrap_or_else(|| all_controllers_failed(&refusals, any_reached)));
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
@@ -336,6 +344,9 @@ fn outcome<T>(
         }
         Ok(Err(status)) if retry_safety == RetrySafety::Safe && is_transient(&status) => {
             Err(CallError::TryNext { reason: cause(&status), unreachable: false })
+        }
+        Ok(Err(status)) if retry_safety == RetrySafety::Safe && status.code() == Code::DeadlineExceeded => {
+            Err(CallError::UnknownOutcome(from_status(&status)))
         }
         // The token was rejected because of clock skew. Try another controller, whose clock may be closer to this
         // host's.

@@ -74,6 +74,28 @@ async fn a_read_is_retried_during_an_election() {
 }
 
 #[tokio::test]
+async fn a_write_with_an_unknown_outcome_is_retried_only_if_it_is_idempotent() {
+    let stage = Fixture::new(Script { unknown: 2, ..Script::default() }).await;
+    let ran = stage.berth("cluster create prod -o name").await;
+    assert_eq!((ran.code, ran.stdout.as_str()), (0, "prod\n"), "{}", ran.stderr);
+
+    let stage = Fixture::new(Script { unknown: 1, ..Script::default() }).await;
+    let file = stage.home.path().join("web.json");
+    std::fs::write(&file, r#"{"family": "web", "containerDefinitions": [{"name": "web", "image": "web"}]}"#)
+        .expect("the file is written");
+    let ran = stage.berth(&format!("task-definition register --file {}", file.display())).await;
+    assert_eq!(ran.code, 4, "{}", ran.stderr);
+}
+
+#[tokio::test]
+async fn an_outcome_that_stays_unknown_exits_with_4() {
+    let stage = Fixture::new(Script { unknown: usize::MAX, ..Script::default() }).await;
+    let ran = stage.berth("cluster create prod").await;
+    assert_eq!(ran.code, 4, "{}", ran.stderr);
+    assert!(ran.stderr.contains("hint: the request may have taken effect"), "{}", ran.stderr);
+}
+
+#[tokio::test]
 async fn a_wrong_key_exits_with_3() {
     let stage = Fixture::new(Script::default()).await;
     let ran = crate::berth(stage.home.path())

@@ -53,6 +53,8 @@ pub(crate) struct Script {
     pub(crate) calls: Arc<Mutex<Vec<String>>>,
     /// The number of initial calls that fail with `UNAVAILABLE`.
     pub(crate) unavailable: AtomicUsize,
+    /// The number of calls that fail with an unknown outcome, after the `unavailable` ones.
+    pub(crate) unknown: usize,
 }
 
 #[derive(Clone)]
@@ -103,12 +105,16 @@ fn next<T: Clone + Default>(responses: &mut VecDeque<T>) -> T {
 impl Server {
     /// Records a call, and returns an error if the script is set to fail it. Otherwise returns the locked script.
     async fn record_call(&self, call: String) -> Result<tokio::sync::MutexGuard<'_, Script>, Status> {
-        let script = self.0.lock().await;
+        let mut script = self.0.lock().await;
         script.calls.lock().await.push(call);
         let left = script.unavailable.load(Ordering::Relaxed);
         if left > 0 {
             script.unavailable.store(left - 1, Ordering::Relaxed);
             return Err(Status::unavailable("no leader is known"));
+        }
+        if script.unknown > 0 {
+            script.unknown -= 1;
+            return Err(error_status(Code::DeadlineExceeded, "ServerException", "The result is unknown."));
         }
         match script.rejection {
             Some((code, exception, message)) => Err(error_status(code, exception, message)),
