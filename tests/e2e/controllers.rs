@@ -13,7 +13,7 @@ async fn a_leader_cut_off_is_replaced_and_follows_once_it_is_back() {
     if !require_hosts() {
         return;
     }
-    let mut fleet = Fleet::builder().on_hosts().start().await;
+    let mut fleet = Fleet::builder().on_hosts().shipped_timings().start().await;
     deploy(&fleet, "web", 3).await;
     let before = fleet.all_containers().unwrap();
     let cut_off = fleet.leader().await;

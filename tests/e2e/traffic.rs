@@ -162,7 +162,7 @@ async fn a_virtual_ip_is_removed_when_a_later_holder_claims_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_during_deployments_a_drain_and_a_leader_failover() {
-    let mut fleet = Fleet::builder().agents(2).start().await;
+    let mut fleet = Fleet::builder().agents(2).shipped_timings().start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     fleet.register("shop", "1", &[("REVISION", "0")]).await.expect("the task definition is registered");
     let (at, calls) =

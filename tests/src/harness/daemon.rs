@@ -35,6 +35,7 @@ pub struct Daemon {
     variables: Vec<(String, String)>,
     prefix: &'static [&'static str],
     is_frozen: bool,
+    has_shipped_timings: bool,
     log: PathBuf,
     ready_file: PathBuf,
     child: Option<Child>,
@@ -71,6 +72,7 @@ impl Daemon {
             variables: Vec::new(),
             prefix: &[],
             is_frozen: false,
+            has_shipped_timings: false,
             log: dir.join("log"),
             ready_file: dir.join("ready.json"),
             child: None,
@@ -149,6 +151,11 @@ impl Daemon {
         self.prefix = prefix;
     }
 
+    /// Runs a controller with its default election timeout and priority. Takes effect at the next start.
+    pub fn use_shipped_timings(&mut self) {
+        self.has_shipped_timings = true;
+    }
+
     /// Starts the process, without waiting until it is ready.
     pub fn spawn(&mut self, namespaces: &Namespaces) -> Result<()> {
         self.spawn_with(namespaces, &[])
@@ -160,7 +167,7 @@ impl Daemon {
         let _ = std::fs::remove_file(&self.ready_file);
         let log = self.open_log()?;
         let mut command = namespaces.command();
-        if self.program.ends_with("berth-controller") {
+        if self.program.ends_with("berth-controller") && !self.has_shipped_timings {
             super::timing::prepare_controller(&mut command);
         }
         command

@@ -37,6 +37,7 @@ pub struct Builder {
     on_hosts: bool,
     host_kind: HostOptions,
     simulated: bool,
+    shipped_timings: bool,
     controller_flags: Vec<String>,
     agent_flags: Vec<String>,
     spare_agent_flags: Vec<String>,
@@ -59,6 +60,7 @@ impl Default for Builder {
             on_hosts: false,
             host_kind: HostOptions::default(),
             simulated: false,
+            shipped_timings: false,
             controller_flags: Vec::new(),
             agent_flags: Vec::new(),
             spare_agent_flags: Vec::new(),
@@ -138,6 +140,13 @@ impl Builder {
     #[must_use]
     pub fn simulated(mut self) -> Self {
         self.simulated = true;
+        self
+    }
+
+    /// Runs the controllers with their default election timeout and priority, for tests of how a failed leader is detected.
+    #[must_use]
+    pub fn shipped_timings(mut self) -> Self {
+        self.shipped_timings = true;
         self
     }
 
@@ -313,7 +322,10 @@ impl Builder {
         if self.stored.is_none() && !has("--task-network-overlay") && !has("--task-network-routes") {
             arguments.push("--task-network-routes".to_owned());
         }
-        let daemon = Daemon::new(&name, binary::path("berth-controller")?, arguments, &dir);
+        let mut daemon = Daemon::new(&name, binary::path("berth-controller")?, arguments, &dir);
+        if self.shipped_timings {
+            daemon.use_shipped_timings();
+        }
         Ok(MemberState {
             daemon,
             host: self.on_hosts.then_some(number),
