@@ -325,7 +325,7 @@ fn retention_keeps_the_newest_complete_backup_whatever_the_clock_says() {
     let mut points: Vec<Point> = (1..=100).chain([9_000]).map(day).collect();
     points.push(Point { lacks: "a blob".into(), ..day(110) });
     let kept = |retention, now: i64| {
-        let gone = expired(&points, retention, "7", now * DAY_MS).unwrap();
+        let gone = expired(&points, retention, "7", 0..=now * DAY_MS).unwrap();
         points.iter().filter(|it| !gone.contains(&it.id)).map(|it| it.at_ms / DAY_MS).collect::<Vec<_>>()
     };
     assert_eq!(kept(Retention::default(), 5_000), [7, 100, 9_000, 110]);
@@ -334,6 +334,14 @@ fn retention_keeps_the_newest_complete_backup_whatever_the_clock_says() {
         kept(Retention { daily: 2, weekly: 2, monthly: 3 }, 111),
         [7, 58, 89, 94, 99, 100, 9_000, 110]
     );
+}
+
+#[test]
+fn retention_leaves_the_backups_of_a_deleted_volume_of_the_same_name() {
+    const DAY_MS: i64 = 86_400_000;
+    let points =
+        [1, 2, 10, 20].map(|day| Point { id: day.to_string(), at_ms: day * DAY_MS, ..Point::default() });
+    assert_eq!(expired(&points, Retention::default(), "", 5 * DAY_MS..=21 * DAY_MS).unwrap(), ["10"]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::RangeInclusive;
 
 use rustic_core::jiff::Span;
 use rustic_core::repofile::{IndexFile, IndexId, SnapshotFile, SnapshotId};
@@ -26,25 +27,26 @@ pub struct Retention {
 }
 
 /// Returns the IDs of the backups that retention does not keep. It always keeps the newest complete one, those of the 24
-/// hours before that one, the one with the ID `verified`, and those dated in the future.
+/// hours before that one, the one with the ID `verified`, and those outside `lifetime_ms`, which ends now. Earlier ones belong
+/// to a deleted volume of the same name, and may be the last copy of its data. Later ones were dated by a wrong clock.
 pub fn expired(
     points: &[Point],
     retention: Retention,
     verified: &str,
-    now_ms: i64,
+    lifetime_ms: RangeInclusive<i64>,
 ) -> io::Result<Vec<String>> {
     let mut options = KeepOptions::default().keep_last(1).keep_within(Span::new().hours(24));
     options.keep_daily = Some(retention.daily.into());
     options.keep_weekly = Some(retention.weekly.into());
     options.keep_monthly = Some(retention.monthly.into());
-    let now = snapshot(&Point { at_ms: now_ms, ..Point::default() })?.time;
+    let now = snapshot(&Point { at_ms: *lifetime_ms.end(), ..Point::default() })?.time;
     let mut ids = Vec::new();
     // Dumps, copies of files and incomplete backups cannot stand in for each other.
     let kind = |point: &Point| {
         if point.lacks.is_empty() { u8::from(point.summary.method == Method::Dump) } else { 2 }
     };
     for wanted in 0..3 {
-        let alike = points.iter().filter(|point| kind(point) == wanted && point.at_ms <= now_ms);
+        let alike = points.iter().filter(|point| kind(point) == wanted && lifetime_ms.contains(&point.at_ms));
         let labelled = alike.map(|point| Ok(SnapshotFile { label: point.id.clone(), ..snapshot(point)? }));
         let judged = options.apply(labelled.collect::<io::Result<_>>()?, &now).or_io()?;
         ids.extend(judged.into_iter().filter(|one| !one.keep).map(|one| one.snapshot.label));

@@ -188,8 +188,11 @@ impl Backups {
     /// Applies retention, unless the backups are being verified or may be damaged.
     async fn expire(&self, subject: &Subject) -> io::Result<()> {
         let Ok(mut pruned_at) = self.lock(subject).try_write_owned() else { return Ok(()) };
-        let status =
-            view::entry(&self.shared.parts.consensus.view(), subject).map(|it| it.status).unwrap_or_default();
+        let Some((status, created_at)) = view::entry(&self.shared.parts.consensus.view(), subject)
+            .map(|it| (it.status, it.volume.map(|(_, volume)| volume.created_at).unwrap_or_default()))
+        else {
+            return Ok(());
+        };
         let (vault, now) = (Vault::open(&self.shared, subject)?, self.proposer.now());
         if status.verify.failures > 0 || now.since(self.proposer.expiry_time()) > CLOCK_LAG {
             return Ok(());
@@ -203,7 +206,8 @@ impl Backups {
                 return Ok(false);
             }
             let verified = status.verified.as_ref().map_or("", |(_, id)| id);
-            it.forget(&repository::expired(&it.points()?, retention, verified, now.unix_ms())?)?;
+            let lifetime_ms = created_at.unix_ms()..=now.unix_ms();
+            it.forget(&repository::expired(&it.points()?, retention, verified, lifetime_ms)?)?;
             it.prune().map(|()| true)
         });
         if expired.await? {
