@@ -99,6 +99,9 @@ async fn a_restore_keeps_what_it_replaces(fleet: &Fleet, id: &str, content: &str
     assert_fails(fleet, &["backup", "restore", "rows", "--at", "1d"], "No backup matches").await;
     berth(fleet, &["backup", "restore", "rows", &id[..8]]).await;
     assert_eq!(shell(fleet, LIST).await.1, content);
+    let newest = restic(fleet, "ls latest");
+    assert!(newest.contains("table") && !newest.contains("later"), "the restored data is the newest backup");
+    assert_eq!(latest(fleet, "rows").await["method"], "stopped");
     let names = berth(fleet, &["volume", "list", "-o", "name"]).await;
     let kept = names.lines().find(|name| name.starts_with("replaced-")).expect("the data is kept");
     assert_eq!(read(fleet, host, kept, "later"), "third\n");

@@ -1,29 +1,36 @@
 //! The leader's jobs that start recoveries, and restore volumes from their repositories.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use berth_backup::protocol;
 use berth_backup::repository::Point;
-use berth_model::backup::validate::recovery;
-use berth_model::backup::{Command, Subject, view};
+use berth_model::backup::validate::recovery::{self, Uptime};
+use berth_model::backup::{Command, Subject, Work, view};
 use berth_model::core::id::Ids;
 use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 use berth_model::volume::{Method, Operation, Phase, Step, Volume};
 use berth_proto::agent::v1::volume_access::Action;
+use parking_lot::Mutex;
 
-use super::one_line;
 use super::relay::{Relay, out_of_turn};
 use super::vault::Vault;
+use super::{one_line, point};
 use crate::api::handlers::Shared;
 use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::services::volume::access::{self, Failure};
 use crate::services::volume::operation::{self, retry};
 use crate::services::volume::worker::{Operations, Runner};
 
+const PERIOD: Duration = Duration::from_secs(2);
+
 /// Starts recoveries, and reports overdue backups. It is a job and not a planner, because it reads all regions.
-pub(super) struct Recoveries(Arc<Shared>);
+pub(super) struct Recoveries {
+    shared: Arc<Shared>,
+    uptime: Mutex<Uptime>,
+}
 
 pub(super) type Restores = Operations<FromRepository>;
 pub(super) struct FromRepository;
@@ -32,22 +39,27 @@ impl Worker for Recoveries {
     type Key = WholeRegion;
 
     fn new(job: &Job) -> Self {
-        Self(Arc::clone(job.handlers.shared()))
+        Self { shared: Arc::clone(job.handlers.shared()), uptime: Mutex::default() }
     }
 
     fn settings(&self) -> Settings {
-        Settings::new("volume-recovery", Duration::from_secs(2))
+        // A long backoff would look like a time without a quorum, and postpone every recovery.
+        Settings { backoff: (PERIOD, PERIOD), ..Settings::new("volume-recovery", PERIOD) }
     }
 
     fn keys(&self, whole: &View, _: Timestamp) -> Vec<WholeRegion> {
         whole.backup_plan().iter().map(|_| WholeRegion).collect()
     }
 
-    async fn round(&self, _: WholeRegion, now: Timestamp) -> Outcome {
-        let (whole, mut ids) = (self.0.parts.consensus.view(), Ids::from_seed(self.0.parts.entropy.u128()));
+    async fn round(&self, _: WholeRegion, _: Timestamp) -> Outcome {
+        let Ok(whole) = self.shared.installation().await else {
+            return Outcome::quiescent("there is no quorum");
+        };
+        self.uptime.lock().observe(self.shared.now());
+        let (uptime, mut ids) = (*self.uptime.lock(), Ids::from_seed(self.shared.parts.entropy.u128()));
         let mut outcome = Outcome::quiescent("no recovery is due");
-        for command in crate::threads::compute::run(move || recovery::plan(&whole, now, &mut ids)).await {
-            if let Err(error) = self.0.commit(command).await {
+        for command in crate::threads::compute::run(move || recovery::plan(&whole, uptime, &mut ids)).await {
+            if let Err(error) = self.shared.commit(command).await {
                 outcome = Outcome::failed(error);
             }
         }
@@ -83,7 +95,7 @@ impl Runner for FromRepository {
 /// Returns what the operator should know about the result.
 async fn restore(job: &operation::Job) -> Result<String, Failure> {
     if job.operation.phase == Phase::CleaningUp {
-        return Ok(String::new());
+        return Ok(supersede_backups(job).await);
     }
     job.await_stop().await?;
     let chosen = choose(job).await?;
@@ -109,7 +121,47 @@ async fn restore(job: &operation::Job) -> Result<String, Failure> {
         ));
     }
     notes.push(job.bind_restored().await?);
-    Ok(notes.join(" ").trim_end().to_owned())
+    notes.push(supersede_backups(job).await);
+    notes.retain(|note| !note.is_empty());
+    Ok(notes.join(" "))
+}
+
+/// Makes the data that an operator has restored the volume's newest backup. Otherwise the next recovery or rebuild would
+/// bring back the data that was replaced. Returns a warning if that is not done yet.
+async fn supersede_backups(job: &operation::Job) -> String {
+    let Method::Backup { of, id, .. } = &job.operation.method else { return String::new() };
+    let (whole, volume) = (job.shared.parts.consensus.view(), &job.volumes[0]);
+    let Some(entry) = view::entry(&whole, &view::subject(&job.view(), volume)) else { return String::new() };
+    // The data of another volume is in another repository, so only a backup can save it in this one.
+    if *of == volume.name {
+        match record_again(&job.shared, &entry.subject, id, entry.status.backup.served).await {
+            Ok(()) => return String::new(),
+            Err(error) => {
+                tracing::info!(%error, subject = %entry.subject, "a restore was not recorded as a backup")
+            }
+        }
+    }
+    if entry.status.latest.is_none() || entry.interval().is_none() {
+        return String::new();
+    }
+    // If the request is lost, the next scheduled backup does the same.
+    let request = Command::Request { subjects: vec![entry.subject], work: Work::Backup, repairs: false };
+    let _ = job.shared.commit(request.into()).await;
+    "Until its next backup, the volume's newest backup has the data that was replaced.".to_owned()
+}
+
+/// Records the files of the backup `id` as a backup of this instant. No data is copied.
+async fn record_again(shared: &Shared, subject: &Subject, id: &str, served: u64) -> io::Result<()> {
+    let vault = Vault::open(shared, subject)?;
+    vault.check_owner().await?;
+    let restored = vault.points().await?.into_iter().find(|point| point.id == id);
+    let restored = restored.ok_or_else(|| io::Error::other("the restored backup has expired"))?;
+    let summary = protocol::Summary { method: protocol::Method::Stopped, added_bytes: 0, ..restored.summary };
+    let again = Point { at_ms: shared.now().unix_ms(), summary, ..Point::default() };
+    let point = Some(point(&vault.with(|repository| repository.record(again)).await?));
+    let (subject, url) = (subject.clone(), vault.plan.url);
+    let report = Command::Report { subject, work: Work::Backup, url, served, point, error: String::new() };
+    shared.commit(report.into()).await.map(drop).map_err(io::Error::other)
 }
 
 async fn unpack(job: &operation::Job, volume: &Volume, vault: &Vault, point: &Point) -> Result<(), Failure> {

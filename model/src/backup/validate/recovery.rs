@@ -21,6 +21,26 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// After a rebuild, hosts join at about the same time. Waiting this long after the last keeps all volumes from landing on
 /// the first.
 const JOIN_WINDOW: Duration = Duration::from_secs(5);
+/// A longer gap between two observations of a quorum means that the controllers were off, frozen or cut off.
+const LONGEST_GAP: Duration = Duration::from_secs(15);
+
+/// For how long the leader has had a quorum without interruption. A host could reconnect only in that time, so only that
+/// time counts towards a recovery.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Uptime {
+    since: Timestamp,
+    observed_at: Timestamp,
+}
+
+impl Uptime {
+    /// Records that the leader has a quorum at `now`.
+    pub fn observe(&mut self, now: Timestamp) {
+        if now.since(self.observed_at) > LONGEST_GAP || now < self.since {
+            self.since = now;
+        }
+        self.observed_at = now;
+    }
+}
 
 /// Returns the commands that prepare a saved state for new machines. The old hosts are revoked, so that one that has
 /// survived cannot come back beside its replacement.
@@ -46,7 +66,8 @@ pub fn rebuild(whole: &Installation, plan: Plan) -> Vec<Command> {
 }
 
 /// Returns the commands that start recoveries, report overdue backups, and remove the status of deleted volumes.
-pub fn plan(whole: &Installation, now: Timestamp, ids: &mut Ids) -> Vec<Command> {
+pub fn plan(whole: &Installation, uptime: Uptime, ids: &mut Ids) -> Vec<Command> {
+    let now = uptime.observed_at;
     let late = view::entries(whole).filter(|it| it.is_overdue(now) && !it.status.is_reported_overdue);
     let mut commands: Vec<Command> = late.map(|it| backup::Command::MarkOverdue(it.subject).into()).collect();
     let deleted = whole.backups.statuses.keys().filter(|subject| view::entry(whole, subject).is_none());
@@ -59,7 +80,7 @@ pub fn plan(whole: &Installation, now: Timestamp, ids: &mut Ids) -> Vec<Command>
                 continue;
             }
             let Ok(group) = members(whole, &entry) else { continue };
-            if !group.iter().all(|member| is_due(member, now)) {
+            if !group.iter().all(|member| is_due(member, uptime)) {
                 continue;
             }
             let Ok(to) = target(region, volume, &mut targets) else { continue };
@@ -172,7 +193,7 @@ fn check(entry: &Entry<'_>) -> Result<(), String> {
         .map_or(Ok(()), |(task, _)| Err(format!("Task {} writes to volume {name} without a lease.", task.id)))
 }
 
-fn is_due(entry: &Entry<'_>, now: Timestamp) -> bool {
+fn is_due(entry: &Entry<'_>, Uptime { since, observed_at: now }: Uptime) -> bool {
     let Some((region, volume)) = entry.volume else { return false };
     if volume.active_operation().is_some()
         || failed_recovery(volume).is_some_and(|it| now.since(it.updated_at) < RETRY_AFTER)
@@ -184,13 +205,9 @@ fn is_due(entry: &Entry<'_>, now: Timestamp) -> bool {
             region.instances_in(&volume.cluster).filter(|it| it.status != InstanceStatus::Inactive);
         return hosts.all(|host| now.since(host.connected_at) >= JOIN_WINDOW);
     }
-    // Every lease of a lost host began before it was declared lost, or before the controllers were restored.
-    let lost_at = volume
-        .host
-        .and_then(|host| region.instance(host))
-        .map(|it| it.connected_at)
-        .max(region.restored_at());
-    lost_at.is_none_or(|at| now.since(at) >= delay(entry).unwrap_or_default().max(FENCED_AFTER))
+    // Every lease of a lost host began before it was declared lost, or before the controllers were restored and came up.
+    let lost_at = volume.host.and_then(|host| region.instance(host)).map_or(since, |it| it.connected_at);
+    now.since(lost_at.max(since)) >= delay(entry).unwrap_or_default().max(FENCED_AFTER)
 }
 
 fn failed_recovery(volume: &Volume) -> Option<&volume::Operation> {

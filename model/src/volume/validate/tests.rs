@@ -6,6 +6,7 @@ use berth_proto::agent::v1::PersistentVolume;
 use berth_proto::volume::v1 as pb;
 use serde_json::{Value as Json, json};
 
+use crate::backup::validate::recovery::Uptime;
 use crate::command::Command;
 use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, Ids, InstanceId};
@@ -31,6 +32,7 @@ struct Cluster {
     machine: Machine,
     requests: World,
     ids: Ids,
+    uptime: Uptime,
 }
 
 impl Cluster {
@@ -50,7 +52,7 @@ impl Cluster {
             }
             machine.register(instance);
         }
-        Self { machine, requests: World::new(), ids: Ids::from_seed(7) }
+        Self { machine, requests: World::new(), ids: Ids::from_seed(7), uptime: Uptime::default() }
     }
 
     fn with_database() -> Self {

@@ -50,10 +50,13 @@ impl Cluster {
         (0..20_000).find(|minutes| self.entry().is_due(work, self.machine.now.plus(MINUTE * *minutes)))
     }
 
-    /// Lets time pass, and returns whether a restore is in progress then.
+    /// Lets time pass with a quorum, and returns whether a restore is in progress then.
     fn recovers_after(&mut self, time: Duration) -> bool {
+        for second in 0..=time.as_secs() {
+            self.uptime.observe(self.machine.now.plus(Duration::from_secs(second)));
+        }
         self.wait(time);
-        for command in recovery::plan(&self.machine.state, self.machine.now, &mut self.ids) {
+        for command in recovery::plan(&self.machine.state, self.uptime, &mut self.ids) {
             self.machine.must_apply(command);
         }
         self.volume().active_operation().is_some()
@@ -148,6 +151,18 @@ fn a_recovery_needs_a_request_a_backup_and_an_expired_lease() {
         cluster.run();
         assert_eq!(cluster.live("db").iter().any(|task| task.instance != old), obstacle.is_none());
     }
+}
+
+#[test]
+fn time_without_a_quorum_does_not_count_towards_a_recovery() {
+    let mut cluster = Cluster::backed_up(json!({"berth.backup.recover": "true"}), true);
+    cluster.report("");
+    cluster.connect(cluster.only("db").instance, false);
+    assert!(!cluster.recovers_after(MINUTE));
+    // All machines are off for a night.
+    cluster.machine.now = cluster.machine.now.plus(MINUTE * 600);
+    assert!(!cluster.recovers_after(MINUTE * 2 - Duration::from_secs(1)));
+    assert!(cluster.recovers_after(Duration::from_secs(1)));
 }
 
 #[test]
