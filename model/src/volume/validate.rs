@@ -20,6 +20,7 @@ pub(crate) mod launch;
 pub(crate) mod nested;
 pub(crate) mod replacement;
 pub(crate) mod target;
+pub(crate) mod writers;
 
 /// Looks up the volume that a request names.
 pub fn find<'a>(cluster: &str, name: &str, view: &'a State) -> Result<&'a Volume, ApiError> {

@@ -25,6 +25,7 @@ use crate::volume::{self, Action, Source, Step, Volume, validate};
 
 mod hosts;
 mod replacement;
+mod writers;
 
 /// A test cluster with three instances, the service planner, and simulated agents that start and stop tasks when the
 /// test calls `obey`.
@@ -395,29 +396,6 @@ fn volume_never_has_two_writers_or_a_writer_on_another_host() {
         let state = &cluster.machine.state;
         assert!(Installation::decode_snapshot(&state.encode_snapshot()).unwrap() == *state);
     }
-}
-
-#[test]
-fn at_most_one_task_is_replaced_only_after_exit_or_lease_expiry() {
-    let mut cluster = Cluster::new();
-    cluster.create("cron", &[], json!({"deploymentConfiguration": {"atMostOne": true}})).unwrap();
-    cluster.run();
-    let first = cluster.only("cron");
-    cluster.set_status(first.instance, InstanceStatus::Draining);
-    cluster.plan();
-    assert_eq!(cluster.only("cron").desired, DesiredStatus::Stopped);
-    cluster.run();
-
-    let second = cluster.only("cron");
-    cluster.connect(second.instance, false);
-    cluster.plan();
-    cluster.wait(lease::DURATION + lease::STOP_TIMEOUT);
-    assert_eq!((cluster.only("cron").id, cluster.only("cron").desired), (second.id, DesiredStatus::Stopped));
-    cluster.wait(lease::FENCED_AFTER);
-    assert_eq!(
-        cluster.live("cron").iter().filter(|task| task.is_pending() && task.scheduling.is_fenced).count(),
-        1
-    );
 }
 
 #[test]

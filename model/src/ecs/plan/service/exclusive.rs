@@ -70,15 +70,18 @@ impl<'a> Planner<'a, '_> {
             ).into());
             return true;
         }
-        let Some(stop) = &task.stop else {
-            push_stops(&mut self.plan, service, &[id], LOST_REASON);
-            return true;
+        // Every lease of a lost host began before it was declared lost, or before the controllers were restored.
+        let lost_at = self.view.instance(host).map(|instance| instance.connected_at);
+        let lost_at = lost_at.or_else(|| task.stop.as_ref().map(|stop| stop.at)).max(self.view.restored_at());
+        let Some(fenced_at) = lost_at.map(|at| at.plus(lease::FENCED_AFTER)).filter(|at| self.now < *at)
+        else {
+            // The stop comes this late, so that a host that returns within its lease keeps the task. The replacement waits
+            // for the next plan, because a host that returns before the stop is logged may still start the task.
+            if task.stop.is_none() {
+                push_stops(&mut self.plan, service, &[id], LOST_REASON);
+            }
+            return task.stop.is_none();
         };
-        let lost_at = self.view.instance(host).map_or(stop.at, |instance| instance.connected_at);
-        let fenced_at = stop.at.max(lost_at).plus(lease::FENCED_AFTER);
-        if self.now >= fenced_at {
-            return false;
-        }
         self.plan.wake_at(fenced_at);
         texts.push(format!(
             "(service {name}) is waiting for the lease of lost (container-instance {host}) to expire before it replaces (task {id})."
