@@ -69,6 +69,16 @@ ok compose -p shop down
 says 1 'give --security-group' berth schedule create other -t shop-db --every 1h
 says 1 'give --security-group' berth run shop-db
 
+database() { echo "{name: app, services: {$1: {image: db, restart: always, volumes: [data:/data]}}, volumes: {data: {}}}" >compose.yaml; }
+database db
+ok compose up -d
+database postgres
+says 1 'write to volume app_data beside service app-db' compose up -d
+prints db running
+ok compose up -d --remove-orphans
+prints postgres running
+ok compose down
+
 ok berth iam enforce --strict --force
 key=$(berth key create --role deployer -C default -o json)
 BERTH_ACCESS_KEY_ID=$(jq -r '.. | .accessKeyId? // empty' <<<"$key")

@@ -32,6 +32,7 @@ pub(super) struct Mounted<'a> {
     /// The name of the persistent volume.
     pub(super) name: Option<&'a str>,
     pub(super) outlives_task: bool,
+    pub(super) is_writable: bool,
 }
 
 /// Data that a running task keeps in a volume of its image, which is deleted with the task.
@@ -67,6 +68,7 @@ pub(super) fn mounts<'a>(
             source: host_path.unwrap_or_else(|| volume.name()),
             name: persistent_name(containers, volume),
             outlives_task: host_path.is_some() || is_shared,
+            is_writable: !point.read_only(),
         })
     };
     containers.iter().flat_map(|container| &container.mount_points).filter_map(mounted).collect()
@@ -127,6 +129,31 @@ impl Storage {
             }
         }
         Ok(notes)
+    }
+
+    /// Fails if `wanted` makes a service write to a persistent volume that one of `orphans` writes to. That is what a
+    /// renamed database would do.
+    pub(super) fn check_orphans(
+        &self,
+        service: &str,
+        wanted: &[Mounted<'_>],
+        orphans: &[&String],
+    ) -> Result<(), Failure> {
+        let writes = |service: &str, volume: &str| {
+            self.mounts_of(service).iter().any(|mount| mount.is_writable && mount.name == Some(volume))
+        };
+        let volumes = wanted.iter().filter(|mount| mount.is_writable).filter_map(|mount| mount.name);
+        for volume in volumes.filter(|volume| !writes(service, volume)) {
+            if let Some(orphan) = orphans.iter().find(|orphan| writes(orphan, volume)) {
+                return Err(Failure::rejected(format!(
+                    "service {service} would write to volume {volume} beside service {orphan}, which is no longer in the file"
+                ))
+                .hint(format!(
+                    "`berth compose up --remove-orphans` or `berth apply --prune` deletes {orphan} first, and keeps the data"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the existing volume behind a mount. A service keeps its volume even if the label is removed.

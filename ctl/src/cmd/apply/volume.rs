@@ -42,7 +42,8 @@ pub(super) async fn of_images(session: &Session, manifest: &Manifest, storage: &
     declared
 }
 
-/// Fails if the plan would start a service on empty storage where it has data. Returns notes for the user.
+/// Fails if the plan would start a service on empty storage where it has data, or on the data of an orphan. Returns notes
+/// for the user.
 pub(super) async fn check(
     session: &Session,
     manifest: &Manifest,
@@ -50,9 +51,14 @@ pub(super) async fn check(
     storage: &Storage,
 ) -> Result<Vec<String>, Failure> {
     let mut notes = Vec::new();
+    let is_orphan =
+        |name: &&String| plan.kind(Resource::Service, name).is_none() && !manifest.inactive.contains(name);
+    let orphans: Vec<&String> = storage.definitions.keys().filter(is_orphan).collect();
     for wanted in &manifest.services {
         let name = wanted.request.service_name();
-        if !plan.changes(Resource::Service, name) || storage.mounts_of(name).is_empty() {
+        if !plan.changes(Resource::Service, name)
+            || (storage.mounts_of(name).is_empty() && orphans.is_empty())
+        {
             continue;
         }
         let family = wanted.request.task_definition().split(':').next().unwrap_or_default();
@@ -66,7 +72,9 @@ pub(super) async fn check(
                 (known.container_definitions, known.volumes)
             }
         };
-        notes.extend(storage.check(name, &storage::mounts(&containers, &volumes))?);
+        let mounts = storage::mounts(&containers, &volumes);
+        storage.check_orphans(name, &mounts, &orphans)?;
+        notes.extend(storage.check(name, &mounts)?);
     }
     for unkept in &manifest.unkept {
         notes.push(unkept.check(plan.changes(Resource::Service, &unkept.service))?);
