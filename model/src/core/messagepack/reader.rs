@@ -12,6 +12,8 @@ use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, Error as _, Un
 /// type must recurse through a struct or a list.
 const MAX_DEPTH: usize = 47;
 
+const U8_MARKER: u8 = Marker::U8.to_u8();
+
 /// The reason why bytes are not the encoding of the requested type.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -200,7 +202,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 
     // Few types ask for these, so compiling every method of their visitors costs little.
     serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit
+        bool i8 i16 i32 i64 u16 u32 u64 f32 f64 char str string bytes byte_buf unit
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -215,6 +217,18 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
             Token::Bytes(bytes) => visitor.visit_borrowed_bytes(bytes),
             Token::List(length) => visitor.visit_seq(self.items(length)?),
             Token::Map(length) => visitor.visit_map(self.items(length)?),
+        }
+    }
+
+    /// Byte strings are stored as lists of integers, so this is the most frequent call.
+    #[inline]
+    fn deserialize_u8<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.rest {
+            [number @ ..=0x7f, rest @ ..] | [U8_MARKER, number, rest @ ..] => {
+                self.rest = rest;
+                visitor.visit_u8(*number)
+            }
+            _ => self.deserialize_any(visitor),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
-use rmp::encode;
+use rmp::{Marker, encode};
 use serde::ser::{self, Serialize, Serializer};
 
 pub(super) enum Writer<'a> {
@@ -56,6 +56,8 @@ impl io::Write for Writer<'_> {
         self.write_all(bytes).map(|()| bytes.len())
     }
 
+    // Inlined, the copy of a marker or an integer has a constant length, and needs no call of `memcpy`.
+    #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Self::Bytes(output) => output.extend_from_slice(bytes),
@@ -100,7 +102,19 @@ impl Serializer for &mut Writer<'_> {
     type SerializeStructVariant = Self;
 
     integers!(write_sint: serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64));
-    integers!(write_uint: serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64));
+    integers!(write_uint: serialize_u16(u16), serialize_u32(u32), serialize_u64(u64));
+
+    /// Byte strings are stored as lists of integers, so this is the most frequent call.
+    #[inline]
+    fn serialize_u8(self, number: u8) -> Result {
+        let needs_marker = number > 0x7f;
+        match self {
+            Writer::Bytes(output) if needs_marker => output.extend_from_slice(&[Marker::U8.to_u8(), number]),
+            Writer::Bytes(output) => output.push(number),
+            Writer::Length(length) => **length += 1 + u64::from(needs_marker),
+        }
+        Ok(())
+    }
 
     fn serialize_i128(self, number: i128) -> Result {
         self.serialize_bytes(&number.to_be_bytes())
