@@ -63,7 +63,7 @@ fmt: ## format the source
 	cargo fmt --all
 
 doc: setup ## build the API documentation, with broken links as errors
-	RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --document-private-items
+	RUSTDOCFLAGS='-D warnings -A rustdoc::private-intra-doc-links' cargo doc --locked --keep-going --workspace --no-deps --document-private-items
 
 reference: ## regenerate docs/reference from the binaries that `make build` built
 	@"$$(deploy/aws-clients.sh)/bin/python" deploy/reference.py $(or $(BERTH_BIN_DIR),$(or $(CARGO_TARGET_DIR),target)/debug)

@@ -20,6 +20,7 @@ mod validation;
 /// A Berth controller: replicates the cluster's state and serves the API.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "berth-controller", version = berth_process::version::long())]
+#[expect(rustdoc::broken_intra_doc_links, reason = "help texts put optional parts in brackets")]
 pub struct Args {
     /// TOML configuration file; environment variables and flags override it.
     #[arg(long, env = "BERTH_CONTROLLER_CONFIG", value_name = "FILE")]

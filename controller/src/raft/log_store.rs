@@ -1,4 +1,4 @@
-//! The on-disk Raft log: openraft's storage interface over the [writer](writer), the [newest entries](tail) in memory
+//! The on-disk Raft log: openraft's storage interface over the [writer], the [newest entries](tail) in memory
 //! and the entries [stored](entry_format) in sled.
 //!
 //! An append returns as soon as the entries are readable, and calls back when they are durable. A truncation, a purge

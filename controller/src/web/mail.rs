@@ -18,6 +18,7 @@ use crate::limits::WEB_TIMEOUT;
 // The flags of the SMTP server. This is not a doc comment, because clap would use that as the binary's description.
 #[derive(Clone, Debug, clap::Args)]
 #[group(id = "smtp")]
+#[expect(rustdoc::broken_intra_doc_links, reason = "help texts put optional parts in brackets")]
 pub(crate) struct Args {
     /// SMTP server for email subscriptions: smtp://HOST[:587] (STARTTLS), smtps://HOST[:465] or
     /// smtp+plain://HOST[:25] (no encryption).
