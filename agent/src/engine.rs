@@ -33,7 +33,7 @@ use crate::metrics::Metrics;
 use crate::report::Outbox;
 use crate::runtime::{self, Event};
 use crate::task::container::{Exit, KILLED};
-use crate::task::{ManifestStatus, Task};
+use crate::task::{ManifestStatus, Outage, Task};
 
 mod admission;
 mod adoption;
@@ -374,7 +374,11 @@ impl EventLoop {
     fn advance_holding(&mut self, id: &str, mut permit: Option<OwnedSemaphorePermit>) {
         self.admit(id);
         let now = self.clock.unix_ms();
-        let Some(next) = self.tasks.get_mut(id).map(|task| task.next(now)) else { return };
+        let Some(task) = self.tasks.get_mut(id) else { return };
+        if task.desired().is_fenced && self.operator.lease.has_lapsed() {
+            task.blame(Outage::Lease);
+        }
+        let next = task.next(now);
         let wake = next.wake_at_ms.map(|at| (at, id.to_owned()));
         let taken_ports = self.taken_ports(id, &next.begin);
         for (at, action) in next.begin {

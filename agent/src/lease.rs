@@ -10,7 +10,8 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use berth_model::ecs::lease::DURATION;
+use berth_model::ecs::lease::{DURATION, STOP_TIMEOUT};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::program;
@@ -22,6 +23,8 @@ pub mod guard;
 #[derive(Debug, Default)]
 pub struct Lease {
     expires_at: watch::Sender<Duration>,
+    /// When the lease was last renewed after it had expired.
+    regained_at: Mutex<Option<Duration>>,
     guard: Option<GuardConfig>,
 }
 
@@ -49,7 +52,7 @@ impl Lease {
     /// Creates a lease that is initially expired.
     #[must_use]
     pub fn new(guard: Option<GuardConfig>) -> Self {
-        Self { expires_at: watch::Sender::default(), guard }
+        Self { expires_at: watch::Sender::default(), regained_at: Mutex::default(), guard }
     }
 
     /// Extends the lease after a controller has granted the request that was sent at `requested_at`.
@@ -58,8 +61,23 @@ impl Lease {
         if let Some(guard) = self.guard.clone() {
             tokio::task::spawn_blocking(move || guard.extend(expires_at)).await??;
         }
+        if self.is_expired() {
+            *self.regained_at.lock() = now();
+        }
         self.expires_at.send_replace(expires_at);
         Ok(())
+    }
+
+    /// Returns whether the guard may just have stopped the containers that need the lease.
+    pub(crate) fn has_lapsed(&self) -> bool {
+        let is_recent = |at: Duration| now().is_some_and(|now| now < at + STOP_TIMEOUT * 2);
+        self.is_expired() || self.regained_at.lock().is_some_and(is_recent)
+    }
+
+    /// Returns whether a lease that a guard enforces was held, and has ended. The guard counts whole seconds.
+    fn is_expired(&self) -> bool {
+        let expires_at = self.expires_at.borrow().as_secs();
+        self.guard.is_some() && expires_at > 0 && now().is_some_and(|now| now.as_secs() >= expires_at)
     }
 
     /// Waits until the host's lease has enough time left to start a container. Returns false if that does not happen

@@ -48,6 +48,8 @@ pub(crate) enum Outage {
     Host,
     /// The container runtime restarted without keeping its containers.
     Runtime,
+    /// The host's lease expired, so its guard stopped the containers.
+    Lease,
 }
 
 /// The reason why a task is stopping or has stopped.
@@ -401,6 +403,9 @@ impl Task {
         match self.outage {
             Some(Outage::Host) => "The task's host restarted",
             Some(Outage::Runtime) => "Docker restarted on the task's host, without live-restore",
+            Some(Outage::Lease) => {
+                "The task's host could not renew its lease with the controllers, and stopped the task because of atMostOne"
+            }
             None => own,
         }
         .to_owned()

@@ -190,6 +190,15 @@ async fn an_at_most_one_task_exits_before_replacement_even_with_a_frozen_agent()
     fleet.signal(Member::Agent(first), "CONT");
     wait_for_output(&fleet, &["events"], "is STOPPED").await;
     assert_eq!(shell(&fleet, "true").await.0, 1 - first);
+
+    fleet.signal(Member::Controller(0), "STOP");
+    until("the lease expires", LATER, async || {
+        ensure!(fleet.containers(1 - first)?.iter().all(|container| !container.running));
+        Ok(())
+    })
+    .await;
+    fleet.signal(Member::Controller(0), "CONT");
+    wait_for_output(&fleet, &["ps", "--all", "-o", "json"], "could not renew its lease").await;
     fleet.allow_disturbance();
     fleet.finish().await;
 }

@@ -130,7 +130,7 @@ pub(super) struct Operator {
     files: Option<Arc<TaskFiles>>,
     pauses: Arc<PauseContainers>,
     volumes: Registry,
-    lease: Arc<Lease>,
+    pub(super) lease: Arc<Lease>,
     network: Option<Arc<Network>>,
     simulated_network: Option<Arc<SimulatedNetwork>>,
     names: Option<Arc<Dns>>,
