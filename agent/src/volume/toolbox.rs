@@ -153,6 +153,8 @@ async fn launch(pause_containers: &PauseContainers, source: &Source) -> Result<C
             ..ecs::ContainerDefinition::default()
         },
         network_mode: ecs::NetworkMode::None,
+        // The least that a task can have. With Docker's default, a backup would starve the database that it saves.
+        cpu_shares: 2,
         files: system.chain([read_only(&agent, AGENT)]).collect(),
         ..ContainerSpec::default()
     })
