@@ -1,21 +1,21 @@
-//! One pass over files into a repository, and reading them back.
+//! One pass over files into a repository, and listing them again.
 //!
 //! rustic logs and skips a file that it cannot read. A pass returns the first such error, so that no incomplete backup
 //! looks complete.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use rustic_core::repofile::{BlobType, MasterKey, Node, NodeType, SnapshotFile, SnapshotId};
+use rustic_core::repofile::{MasterKey, Node, NodeType, SnapshotFile, SnapshotId};
 use rustic_core::{
-    BackupOptions, BlobId, IndexedFullStatus, LsOptions, ReadSource, ReadSourceEntry, ReadSourceOpen,
-    Repository, RusticResult, TreeId,
+    BackupOptions, IndexedFullStatus, LsOptions, ReadSource, ReadSourceEntry, ReadSourceOpen, Repository,
+    RusticResult, TreeId,
 };
 
 use crate::backend::{Backend, OrIo as _, to_rustic};
-use crate::protocol::{Method, Server, Summary, sha256};
+use crate::protocol::{Method, Server, Summary};
 
 pub(crate) type Indexed = Repository<IndexedFullStatus>;
 pub type Reader = Box<dyn Read + Send>;
@@ -70,24 +70,6 @@ pub(crate) fn visit(
     let root = Node { node_type: NodeType::Dir, subtree: Some(tree_id(tree)?), ..Node::default() };
     let mut entries = repository.ls(&root, &LsOptions::default().recursive(true)).or_io()?;
     entries.try_for_each(|entry| entry.or_io().and_then(|(path, node)| visit(path, node)))
-}
-
-/// Writes the content of a file, and checks its digests and its size.
-pub(crate) fn copy(repository: &Indexed, node: &Node, to: &mut dyn Write) -> io::Result<()> {
-    let (mut size, mut previous) = (0, None);
-    for id in node.content.iter().flatten() {
-        let blob = repository.get_blob_cached(&BlobId::from(**id), BlobType::Data).or_io()?;
-        // The holes of a sparse file repeat one blob.
-        if previous.replace(id) != Some(id) && sha256(&blob) != id.to_hex().as_str() {
-            return Err(io::Error::other(format!("the backup of {} is damaged", node.name)));
-        }
-        to.write_all(&blob)?;
-        size += blob.len() as u64;
-    }
-    if size != node.meta.size {
-        return Err(io::Error::other(format!("the backup of {} has the wrong size", node.name)));
-    }
-    Ok(())
 }
 
 struct Source {

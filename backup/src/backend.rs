@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,9 +25,11 @@ pub(crate) struct Backend {
     /// inconsistent or has skipped unreadable files.
     drafts: Option<Mutex<BTreeMap<Id, Bytes>>>,
     windows: Mutex<VecDeque<Window>>,
+    /// The parts that [`Self::with_range`] has read.
+    ranges: Mutex<Vec<Window>>,
 }
 
-/// The part of a pack that was read last.
+/// A part of a pack that has been read.
 struct Window {
     pack: Id,
     offset: u32,
@@ -67,7 +70,7 @@ pub(crate) fn path(kind: FileType, id: &Id) -> String {
 
 impl Backend {
     pub(crate) fn new(server: &Arc<dyn Server>) -> Self {
-        Self { server: Arc::clone(server), drafts: None, windows: Mutex::default() }
+        Self { server: Arc::clone(server), drafts: None, windows: Mutex::default(), ranges: Mutex::default() }
     }
 
     pub(crate) fn for_drafts(server: &Arc<dyn Server>) -> Self {
@@ -75,12 +78,35 @@ impl Backend {
     }
 
     pub(crate) fn into_repository(self) -> io::Result<Repository<()>> {
-        let options = RepositoryOptions::default().no_cache(true);
-        Repository::new(&options, &RepositoryBackends::new(Arc::new(self), None)).or_io()
+        Arc::new(self).repository()
     }
 
     pub(crate) fn open(self, key: &MasterKey) -> io::Result<Repository<OpenStatus>> {
-        self.into_repository()?.open(&Credentials::Masterkey(key.clone())).or_io()
+        Arc::new(self).open_shared(key)
+    }
+
+    pub(crate) fn open_shared(self: &Arc<Self>, key: &MasterKey) -> io::Result<Repository<OpenStatus>> {
+        self.repository()?.open(&Credentials::Masterkey(key.clone())).or_io()
+    }
+
+    /// Reads a part of a pack with one request. While `work` runs, rustic gets what lies in that part from memory.
+    pub(crate) fn with_range<T>(
+        &self,
+        pack: Id,
+        range: Range<u32>,
+        work: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let (offset, length) = (range.start, range.end - range.start);
+        let bytes = self.read(&path(FileType::Pack, &pack), Some((offset, length))).or_io()?;
+        self.ranges.lock().push(Window { pack, offset, bytes: bytes.clone() });
+        let result = work();
+        self.ranges.lock().retain(|window| window.bytes.as_ptr() != bytes.as_ptr());
+        result
+    }
+
+    fn repository(self: &Arc<Self>) -> io::Result<Repository<()>> {
+        let options = RepositoryOptions::default().no_cache(true);
+        Repository::new(&options, &RepositoryBackends::new(self.clone(), None)).or_io()
     }
 
     fn drafts(&self, kind: FileType) -> Option<&Mutex<BTreeMap<Id, Bytes>>> {
@@ -123,7 +149,7 @@ impl ReadBackend for Backend {
         }
     }
 
-    /// Reads further ahead the longer a pack is read in order. One request for each small file would take hours.
+    /// Reads further ahead the longer a pack is read in order. One request for each directory would take hours.
     fn read_partial(
         &self,
         kind: FileType,
@@ -132,13 +158,16 @@ impl ReadBackend for Backend {
         offset: u32,
         length: u32,
     ) -> RusticResult<Bytes> {
+        if let Some(part) = self.ranges.lock().iter().find_map(|window| window.part(id, offset, length)) {
+            return Ok(part);
+        }
         let mut wanted = length;
         if let Some(window) = self.windows.lock().iter().find(|it| it.pack == *id && it.offset <= offset) {
-            let (start, held) = ((offset - window.offset) as usize, window.bytes.len());
-            if start + length as usize <= held {
-                return Ok(window.bytes.slice(start..start + length as usize));
+            if let Some(part) = window.part(id, offset, length) {
+                return Ok(part);
             }
-            if start <= 2 * held {
+            let held = window.bytes.len();
+            if (offset - window.offset) as usize <= 2 * held {
                 wanted = (held as u32).saturating_mul(4).min(WINDOW_BYTES).max(length);
             }
         }
@@ -170,5 +199,15 @@ impl WriteBackend for Backend {
 
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
         self.call(Request::Remove(path(kind, id))).map(drop)
+    }
+}
+
+// === impl Window ===
+
+impl Window {
+    fn part(&self, pack: &Id, offset: u32, length: u32) -> Option<Bytes> {
+        let start = offset.checked_sub(self.offset)? as usize;
+        let end = start + length as usize;
+        (self.pack == *pack && end <= self.bytes.len()).then(|| self.bytes.slice(start..end))
     }
 }

@@ -8,6 +8,7 @@ mod archive;
 mod backend;
 mod blocks;
 mod capture;
+mod download;
 mod entry;
 pub mod protocol;
 pub mod repository;

@@ -1,13 +1,13 @@
 //! The messages between a host's volume tool and the controller that holds the repository's credentials.
 //!
 //! A frame is two little-endian 32-bit lengths, a JSON head and a binary body. The controller sends a [`Job`]. The tool
-//! then sends [`Request`]s, which are served in order, and a failure ends the connection. The head of a response says
+//! then sends [`Request`]s, whose responses arrive in order, and a failure ends the connection. The head of a response says
 //! whether the file exists.
 
 use std::io::{self, Read, Write};
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -17,18 +17,22 @@ const HEAD_BYTES: usize = 1 << 20;
 /// The largest body. A pack exceeds its usual 8 MiB only for the listing of a huge directory.
 const BODY_BYTES: usize = 128 << 20;
 const LENGTHS_BYTES: usize = 8;
+/// The most requests of a restore that may await their response.
+pub const CONCURRENT_READS: usize = 8;
 
 /// What a volume tool is to do. The body of its frame is the repository's key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Job {
     /// Saves the volume's files. `parent` is the tree of the previous backup.
-    Files {
-        parent: Option<String>,
-    },
+    Files { parent: Option<String> },
     /// Saves the output of a dump command.
     Dump,
     Restore {
         tree: String,
+        /// Whether the controller serves [`CONCURRENT_READS`], and knows [`Request::Staged`] and [`Request::Damaged`].
+        /// Version 0.4 does not.
+        #[serde(default)]
+        is_concurrent: bool,
     },
 }
 
@@ -47,6 +51,10 @@ pub enum Request {
     /// Returns the next part of the dump, or nothing at its end.
     Dump,
     Done(Summary),
+    /// The backup is unpacked. Returns once the other volumes of the restore are, and may replace their files too.
+    Staged,
+    /// Says why the backup cannot be restored.
+    Damaged(String),
 }
 
 /// How a backup was made consistent.
@@ -96,6 +104,14 @@ struct Streams<R, W> {
     has_unconfirmed_write: bool,
 }
 
+/// The controller of a restore. Several threads send their requests without waiting for each other.
+pub(crate) struct Pipelined<R, W> {
+    /// Each stream with the number of frames that have passed.
+    input: Mutex<(R, u64)>,
+    output: Mutex<(W, u64)>,
+    has_read: Condvar,
+}
+
 /// Returns the part of a frame that precedes its body.
 pub fn head(head: &impl Serialize, body_bytes: usize) -> io::Result<Vec<u8>> {
     let head = serde_json::to_vec(head)?;
@@ -140,6 +156,7 @@ impl Request {
             Self::Read(path, _) => path == "config" || content_id(path).is_some(),
             Self::Write(path) => may_add && content_id(path).is_some_and(|id| id == sha256(body)),
             Self::Remove(_) | Self::Pause | Self::Resume | Self::Dump | Self::Done(_) => false,
+            Self::Staged | Self::Damaged(_) => false,
         }
     }
 }
@@ -184,6 +201,31 @@ impl<R: Read + Send + 'static, W: Write + Send + 'static> Server for Remote<R, W
     }
 }
 
+// === impl Pipelined ===
+
+impl<R, W> Pipelined<R, W> {
+    pub(crate) fn new(input: R, output: W) -> Self {
+        Self { input: Mutex::new((input, 0)), output: Mutex::new((output, 0)), has_read: Condvar::new() }
+    }
+}
+
+impl<R: Read + Send + 'static, W: Write + Send + 'static> Server for Pipelined<R, W> {
+    fn call(&self, request: Request, _: Vec<Bytes>) -> io::Result<Option<Bytes>> {
+        let turn = {
+            let (output, sent) = &mut *self.output.lock();
+            output.write_all(&head(&request, 0)?)?;
+            output.flush()?;
+            std::mem::replace(sent, *sent + 1)
+        };
+        let mut input = self.input.lock();
+        self.has_read.wait_while(&mut input, |(_, received)| *received != turn);
+        let response = read::<bool>(&mut input.0);
+        input.1 += 1;
+        self.has_read.notify_all();
+        response.map(|(exists, body)| exists.then_some(body))
+    }
+}
+
 /// Returns the ID in the path of a pack or an index file.
 fn content_id(path: &str) -> Option<&str> {
     let (directory, id) = path.rsplit_once('/')?;
@@ -207,6 +249,25 @@ fn check_lengths(head: usize, body: usize) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn concurrent_requests_get_their_own_responses() {
+        let ((mut requests, output), (input, mut responses)) = (io::pipe().unwrap(), io::pipe().unwrap());
+        let server = &Pipelined::new(input, output);
+        std::thread::scope(|scope| {
+            for name in (0..CONCURRENT_READS).map(|number| number.to_string()) {
+                scope.spawn(move || {
+                    assert_eq!(server.call(Request::List(name.clone()), Vec::new()).unwrap().unwrap(), name);
+                });
+            }
+            // No response is sent until all requests have arrived.
+            let all: Vec<Request> = (0..CONCURRENT_READS).map(|_| read(&mut requests).unwrap().0).collect();
+            for request in all {
+                let Request::List(name) = request else { panic!("{request:?}") };
+                responses.write_all(&[head(&true, name.len()).unwrap(), name.into_bytes()].concat()).unwrap();
+            }
+        });
+    }
 
     #[test]
     fn the_request_after_a_write_gets_its_own_response_or_the_failure() {

@@ -1,6 +1,6 @@
 //! What controllers do with a repository: create it, record and list backups, and store their own files in it.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,10 +13,11 @@ use rustic_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::archive;
 pub use crate::archive::{Open, Reader};
 use crate::backend::{Backend, OrIo as _};
+pub use crate::download::{Content, is_damage};
 use crate::protocol::{Method, Server, Summary};
+use crate::{archive, download};
 
 mod maintenance;
 
@@ -52,6 +53,10 @@ pub struct Point {
     pub together: Vec<String>,
     /// Why a file is missing. Empty if the backup is complete.
     pub lacks: String,
+    /// The number of the installation that wrote it. Backups of version 0.4 have none.
+    pub owner: Option<u64>,
+    /// The ID of the backup that the data descends from. Empty for the first one.
+    pub parent: String,
 }
 
 /// A file that a controller saves.
@@ -62,9 +67,6 @@ pub struct Item {
     pub is_immutable: bool,
     pub open: Open,
 }
-
-/// Writes the content of a saved file.
-pub type Content<'a> = &'a dyn Fn(&mut dyn Write) -> io::Result<()>;
 
 pub struct Repository {
     server: Arc<dyn Server>,
@@ -207,9 +209,8 @@ impl Repository {
         point: &Point,
         each: &mut dyn FnMut(&Path, Content<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let indexed = self.indexed()?;
-        archive::visit(&indexed, &point.summary.tree, &mut |path, node| {
-            if node.is_file() { each(&path, &|to| archive::copy(&indexed, &node, to)) } else { Ok(()) }
+        download::read(&self.server, &self.inner.key(), &point.summary.tree, &mut |path, node, content| {
+            if node.is_file() { each(path, content) } else { Ok(()) }
         })
     }
 

@@ -15,7 +15,7 @@ use tempfile::{TempDir, tempdir};
 
 use crate::blocks::{BLOCK_BYTES, SETTLED_AFTER};
 use crate::protocol::{self, Job, Request, Server, Summary, sha256};
-use crate::repository::{Chunking, Item, Key, Point, Repository, Retention, expired};
+use crate::repository::{Chunking, Item, Key, Point, Repository, Retention, expired, is_damage};
 use crate::unpack::Unpacker;
 use crate::volume::Session;
 use crate::{entry, transfer};
@@ -55,7 +55,7 @@ impl Server for Memory {
                 *self.done.lock() = summary;
                 None
             }
-            Request::Pause | Request::Resume | Request::Dump => None,
+            Request::Pause | Request::Resume | Request::Dump | Request::Staged | Request::Damaged(_) => None,
         })
     }
 }
@@ -83,7 +83,9 @@ impl Store {
 
     fn restore(&self, point: &Point) -> io::Result<TempDir> {
         let dir = tempdir()?;
-        self.session(Job::Restore { tree: point.summary.tree.clone() }).restore(dir.path()).map(|()| dir)
+        self.session(Job::Restore { tree: point.summary.tree.clone(), is_concurrent: true })
+            .restore(dir.path())
+            .map(|()| dir)
     }
 }
 
@@ -291,7 +293,9 @@ fn damage_is_found_and_after_a_repair_the_data_is_saved_again() {
         *pack = bytes.into();
     }
     assert!(store.repository.verify().unwrap_err().to_string().contains("damaged"));
-    assert!(store.restore(&first).is_err());
+    assert!(is_damage(&store.restore(&first).unwrap_err()));
+    let failed_parts = (0..4).filter(|part| store.repository.verify_part(*part, 4).is_err());
+    assert_eq!(failed_parts.count(), 1);
     store.repository.repair().unwrap();
     assert_eq!(store.repository.points().unwrap(), []);
     assert!(store.memory.files.lock().contains_key(&format!("damaged/snapshots/{}", first.id)));
@@ -300,6 +304,32 @@ fn damage_is_found_and_after_a_repair_the_data_is_saved_again() {
     let second = store.repository.record(Point { summary, ..Point::default() }).unwrap();
     store.repository.verify().unwrap();
     assert_eq!(listing(store.restore(&second).unwrap().path()), listing(dir.path()));
+}
+
+#[test]
+fn a_restore_needs_few_requests_for_data_that_is_spread_over_several_backups() {
+    let (store, dir) = (Store::new(), tempdir().unwrap());
+    let mut newest = Point::default();
+    for round in 0..6_u8 {
+        for file in (0..240_u8).filter(|file| file % 6 == round) {
+            fs::write(dir.path().join(format!("{file:03}")), noise(file, 1_024)).unwrap();
+        }
+        newest = store.back_up(dir.path()).unwrap();
+    }
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&requests);
+    *store.memory.hook.lock() = Some(Box::new(move |request| {
+        seen.lock().push(request.clone());
+        Ok(())
+    }));
+    assert_eq!(listing(store.restore(&newest).unwrap().path()), listing(dir.path()));
+    let reads = requests.lock().iter().filter(|it| matches!(it, Request::Read(_, Some(_)))).count();
+    assert!(reads <= 6 + 2, "{reads} reads for six packs and two trees");
+    assert_eq!(requests.lock().last(), Some(&Request::Staged));
+
+    // A file that cannot be created is no damage of the backup.
+    let job = Job::Restore { tree: newest.summary.tree, is_concurrent: true };
+    assert!(!is_damage(&store.session(job).restore(dir.path()).unwrap_err()));
 }
 
 #[test]
@@ -373,7 +403,7 @@ fn no_entry_is_unpacked_outside_the_staging_directory() {
         let mut add = |path: &str, node_type| {
             let mut node = Node { node_type, ..Node::default() };
             node.meta.mode = Some(0o700);
-            unpacker.add(Path::new(path), &node, &|_| panic!("{path} is created"))
+            unpacker.add(Path::new(path), &node, &mut |_| panic!("{path} is created"))
         };
         add("volume", NodeType::Dir).unwrap();
         add("volume/link", NodeType::from_link(outside.path())).unwrap();

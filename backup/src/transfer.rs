@@ -116,8 +116,8 @@ pub fn receive(staging: &Path, input: &mut dyn Read, output: &mut dyn Write) -> 
                 output.flush()?;
             }
             Message::Entry(node) => {
-                let link = |target: &Path| fs::hard_link(pooled(file_id(&node)), target);
-                unpacker.add(Path::new(OsStr::from_bytes(&body)), &node, &link)?;
+                let mut link = |target: &Path| fs::hard_link(pooled(file_id(&node)), target);
+                unpacker.add(Path::new(OsStr::from_bytes(&body)), &node, &mut link)?;
             }
             Message::End(checksum) => {
                 fs::remove_dir_all(&pool)?;

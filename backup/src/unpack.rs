@@ -43,7 +43,7 @@ impl Unpacker {
         &mut self,
         path: &Path,
         node: &Node,
-        create: &dyn Fn(&Path) -> io::Result<()>,
+        create: &mut dyn FnMut(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
         let added = self.target(path, node).and_then(|target| self.create(target, node, create));
         added.map_err(|error| entry::at(path, &error))
@@ -79,7 +79,7 @@ impl Unpacker {
         &mut self,
         target: PathBuf,
         node: &Node,
-        create: &dyn Fn(&Path) -> io::Result<()>,
+        create: &mut dyn FnMut(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
         let special = |kind, device| rustix::fs::mknodat(CWD, &target, kind, Mode::empty(), device);
         match &node.node_type {

@@ -9,11 +9,11 @@ use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{MasterKey, Metadata, Node, NodeType};
 
 use crate::archive::{self, Open, Reader};
-use crate::capture;
 use crate::entry::{GO_DIRECTORY, ROOT};
-use crate::protocol::{self, Job, Method, Remote, Request, Server, Summary};
+use crate::protocol::{self, Job, Method, Pipelined, Remote, Request, Server, Summary};
 use crate::spool::Spool;
 use crate::unpack::{Sparse, Unpacker};
+use crate::{capture, download};
 
 /// The name of the only file in the backup of a dump.
 const DUMP_FILE: &str = "dump";
@@ -30,7 +30,10 @@ pub struct Session {
 impl Session {
     pub fn accept(mut input: File, output: File) -> io::Result<Self> {
         let (job, key) = protocol::read(&mut input)?;
-        let server = Arc::new(Remote::new(input, BufWriter::with_capacity(256 << 10, output)));
+        let server: Arc<dyn Server> = match job {
+            Job::Restore { is_concurrent: true, .. } => Arc::new(Pipelined::new(input, output)),
+            _ => Arc::new(Remote::new(input, BufWriter::with_capacity(256 << 10, output))),
+        };
         Ok(Self { job, key: serde_json::from_slice(&key)?, server })
     }
 
@@ -45,21 +48,28 @@ impl Session {
 
     /// Unpacks the backup into an empty directory.
     pub fn restore(&self, staging: &Path) -> io::Result<()> {
-        let Job::Restore { tree } = &self.job else {
+        let Job::Restore { tree, is_concurrent } = &self.job else {
             return Err(io::Error::other("the job is not a restore"));
         };
-        let (repository, mut unpacker) = (archive::open(&self.server, &self.key)?, Unpacker::new(staging));
-        archive::visit(&repository, tree, &mut |path, node| {
-            unpacker.add(&path, &node, &|target| {
+        let report =
+            |request| if *is_concurrent { self.server.call(request, Vec::new()).map(drop) } else { Ok(()) };
+        let mut unpacker = Unpacker::new(staging);
+        let unpacked = download::read(&self.server, &self.key, tree, &mut |path, node, content| {
+            unpacker.add(path, node, &mut |target| {
                 let file = File::create_new(target)?;
-                archive::copy(&repository, &node, &mut Sparse { file: &file, offset: 0 })?;
+                content(&mut Sparse { file: &file, offset: 0 })?;
                 file.set_len(node.meta.size)
             })
-        })?;
+        });
+        if let Some(error) = unpacked.as_ref().err().filter(|error| download::is_damage(error)) {
+            // If the store has failed, the controller has ended the connection, and this fails too.
+            let _ = report(Request::Damaged(error.to_string()));
+        }
+        unpacked?;
         if !unpacker.finish()? {
             return Err(io::Error::other("the volume was a socket or a device, so its backup holds no data"));
         }
-        Ok(())
+        report(Request::Staged)
     }
 
     /// The dump goes to the disk first, because rustic stores the size that a file has when it is opened.

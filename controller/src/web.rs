@@ -28,6 +28,8 @@ use crate::limits::{
 
 /// The header with which a receiver can drop a repeated delivery.
 pub(crate) const DELIVERY_ID: HeaderName = HeaderName::from_static("berth-delivery-id");
+/// The header that marks the notifications of a drill.
+pub(crate) const DRILL: HeaderName = HeaderName::from_static("berth-drill");
 
 /// A replacement for the network that carries HTTP requests in simulations.
 pub trait Transport: Send + Sync + std::fmt::Debug {
@@ -129,10 +131,17 @@ impl Client {
     }
 
     /// Posts a JSON notification. An error includes the minimum retry delay that the server requested.
-    pub(crate) async fn notify(&self, url: &str, body: String, id: &str) -> Result<(), (String, Duration)> {
+    pub(crate) async fn notify(
+        &self,
+        url: &str,
+        body: String,
+        id: &str,
+        is_drill: bool,
+    ) -> Result<(), (String, Duration)> {
         let sent = async {
             let mut request = post_json(url, body)?;
             request.headers_mut().extend(id.parse().ok().map(|id| (DELIVERY_ID, id)));
+            request.headers_mut().extend(is_drill.then_some((DRILL, http::HeaderValue::from_static("true"))));
             self.send(request, Body::Ignored, WEBHOOK_TIMEOUT).await
         };
         let response = sent.await.map_err(|error| (chain(&error).to_string(), Duration::ZERO))?;

@@ -16,6 +16,8 @@ pub mod validate;
 pub mod view;
 
 pub const LEVEL: u32 = 20;
+/// The feature level of drills, of a plan's ancestors, and of restores of several volumes or with a fallback.
+pub const HISTORY_LEVEL: u32 = 24;
 /// The associated data of [`Plan::sealed`].
 pub const SEAL_CONTEXT: &str = "backup plan";
 /// The [`Point::method`] of a dump.
@@ -41,6 +43,20 @@ pub struct Plan {
     pub keep_daily: u16,
     pub keep_weekly: u16,
     pub keep_monthly: u16,
+    /// The installations from which this one was rebuilt, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<Ancestor>,
+    /// Whether the installation is a rehearsal, and its original may still run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_drill: bool,
+}
+
+/// An earlier [`Plan::owner`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ancestor {
+    pub owner: u64,
+    /// The time as of which it was restored. The present data does not descend from its later backups.
+    pub until: Timestamp,
 }
 
 /// What is backed up. Each subject has a repository of its own.
@@ -140,6 +156,33 @@ pub enum Command {
 impl Tables {
     pub(crate) fn is_empty(&self) -> bool {
         self.plan.is_none()
+    }
+}
+
+// === impl Plan ===
+
+impl Plan {
+    /// Returns whether a backup is part of this installation's history, and not of a copy's or of an abandoned one.
+    /// Backups of version 0.4 have no `owner`, and count as those of the oldest one.
+    pub fn has_in_history(&self, owner: Option<u64>, at: Timestamp) -> bool {
+        let owner = owner.or_else(|| self.ancestors.first().map(|oldest| oldest.owner)).unwrap_or(self.owner);
+        owner == self.owner
+            || self.ancestors.iter().any(|ancestor| ancestor.owner == owner && at <= ancestor.until)
+    }
+
+    /// Returns the plan of an installation that is rebuilt from this one's backups up to `until`.
+    #[must_use]
+    pub fn descendant(mut self, owner: u64, until: Timestamp) -> Self {
+        self.ancestors.push(Ancestor { owner: self.owner, until });
+        Self { owner, ..self }
+    }
+}
+
+// === impl Command ===
+
+impl Command {
+    pub(crate) const fn has_history(&self) -> bool {
+        matches!(self, Self::PutPlan(plan) | Self::Rebuild(plan) if plan.is_drill || !plan.ancestors.is_empty())
     }
 }
 

@@ -23,7 +23,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 23;
+pub const SUPPORTED: u32 = 24;
 
 // === impl Installation ===
 
@@ -184,6 +184,8 @@ impl Command {
             Self::UpdateQuota(_) => crate::ecs::quota::LEVEL,
             Self::SetInstanceHealth(..) => 12,
             Self::SetInstanceFaults(..) => 19,
+            Self::Backup(command) if command.has_history() => crate::backup::HISTORY_LEVEL,
+            Self::Volume(command) if command.action.falls_back() => crate::backup::HISTORY_LEVEL,
             Self::Backup(_) => crate::backup::LEVEL,
             Self::Volume(command) if command.action.needs_backups() => crate::backup::LEVEL,
             Self::RegisterTaskDefinition(new) if crate::volume::label::are_in(&new.definition) => {

@@ -20,6 +20,9 @@ pub mod obstacle;
 pub mod validate;
 pub mod view;
 
+/// The feature level from which a volume checks its writers at placement, and a deleted volume leaves no trace.
+pub(crate) const WRITERS_LEVEL: u32 = 24;
+
 /// The capability attribute of container instances whose agents support persistent volumes.
 pub const CAPABILITY: &str = "berth.capability.persistent-volumes";
 
@@ -46,13 +49,26 @@ pub struct Volume {
     pub is_host_chosen: bool,
     /// The services that have mounted the volume.
     pub services: BTreeSet<ServiceName>,
-    /// When the volume was first bound to a host.
+    /// When the volume was first bound to a host, or released to start empty. This identifies its data: earlier backups
+    /// under the same name are not its own.
     pub created_at: Timestamp,
     /// The operation in progress, or the most recent one.
     pub operation: Option<Operation>,
     /// The backup interval that a label has chosen, and the service or task definition family that has the label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_interval: Option<(label::Interval, String)>,
+    /// `None` until a task is placed with the volume at [`WRITERS_LEVEL`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writers: Option<Admitted>,
+}
+
+/// The writers that a volume has admitted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Admitted {
+    /// These services may start further tasks beside each other, whatever they declare.
+    pub(crate) services: BTreeSet<ServiceName>,
+    /// When a volume of an earlier version began to check its writers. Task definitions from before then are not checked.
+    pub(crate) upgraded_at: Option<Timestamp>,
 }
 
 /// The storage that holds a volume's data on its host.
@@ -128,7 +144,11 @@ pub enum Method {
         /// The volume whose backup it is.
         of: String,
         id: String,
+        /// Whether the replaced data is deleted. That of other volumes which are restored with it is always kept.
         discards_current: bool,
+        /// Whether an earlier backup is restored if this one is damaged.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        falls_back: bool,
     },
     /// From the newest backup, because the volume's host is lost.
     Recovery,
@@ -251,6 +271,11 @@ impl Volume {
         self.operation.as_ref().filter(|operation| operation.phase < Phase::Succeeded)
     }
 
+    /// Returns whether the volume is data that a restore has replaced, and that no task has used since.
+    pub(crate) fn is_kept_copy(&self) -> bool {
+        self.backup_interval.as_ref().is_some_and(|(_, chooser)| chooser.is_empty())
+    }
+
     /// Returns whether a copy of the volume with version `epoch` is newer than the versions recorded for the volume and
     /// for its last operation.
     pub fn is_older_than(&self, epoch: Revision) -> bool {
@@ -277,6 +302,10 @@ impl Action {
     pub(crate) const fn needs_backups(&self) -> bool {
         matches!(self, Self::Begin { method, .. } if !method.is_archive())
             || matches!(self, Self::Advance(_, Step::Stop | Step::Keep(_)))
+    }
+
+    pub(crate) const fn falls_back(&self) -> bool {
+        matches!(self, Self::Begin { method: Method::Backup { falls_back: true, .. }, .. })
     }
 }
 

@@ -66,6 +66,7 @@ async fn volumes_are_backed_up_verified_restored_and_recovered() {
     assert_eq!(run(&format!("stat -c %a:%u:%h {plain}/volume/table")).unwrap().trim(), "4750:70:2");
 
     Box::pin(a_restore_keeps_what_it_replaces(&fleet, rows["id"].as_str().unwrap(), &content)).await;
+    Box::pin(a_damaged_backup_gives_way_to_the_one_before(&fleet, &store, &content)).await;
     Box::pin(faults_of_the_store_are_reported(&fleet, &store)).await;
     Box::pin(a_cut_off_host_is_replaced(&mut fleet, first, &content)).await;
     Box::pin(a_dump_is_saved_instead_of_the_files(&fleet, 1 - first)).await;
@@ -102,10 +103,43 @@ async fn a_restore_keeps_what_it_replaces(fleet: &Fleet, id: &str, content: &str
     let newest = restic(fleet, "ls latest");
     assert!(newest.contains("table") && !newest.contains("later"), "the restored data is the newest backup");
     assert_eq!(latest(fleet, "rows").await["method"], "stopped");
+    let kept = kept_volumes(fleet).await;
+    assert_eq!(kept.len(), 2, "the log was saved with the rows, and is restored with them");
+    assert_eq!(read(fleet, host, &kept[1], "later"), "third\n");
+    assert!(berth(fleet, &["backup", "list", "rows"]).await.contains(&format!("from {id:.8}")));
+    for name in kept {
+        berth(fleet, &["volume", "delete", &name]).await;
+    }
+}
+
+async fn a_damaged_backup_gives_way_to_the_one_before(fleet: &Fleet, store: &Path, content: &str) {
+    let packs =
+        || run(&format!("find {}/{REPOSITORY}/data -size +100k", store.display())).expect("find runs");
+    let before = packs();
+    shell(fleet, "head -c 500000 /dev/urandom >/rows/later && echo 2 >/log/a").await;
+    berth(fleet, &["backup", "run", "rows"]).await;
+    let (after, damaged) = (packs(), latest(fleet, "rows").await["id"].take());
+    let (pack, away) =
+        (after.lines().find(|pack| !before.contains(pack)).expect("a new pack"), fleet.scratch("pack"));
+    fs::rename(pack, &away).expect("the pack is lost");
+
+    assert_fails(fleet, &["backup", "restore", "rows", damaged.as_str().expect("an ID")], "is damaged").await;
+    assert_eq!(kept_volumes(fleet).await, [""; 0], "the log is not restored without the rows");
+    let restored = fleet.berth_json(&["backup", "restore", "rows"]).await.expect("it falls back");
+    assert_ne!(restored["recoveryPoint"]["id"], damaged);
+    assert_eq!(shell(fleet, LIST).await.1, content);
+    wait_for_output(fleet, &["events"], "An earlier one was restored").await;
+    wait_for_output(fleet, &["backup", "list"], "UNVERIFIED").await;
+    fs::rename(away, pack).expect("the pack is back");
+    berth(fleet, &["backup", "verify", "rows"]).await;
+    for name in kept_volumes(fleet).await {
+        berth(fleet, &["volume", "delete", &name]).await;
+    }
+}
+
+async fn kept_volumes(fleet: &Fleet) -> Vec<String> {
     let names = berth(fleet, &["volume", "list", "-o", "name"]).await;
-    let kept = names.lines().find(|name| name.starts_with("replaced-")).expect("the data is kept");
-    assert_eq!(read(fleet, host, kept, "later"), "third\n");
-    berth(fleet, &["volume", "delete", kept]).await;
+    names.lines().filter(|name| name.starts_with("replaced-")).map(str::to_owned).collect()
 }
 
 async fn faults_of_the_store_are_reported(fleet: &Fleet, store: &Path) {
@@ -133,9 +167,10 @@ async fn faults_of_the_store_are_reported(fleet: &Fleet, store: &Path) {
 
 async fn a_cut_off_host_is_replaced(fleet: &mut Fleet, old: usize, content: &str) {
     shell(fleet, "echo unsaved >/rows/later").await;
+    let last_restore = describe(fleet, "log").await.expect("the volume exists")["operation"]["id"].take();
     fleet.partition(Member::Agent(old));
     until("the recovery begins", LATER, async || {
-        ensure!(!describe(fleet, "log").await?["operation"].is_null());
+        ensure!(describe(fleet, "log").await?["operation"]["id"] != last_restore);
         Ok(())
     })
     .await;

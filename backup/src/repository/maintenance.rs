@@ -7,7 +7,8 @@ use std::ops::RangeInclusive;
 use rustic_core::jiff::Span;
 use rustic_core::repofile::{IndexFile, IndexId, SnapshotFile, SnapshotId};
 use rustic_core::{
-    CheckOptions, FileType, Id, KeepOptions, PruneOptions, ReadBackend as _, RepairIndexOptions,
+    CheckOptions, FileType, Id, KeepOptions, PruneOptions, ReadBackend as _, ReadSubsetOption,
+    RepairIndexOptions,
 };
 
 use super::{Point, Repository, snapshot};
@@ -86,11 +87,19 @@ impl Repository {
 
     /// Downloads, decrypts and checks all data of all backups.
     pub fn verify(&self) -> io::Result<()> {
+        self.verify_part(0, 1)
+    }
+
+    /// Checks that no file of any backup is missing, and reads one of `parts` equal parts of the data.
+    pub fn verify_part(&self, part: u32, parts: u32) -> io::Result<()> {
         let keys = Backend::new(&self.server).list(FileType::Key).or_io()?;
         if keys.is_empty() || !self.damaged(FileType::Key)?.is_empty() {
             return Err(io::Error::other("the key file that the passphrase opens is missing or damaged"));
         }
-        let mut results = self.inner.check(CheckOptions::default().read_data(true)).or_io()?;
+        let options = CheckOptions::default()
+            .read_data(true)
+            .read_data_subset(ReadSubsetOption::IdSubSet((part, parts)));
+        let mut results = self.inner.check(options).or_io()?;
         if results.is_ok().is_ok() {
             return Ok(());
         }

@@ -2,7 +2,7 @@
 
 use berth_backup::repository;
 use berth_model::backup::validate::{self, describe};
-use berth_model::backup::{Command, Plan, Point, Subject, view};
+use berth_model::backup::{Command, Plan, Point, Subject, Work, view};
 use berth_model::core::error::ApiError;
 use berth_model::core::time::Timestamp;
 use berth_model::state::View;
@@ -13,7 +13,9 @@ use tonic::{Request, Response, Status};
 use self::vault::Vault;
 use crate::api::error::IntoStatus as _;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
+use crate::store::backups::Patience;
 
+mod choice;
 pub(super) mod definition;
 mod installation;
 pub mod rebuild;
@@ -34,15 +36,24 @@ impl Backups for Handlers {
         let shared = self.shared();
         let whole = shared.installation().await?;
         let plan = validate::enable(request.get_ref(), &whole, shared.parts.entropy.u64(), shared.now());
-        let (plan, store) =
-            (plan.map_err(ApiError::into_status)?, request.get_ref().store.clone().unwrap_or_default());
-        let plan = ask_store(Box::pin(vault::set_up(shared, &whole, plan, store))).await?;
-        self.change(
-            request,
-            |_, _, _| Ok(((), Command::PutPlan(plan.clone()).into())),
-            |(), whole| Ok(all(self, whole)),
-        )
-        .await
+        let plan = plan.map_err(ApiError::into_status)?;
+        let plan = ask_store(Box::pin(vault::set_up(shared, &whole, plan, request.get_ref()))).await?;
+        let takes_over = request.get_ref().take_over;
+        let response = self
+            .change(
+                request,
+                |_, _, _| Ok(((), Command::PutPlan(plan.clone()).into())),
+                |(), whole| Ok(all(self, whole)),
+            )
+            .await?;
+        if takes_over {
+            // The store's newest backups may be those of the other copy.
+            let due = view::entries(&whole)
+                .filter(|it| it.has_data() && !it.has_opted_out() && !it.awaits_restore());
+            let subjects = due.map(|it| it.subject).collect();
+            shared.commit(Command::Request { subjects, work: Work::Backup, repairs: false }.into()).await?;
+        }
+        Ok(response)
     }
 
     fn disable_backups(&self, request: Request<pb::DisableBackupsRequest>) -> Reply<'_, pb::BackupsResponse> {
@@ -86,9 +97,15 @@ impl Backups for Handlers {
     ) -> RpcResult<pb::ListRecoveryPointsResponse> {
         let subject = self
             .read(request, |request, region| validate::subject(&request.cluster, &request.volume, region));
-        let found = points(self, subject.await?.get_ref()).await?;
+        let subject = subject.await?.into_inner();
+        let (vault, found) = points(self, &subject).await?;
+        let whole = self.shared().parts.consensus.view();
+        let created_at = view::entry(&whole, &subject).and_then(|it| Some(it.volume?.1.created_at));
         let render = |it: &repository::Point| pb::RecoveryPoint {
             incomplete: it.lacks.clone(),
+            parent_id: it.parent.clone(),
+            foreign: !vault.has_in_history(it),
+            earlier_volume: created_at.is_some_and(|at| it.at_ms < at.unix_ms()),
             ..describe::point(&point(it))
         };
         Ok(Response::new(pb::ListRecoveryPointsResponse {
@@ -107,14 +124,21 @@ impl Backups for Handlers {
         );
         let subject =
             self.read(copy, |request, region| validate::subject(&request.cluster, &request.volume, region));
-        let found: Vec<Point> = points(self, subject.await?.get_ref()).await?.iter().map(point).collect();
+        let (vault, mut stored) = points(self, subject.await?.get_ref()).await?;
+        stored.retain(|it| vault.has_in_history(it) || !request.get_ref().recovery_point_id.is_empty());
+        let found: Vec<Point> = stored.iter().map(point).collect();
         let chosen = validate::choose(request.get_ref(), &found, self.shared().now())
             .map_err(ApiError::into_status)?;
+        let together = stored.iter().find(|it| it.id == chosen.id).map_or(&[][..], |it| &it.together);
+        let level = self.shared().parts.consensus.view().level();
         self.change(
             request,
-            |request, region, admission| validate::restore(request, chosen, region, &mut admission.ids),
-            |volume, _| {
-                Ok(pb::StartRestoreJobResponse { volume, recovery_point: Some(describe::point(chosen)) })
+            |request, region, admission| {
+                validate::restore(request, (chosen, together), (region, level), &mut admission.ids)
+            },
+            |mut other_volumes: Vec<String>, _| {
+                let (volume, recovery_point) = (other_volumes.remove(0), Some(describe::point(chosen)));
+                Ok(pb::StartRestoreJobResponse { volume, recovery_point, other_volumes })
             },
         )
         .await
@@ -125,12 +149,17 @@ fn all(handlers: &Handlers, whole: &View) -> pb::BackupsResponse {
     describe::response(whole, view::entries(whole), handlers.shared().now())
 }
 
-async fn points(handlers: &Handlers, subject: &Subject) -> Result<Vec<repository::Point>, Status> {
+async fn points(handlers: &Handlers, subject: &Subject) -> Result<(Vault, Vec<repository::Point>), Status> {
     let shared = handlers.shared();
     // Each listing occupies a thread.
     let _slot = shared.load.open_stream()?;
     validate::plan(&shared.parts.consensus.view()).map_err(ApiError::into_status)?;
-    ask_store(Box::pin(async { Vault::open(shared, subject)?.points().await })).await
+    ask_store(Box::pin(async {
+        let vault = Vault::open_with(shared, subject, Patience::Brief)?;
+        let points = vault.points().await?;
+        Ok((vault, points))
+    }))
+    .await
 }
 
 async fn ask_store<T>(call: impl Future<Output = std::io::Result<T>>) -> Result<T, Status> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -11,19 +12,23 @@ use berth_model::backup::location::Location;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use object_store::path::Path;
-use object_store::{Certificate, ObjectStore, ObjectStoreExt as _};
+use object_store::{Certificate, ObjectStore, ObjectStoreExt as _, PutPayload};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use super::s3_client::Patience;
 use super::s3_client::S3Client;
 
 mod folder;
 
-/// The longest that one request may take. It ends the wait for a network file system that hangs.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(240);
+/// The longest that one request may take. It ends the wait for a network file system that hangs, and outlasts the retries
+/// of a bucket, so that their cause is reported.
+const REQUEST_TIMEOUT: Duration = Patience::Minutes.limit().saturating_add(Duration::from_secs(90));
+/// How often a job is told that a request is still being retried.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a bucket needs beside its URL. It is stored as JSON, so fields can be added but not renamed.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -49,7 +54,14 @@ pub(crate) struct Store {
 #[derive(Clone)]
 enum Place {
     Folder(PathBuf),
-    Bucket(Arc<dyn ObjectStore>),
+    Bucket(Arc<Bucket>),
+}
+
+/// A bucket with Object Lock rejects an upload without a checksum header, and some other stores reject one with it.
+struct Bucket {
+    client: Arc<dyn ObjectStore>,
+    with_checksums: Arc<dyn ObjectStore>,
+    needs_checksums: AtomicBool,
 }
 
 /// Serves the requests of a blocking thread, until the first failure or until nobody waits for that thread.
@@ -59,13 +71,15 @@ struct Bridge {
     ended: CancellationToken,
     error: OnceLock<String>,
     served: Notify,
+    /// The number of requests in progress.
+    pending: AtomicUsize,
 }
 
 // === impl Store ===
 
 impl Store {
     /// Sends no request.
-    pub(crate) fn new(url: &str, access: &Access) -> io::Result<Self> {
+    pub(crate) fn new(url: &str, access: &Access, patience: Patience) -> io::Result<Self> {
         let (endpoint, bucket, prefix) = match Location::parse(url).map_err(io::Error::other)? {
             Location::Folder(path) => {
                 return Ok(Self {
@@ -89,15 +103,22 @@ impl Store {
         }
         let certificates =
             access.ca.as_ref().map(|pem| Certificate::from_pem_bundle(pem.as_bytes())).transpose()?;
-        let client = S3Client {
+        let client = |sends_checksums| S3Client {
             endpoint: endpoint.as_deref(),
             bucket: &bucket,
             region,
             key,
-            certificates: certificates.unwrap_or_default(),
+            certificates: certificates.clone().unwrap_or_default(),
+            patience,
+            sends_checksums,
         };
+        let (client, with_checksums) = (client(false).build()?, client(true).build()?);
         Ok(Self {
-            place: Place::Bucket(client.build()?),
+            place: Place::Bucket(Arc::new(Bucket {
+                client,
+                with_checksums,
+                needs_checksums: AtomicBool::new(false),
+            })),
             prefix: format!("{prefix}/"),
             unindexed: Arc::default(),
         })
@@ -132,8 +153,8 @@ impl Store {
         let path = format!("{}{path}", self.prefix);
         let served = async {
             match self.place.clone() {
-                Place::Bucket(client) => {
-                    Box::pin(in_bucket(&*client, &Path::from(&*path), &request, body)).await
+                Place::Bucket(bucket) => {
+                    Box::pin(in_bucket(&bucket, &Path::from(&*path), &request, body)).await
                 }
                 Place::Folder(root) => {
                     let (path, request) = (path.clone(), request.clone());
@@ -141,8 +162,8 @@ impl Store {
                 }
             }
         };
-        let served =
-            tokio::time::timeout(REQUEST_TIMEOUT, served).await.unwrap_or_else(|late| Err(late.into()));
+        let served = berth_process::reconcile::without_timeout(tokio::time::timeout(REQUEST_TIMEOUT, served));
+        let served = served.await.unwrap_or_else(|late| Err(late.into()));
         served.map_err(|error| {
             io::Error::other(format!("cannot {verb} {path:.100} in the backup store: {}", with_cause(&error)))
         })
@@ -156,15 +177,26 @@ impl Store {
     ) -> io::Result<T> {
         let (store, runtime, ended) = (self.clone(), Handle::current(), CancellationToken::new());
         let _guard = ended.clone().drop_guard();
-        let bridge =
-            Arc::new(Bridge { store, runtime, ended, error: OnceLock::new(), served: Notify::new() });
+        let bridge = Arc::new(Bridge {
+            store,
+            runtime,
+            ended,
+            error: OnceLock::new(),
+            served: Notify::new(),
+            pending: AtomicUsize::new(0),
+        });
         let server: Arc<dyn Server> = bridge.clone();
         let mut thread = tokio::task::spawn_blocking(move || work(&server));
         let result = loop {
             tokio::select! {
-                // Both are cancel-safe. A missed notification only delays the report of progress.
+                // All are cancel-safe. A missed notification only delays the report of progress.
                 result = &mut thread => break result,
                 () = bridge.served.notified() => berth_process::reconcile::progress(),
+                () = tokio::time::sleep(PROGRESS_INTERVAL) => {
+                    if bridge.pending.load(Ordering::Relaxed) > 0 {
+                        berth_process::reconcile::progress();
+                    }
+                }
             }
         };
         // The store's own error is the real cause, and rustic may have ignored it.
@@ -174,7 +206,9 @@ impl Store {
 
 impl Server for Bridge {
     fn call(&self, request: Request, body: Vec<Bytes>) -> io::Result<Option<Bytes>> {
+        self.pending.fetch_add(1, Ordering::Relaxed);
         let served = self.runtime.block_on(self.ended.run_until_cancelled(self.store.call(request, body)));
+        self.pending.fetch_sub(1, Ordering::Relaxed);
         self.served.notify_one();
         served.unwrap_or_else(|| Err(io::Error::other("it was cancelled"))).inspect_err(|error| {
             self.error.get_or_init(|| error.to_string());
@@ -183,12 +217,32 @@ impl Server for Bridge {
     }
 }
 
+// === impl Bucket ===
+
+impl Bucket {
+    async fn put(&self, path: &Path, body: PutPayload) -> object_store::Result<()> {
+        if self.needs_checksums.load(Ordering::Relaxed) {
+            return self.with_checksums.put(path, body).await.map(drop);
+        }
+        match self.client.put(path, body.clone()).await {
+            // The error has the status only in its text.
+            Err(error) if error.to_string().contains("400 Bad Request") => {
+                self.with_checksums.put(path, body).await.map_err(|_| error)?;
+                self.needs_checksums.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+            stored => stored.map(drop),
+        }
+    }
+}
+
 async fn in_bucket(
-    client: &dyn ObjectStore,
+    bucket: &Bucket,
     path: &Path,
     request: &Request,
     body: Vec<Bytes>,
 ) -> io::Result<Option<Bytes>> {
+    let client = &*bucket.client;
     let found = match request {
         Request::List(_) => {
             let files = client
@@ -201,7 +255,7 @@ async fn in_bucket(
         }
         Request::Read(_, None) => async { client.get(path).await?.bytes().await }.await,
         // For a write, "not found" means the bucket, and is an error.
-        Request::Write(_) => Ok(client.put(path, body.into_iter().collect()).await.map(|_| Bytes::new())?),
+        Request::Write(_) => Ok(bucket.put(path, body.into_iter().collect()).await.map(|()| Bytes::new())?),
         _ => client.delete(path).await.map(|()| Bytes::new()),
     };
     match found {
@@ -215,4 +269,41 @@ fn with_cause(error: &io::Error) -> String {
     let chain = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
     let (text, cause) = (error.to_string(), chain.last().map(ToString::to_string).unwrap_or_default());
     if text.contains(&cause) { text } else { format!("{cause} ({text})") }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderMap, StatusCode};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_upload_has_a_checksum_if_needed_and_only_background_work_outlasts_a_busy_store() {
+        for (patience, has_lock, is_stored) in [
+            (Patience::Brief, false, false),
+            (Patience::Minutes, false, true),
+            (Patience::Minutes, true, true),
+        ] {
+            let requests = Arc::new(AtomicUsize::new(0));
+            let respond = move |headers: HeaderMap, _: Bytes| {
+                let status = match requests.fetch_add(1, Ordering::Relaxed) {
+                    _ if headers.contains_key("x-amz-checksum-sha256") != has_lock => StatusCode::BAD_REQUEST,
+                    ..5 => StatusCode::SERVICE_UNAVAILABLE,
+                    _ => StatusCode::OK,
+                };
+                std::future::ready((status, [("etag", "1")]))
+            };
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("http://{}/bucket/berth", listener.local_addr().unwrap());
+            let key = Some("key".to_owned());
+            let access = Access { access_key_id: key.clone(), secret_access_key: key, ..Access::default() };
+            let store = Store::new(&url, &access, patience).unwrap();
+            tokio::select! {
+                _ = axum::serve(listener, axum::Router::new().fallback(respond)).into_future() => unreachable!(),
+                written = store.call(Request::Write("owner".to_owned()), Vec::new()) => {
+                    assert_eq!(written.is_ok(), is_stored, "{written:?}");
+                }
+            }
+        }
+    }
 }

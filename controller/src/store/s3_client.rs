@@ -3,15 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
 
 /// The longest wait for the next bytes of a response. For an upload, it includes sending the part.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How many times a failed request is retried, within `RETRY_TIMEOUT`.
-const RETRIES: usize = 3;
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// For how long failed requests are retried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// For a request that a client waits for.
+    Brief,
+    /// For background work, which a store's routine errors must not end.
+    Minutes,
+}
 
 pub(super) struct S3Client<'a> {
     /// `None` means Amazon S3.
@@ -21,6 +26,26 @@ pub(super) struct S3Client<'a> {
     /// The ID of the access key, and its secret.
     pub(super) key: (&'a str, &'a str),
     pub(super) certificates: Vec<Certificate>,
+    pub(super) patience: Patience,
+    /// Whether uploads carry a checksum header, which buckets with Object Lock require.
+    pub(super) sends_checksums: bool,
+}
+
+// === impl Patience ===
+
+impl Patience {
+    /// A retry reuses the request's signature, so this must stay well below the 15 minutes for which that is valid.
+    pub(super) const fn limit(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Brief => 30,
+            Self::Minutes => 300,
+        })
+    }
+
+    fn retries(self) -> RetryConfig {
+        let max_retries = if self == Self::Brief { 3 } else { 100 };
+        RetryConfig { max_retries, retry_timeout: self.limit(), ..RetryConfig::default() }
+    }
 }
 
 // === impl S3Client ===
@@ -45,11 +70,10 @@ impl S3Client<'_> {
             .with_client_options(
                 self.certificates.into_iter().fold(options, ClientOptions::with_root_certificate),
             )
-            .with_retry(RetryConfig {
-                max_retries: RETRIES,
-                retry_timeout: RETRY_TIMEOUT,
-                ..Default::default()
-            });
+            .with_retry(self.patience.retries());
+        if self.sends_checksums {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
         if let Some(endpoint) = self.endpoint {
             builder = builder.with_endpoint(endpoint);
         }

@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _, from_status};
 use crate::time::date_time;
 
-mod scheduled;
+pub(crate) mod scheduled;
 pub(crate) mod store;
 
 /// Back up and restore volumes and the whole installation

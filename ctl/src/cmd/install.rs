@@ -91,7 +91,7 @@ impl Install {
         let mut inventory = Inventory::load(context)?.unwrap_or_default();
         inventory.ssh = self.ssh.or_stored(&inventory.ssh);
         let packages = self.packages.find()?;
-        let restore = self.restore.read(&inventory)?;
+        let restore = self.restore.read(&inventory, context.now_unix_ms())?;
         context.output.note("checking the hosts");
         let (hosts, absent) = Box::pin(self.connect(context, &inventory)).await?;
         let facts: Vec<&Facts> = hosts.iter().map(|host| &host.facts).collect();
@@ -369,7 +369,7 @@ fn next_steps(profile: &str, keys: &Path, has_domain: bool) -> String {
         if has_domain { "" } else { "\nURLs end in .localhost until you run this again with --domain NAME." };
     format!(
         "\
-Berth is ready, as profile `{profile}`. Keep a copy of {}: it has the keys, which a restore needs.
+Berth is ready, as profile `{profile}`. Keep a copy of {}: it has the keys, which adding hosts and a restore from `berth backup save` need.
 
   berth status      shows the controllers, hosts and services
   berth up web .    builds and deploys the Dockerfile in this folder

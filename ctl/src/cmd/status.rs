@@ -47,6 +47,24 @@ impl Status {
     }
 }
 
+/// Returns a line for each service that lacks tasks or could not be read, and whether a task that has not failed before is
+/// starting.
+pub(super) async fn unready_services(context: &Context) -> Result<(Vec<String>, bool), Failure> {
+    let mut services = Box::pin(facts::gather(context)).await?.services;
+    services.items.retain(|service| service.running < service.desired);
+    let line = |service: &facts::ServiceCounts| {
+        let cause = service.last_failure.as_ref().or(service.outage.as_ref()).map_or("", String::as_str);
+        terminal::one_line(
+            format!("{}: {} of {} running. {cause}", service.name, service.running, service.desired)
+                .trim_end(),
+        )
+        .to_string()
+    };
+    let is_starting =
+        services.items.iter().any(|service| service.pending > 0 && service.last_failure.is_none());
+    Ok((services.items.iter().map(line).chain(services.errors).collect(), is_starting))
+}
+
 fn render(report: &Report, output: &Output) -> String {
     let most = if output.render_options().wide { usize::MAX } else { FINDINGS_SHOWN };
     let mut text = String::new();

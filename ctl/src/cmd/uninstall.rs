@@ -150,8 +150,8 @@ impl Uninstall {
         lines.push(
             match (self.delete_data, is_whole) {
                 (true, true) => {
-                    "It deletes the volumes, the controllers' data and the keys. Backups cannot be restored \
-                     without a copy of the keys."
+                    "It deletes the volumes, the controllers' data and the keys. Scheduled backups then need \
+                     their passphrase, and files of `berth backup save` a copy of the keys."
                 }
                 (true, false) => "It deletes the volumes, data and keys on these hosts.",
                 (false, _) => "Volumes, the controllers' data and the keys stay where they are.",

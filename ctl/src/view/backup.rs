@@ -75,6 +75,9 @@ pub(crate) fn overview(response: &BackupsResponse, output: &Output, now_unix_ms:
     }
     let head = match &response.plan {
         None => "Backups are not enabled. Run `berth backup enable URL`.".to_owned(),
+        Some(plan) if plan.drill && !plan.enabled => {
+            format!("This installation is a drill, and only reads {}.", plan.url)
+        }
         Some(plan) if !plan.enabled => format!("Backups to {} are disabled.", plan.url),
         Some(plan) => format!(
             "Backups go to {}. It keeps all of the last day, {} daily, {} weekly and {} monthly ones.",
@@ -97,8 +100,19 @@ pub(crate) fn points(points: &[RecoveryPoint], now_unix_ms: i64) -> Table {
         ("PAUSE", Visibility::IfRoom(3)),
         ("SIZE", Visibility::IfRoom(1)),
         ("ADDED", Visibility::IfRoom(2)),
+        ("NOTE", Visibility::Always),
     ]);
-    for point in points {
+    for (index, point) in points.iter().enumerate() {
+        let is_previous =
+            |id: &str| points[..index].iter().rfind(|it| !it.foreign).is_none_or(|it| it.id == id);
+        // Retention may have deleted the parent.
+        let is_restored = !is_previous(&point.parent_id) && points.iter().any(|it| it.id == point.parent_id);
+        let note = match point {
+            RecoveryPoint { foreign: true, .. } => "other history".to_owned(),
+            RecoveryPoint { earlier_volume: true, .. } => "earlier volume".to_owned(),
+            _ if is_restored => format!("from {:.8}", point.parent_id),
+            _ => String::new(),
+        };
         table.row([
             format!("{:.8}", point.id).into(),
             date_time(point.created_at.as_ref()).into(),
@@ -107,6 +121,7 @@ pub(crate) fn points(points: &[RecoveryPoint], now_unix_ms: i64) -> Table {
             format!("{} ms", point.pause_ms).into(),
             HumanBytes(point.size_bytes).to_string().into(),
             HumanBytes(point.added_bytes).to_string().into(),
+            note.into(),
         ]);
     }
     table

@@ -28,7 +28,7 @@ pub fn plan(view: &Installation) -> Result<&Plan, ApiError> {
     view.backup_plan().ok_or_else(not_enabled)
 }
 
-/// Returns the settings of `EnableBackups`, without the sealed secrets. `owner` is used unless backups are enabled already.
+/// Returns the settings of `EnableBackups`, without the sealed secrets. `owner` is used for the first plan.
 pub fn enable(
     request: &pb::EnableBackupsRequest,
     view: &Installation,
@@ -60,7 +60,7 @@ pub fn enable(
     Ok(Plan {
         url: url.to_owned(),
         sealed: Vec::new(),
-        owner: old.filter(|old| old.enabled_at.is_some()).map_or(owner, |old| old.owner),
+        owner: old.map_or(owner, |old| old.owner),
         enabled_at: old.filter(|old| old.url == url).and_then(|old| old.enabled_at).or(Some(now)),
         interval_seconds: interval(request.interval_seconds, old.map(|it| it.interval_seconds), 3_600)?,
         verify_interval_seconds: interval(
@@ -71,6 +71,8 @@ pub fn enable(
         keep_daily: kept(request.keep_daily, old.map(|it| it.keep_daily), 7)?,
         keep_weekly: kept(request.keep_weekly, old.map(|it| it.keep_weekly), 4)?,
         keep_monthly: kept(request.keep_monthly, old.map(|it| it.keep_monthly), 6)?,
+        ancestors: old.map(|old| old.ancestors.clone()).unwrap_or_default(),
+        is_drill: view.is_drill() && !request.take_over,
     })
 }
 
@@ -94,7 +96,9 @@ pub fn start(
     whole: &Installation,
 ) -> Accepted<Vec<Subject>> {
     if plan(whole)?.enabled_at.is_none() && (!request.verify || request.repair) {
-        return Err(not_enabled());
+        let is_drill =
+            || ApiError::client("This installation is a drill, and does not write to the original's store.");
+        return Err(if whole.is_drill() { is_drill() } else { not_enabled() });
     }
     if request.repair && !request.verify {
         return Err(ApiError::invalid("A repair is part of a verification."));
@@ -143,13 +147,14 @@ pub fn choose<'a>(
     }
 }
 
-/// Validates `StartRestoreJob`, and returns the name of the volume that gets the data.
+/// Validates `StartRestoreJob`, and returns the names of the volumes that get data, the requested one first. `together`
+/// names the volumes that were saved at the same instant as `point`.
 pub fn restore(
     request: &pb::StartRestoreJobRequest,
-    point: &Point,
-    view: &State,
+    (point, together): (&Point, &[String]),
+    (view, level): (&State, u32),
     ids: &mut Ids,
-) -> Accepted<String> {
+) -> Accepted<Vec<String>> {
     let cluster = volumes::cluster_name(&request.cluster, view)?;
     let name = if request.target_volume.is_empty() { &request.volume } else { &request.target_volume };
     check_name(&request.volume).and_then(|()| check_name(name))?;
@@ -166,7 +171,19 @@ pub fn restore(
             "The backup is a dump, which cannot replace a volume's files. Restore it with --as NAME.",
         ));
     }
-    let to = destination(&request.container_instance, (cluster, name), existing, view)?;
+    let (from, has_history) = (existing.and_then(|it| it.host), level >= super::HISTORY_LEVEL);
+    let mut names = vec![name.clone()];
+    if request.together && !is_other {
+        // A volume that has been moved to another host, or deleted, is no longer part of the same data.
+        let is_beside = |other: &&String| view.volume(cluster, other).and_then(|it| it.host) == from;
+        names.extend(together.iter().filter(|other| *other != name).filter(is_beside).cloned());
+    }
+    if names.len() > 1 && !has_history {
+        return Err(ApiError::client(
+            "Several volumes can be restored together once all controllers are upgraded. Restore each with --alone.",
+        ));
+    }
+    let to = destination(&request.container_instance, (cluster, &names), from, view)?;
     if !volume::view::can_back_up(view, to) {
         return Err(ApiError::client(format!(
             "The agent of container instance {to} cannot restore backups. Upgrade it."
@@ -176,31 +193,27 @@ pub fn restore(
         of: request.volume.clone(),
         id: point.id.clone(),
         discards_current: request.discard_current,
+        falls_back: has_history && request.recovery_point_id.is_empty() && !request.discard_current,
     };
-    let action = Action::Begin {
-        id: ids.short(),
-        kind: Kind::Restore,
-        from: existing.and_then(|it| it.host),
-        to,
-        method,
-    };
-    let command = volume::Command { cluster: cluster.clone(), names: vec![name.clone()], action };
-    Ok((name.clone(), Command::Volume(Box::new(command))))
+    let action = Action::Begin { id: ids.short(), kind: Kind::Restore, from, to, method };
+    let command = volume::Command { cluster: cluster.clone(), names: names.clone(), action };
+    Ok((names, Command::Volume(Box::new(command))))
 }
 
 fn destination(
     reference: &str,
-    (cluster, name): (&ClusterName, &String),
-    existing: Option<&Volume>,
+    (cluster, names): (&ClusterName, &[String]),
+    from: Option<InstanceId>,
     view: &State,
 ) -> Result<InstanceId, ApiError> {
     let wanted = (!reference.is_empty()).then(|| name::instance(reference, cluster, view)).transpose()?;
-    if let Some(volume) = existing.filter(|it| it.host.is_some() && (wanted.is_none() || wanted == it.host)) {
-        volumes::check_no_other_users(volume, view)?;
-        return volumes::connected_host(volume, view);
+    let existing: Vec<&Volume> = names.iter().filter_map(|name| view.volume(cluster, name)).collect();
+    if let Some(first) = existing.first().filter(|_| from.is_some() && (wanted.is_none() || wanted == from)) {
+        existing.iter().try_for_each(|volume| volumes::check_no_other_users(volume, view))?;
+        return volumes::connected_host(first, view);
     }
-    existing.map_or(Ok(()), volumes::check_movable)?;
-    Targets::new(view, &[]).choose(cluster, std::slice::from_ref(name), wanted)
+    existing.into_iter().try_for_each(volumes::check_movable)?;
+    Targets::new(view, &[]).choose(cluster, names, wanted)
 }
 
 fn check_name(name: &str) -> Result<(), ApiError> {

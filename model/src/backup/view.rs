@@ -33,6 +33,11 @@ impl Installation {
     pub fn backup_plan(&self) -> Option<&Plan> {
         self.backups.plan.as_deref()
     }
+
+    /// Returns whether this is a rehearsal of a rebuild. It must leave alone what the original may still use.
+    pub fn is_drill(&self) -> bool {
+        self.backup_plan().is_some_and(|plan| plan.is_drill)
+    }
 }
 
 pub fn subject(region: &State, volume: &Volume) -> Subject {
@@ -115,7 +120,16 @@ impl<'a> Entry<'a> {
 
     /// Whether there is anything to back up. A released volume has no data, nor has one that no task has used.
     pub fn has_data(&self) -> bool {
-        self.volume.is_none_or(|(_, volume)| volume.has_data && volume.host.is_some())
+        self.volume.is_none_or(|(_, volume)| volume.has_data && volume.host.is_some()) && !self.is_abandoned()
+    }
+
+    /// Whether a rebuild cannot restore the volume, and no service needs it.
+    pub fn is_abandoned(&self) -> bool {
+        self.awaits_restore()
+            && (self.status.latest.is_none() || self.has_opted_out())
+            && self
+                .volume
+                .is_some_and(|(region, it)| volume::view::mounting_services(region, it).next().is_none())
     }
 
     pub fn awaits_restore(&self) -> bool {

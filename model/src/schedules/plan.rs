@@ -44,7 +44,16 @@ struct Round<'a> {
 
 /// Plans the commands that start one job's due runs and update its active runs.
 pub fn plan(view: &State, key: &JobKey, now: Timestamp) -> Plan {
-    let (job, empty) = (view::job(key, view), History::default());
+    plan_job(view, key, view::job(key, view), now)
+}
+
+/// Like [`plan`], but as if the job were disabled, so that only runs which somebody requests start.
+pub fn plan_paused(view: &State, key: &JobKey, now: Timestamp) -> Plan {
+    plan_job(view, key, view::job(key, view).map(|job| Job { is_enabled: false, ..job }), now)
+}
+
+fn plan_job(view: &State, key: &JobKey, job: Option<Job<'_>>, now: Timestamp) -> Plan {
+    let empty = History::default();
     let history = match view.schedules().history(key) {
         Some(history) => history,
         None if job.is_some() => &empty,

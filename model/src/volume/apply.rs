@@ -13,7 +13,8 @@ use crate::ecs::command::StopTasks;
 use crate::ecs::task::{StopCode, Task};
 use crate::volume::limits::VOLUME_COPY_ATTEMPTS;
 use crate::volume::{
-    Action, Attachment, Command, Kind, Method, Operation, Phase, Progress, Source, Step, Volume, label, view,
+    Action, Attachment, Command, Kind, Method, Operation, Phase, Progress, Source, Step, Volume,
+    WRITERS_LEVEL, label, view,
 };
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
@@ -57,6 +58,10 @@ pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
         if volume.host.is_none() {
             (volume.host, volume.epoch) = (Some(task.instance), context.revision);
             report_change(context, &volume, &format!("is bound to container instance {}", task.instance));
+        }
+        if context.shared.level >= WRITERS_LEVEL {
+            let writer = service.as_deref().filter(|_| claim.is_writable);
+            volume.writers = Some(view::writers::admitted(context.state, &volume, writer, context.now));
         }
         volume.services.extend(service.iter().map(|service| service.key.name.clone()));
         // A task without the label undoes only the choice of its own service, not that of another one with this volume.
@@ -220,8 +225,12 @@ fn keep(context: &mut Context<'_>, cluster: &ClusterName, name: &str, host: Inst
     }
 }
 
-fn release(context: &mut Context<'_>, volume: Volume, host: Option<InstanceId>) {
+fn release(context: &mut Context<'_>, mut volume: Volume, host: Option<InstanceId>) {
     stop_users(context, &volume, format!("Volume {} was released.", volume.name));
+    // Otherwise the backups of the empty volume would make retention delete those of the data.
+    if host.is_none() && context.shared.level >= WRITERS_LEVEL {
+        volume.created_at = context.now;
+    }
     let volume = Volume { host, epoch: context.revision, has_data: false, is_host_chosen: true, ..volume };
     let to = host.map(|host| format!(" to container instance {host}")).unwrap_or_default();
     report_change(context, &volume, &format!("was released{to}"));
@@ -259,6 +268,7 @@ fn unbound(context: &Context<'_>, cluster: &ClusterName, name: &str, source: &So
         created_at: context.now,
         operation: None,
         backup_interval: None,
+        writers: None,
     }
 }
 
@@ -269,6 +279,16 @@ fn put(context: &mut Context<'_>, volume: Volume) {
 fn remove(context: &mut Context<'_>, volume: &Volume) {
     report_change(context, volume, "was deleted");
     context.state.volumes.remove(&(volume.cluster.clone(), volume.name.clone()));
+    if context.shared.level < WRITERS_LEVEL {
+        return;
+    }
+    let former = context.state.tasks_in(&volume.cluster);
+    let former = former.filter(|task| task.is_stopped() && view::mounts(context.state, task, &volume.source));
+    for id in former.map(|task| task.id).collect::<Vec<_>>() {
+        if let Some(task) = context.state.tasks.get_mut(&id) {
+            Arc::make_mut(task).scheduling.had_deleted_volume = true;
+        }
+    }
 }
 
 /// Records a history event for the volume, and wakes the planners that may be waiting for it.

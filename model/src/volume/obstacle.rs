@@ -49,8 +49,8 @@ impl Obstacle {
                 "volume {name} is on a draining instance; run `berth volume move {name}`, or activate the instance"
             ),
             Self::HostLost => format!(
-                "volume {name} is on an instance that is not connected; if it will not return, use `berth backup restore`, `berth volume restore` or \
-                 `berth volume release`"
+                "volume {name} is on an instance that is not connected; if it will not return, run `berth backup restore {name} --to \
+                 INSTANCE`, or see docs/storage.md if the volume has no backup"
             ),
             Self::OtherCluster => format!("volume {name} needs an instance in its own cluster"),
             Self::Busy(kind) => format!("a {} of volume {name} is in progress", kind.as_str()),

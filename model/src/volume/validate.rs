@@ -198,8 +198,8 @@ pub fn connected_host(volume: &Volume, view: &State) -> Result<InstanceId, ApiEr
         return Ok(host);
     }
     Err(ApiError::client(format!(
-        "Volume {name} is on container instance {host}, which is not connected. Wait for it, restore a backup to another \
-         instance, or release the volume."
+        "Volume {name} is on container instance {host}, which is not connected. Wait for it, or restore a backup to \
+         another instance. If it has no backup, see docs/storage.md."
     )))
 }
 

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::{Claim, Kind, Source, Volume};
-use crate::core::id::{ClusterName, InstanceId};
+use crate::core::id::{ClusterName, InstanceId, ServiceKey};
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::{Facts, TaskDefinitionStatus};
 use crate::state::State;
 
 pub mod placement;
+pub mod writers;
 
 // === impl State ===
 
@@ -92,6 +93,24 @@ pub fn services<'a>(
         .filter(|(_, claims)| !claims.is_empty())
 }
 
+/// Returns the active services that have mounted a volume and still do, each with its claim.
+pub fn mounting_services<'a>(view: &'a State, volume: &Volume) -> impl Iterator<Item = (&'a Service, Claim)> {
+    let keys =
+        volume.services.iter().map(|name| ServiceKey { cluster: volume.cluster.clone(), name: name.clone() });
+    let active = keys.filter_map(|key| view.service(&key)).filter(|it| it.status == ServiceStatus::Active);
+    active.filter_map(|service| {
+        Some((
+            service.as_ref(),
+            claims_of(view, service).into_iter().find(|claim| claim.name == volume.name)?,
+        ))
+    })
+}
+
+/// Returns those of [`mounting_services`] that write to the volume.
+pub(crate) fn writing_services<'a>(view: &'a State, volume: &Volume) -> impl Iterator<Item = &'a Service> {
+    mounting_services(view, volume).filter(|(_, claim)| claim.is_writable).map(|(service, _)| service)
+}
+
 /// Returns the volumes in `names`, plus all volumes that must be on the same host because a task mounts them together.
 ///
 /// The latest revision of each task definition family counts too, because its service may be about to be created.
@@ -147,7 +166,8 @@ pub fn earlier_host<'a>(
             .count()
     };
     tasks
-        .filter(|task| task.observed.started_at.is_some() && mounts(view, task, &claim.source))
+        .filter(|task| task.observed.started_at.is_some() && !task.scheduling.had_deleted_volume)
+        .filter(|task| mounts(view, task, &claim.source))
         .max_by_key(|task| (likeness(task), !task.is_stopped(), task.observed.started_at))
         .map(|task| task.instance)
 }

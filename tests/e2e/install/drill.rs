@@ -89,7 +89,13 @@ async fn drill(site: &Site) -> Result<()> {
     for (region, host) in REGIONS.into_iter().zip(["m3", "m4"]) {
         ensure!(in_task(site, host, "cat /rows/region || true").await?.trim() == region);
     }
+    ensure!(site.berth("status --profile drill || true")?.contains("this installation is a drill"));
+    fails_with(site.berth("backup enable --profile drill"), "another copy of this installation owns it")?;
     ensure!(site.run("m3", listing)? == before, "the drill has changed the store");
+    // This store is a copy, so the original keeps its own.
+    site.berth("backup enable --take-over --profile drill")?;
+    site.berth("backup run --profile drill")?;
+    ensure!(!site.berth("status --profile drill || true")?.contains("is a drill"));
     site.berth("backup run")?;
     // The services have recovered only after their tasks have been healthy for a while.
     try_until(PATIENCE, async || site.berth("status").map(drop)).await

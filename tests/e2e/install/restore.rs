@@ -27,16 +27,21 @@ async fn the_shop_is_restored_after_all_machines_are_wiped() {
     step("install", async || site.install_all()).await;
     step("deploy the shop", async || shop::deploy(&site, "berth", &site.hosts()).await).await;
     let saved = step("back up", async || back_up(&site).await).await;
+    let time = step("lose the orders", async || lose_orders(&site)).await;
     step("wipe", async || {
         site.wipe(&site.hosts())?;
         // The operator has lost everything but the passphrase, too.
-        site.run(CLIENT, "touch stop; cp .config/berth/backup-passphrases/default passphrase; rm -rf .config .ssh/known_hosts")?;
-        site.load_images(&shop::IMAGES)
+        site.run(CLIENT, "touch stop; cp .config/berth/backup-passphrases/default passphrase; rm -rf .config .ssh/known_hosts")
     })
     .await;
-    let restore = |file: &str| site.install(&format!("m3 m2 m1 --restore {STORE} --passphrase-file {file}"));
+    let restore = |file: &str| {
+        site.install(&format!("m3 m2 m1 --restore {STORE} --passphrase-file {file} --at {time}"))
+    };
     assert!(format!("{:#}", restore("key.json").unwrap_err()).contains("the passphrase is wrong"));
-    step("restore", async || restore("passphrase")).await;
+    // The images were in no registry, as `berth status` has warned.
+    let error = format!("{:#}", restore("passphrase").unwrap_err());
+    assert!(error.contains("default/shop-db: 0 of 1 running. CannotPullContainerError"), "{error}");
+    step("copy the images", async || site.load_images(&shop::IMAGES)).await;
     step("check", async || check(&site, &saved).await).await;
     assert!(format!("{:#}", restore("passphrase").unwrap_err()).contains("already has Berth's data"));
 }
@@ -63,7 +68,17 @@ async fn back_up(site: &Site) -> Result<BTreeSet<u64>> {
     .await?;
     let saved = site.run(CLIENT, "cat acknowledged")?.lines().map(str::parse).collect::<Result<_, _>>()?;
     site.berth("backup run")?;
+    ensure!(site.berth("status || true")?.contains("no registry or backup holds the image berth-shop:1"));
     Ok(saved)
+}
+
+/// Makes the newest backups useless, and returns a time before them.
+fn lose_orders(site: &Site) -> Result<String> {
+    let time = site.run(CLIENT, "date -u +%FT%T.%3NZ")?;
+    site.berth("exec shop-db -- psql -U shop -c 'delete from orders'")?;
+    site.berth("secret delete token --force")?;
+    site.berth("backup run")?;
+    Ok(time.trim().to_owned())
 }
 
 async fn check(site: &Site, saved: &BTreeSet<u64>) -> Result<()> {
@@ -79,6 +94,7 @@ async fn check(site: &Site, saved: &BTreeSet<u64>) -> Result<()> {
     s3(site, "/objects/shell | cmp - /bin/bash")?;
     ensure!(site.berth("audit --output json")?.contains("EnableBackups"), "the audit trail is lost");
     site.berth("backup run")?;
+    ensure!(site.berth("backup list shop_data")?.contains("other history"));
     site.berth("backup verify")?;
     healthy(site).await
 }

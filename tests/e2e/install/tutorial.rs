@@ -2,14 +2,16 @@
 
 use std::fs;
 
+use berth_tests::harness::command::run;
 use berth_tests::harness::requirement::require_seaweed;
-use berth_tests::harness::site::{CLIENT, System};
+use berth_tests::harness::site::{CLIENT, Site, System, require_system};
+use berth_tests::harness::software::require_software;
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{require_go_program, require_named};
 use tokio::process::Command;
 
 use super::restore::SEAWEED;
-use super::{PATIENCE, boot};
+use super::{PATIENCE, shop};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/production.md");
 /// Takes the place of the reader's values, SSH configuration and resolver.
@@ -19,7 +21,6 @@ export BERTH_ACME_DIRECTORY=https://10.0.0.1:14000/dir BERTH_ACME_RESOLVER=10.0.
 export BERTH_ACME_CA_FILE=/srv/acme/ca.pem CURL_CA_BUNDLE=/srv/acme/root.pem
 install -D -m 600 ssh_config .ssh/config
 printf 'silent\nshow-error\nresolve = %s\n' $DOMAIN:{80,443}:10.0.0.12 >.curlrc
-ln -s /mnt/deploy deploy
 set -x
 ";
 
@@ -30,7 +31,10 @@ async fn a_compose_project_goes_from_blank_machines_to_https_with_backups() {
     else {
         return;
     };
-    let Some(site) = boot(System::Debian12, &[]).await else { return };
+    let Some(disk) = require_system(System::Debian12).filter(|_| require_software(&shop::IMAGES)) else {
+        return;
+    };
+    let site = Site::boot(&disk, 3).await.unwrap();
     fs::copy(weed, site.shared().join("weed")).unwrap();
     site.run(CLIENT, SEAWEED).unwrap();
     let switch = fs::read_to_string(site.shared().with_file_name("pid")).unwrap();
@@ -48,10 +52,20 @@ async fn a_compose_project_goes_from_blank_machines_to_https_with_backups() {
 
     let page = fs::read_to_string(PAGE).unwrap();
     let blocks = page.split("```sh").skip(2).filter_map(|rest| rest.split("```").next());
-    // The client has no Docker engine, and `boot` has copied the images.
-    let script: String = blocks.filter(|block| !block.contains("docker save")).collect();
-    let printed = site.run(CLIENT, &format!("{VALUES}{script}")).unwrap();
+    let (script, rebuild): (Vec<&str>, Vec<&str>) = blocks.partition(|block| !block.contains("--restore"));
+    // The client has no Docker engine, so this machine saves the images.
+    for image in shop::IMAGES {
+        let archive =
+            site.shared().join(image.replace("berth-", "").replace(":1", ".tar")).display().to_string();
+        run(&format!("docker save --output {archive} {image}"))
+            .and_then(|_| run(&format!("chmod 644 {archive}")))
+            .unwrap();
+    }
+    let script: String = script.into_iter().filter(|block| !block.contains("docker save")).collect();
+    let mut printed = site.run(CLIENT, &format!("ln -s /mnt/deploy /srv/*.tar .\n{VALUES}{script}")).unwrap();
+    site.wipe(&site.hosts()).unwrap();
+    printed += &site.run(CLIENT, &format!("rm -f .ssh/known_hosts\n{VALUES}{}", rebuild.concat())).unwrap();
     let responses: Vec<&str> =
         printed.lines().filter(|line| line.starts_with(['[', '{']) || line.starts_with("DELETE")).collect();
-    assert_eq!(responses, ["[1]", "[1]", "DELETE 1", "[1]", r#"{"version": "2"}"#], "{printed}");
+    assert_eq!(responses, ["[1]", "[1]", "DELETE 1", "[1]", r#"{"version": "2"}"#, "[1]"], "{printed}");
 }

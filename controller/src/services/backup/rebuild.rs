@@ -1,12 +1,13 @@
 //! `berth-controller fetch-backup DIRECTORY`, which `berth install --restore` runs on the first new host. It makes a data
-//! directory from the newest backup of an installation, from which `--restore` starts.
+//! directory from a backup of an installation, from which `--restore` starts.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use berth_backup::repository::{Content, Key, Point, Repository};
+use berth_backup::repository::{Content, Key, Point, Repository, is_damage};
 use berth_model::backup::validate::recovery;
 use berth_model::backup::{Plan, SEAL_CONTEXT, Subject, view};
 use berth_model::command::Envelope;
@@ -26,13 +27,17 @@ use tokio_util::sync::CancellationToken;
 use super::installation::{AUDIT, BLOBS, STATE};
 use super::vault::{self, Secrets};
 use crate::api::auth::SealingKey;
-use crate::store::backups::{Access, Store};
+use crate::store::backups::{Access, Patience, Store};
 use crate::store::blobs::Import;
 use crate::store::logs::{Disk, Kind};
 
 /// The first argument that makes the controller's binary run [`fetch`].
 pub const COMMAND: &str = "fetch-backup";
 const ORDER_BYTES: u64 = 1 << 20;
+/// A backup that is dated further in the future than this had a wrong clock.
+const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
+/// The backups that are tried before a damaged store is reported.
+const ATTEMPTS: usize = 8;
 
 /// What the installer sends on standard input.
 #[derive(Deserialize)]
@@ -45,6 +50,16 @@ struct Order {
     installation: Option<String>,
     /// Whether to leave the store to the original installation.
     is_drill: bool,
+    /// The time as of which everything is restored, if it is not the present.
+    at_ms: Option<i64>,
+}
+
+/// The backup that was read.
+struct Downloaded {
+    key: Key,
+    point: Point,
+    /// Why a newer backup was not taken. Empty if there is none.
+    damage: String,
 }
 
 /// Fills `directory`. Returns the installation's keys and the time of the backup, as JSON.
@@ -52,9 +67,12 @@ pub async fn fetch(input: impl Read, directory: &Path) -> io::Result<String> {
     // The parser's message could quote a secret.
     let order: Order = serde_json::from_reader(input.take(ORDER_BYTES))
         .map_err(|_| io::Error::other("the input is not valid"))?;
-    let (root, now) =
-        (Store::new(&order.url, &order.access)?, Timestamp::from_unix_ms(Clock::system().unix_ms()));
-    let (key, point) = download(&root, order.passphrase.clone(), directory, now).await?;
+    // A wrong URL or key should not take minutes to fail.
+    let owner =
+        vault::owner(&Store::new(&order.url, &order.access, Patience::Brief)?).await?.unwrap_or_default();
+    let root = Store::new(&order.url, &order.access, Patience::Minutes)?;
+    let now = Timestamp::from_unix_ms(Clock::system().unix_ms());
+    let Downloaded { key, point, damage } = download(&root, (&order, owner), directory, now).await?;
     let identity = ClusterIdentity::load(&directory.join(CONTROLLER_FILE)).map_err(io::Error::other)?;
     fs::remove_file(directory.join(CONTROLLER_FILE))?;
     if order.installation.is_some_and(|id| id != identity.cluster_id) {
@@ -74,15 +92,17 @@ pub async fn fetch(input: impl Read, directory: &Path) -> io::Result<String> {
         serde_json::to_string(&Secrets { access: order.access, passphrase: order.passphrase, key })?;
     let (view, entropy) = (Arc::new(state.clone()), Entropy::system());
     let sealing_key = SealingKey::of(&identity, move || Arc::clone(&view)).map_err(io::Error::other)?;
+    let former =
+        state.backup_plan().cloned().ok_or_else(|| io::Error::other("the saved state has no backup plan"))?;
+    // The original of a drill goes on making backups. Any other can add none once its store is claimed.
+    let present = if order.is_drill { now } else { now.plus(CLOCK_SKEW) };
+    let until = order.at_ms.map_or(present, Timestamp::from_unix_ms).min(present);
     let plan = Plan {
         url: order.url.trim_end_matches('/').to_owned(),
         sealed: sealing_key.seal(SEAL_CONTEXT, &secrets, &entropy),
-        owner: entropy.u64(),
         enabled_at: (!order.is_drill).then_some(now),
-        ..state
-            .backup_plan()
-            .cloned()
-            .ok_or_else(|| io::Error::other("the saved state has no backup plan"))?
+        is_drill: order.is_drill,
+        ..former.descendant(entropy.u64(), until.max(Timestamp::from_unix_ms(point.at_ms)))
     };
     for command in recovery::rebuild(&state, plan.clone()) {
         let applied =
@@ -95,15 +115,17 @@ pub async fn fetch(input: impl Read, directory: &Path) -> io::Result<String> {
     if !order.is_drill {
         vault::claim(&root, &identity.cluster_id, &plan).await?;
     }
-    Ok(serde_json::json!({ "keys": identity, "takenAtMs": point.at_ms, "lacks": point.lacks }).to_string())
+    let fetched = serde_json::json!({ "keys": identity, "takenAtMs": point.at_ms, "lacks": point.lacks, "damage": damage });
+    Ok(fetched.to_string())
 }
 
 async fn download(
     root: &Store,
-    passphrase: String,
+    (order, owner): (&Order, String),
     directory: &Path,
     now: Timestamp,
-) -> io::Result<(Key, Point)> {
+) -> io::Result<Downloaded> {
+    let (passphrase, at_ms) = (order.passphrase.clone(), order.at_ms);
     let (audit, writer) = Disk::open_as(Kind::Audit, directory, u64::MAX >> 8).map_err(io::Error::other)?;
     let (done, directory, runtime) = (CancellationToken::new(), directory.to_owned(), Handle::current());
     let (store, guard) = (
@@ -115,13 +137,37 @@ async fn download(
             (guard, || io::Error::other("the store has no backup of an installation at this URL"));
         let key = Key::unlock(server, &passphrase)?.ok_or_else(none)?;
         let repository = Repository::open(server, &key)?.ok_or_else(none)?;
-        // A backup that a wrong clock dated in the future is the last choice.
-        let newest = |point: &Point| (point.at_ms <= now.unix_ms() + 3_600_000, point.at_ms);
-        let point = repository.points()?.into_iter().max_by_key(newest).ok_or_else(none)?;
-        repository.read(&point, &mut |path, content| place(path, content, (&directory, &audit), &runtime))?;
-        Ok((key, point))
+        let mut points = repository.points()?;
+        let first =
+            points.first().map(|point| Timestamp::from_unix_ms(point.at_ms).to_message()).ok_or_else(none)?;
+        points.retain(|point| at_ms.is_none_or(|at_ms| point.at_ms <= at_ms));
+        points.sort_by_key(|point| preference(point, &owner, now));
+        let mut damage = String::new();
+        for point in points.into_iter().rev().take(ATTEMPTS) {
+            match repository
+                .read(&point, &mut |path, content| place(path, content, (&directory, &audit), &runtime))
+            {
+                Ok(()) => return Ok(Downloaded { key, point, damage }),
+                Err(error) if !is_damage(&error) => return Err(error),
+                Err(error) if damage.is_empty() => {
+                    let time = Timestamp::from_unix_ms(point.at_ms).to_message();
+                    damage = format!("the backup from {time} is damaged: {error}");
+                }
+                Err(_) => {}
+            }
+        }
+        Err(io::Error::other(if damage.is_empty() {
+            format!("the oldest backup of the installation is from {first}")
+        } else {
+            format!("{damage}. No earlier one that was tried is whole; --at chooses an older one")
+        }))
     });
     tokio::join!(read, writer.run(done, Entropy::system())).0
+}
+
+/// Orders backups from the last choice to the first. A copy that has lost the store to `owner` may have written newer ones.
+fn preference(point: &Point, owner: &str, now: Timestamp) -> (bool, bool, i64) {
+    (point.at_ms <= now.plus(CLOCK_SKEW).unix_ms(), vault::is_written_by(point, owner), point.at_ms)
 }
 
 fn place(

@@ -4,20 +4,22 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_backup::protocol;
+use berth_backup::protocol::{self, Request};
 use berth_backup::repository::Point;
 use berth_model::backup::validate::recovery::{self, Uptime};
 use berth_model::backup::{Command, Subject, Work, view};
 use berth_model::core::id::Ids;
 use berth_model::core::time::Timestamp;
 use berth_model::state::View;
-use berth_model::volume::{Method, Operation, Phase, Step, Volume};
+use berth_model::volume::{Method, Operation, Phase, Progress, Step, Volume};
 use berth_proto::agent::v1::volume_access::Action;
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 
+use super::choice::Choice;
 use super::relay::{Relay, out_of_turn};
 use super::vault::Vault;
-use super::{one_line, point};
+use super::{ask_store, one_line, point};
 use crate::api::handlers::Shared;
 use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::services::volume::access::{self, Failure};
@@ -97,22 +99,39 @@ async fn restore(job: &operation::Job) -> Result<String, Failure> {
     if job.operation.phase == Phase::CleaningUp {
         return Ok(supersede_backups(job).await);
     }
+    let vaults = job.volumes.iter().map(|volume| Vault::open(&job.shared, &source(job, volume)));
+    let vaults = vaults.collect::<io::Result<Vec<Vault>>>()?;
     job.await_stop().await?;
-    let chosen = choose(job).await?;
-    job.progress.lock().total_bytes = chosen.iter().map(|(_, point)| point.summary.bytes).sum();
-    let oldest =
-        Timestamp::from_unix_ms(chosen.iter().map(|(_, point)| point.at_ms).min().unwrap_or_default());
-    let age = job.shared.now().since(oldest).as_secs();
-    let mut notes =
-        vec![format!("The data is from {}, {} min {} s ago.", oldest.to_message(), age / 60, age % 60)];
-    for (volume, (vault, point)) in job.volumes.iter().zip(&chosen) {
-        if volume.active_operation().is_some_and(|operation| operation.phase < Phase::Verified) {
-            let unpacked = retry(|| unpack(job, volume, vault, point)).await;
-            notes.extend(job.record_kept(volume).await?);
-            unpacked?;
-            job.record_for(std::slice::from_ref(volume), Step::Verify(point.id.clone())).await?;
+    let (mut choice, mut notes) = (Choice::of(job, &vaults).await?, Vec::new());
+    let chosen = loop {
+        let chosen = choice.points()?;
+        *job.progress.lock() =
+            Progress { copied_bytes: 0, total_bytes: chosen.iter().map(|it| it.summary.bytes).sum() };
+        let unpacked = retry(|| Box::pin(unpack(job, &vaults, &chosen))).await;
+        if !matches!(unpacked, Ok(Some(_))) {
+            for volume in &job.volumes {
+                notes.extend(job.record_kept(volume).await?);
+            }
         }
+        let Some((index, cause)) = unpacked? else { break chosen };
+        let subject = source(job, &job.volumes[index]);
+        if view::entry(&job.shared.parts.consensus.view(), &subject)
+            .is_some_and(|it| it.status.verify.failures == 0)
+        {
+            // The verification reports the damage until it is repaired. If the request is lost, a scheduled one does.
+            let request = Command::Request { subjects: vec![subject], work: Work::Verify, repairs: false };
+            let _ = job.shared.commit(request.into()).await;
+        }
+        choice.skip(index, &chosen[index], &cause)?;
+    };
+    for (volume, point) in job.volumes.iter().zip(&chosen) {
+        job.record_for(std::slice::from_ref(volume), Step::Verify(point.id.clone())).await?;
     }
+    let oldest = Timestamp::from_unix_ms(chosen.iter().map(|point| point.at_ms).min().unwrap_or_default());
+    let age = job.shared.now().since(oldest).as_secs();
+    notes
+        .insert(0, format!("The data is from {}, {} min {} s ago.", oldest.to_message(), age / 60, age % 60));
+    notes.insert(1, choice.warning());
     let is_back =
         job.operation.from.is_some_and(|host| job.view().instance(host).is_some_and(|it| it.connected));
     if job.operation.method == Method::Recovery && is_back {
@@ -126,111 +145,106 @@ async fn restore(job: &operation::Job) -> Result<String, Failure> {
     Ok(notes.join(" "))
 }
 
-/// Makes the data that an operator has restored the volume's newest backup. Otherwise the next recovery or rebuild would
-/// bring back the data that was replaced. Returns a warning if that is not done yet.
-async fn supersede_backups(job: &operation::Job) -> String {
-    let Method::Backup { of, id, .. } = &job.operation.method else { return String::new() };
-    let (whole, volume) = (job.shared.parts.consensus.view(), &job.volumes[0]);
-    let Some(entry) = view::entry(&whole, &view::subject(&job.view(), volume)) else { return String::new() };
-    // The data of another volume is in another repository, so only a backup can save it in this one.
-    if *of == volume.name {
-        match record_again(&job.shared, &entry.subject, id, entry.status.backup.served).await {
-            Ok(()) => return String::new(),
-            Err(error) => {
-                tracing::info!(%error, subject = %entry.subject, "a restore was not recorded as a backup")
+/// Returns the subject whose backup a volume gets.
+fn source(job: &operation::Job, volume: &Volume) -> Subject {
+    let name = match &job.operation.method {
+        Method::Backup { of, .. } if job.volumes.len() == 1 => of,
+        _ => &volume.name,
+    };
+    Subject::Volume(job.view().region().cloned(), volume.cluster.clone(), name.clone())
+}
+
+/// Replaces the files of all volumes, once all backups are unpacked beside them. If a backup is damaged, it replaces none,
+/// and returns the index of that volume and the cause.
+async fn unpack(
+    job: &operation::Job,
+    vaults: &[Vault],
+    points: &[Point],
+) -> Result<Option<(usize, String)>, Failure> {
+    let mut relays = Vec::new();
+    for (index, (volume, point)) in job.volumes.iter().zip(points).enumerate() {
+        // An earlier leader may have restored the volume.
+        if job.is_enclosed(volume) || volume.active_operation().is_some_and(|it| it.checksum == point.id) {
+            continue;
+        }
+        let task = protocol::Job::Restore { tree: point.summary.tree.clone(), is_concurrent: true };
+        let open = |input| {
+            access::open_request(&job.shared, job.operation.to, job.replacing(volume, Action::Restore), input)
+        };
+        relays.push((index, Relay::start(&vaults[index], &task, open)?));
+    }
+    let (count, mut staged) = (|bytes| job.progress.lock().copied_bytes += bytes as u64, Vec::new());
+    for (index, mut relay) in relays {
+        match relay.next(&count).await? {
+            Some(Request::Staged) => staged.push(relay),
+            Some(Request::Damaged(cause)) => {
+                // The host removes what it has unpacked before it ends, and must not do so during the next attempt.
+                for mut ending in staged.into_iter().chain([relay]) {
+                    ending.end_input();
+                    let _ = ending.next(&drop).await;
+                }
+                return Ok(Some((index, one_line(&cause))));
             }
+            Some(_) => return Err(out_of_turn()),
+            // An agent of version 0.4 replaces the files without asking.
+            None => {}
         }
     }
-    if entry.status.latest.is_none() || entry.interval().is_none() {
+    try_join_all(staged.iter_mut().map(async |relay| {
+        relay.respond(None)?;
+        relay.next(&drop).await?.map_or(Ok(()), |_| Err(out_of_turn()))
+    }))
+    .await?;
+    for volume in job.volumes.iter().filter(|volume| job.is_enclosed(volume)) {
+        job.adopt(volume).await?;
+    }
+    Ok(None)
+}
+
+/// Makes the restored data the head of each volume's history. Otherwise the next recovery or rebuild would bring back the
+/// data that was replaced or skipped. Returns a warning if that is not done yet.
+async fn supersede_backups(job: &operation::Job) -> String {
+    let (whole, region, now) = (job.shared.parts.consensus.view(), job.view(), job.shared.now());
+    let mut outdated = Vec::new();
+    for volume in &job.volumes {
+        let Some(entry) = view::entry(&whole, &view::subject(&region, volume)) else { continue };
+        // The data of another volume is in another repository, so only a backup can save it in this one.
+        if source(job, volume) == entry.subject {
+            match ask_store(Box::pin(record_again(job, &entry, now))).await {
+                Ok(()) => continue,
+                Err(status) => {
+                    tracing::info!(error = status.message(), subject = %entry.subject, "a restore was not recorded as a backup")
+                }
+            }
+        }
+        if entry.status.latest.is_some() && entry.interval().is_some() {
+            outdated.push(entry.subject);
+        }
+    }
+    if outdated.is_empty() {
         return String::new();
     }
     // If the request is lost, the next scheduled backup does the same.
-    let request = Command::Request { subjects: vec![entry.subject], work: Work::Backup, repairs: false };
+    let request = Command::Request { subjects: outdated, work: Work::Backup, repairs: false };
     let _ = job.shared.commit(request.into()).await;
     "Until its next backup, the volume's newest backup has the data that was replaced.".to_owned()
 }
 
-/// Records the files of the backup `id` as a backup of this instant. No data is copied.
-async fn record_again(shared: &Shared, subject: &Subject, id: &str, served: u64) -> io::Result<()> {
-    let vault = Vault::open(shared, subject)?;
-    vault.check_owner().await?;
-    let restored = vault.points().await?.into_iter().find(|point| point.id == id);
-    let restored = restored.ok_or_else(|| io::Error::other("the restored backup has expired"))?;
+/// Records the files that a volume has got as a backup of the instant `now`. No data is copied.
+async fn record_again(job: &operation::Job, entry: &view::Entry<'_>, now: Timestamp) -> io::Result<()> {
+    let vault = Vault::open(&job.shared, &entry.subject)?;
+    let id = entry.volume.and_then(|(_, volume)| volume.active_operation()).map(|it| it.checksum.clone());
+    let mut points = vault.points().await?;
+    if job.operation.method == Method::Recovery && points.last().map(|newest| &newest.id) == id.as_ref() {
+        return Ok(());
+    }
+    points.retain(|point| Some(&point.id) == id.as_ref());
+    let mut restored = points.pop().ok_or_else(|| io::Error::other("the restored backup has expired"))?;
+    restored.together.retain(|name| job.volumes.iter().any(|volume| volume.name == *name));
     let summary = protocol::Summary { method: protocol::Method::Stopped, added_bytes: 0, ..restored.summary };
-    let again = Point { at_ms: shared.now().unix_ms(), summary, ..Point::default() };
-    let point = Some(point(&vault.with(|repository| repository.record(again)).await?));
-    let (subject, url) = (subject.clone(), vault.plan.url);
+    let again = Point { at_ms: now.unix_ms(), summary, together: restored.together, ..Point::default() };
+    let point = Some(point(&vault.record(again, id).await?));
+    let (subject, url, served) = (entry.subject.clone(), vault.plan.url, entry.status.backup.served);
     let report = Command::Report { subject, work: Work::Backup, url, served, point, error: String::new() };
-    shared.commit(report.into()).await.map(drop).map_err(io::Error::other)
-}
-
-async fn unpack(job: &operation::Job, volume: &Volume, vault: &Vault, point: &Point) -> Result<(), Failure> {
-    if job.is_enclosed(volume) {
-        return job.adopt(volume).await.map(drop);
-    }
-    let (task, request) =
-        (protocol::Job::Restore { tree: point.summary.tree.clone() }, job.replacing(volume, Action::Restore));
-    let mut relay = Relay::start(vault, &task, |input| {
-        access::open_request(&job.shared, job.operation.to, request, input)
-    })?;
-    relay
-        .next(&|bytes| job.progress.lock().copied_bytes += bytes as u64)
-        .await?
-        .map_or(Ok(()), |_| Err(out_of_turn()))
-}
-
-/// Finds the backup for each volume of the operation.
-async fn choose(job: &operation::Job) -> Result<Vec<(Vault, Point)>, Failure> {
-    let (mut vaults, mut lists) = (Vec::new(), Vec::new());
-    let until_ms = job.shared.now().plus(Duration::from_secs(3_600)).unix_ms();
-    for volume in &job.volumes {
-        let named =
-            if let Method::Backup { of, id, .. } = &job.operation.method { Some((of, id)) } else { None };
-        let of = named.map_or(&volume.name, |(of, _)| of).clone();
-        let vault = Vault::open(
-            &job.shared,
-            &Subject::Volume(job.view().region().cloned(), volume.cluster.clone(), of),
-        )?;
-        let mut points = vault.points().await?;
-        // Earlier backups belong to a deleted volume of the same name, and later ones were dated by a wrong clock.
-        let own = volume.created_at.unix_ms()..until_ms;
-        points.retain(|point| named.map_or_else(|| own.contains(&point.at_ms), |(_, id)| point.id == *id));
-        if named.is_none()
-            && points.last().is_some_and(|point| point.summary.method == protocol::Method::Dump)
-        {
-            return Err(Failure::Permanent(format!(
-                "The newest backup of volume {} is a dump.",
-                volume.name
-            )));
-        }
-        vaults.push(vault);
-        lists.push((volume.name.as_str(), points));
-    }
-    Ok(vaults.into_iter().zip(newest_together(&lists)?).collect())
-}
-
-/// Returns the newest backup of each volume, but none whose partner from the same instant is missing. That happens if the
-/// leader was lost while it recorded them.
-fn newest_together(lists: &[(&str, Vec<Point>)]) -> Result<Vec<Point>, Failure> {
-    let is_whole = |point: &&Point| {
-        let mut partners = lists.iter().filter(|(name, _)| point.together.iter().any(|other| other == name));
-        partners.all(|(_, points)| points.iter().any(|other| other.at_ms == point.at_ms))
-    };
-    let missing = |name| Failure::Permanent(format!("The store has no such backup of volume {name}."));
-    lists
-        .iter()
-        .map(|(name, points)| points.iter().rfind(is_whole).cloned().ok_or_else(|| missing(name)))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn volumes_that_were_saved_together_are_restored_from_one_instant() {
-        let at = |at_ms| Point { at_ms, together: vec!["log".into(), "tables".into()], ..Point::default() };
-        let lists = [("log", vec![at(1), at(2)]), ("tables", vec![at(1)])];
-        assert_eq!(newest_together(&lists).unwrap(), [at(1), at(1)]);
-    }
+    job.shared.commit(report.into()).await.map(drop).map_err(io::Error::other)
 }

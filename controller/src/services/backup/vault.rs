@@ -5,12 +5,13 @@ use std::io;
 use berth_backup::protocol::Request;
 use berth_backup::repository::{Chunking, Key, Point, Repository};
 use berth_model::backup::{Plan, SEAL_CONTEXT, Subject, view};
+use berth_model::core::time::Timestamp;
 use berth_model::state::Installation;
 use berth_proto::backup::v1 as pb;
 use serde::{Deserialize, Serialize};
 
 use crate::api::handlers::Shared;
-use crate::store::backups::{Access, Store};
+use crate::store::backups::{Access, Patience, Store};
 
 /// The file that names the one installation that may write to the store.
 const OWNER: &str = "owner";
@@ -40,8 +41,9 @@ pub(super) async fn set_up(
     shared: &Shared,
     whole: &Installation,
     plan: Plan,
-    given: pb::Store,
+    request: &pb::EnableBackupsRequest,
 ) -> io::Result<Plan> {
+    let given = request.store.clone().unwrap_or_default();
     let before = whole.backup_plan().and_then(|plan| unseal(shared, plan).ok());
     let (old, old_passphrase) = before.map(|it| (it.access, Some(it.passphrase))).unwrap_or_default();
     let access = Access {
@@ -54,11 +56,20 @@ pub(super) async fn set_up(
         return Err(io::Error::other("its certificates and its key exceed 64 KiB"));
     }
     let passphrase = given.passphrase.or(old_passphrase).unwrap_or_default();
-    let root = Store::new(&plan.url, &access)?;
-    if owner(&root).await?.is_some_and(|owner| !owner.starts_with(whole.cluster_id())) {
-        return Err(io::Error::other(
-            "it holds the backups of another installation; choose another URL, or run `berth install --restore`",
-        ));
+    let root = Store::new(&plan.url, &access, Patience::Brief)?;
+    match owner(&root).await? {
+        Some(owner) if !owner.starts_with(whole.cluster_id()) => {
+            return Err(io::Error::other(
+                "it holds the backups of another installation; choose another URL, or run `berth install --restore`",
+            ));
+        }
+        Some(owner) if owner != owner_text(whole.cluster_id(), plan.owner) && !request.take_over => {
+            return Err(io::Error::other(
+                "another copy of this installation owns it; choose another URL, or add `--take-over`, after which the \
+                 backups of that copy fail",
+            ));
+        }
+        _ => {}
     }
     let secret = passphrase.clone();
     let store = root.below(&view::repository(whole, &Subject::Installation));
@@ -76,19 +87,25 @@ pub(super) async fn set_up(
 }
 
 pub(super) async fn claim(root: &Store, cluster_id: &str, plan: &Plan) -> io::Result<()> {
-    root.call(Request::Write(OWNER.to_owned()), vec![owner_text(cluster_id, plan).into()]).await.map(drop)
+    root.call(Request::Write(OWNER.to_owned()), vec![owner_text(cluster_id, plan.owner).into()])
+        .await
+        .map(drop)
 }
 
 // === impl Vault ===
 
 impl Vault {
     pub(super) fn open(shared: &Shared, subject: &Subject) -> io::Result<Self> {
+        Self::open_with(shared, subject, Patience::Minutes)
+    }
+
+    pub(super) fn open_with(shared: &Shared, subject: &Subject, patience: Patience) -> io::Result<Self> {
         let whole = shared.parts.consensus.view();
         let plan = whole.backup_plan().ok_or_else(|| io::Error::other("backups are not enabled"))?.clone();
         let (Secrets { access, passphrase, key }, path) =
             (unseal(shared, &plan)?, view::repository(&whole, subject));
         let key = if *subject == Subject::Installation { key } else { key.derive(&path) };
-        let root = Store::new(&plan.url, &access)?;
+        let root = Store::new(&plan.url, &access, patience)?;
         Ok(Self {
             store: root.below(&path),
             plan,
@@ -103,9 +120,9 @@ impl Vault {
     pub(super) async fn check_owner(&self) -> io::Result<()> {
         let url = &self.plan.url;
         Err(io::Error::other(match owner(&self.root).await? {
-            Some(owner) if owner == owner_text(&self.cluster_id, &self.plan) => return Ok(()),
+            Some(owner) if owner == owner_text(&self.cluster_id, self.plan.owner) => return Ok(()),
             Some(_) => format!(
-                "a restored copy of this installation has taken over {url}; `berth backup enable` takes it back"
+                "a restored copy of this installation has taken over {url}; `berth backup enable --take-over` takes it back"
             ),
             None => format!(
                 "{url} has no file `{OWNER}`: it was emptied, or is not mounted on every controller's host"
@@ -139,6 +156,18 @@ impl Vault {
         }
     }
 
+    /// Makes stored data a backup that descends from the backup `parent`.
+    pub(super) async fn record(&self, point: Point, parent: Option<String>) -> io::Result<Point> {
+        self.check_owner().await?;
+        let point = Point { owner: Some(self.plan.owner), parent: parent.unwrap_or_default(), ..point };
+        self.with(|repository| repository.record(point)).await
+    }
+
+    pub(super) fn has_in_history(&self, point: &Point) -> bool {
+        self.plan.has_in_history(point.owner, Timestamp::from_unix_ms(point.at_ms))
+    }
+
+    /// Returns all backups, also those that are not part of this installation's history.
     pub(super) async fn points(&self) -> io::Result<Vec<Point>> {
         let key = self.key.clone();
         self.store
@@ -163,11 +192,16 @@ fn unseal(shared: &Shared, plan: &Plan) -> io::Result<Secrets> {
     })
 }
 
-async fn owner(root: &Store) -> io::Result<Option<String>> {
+pub(super) async fn owner(root: &Store) -> io::Result<Option<String>> {
     let found = root.call(Request::Read(OWNER.to_owned(), None), Vec::new()).await?;
     Ok(found.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-fn owner_text(cluster_id: &str, plan: &Plan) -> String {
-    format!("{cluster_id} {:016x}\n", plan.owner)
+/// Returns whether `owner`, which the store's file has, names the installation that wrote a backup.
+pub(super) fn is_written_by(point: &Point, owner: &str) -> bool {
+    point.owner.is_some_and(|number| owner.ends_with(&owner_text("", number)))
+}
+
+fn owner_text(cluster_id: &str, owner: u64) -> String {
+    format!("{cluster_id} {owner:016x}\n")
 }

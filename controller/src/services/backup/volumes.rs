@@ -54,8 +54,7 @@ async fn save_and_record(shared: &Arc<Shared>, members: &[Member]) -> Result<Vec
     }
     let mut recorded = Vec::new();
     for (member, point) in members.iter().zip(saved) {
-        member.vault.check_owner().await?;
-        recorded.push(member.vault.with(|repository| repository.record(point)).await?);
+        recorded.push(member.vault.record(point, member.latest.clone()).await?);
     }
     Ok(recorded)
 }

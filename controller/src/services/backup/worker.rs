@@ -30,6 +30,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 const CONCURRENCY: usize = 8;
 /// The verifications that are started at a time, so that they leave room for backups.
 const VERIFICATIONS: usize = 2;
+/// A scheduled verification downloads one of this many parts, in turn, because stores charge for downloads.
+const VERIFIED_PARTS: u32 = 8;
 const PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// Retention waits while the clock for deletions is this far behind, as it is after a jump.
 const CLOCK_LAG: Duration = Duration::from_secs(600);
@@ -197,7 +199,7 @@ impl Backups {
         if status.verify.failures > 0 || now.since(self.proposer.expiry_time()) > CLOCK_LAG {
             return Ok(());
         }
-        let plan = &vault.plan;
+        let plan = vault.plan.clone();
         let retention =
             Retention { daily: plan.keep_daily, weekly: plan.keep_weekly, monthly: plan.keep_monthly };
         let is_due = pruned_at.is_none_or(|at| at.elapsed() >= PRUNE_INTERVAL);
@@ -207,7 +209,10 @@ impl Backups {
             }
             let verified = status.verified.as_ref().map_or("", |(_, id)| id);
             let lifetime_ms = created_at.unix_ms()..=now.unix_ms();
-            it.forget(&repository::expired(&it.points()?, retention, verified, lifetime_ms)?)?;
+            // The backups of another history may be the last copy of their data.
+            let mut points = it.points()?;
+            points.retain(|point| plan.has_in_history(point.owner, Timestamp::from_unix_ms(point.at_ms)));
+            it.forget(&repository::expired(&points, retention, verified, lifetime_ms)?)?;
             it.prune().map(|()| true)
         });
         if expired.await? {
@@ -228,7 +233,12 @@ impl Backups {
         }
         let _shared = job::without_timeout(lock.read()).await;
         let mut points = vault.points().await?;
-        vault.with(|repository| repository.verify()).await?;
+        points.retain(|point| vault.has_in_history(point));
+        // After a failure, only reading everything shows that the damage is gone.
+        let parts = if status.verify.is_pending() || status.verify.failures > 0 { 1 } else { VERIFIED_PARTS };
+        let age = self.proposer.now().since(status.first_backup_at.unwrap_or_default()).as_secs();
+        let part = age / u64::from(vault.plan.verify_interval_seconds.max(1)) % u64::from(parts);
+        vault.with(move |repository| repository.verify_part(part as u32, parts)).await?;
         if let Some(latest) = status
             .latest
             .as_ref()

@@ -68,7 +68,7 @@ impl Worker for AlarmActions {
             Change::Notify(Notification { alarm, since, url, token, body })
         } else {
             let may_retry = now.since(since).as_secs() < u64::from(NOTIFICATION_AGE_SECONDS);
-            let failure = match job.web.notify(&url, body, &token).await {
+            let failure = match job.web.notify(&url, body, &token, view.is_drill()).await {
                 Ok(()) => String::new(),
                 Err((failure, wait)) if may_retry => return Outcome::failed(failure).not_before(wait),
                 Err((failure, _)) => failure,

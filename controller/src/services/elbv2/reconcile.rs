@@ -29,7 +29,8 @@ fn plan_traffic(context: &Context, view: &State, _: &WholeRegion, now: Timestamp
 }
 
 fn plan_addresses(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
-    if view.elb().addresses().next().is_none() {
+    // The addresses of a drill are those of its original.
+    if view.elb().addresses().next().is_none() || (context.view)().is_drill() {
         return Plan::default();
     }
     (context.holders)(view).map(|proxies| elbv2::plan::address::plan(view, &proxies)).unwrap_or_default()

@@ -127,7 +127,10 @@ impl Deliverer {
             }
             Destination::Url(url) => {
                 let url = call.alarm_url(url)?;
-                let sent = job.web.notify(&url, input.into_owned(), &delivery.token).await;
+                let sent = job
+                    .web
+                    .notify(&url, input.into_owned(), &delivery.token, call.deployment.is_drill())
+                    .await;
                 sent.map_err(|(failure, wait)| (transient("NotDelivered", failure), wait))?;
             }
             Destination::Topic(arn) => {

@@ -74,6 +74,9 @@ pub(super) async fn send(
     let url = endpoint(destination, &**job.handlers.shared());
     let url = url.map_err(|error| at_once(transient("InternalException", error.message)))?;
     let mut draft = RequestBuilder::of(&destination.method, &url, &request).map_err(at_once)?;
+    if job.feed.view().is_drill() {
+        draft.header(web::DRILL.as_str(), "true");
+    }
     if let Some(parameters) = &secrets.invocation_http_parameters {
         draft.add(parameters);
         draft.merge_body(&parameters.body_parameters).map_err(at_once)?;

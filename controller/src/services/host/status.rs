@@ -45,6 +45,7 @@ pub(super) fn list(
     let mut hosts = Vec::new();
     for (region, instance) in page.items {
         let mut host = render(instance, region, addressing);
+        host.revoked = view.hosts().is_revoked(instance.id);
         if let Some(sample) = samples.get(host.container_instance_id.as_str()).copied() {
             add_usage(&mut host, sample);
         }

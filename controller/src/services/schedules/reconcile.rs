@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use berth_model::change::Change;
+use berth_model::core::time::Timestamp;
+use berth_model::plan::Plan;
 use berth_model::schedules::{JobKey, plan, view};
 use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
@@ -18,10 +20,11 @@ struct Jobs(Handle<RegionalKey<JobKey>>);
 
 pub(super) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     let keys = |state: &State| view::keys(state).into_iter().collect();
-    Box::new(Jobs(
-        row("schedule", RESYNC, keys, context, |_, state, key, now| plan::plan(state, key, now))
-            .start(shutdown),
-    ))
+    Box::new(Jobs(row("schedule", RESYNC, keys, context, plan_job).start(shutdown)))
+}
+
+fn plan_job(context: &Context, state: &State, key: &JobKey, now: Timestamp) -> Plan {
+    if (context.view)().is_drill() { plan::plan_paused(state, key, now) } else { plan::plan(state, key, now) }
 }
 
 impl Group for Jobs {

@@ -97,9 +97,10 @@ pub(crate) async fn send(
         "{scheme}://{}{CONFIRMATION_PATH}?Action=ConfirmSubscription&TopicArn={topic_arn}&Token={token}",
         parts.aws_address
     );
+    let mark = if job.feed.view().is_drill() { "[Drill] " } else { "" };
     let body = match subscription.protocol {
         Protocol::Chat => Format::of(subscription.attribute(Format::ATTRIBUTE), &endpoint)
-            .body(&chat::sentence(&message))
+            .body(&format!("{mark}{}", chat::sentence(&message)))
             .to_string(),
         Protocol::Email if message.is_confirmation => format!(
             "You have chosen to subscribe to the topic {topic_arn}.\n\nTo confirm, open this link:\n{link}\n\nOr run:\n\
@@ -118,7 +119,7 @@ pub(crate) async fn send(
     if !matches!(subscription.protocol, Protocol::Email | Protocol::EmailJson) {
         return Box::pin(send_http(job, subscription, &message, &endpoint, body)).await;
     }
-    let subject = &subject(&message, topic_arn);
+    let subject = &format!("{mark}{}", subject(&message, topic_arn));
     let topic = state.sns().topic(topic_arn, state.scope());
     let sender_name = topic.and_then(|topic| topic.attributes.get("DisplayName")).map_or("", String::as_str);
     let mail = Mail { id: &message.id, sender_name, to: &endpoint, subject, body };
@@ -167,6 +168,7 @@ async fn send_http(
     let invalid =
         || without_retry_delay(failure("InvalidParameter", "The endpoint is not a valid URL.", false));
     let (request, host) = post(endpoint).ok_or_else(invalid)?;
+    let request = if job.feed.view().is_drill() { request.header(web::DRILL, "true") } else { request };
     let request = headers(request, subscription, message).body(Bytes::from(body)).map_err(|_| invalid())?;
     match job.web.send(request, web::Body::Ignored, WEBHOOK_TIMEOUT).await {
         Ok(response) if response.status().is_success() => Ok(()),

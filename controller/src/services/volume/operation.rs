@@ -144,7 +144,8 @@ impl Job {
     }
 
     fn kept_name(&self, volume: &Volume) -> Option<String> {
-        let discards = matches!(self.operation.method, Method::Backup { discards_current: true, .. });
+        let discards = matches!(&self.operation.method, Method::Backup { discards_current: true, of, .. }
+            if self.volumes.len() == 1 || *of == volume.name);
         let keeps = !discards && view::can_back_up(&self.view(), self.operation.to);
         keeps.then(|| format!("replaced-{:08x}-{:.200}", self.operation.id as u32, volume.name))
     }

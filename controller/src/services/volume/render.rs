@@ -2,10 +2,9 @@
 
 use berth_model::backup::validate::describe;
 use berth_model::backup::view::Entry;
-use berth_model::core::id::ServiceKey;
 use berth_model::core::time::Timestamp;
-use berth_model::ecs::service::ServiceStatus;
 use berth_model::state::{Installation, State};
+use berth_model::volume::view::writers::undeclared;
 use berth_model::volume::{Operation, Volume, view};
 use berth_proto::volume::v1 as pb;
 
@@ -42,13 +41,7 @@ fn volume(volume: &Volume, view: &State) -> pb::Volume {
     } else {
         "AVAILABLE"
     };
-    let services = volume.services.iter().filter(|name| {
-        let service = view.service(&ServiceKey { cluster: cluster.clone(), name: (*name).clone() });
-        let service = service.filter(|service| service.status == ServiceStatus::Active);
-        service.is_some_and(|service| {
-            view::claims_of(view, service).iter().any(|claim| claim.name == volume.name)
-        })
-    });
+    let services = view::mounting_services(view, volume).map(|(service, _)| &service.key.name);
     let writers = view::users(view, volume).filter(|(_, claim)| claim.is_writable);
     let arn = |id| view.instance_arn(id, cluster);
     let operation = |operation: &Operation| pb::VolumeOperation {
@@ -74,6 +67,7 @@ fn volume(volume: &Volume, view: &State) -> pb::Volume {
         created_at: Some(volume.created_at.to_message()),
         operation: volume.operation.as_ref().map(operation),
         unused: (!volume.has_data).then_some(true),
+        undeclared_writers: undeclared(view, volume).into_iter().map(ToString::to_string).collect(),
         backup: None,
     }
 }

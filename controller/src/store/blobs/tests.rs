@@ -363,6 +363,8 @@ async fn a_bucket_that_rejects_the_settings_is_not_reported_as_an_outage() {
             region: "r",
             key: ("a", "b"),
             certificates: Vec::new(),
+            patience: crate::store::s3_client::Patience::Brief,
+            sends_checksums: false,
         };
         let mut store = Store::temporary(&Settings::default(), Clock::manual(NOW_MS).0);
         store.bucket = Some(Bucket::new(client.build().unwrap(), "", "cluster", store.metrics.clone()));

@@ -45,7 +45,7 @@ pub(crate) enum Scheduled {
         #[arg(long)]
         repair: bool,
     },
-    /// Restore a volume; its tasks stop meanwhile, and the replaced data is kept as another volume
+    /// Restore a volume and those saved with it; their tasks stop meanwhile, and the replaced data is kept as another volume
     Restore(Restore),
 }
 
@@ -71,6 +71,9 @@ pub(crate) struct Enable {
     /// Months of which the last backup is kept [default: 6]
     #[arg(long, value_name = "N")]
     keep_monthly: Option<u32>,
+    /// Claim a store that another copy of this installation owns, whose backups then fail; also ends a drill
+    #[arg(long)]
+    take_over: bool,
     #[command(flatten)]
     store: StoreOptions,
 }
@@ -91,7 +94,7 @@ pub(crate) struct Selection {
 pub(crate) struct Restore {
     /// The volume whose backup is restored
     volume: String,
-    /// ID of the backup [default: the newest]
+    /// ID of the backup [default: the newest that is not damaged]
     #[arg(conflicts_with = "at")]
     id: Option<String>,
     /// Take the last backup up to this time, such as 2026-03-01T12:00:00Z, or this long ago, such as 2h
@@ -106,6 +109,9 @@ pub(crate) struct Restore {
     /// Restore to this instance and bind the volume there, for example after its host was lost
     #[arg(long, value_name = "INSTANCE")]
     to: Option<String>,
+    /// Do not restore the volumes that were saved at the same instant
+    #[arg(long)]
+    alone: bool,
     /// Delete the replaced data, for example if the disk has no room for it
     #[arg(long)]
     discard_current: bool,
@@ -151,7 +157,13 @@ impl Scheduled {
 impl Enable {
     async fn run(&self, context: &Context, session: &Session) -> Result<pb::BackupsResponse, Failure> {
         let (mut store, mut generated) = (self.store.read(self.url.as_deref())?, None);
-        if session.client.call(pb::DescribeBackupsRequest {}).await?.plan.is_none() {
+        let before = session.client.call(pb::DescribeBackupsRequest {}).await?.plan;
+        let keeps_passphrase = store.passphrase.is_none()
+            && before
+                .as_ref()
+                .zip(self.url.as_ref())
+                .is_some_and(|(plan, url)| plan.url != url.trim_end_matches('/'));
+        if before.is_none() {
             if self.url.is_none() {
                 return Err(Failure::usage("name the store: `berth backup enable URL`"));
             }
@@ -168,12 +180,18 @@ impl Enable {
             keep_daily: self.keep_daily,
             keep_weekly: self.keep_weekly,
             keep_monthly: self.keep_monthly,
+            take_over: self.take_over,
         };
         let enabled = session.client.call(request).await?;
         if let Some(file) = generated {
             context.output.note(&format!(
                 "The passphrase is in {file}. Copy it to a safe place: no backup can be read without it."
             ));
+        }
+        if keeps_passphrase {
+            context.output.note(
+                "The passphrase stays the same. To change it, give --passphrase-file with an empty store.",
+            );
         }
         if !notify::include_backups(&session.client).await.unwrap_or(false) {
             context.output.note("To hear of failed backups, run `berth notify add URL`.");
@@ -236,12 +254,29 @@ impl Restore {
                 .pop()
                 .unwrap_or_default(),
             discard_current: self.discard_current,
+            together: !self.alone,
         };
-        let started = session.client.call(request).await?;
-        volume::wait(context, session, std::slice::from_ref(&started.volume), self.timeout).await?;
+        let mut started = session.client.call(request).await?;
+        let names = [std::slice::from_ref(&started.volume), &started.other_volumes].concat();
+        let ended = volume::wait(context, session, &names, self.timeout).await?.volumes;
+        let restored = ended.into_iter().find(|it| it.name == started.volume).and_then(|it| it.operation);
+        // A damaged backup gives way to an earlier one.
+        let is_other = |id: &String| started.recovery_point.as_ref().is_some_and(|point| point.id != *id);
+        if let Some(id) = restored.map(|operation| operation.checksum).filter(is_other) {
+            let request = pb::ListRecoveryPointsRequest {
+                cluster: session.cluster.clone(),
+                volume: self.volume.clone(),
+            };
+            started.recovery_point =
+                session.client.call(request).await?.recovery_points.into_iter().find(|it| it.id == id);
+        }
         let time = date_time(started.recovery_point.as_ref().and_then(|point| point.created_at.as_ref()));
-        let text = || format!("Volume {} now has the data of {time}.", started.volume);
-        context.output.result(&started, || vec![started.volume.clone()], text)
+        let line = |name| format!("Volume {name} now has the data of {time}.");
+        context.output.result(
+            &started,
+            || vec![started.volume.clone()],
+            || Vec::from_iter(names.iter().map(line)).join("\n"),
+        )
     }
 }
 
@@ -302,7 +337,7 @@ fn passphrase_file(context: &Context) -> Result<String, Failure> {
 }
 
 /// Returns the end of the second that `text` names, because lists show times without their fractions.
-fn instant(text: &str, now_unix_ms: i64) -> Result<Timestamp, Failure> {
+pub(crate) fn instant(text: &str, now_unix_ms: i64) -> Result<Timestamp, Failure> {
     let ago =
         parse_duration(text).ok().and_then(|ago| (now_unix_ms / 1_000).checked_sub_unsigned(ago.as_secs()));
     let time = ago.map(|seconds| Timestamp { seconds, nanos: 0 }).or_else(|| text.parse().ok());

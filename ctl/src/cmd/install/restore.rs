@@ -1,5 +1,5 @@
 //! `berth install --restore`: the first controller starts from a backup instead of empty. The leader then restores the
-//! volumes by itself, so this only waits for them.
+//! volumes by itself, so this only waits for them and their services.
 
 use std::time::Duration;
 
@@ -14,28 +14,36 @@ use super::host::Host;
 use super::keys::Keys;
 use super::plan::Step;
 use super::steps::Work;
+use crate::cmd::backup::scheduled::instant;
 use crate::cmd::backup::store::StoreOptions;
+use crate::cmd::status;
 use crate::context::{Context, Session};
 use crate::failure::{Failure, OrUsage as _};
 use crate::inventory::Inventory;
 use crate::profile::Profiles;
 use crate::progress::Progress;
-use crate::time::span_ms;
+use crate::time::{span_ms, unix_ms};
 use crate::view::backup;
 
 /// What the first controller gets instead of `--bootstrap`.
 pub(super) const FLAG: &str = " --restore /var/lib/berth-controller/state.berth-backup";
 /// How long all remaining volumes must be stuck before the command gives up. A host may still be starting.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
+/// How long the command waits for the next service to run, and how long while tasks are starting, which includes pulls.
+const NEXT_SERVICE_WITHIN: Duration = Duration::from_secs(120);
+const NEXT_START_WITHIN: Duration = Duration::from_secs(900);
 
 #[derive(Debug, Args)]
 pub(super) struct RestoreOptions {
     /// Rebuild the installation on these blank hosts, from the store of `berth backup enable`
     #[arg(long, value_name = "URL")]
     restore: Option<String>,
-    /// Rehearse the restore: leave backups disabled, so that the original installation keeps the store
+    /// Rehearse the restore: leave the store, schedules, certificates and virtual IPs to the original installation
     #[arg(long, requires = "restore")]
     drill: bool,
+    /// Restore the last backups up to this time, such as 2026-03-01T12:00:00Z, or this long ago, such as 2h
+    #[arg(long, requires = "restore", value_name = "TIME")]
+    at: Option<String>,
     #[command(flatten)]
     store: StoreOptions,
 }
@@ -43,6 +51,7 @@ pub(super) struct RestoreOptions {
 pub(super) struct Restore {
     store: Store,
     is_drill: bool,
+    at_ms: Option<i64>,
 }
 
 /// What `berth-controller fetch-backup` prints.
@@ -52,6 +61,8 @@ struct Fetched {
     keys: ClusterIdentity,
     taken_at_ms: i64,
     lacks: String,
+    /// Absent if the controller is older than 0.5.0, and so has ignored `--at`.
+    damage: Option<String>,
 }
 
 /// Checks that the restore replaces nothing, and forgets the former hosts unless it continues an earlier run.
@@ -76,7 +87,7 @@ pub(super) fn begin(hosts: &[Host], is_running: bool, inventory: &mut Inventory)
     Ok(())
 }
 
-/// Waits until every volume is back, or needs the operator.
+/// Waits until every volume is back and every service runs, or the rest needs the operator.
 pub(super) async fn finish(
     context: &Context,
     session: &Session,
@@ -84,28 +95,53 @@ pub(super) async fn finish(
 ) -> Result<(), Failure> {
     let (mut progress, mut hopeful_at) =
         (Progress::start(&context.output, "restoring the volumes"), Instant::now());
-    let waiting = loop {
-        let mut waiting = session.client.call(DescribeBackupsRequest {}).await?.backups;
-        waiting.retain(|status| status.awaits_restore);
+    let (waiting, others) = loop {
+        let all = session.client.call(DescribeBackupsRequest {}).await?.backups;
+        let (waiting, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|status| status.awaits_restore);
         if let Some(next) = waiting.iter().find(|status| status.recovery_error.is_empty()) {
             progress.update(&format!("restoring {}; volumes left: {}", backup::name(next), waiting.len()));
             hopeful_at = Instant::now();
         } else if waiting.is_empty() || hopeful_at.elapsed() >= STUCK_AFTER {
-            break waiting;
+            break (waiting, others);
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     };
     Inventory { restoring: false, ..inventory }.store(context)?;
-    if waiting.is_empty() {
-        progress.done("the volumes are restored, and their services are starting");
-        return Ok(());
+    if !waiting.is_empty() {
+        let lines: Vec<String> = waiting.iter().flat_map(backup::errors).collect();
+        return Err(Failure::wait_failed(format!(
+            "the installation is restored, but some services wait for their data:\n{}",
+            lines.join("\n")
+        ))
+        .hint("the controllers keep trying. `berth backup list NAME` shows the backups of a volume; see docs/backups.md"));
     }
-    let lines: Vec<String> = waiting.iter().flat_map(backup::errors).collect();
-    Err(Failure::wait_failed(format!(
-        "the installation is restored, but some services wait for their data:\n{}",
-        lines.join("\n")
-    ))
-    .hint("the controllers keep trying. `berth volume release NAME` lets a service start without its data"))
+    progress.done("the volumes are restored");
+    // An unused volume without a backup is no failure, but the operator should know that it is gone.
+    others.iter().flat_map(backup::errors).for_each(|line| context.output.note(&line));
+    Box::pin(await_services(context)).await
+}
+
+async fn await_services(context: &Context) -> Result<(), Failure> {
+    let mut progress = Progress::start(&context.output, "starting the services");
+    let (mut fewest, mut advanced_at) = (usize::MAX, Instant::now());
+    loop {
+        let (lines, is_starting) = status::unready_services(context).await?;
+        if lines.is_empty() {
+            progress.done("the services run");
+            return Ok(());
+        }
+        if lines.len() < fewest {
+            (fewest, advanced_at) = (lines.len(), Instant::now());
+        }
+        if advanced_at.elapsed() >= if is_starting { NEXT_START_WITHIN } else { NEXT_SERVICE_WITHIN } {
+            let text =
+                format!("the installation is restored, but some services do not run:\n{}", lines.join("\n"));
+            return Err(Failure::wait_failed(text)
+                .hint("the controllers keep trying. `berth service events NAME` has the details"));
+        }
+        progress.update(&format!("starting the services; left: {}", lines.len()));
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
 }
 
 // === impl RestoreOptions ===
@@ -115,7 +151,7 @@ impl RestoreOptions {
         self.restore.is_some()
     }
 
-    pub(super) fn read(&self, inventory: &Inventory) -> Result<Option<Restore>, Failure> {
+    pub(super) fn read(&self, inventory: &Inventory, now_unix_ms: i64) -> Result<Option<Restore>, Failure> {
         let store = self.store.read(self.restore.as_deref())?;
         match &self.restore {
             None if inventory.restoring && !inventory.bootstrapped => {
@@ -129,7 +165,10 @@ impl RestoreOptions {
                 Err(Failure::usage("--restore needs the passphrase of the backups")
                     .hint("give --passphrase-file FILE, or set BERTH_BACKUP_PASSPHRASE"))
             }
-            Some(_) => Ok(Some(Restore { store, is_drill: self.drill })),
+            Some(_) => {
+                let at = self.at.as_deref().map(|text| instant(text, now_unix_ms)).transpose()?;
+                Ok(Some(Restore { store, is_drill: self.drill, at_ms: at.as_ref().map(unix_ms) }))
+            }
         }
     }
 }
@@ -166,10 +205,20 @@ impl Restore {
             "passphrase": passphrase,
             "installation": keys.installation,
             "isDrill": self.is_drill,
+            "atMs": self.at_ms,
         });
         let printed = host.fetch_backup(order.to_string().as_bytes()).await?;
         let fetched: Fetched = serde_json::from_str(printed.lines().last().unwrap_or_default())
             .map_err(|_| Failure::rejected(format!("{} did not return the keys", host.destination())))?;
+        match fetched.damage {
+            None if self.at_ms.is_some() => {
+                return Err(Failure::rejected("--at needs a package of version 0.5.0 or later"));
+            }
+            Some(damage) if !damage.is_empty() => {
+                context.output.note(&format!("An earlier backup is used, because {damage}."))
+            }
+            _ => {}
+        }
         store_keys(keys, fetched.keys, controllers)?;
         let mut profiles = Profiles::load(&context.home)?;
         profiles.profiles.get_mut(profile).into_iter().for_each(|old| old.endpoints.clear());

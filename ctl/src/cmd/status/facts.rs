@@ -7,6 +7,7 @@ use berth_proto::admin::v1::{AccessMode, Controller, DescribeAccessModeRequest, 
 use berth_proto::backup::v1::{BackupStatus, DescribeBackupsRequest};
 use berth_proto::ecs::v1::{DeploymentRolloutState, ListClustersRequest, ListTasksRequest, Service};
 use berth_proto::host::v1::HostStatus;
+use berth_proto::volume::v1::{DescribeVolumesRequest, Volume};
 use prost_types::Timestamp;
 
 use super::judge::certificate_problem;
@@ -31,6 +32,11 @@ pub(super) struct Facts {
     pub(super) ca_expires_at: Option<Timestamp>,
     pub(super) backups: Listed<BackupStatus>,
     pub(super) access: Listed<AccessMode>,
+    pub(super) is_drill: bool,
+    /// The running images that no registry holds.
+    pub(super) local_images: Vec<String>,
+    /// The volumes of all clusters that the caller may list. Their names begin like those of services.
+    pub(super) volumes: Vec<Volume>,
 }
 
 /// The items of one kind that could be read, and why the others could not.
@@ -55,6 +61,8 @@ pub(super) struct ServiceCounts {
     pub(super) can_sleep: bool,
     /// Why the service is down, if the controllers have recorded an outage.
     pub(super) outage: Option<String>,
+    /// Why its last task failed.
+    pub(super) last_failure: Option<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -75,7 +83,10 @@ pub(super) async fn gather(context: &Context) -> Result<Facts, Failure> {
         Err(failure) => return Err(failure),
     }
     match client.call(DescribeBackupsRequest {}).await {
-        Ok(described) => facts.backups.items = described.backups,
+        Ok(described) => {
+            facts.is_drill = described.plan.is_some_and(|plan| plan.drill);
+            (facts.backups.items, facts.local_images) = (described.backups, described.local_images);
+        }
         Err(failure) => facts.backups.errors.push(with_hint(&failure)),
     }
     // Older controllers do not know this call, and have nothing to report.
@@ -94,7 +105,7 @@ pub(super) async fn gather(context: &Context) -> Result<Facts, Failure> {
             region.as_ref().filter(|_| has_regions).map(|name| format!("{name}/")).unwrap_or_default();
         connection.region = region;
         let client = Client::new(&connection, &context.clock);
-        add_services(&client, &prefix, &mut facts.services).await;
+        add_services(&client, &prefix, &mut facts).await;
         match certificates(&client, context.now_unix_ms()).await {
             Ok(found) => facts.certificates.items.extend(found),
             Err(failure) => facts.certificates.errors.push(failure.message),
@@ -110,8 +121,9 @@ fn with_hint(failure: &Failure) -> String {
     }
 }
 
-/// Adds the services of every cluster in the client's region.
-async fn add_services(client: &Client, prefix: &str, all: &mut Listed<ServiceCounts>) {
+/// Adds the services and volumes of every cluster in the client's region.
+async fn add_services(client: &Client, prefix: &str, facts: &mut Facts) {
+    let all = &mut facts.services;
     let clusters = match api::list_all(client, ListClustersRequest::default()).await {
         Ok(clusters) => clusters,
         Err(failure) => {
@@ -127,6 +139,12 @@ async fn add_services(client: &Client, prefix: &str, all: &mut Listed<ServiceCou
             Err(failure) if failure.is("ClusterNotFoundException") => {}
             Err(failure) => all.errors.push(format!("{prefix}{}: {failure}", session.cluster)),
         }
+        // Volumes only add warnings, so a policy that does not allow this call fails nothing.
+        let request = DescribeVolumesRequest { cluster: session.cluster.clone(), ..Default::default() };
+        let volumes = client.call(request).await.unwrap_or_default().volumes.into_iter();
+        facts.volumes.extend(
+            volumes.map(|it| Volume { name: format!("{prefix}{}/{}", session.cluster, it.name), ..it }),
+        );
     }
 }
 
@@ -145,6 +163,7 @@ async fn services(session: &Session, prefix: &str) -> Result<Vec<ServiceCounts>,
         lost: service.lost_count(),
         can_sleep: service.idle_seconds() > 0,
         outage: service.outage.as_ref().map(|outage| outage.reason().to_owned()),
+        last_failure: primary(service).and_then(|deployment| deployment.last_failure_reason.clone()),
         has_failed_deployment: primary(service)
             .is_some_and(|deployment| deployment.rollout_state() == DeploymentRolloutState::Failed),
     };

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use berth_process::version::with_commit;
 use berth_proto::admin::v1::{AccessMode, Controller};
-use berth_proto::backup::v1::BackupStatus;
 use berth_proto::host::v1::{DiskSpace, HostStatus};
+use berth_proto::volume::v1::Volume;
 use serde::Serialize;
 
 use super::facts::{Certificate, Facts, Listed, ServiceCounts};
 use crate::cmd::iam::enforce::GRACE_PERIOD;
-use crate::names::short_id;
+use crate::names::{short, short_id};
 use crate::time::{span_ms, unix_ms};
 use crate::view::admin::controller_problems;
 use crate::view::backup;
@@ -67,13 +67,14 @@ pub(super) enum Level {
 pub(super) fn report(facts: &Facts, now_unix_ms: i64) -> Report {
     let mut sections = vec![
         controllers(&facts.controllers),
-        hosts(&facts.hosts),
+        hosts(facts),
         services(&facts.services),
         disks(&facts.hosts),
         certificates(facts, now_unix_ms),
         versions(facts),
-        backups(&facts.backups, now_unix_ms),
+        backups(facts, now_unix_ms),
     ];
+    sections.extend(volumes(facts));
     sections.extend(access(&facts.access));
     // Figures that are only missing, as they are for some seconds after an election, do not fail the check. Nor do unread
     // backups, because older controllers and policies do not know that call.
@@ -133,8 +134,29 @@ fn access(listed: &Listed<AccessMode>) -> Option<Section> {
     (!findings.is_empty()).then(|| section("access", listed, summary, findings))
 }
 
-fn backups(listed: &Listed<BackupStatus>, now_unix_ms: i64) -> Section {
-    let (mut findings, mut oldest_ms) = (Vec::new(), None);
+/// Returns a section only if a volume has writers that no file or label declares together.
+fn volumes(facts: &Facts) -> Option<Section> {
+    let shared = facts.volumes.iter().filter(|volume| !volume.undeclared_writers.is_empty());
+    let warning = |volume: &Volume| {
+        finding(
+            Level::Warning,
+            &format!("{} is written by {}", volume.name, volume.undeclared_writers.join(" and ")),
+        )
+    };
+    let findings: Vec<Finding> = shared.map(warning).collect();
+    let summary = "some have undeclared writers; see docs/storage.md".to_owned();
+    (!findings.is_empty()).then(|| section("volumes", &Listed::<()>::default(), summary, findings))
+}
+
+fn backups(facts: &Facts, now_unix_ms: i64) -> Section {
+    let (listed, mut oldest_ms) = (&facts.backups, None);
+    let unsaved = |image| {
+        finding(
+            Level::Warning,
+            &format!("no registry or backup holds the image {image}; run `berth image push`"),
+        )
+    };
+    let mut findings: Vec<Finding> = facts.local_images.iter().map(unsaved).collect();
     for one in &listed.items {
         let (name, status) = (backup::name(one), one.status.as_str());
         let age_ms = one
@@ -157,6 +179,7 @@ fn backups(listed: &Listed<BackupStatus>, now_unix_ms: i64) -> Section {
         oldest_ms = oldest_ms.max(age_ms.filter(|_| status != "OFF"));
     }
     let summary = match oldest_ms {
+        _ if facts.is_drill => "this installation is a drill".to_owned(),
         _ if listed.items.iter().any(|one| one.status == "DISABLED") => {
             "not enabled; run `berth backup enable URL`".to_owned()
         }
@@ -191,9 +214,22 @@ fn host_name(host: &HostStatus) -> String {
     format!("{} ({})", host.name, short_id(&host.container_instance_id))
 }
 
-fn hosts(listed: &Listed<HostStatus>) -> Section {
-    let mut findings = Vec::new();
-    for host in &listed.items {
+fn hosts(facts: &Facts) -> Section {
+    let (listed, mut findings) = (&facts.hosts, Vec::new());
+    let (removed, members): (Vec<_>, Vec<_>) =
+        listed.items.iter().partition(|it| it.revoked && !it.agent_connected);
+    for host in removed {
+        let held =
+            facts.volumes.iter().filter(|it| short(&it.container_instance_arn) == host.container_instance_id);
+        let held = Vec::from_iter(held.map(|volume| volume.name.as_str())).join(", ");
+        let advice = if held.is_empty() {
+            format!("; run `berth instance deregister {} --force`", short_id(&host.container_instance_id))
+        } else {
+            format!(", and still holds {held}. Restore each elsewhere, or release and delete it")
+        };
+        findings.push(finding(Level::Warning, &format!("{} was removed{advice}", host_name(host))));
+    }
+    for host in &members {
         // Hosts are drained for maintenance, during which they may be off.
         let is_draining = host.status == "DRAINING";
         let level = if is_draining { Level::Warning } else { Level::Failed };
@@ -210,7 +246,7 @@ fn hosts(listed: &Listed<HostStatus>) -> Section {
         findings.push(finding(Level::Warning, "no host has joined, so no task can run"));
     }
     let connected = listed.items.iter().filter(|host| host.agent_connected).count();
-    section("hosts", listed, format!("{connected} of {} connected", listed.items.len()), findings)
+    section("hosts", listed, format!("{connected} of {} connected", members.len()), findings)
 }
 
 fn services(listed: &Listed<ServiceCounts>) -> Section {

@@ -4,6 +4,7 @@ use berth_proto::acm::v1::CertificateSummary;
 use berth_proto::admin::v1::Controller;
 use berth_proto::backup::v1::{BackupStatus, RecoveryPoint};
 use berth_proto::host::v1::{DiskSpace, HostStatus};
+use berth_proto::volume::v1::Volume;
 use prost_types::Timestamp;
 
 use super::facts::{Certificate, Facts, Listed, ServiceCounts};
@@ -71,6 +72,12 @@ fn healthy() -> Facts {
             latest: Some(RecoveryPoint { created_at: in_days(-3), ..Default::default() }),
             ..Default::default()
         }),
+        volumes: vec![Volume {
+            name: "default/db".into(),
+            container_instance_arn: "arn:aws:ecs:us-east-1:0:container-instance/default/0123".into(),
+            ..Volume::default()
+        }],
+        ..Facts::default()
     }
 }
 
@@ -174,6 +181,21 @@ fn each_problem_is_named_in_its_section_and_decides_the_exit_code() {
         (|it| it.backups.items[0].status = "DISABLED".into(), "backups", Warning, true, "default/db has"),
         (|it| it.backups.items[0].awaits_restore = true, "backups", Failed, false, "not restored yet"),
         (|it| it.backups.items[0].recovery_error = "no lease".into(), "backups", Warning, true, "no lease"),
+        (|it| it.local_images.push("shop:1".into()), "backups", Warning, true, "holds the image shop:1"),
+        (
+            |it| it.volumes[0].undeclared_writers = vec!["a".into(), "b".into()],
+            "volumes",
+            Warning,
+            true,
+            "by a and b",
+        ),
+        (
+            |it| (it.hosts.items[0].revoked, it.hosts.items[0].agent_connected) = (true, false),
+            "hosts",
+            Warning,
+            true,
+            "was removed, and still holds default/db",
+        ),
         (|it| it.backups.errors.push("denied".into()), "backups", Unknown, true, "denied"),
         (|it| it.ca_expires_at = in_days(9), "certificates", Warning, true, "CA expires in 9d"),
         (|it| it.hosts.items[0].commit = "af7cb93f".into(), "versions", Warning, true, "mixed"),

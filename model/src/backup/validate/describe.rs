@@ -1,11 +1,14 @@
 //! The settings and the status of backups, as the API returns them.
 
+use std::collections::BTreeSet;
+
 use berth_proto::backup::v1 as pb;
 
 use super::recovery;
 use crate::backup::Point;
 use crate::backup::view::{self, Entry};
 use crate::core::time::Timestamp;
+use crate::ecs::task::ContainerStatus;
 use crate::state::Installation;
 
 pub fn response<'a>(
@@ -21,8 +24,34 @@ pub fn response<'a>(
         keep_daily: plan.keep_daily.into(),
         keep_weekly: plan.keep_weekly.into(),
         keep_monthly: plan.keep_monthly.into(),
+        drill: plan.is_drill,
     });
-    pb::BackupsResponse { plan, backups: entries.map(|entry| status(whole, &entry, now)).collect() }
+    let local_images = if plan.is_some() { local_images(whole) } else { Vec::new() };
+    pb::BackupsResponse {
+        plan,
+        backups: entries.map(|entry| status(whole, &entry, now)).collect(),
+        local_images,
+    }
+}
+
+/// Returns the images that services run, and that their hosts got from no registry. Such an image has no digest.
+fn local_images(whole: &Installation) -> Vec<String> {
+    let mut images = BTreeSet::new();
+    for region in whole.every_region() {
+        for task in region.services().filter_map(|it| region.tasks_of(&it.key).find(|task| task.is_running()))
+        {
+            let Some(definition) = region.task_definition(&task.definition) else { continue };
+            let is_local = |name: &str| {
+                let seen = task.observed.containers.iter().find(|seen| seen.name == name);
+                seen.is_some_and(|seen| {
+                    seen.last_status == ContainerStatus::Running && seen.image_digest.is_empty()
+                })
+            };
+            let containers = definition.definition.container_definitions.iter();
+            images.extend(containers.filter(|it| is_local(it.name())).map(|it| it.image()));
+        }
+    }
+    images.into_iter().map(str::to_owned).collect()
 }
 
 pub fn status(whole: &Installation, entry: &Entry<'_>, now: Timestamp) -> pb::BackupStatus {
@@ -44,7 +73,7 @@ pub fn status(whole: &Installation, entry: &Entry<'_>, now: Timestamp) -> pb::Ba
         verify_error: status.verify.error.clone(),
         backup_pending: status.backup.is_pending(),
         verify_pending: status.verify.is_pending(),
-        awaits_restore: entry.awaits_restore(),
+        awaits_restore: entry.awaits_restore() && !entry.is_abandoned(),
         recovery_error: recovery::obstacle(whole, entry).unwrap_or_default(),
     }
 }
@@ -57,7 +86,7 @@ pub fn point(point: &Point) -> pb::RecoveryPoint {
         size_bytes: point.size_bytes,
         added_bytes: point.added_bytes,
         pause_ms: point.pause_ms,
-        incomplete: String::new(),
+        ..pb::RecoveryPoint::default()
     }
 }
 

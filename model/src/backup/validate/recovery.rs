@@ -7,13 +7,13 @@ use std::time::Duration;
 use crate::backup::view::{self, Entry};
 use crate::backup::{self, DUMP, Plan};
 use crate::command::Command;
-use crate::core::id::{Ids, InstanceId, ServiceKey};
+use crate::core::id::{Ids, InstanceId};
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::lease::FENCED_AFTER;
-use crate::ecs::service::{Service, ServiceStatus};
 use crate::state::{Installation, State};
 use crate::volume::validate::target::Targets;
+use crate::volume::view::writing_services;
 use crate::volume::{self, Action, Kind, Method, Phase, Source, Volume, label};
 
 /// How long a failed recovery waits before it is tried again.
@@ -58,6 +58,14 @@ pub fn rebuild(whole: &Installation, plan: Plan) -> Vec<Command> {
                 volume::Step::Fail(why)
             };
             commands.push(command(region, &[volume], Action::Advance(operation.id, step)));
+        }
+        let is_lost_copy = |volume: &&Volume| {
+            volume.is_kept_copy() && Entry::of_volume(whole, region, volume).status.latest.is_none()
+        };
+        for volume in region.volumes().filter(is_lost_copy) {
+            commands.extend(
+                [Action::Release(None), Action::Forget].map(|action| command(region, &[volume], action)),
+            );
         }
         let gone = region.instances().map(|it| Command::DeregisterInstance { id: it.id, force: true });
         commands.extend(gone.map(|command| region.addressed(command)));
@@ -129,20 +137,9 @@ fn is_wanted(entry: &Entry<'_>) -> bool {
 /// Returns how long the volume's host must be lost, if a service that writes to it asks for recovery.
 fn delay(entry: &Entry<'_>) -> Option<Duration> {
     let (region, volume) = entry.volume?;
-    let definitions =
-        writers(region, volume).filter_map(|service| region.task_definition(&service.task_definition));
+    let definitions = writing_services(region, volume)
+        .filter_map(|service| region.task_definition(&service.task_definition));
     definitions.filter_map(|it| label::recover_after(&it.definition)).max()
-}
-
-fn writers<'a>(region: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a Service> {
-    let keys =
-        volume.services.iter().map(|name| ServiceKey { cluster: volume.cluster.clone(), name: name.clone() });
-    keys.filter_map(|key| region.service(&key)).map(AsRef::as_ref).filter(|service: &&Service| {
-        service.status == ServiceStatus::Active
-            && volume::view::claims_of(region, service)
-                .iter()
-                .any(|it| it.name == volume.name && it.is_writable)
-    })
 }
 
 /// Returns the volumes that must share a host with `volume`, including it.
@@ -178,10 +175,10 @@ fn check(entry: &Entry<'_>) -> Result<(), String> {
         Some(_) if entry.interval().is_none() => return Err("Backups are disabled.".to_owned()),
         Some(_) => {}
     }
-    if delay(entry).is_none() && writers(region, volume).next().is_some() {
+    if delay(entry).is_none() && writing_services(region, volume).next().is_some() {
         return Err(format!("No service that writes to volume {name} asks for its recovery."));
     }
-    if let Some(service) = writers(region, volume).find(|service| !service.settings.at_most_one) {
+    if let Some(service) = writing_services(region, volume).find(|service| !service.settings.at_most_one) {
         return Err(format!(
             "Service {} writes to volume {name}, and does not set atMostOne.",
             service.key.name

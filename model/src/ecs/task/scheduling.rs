@@ -31,6 +31,9 @@ pub struct Scheduling {
     /// The task's persistent volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Attachment>,
+    /// Whether a volume that the task mounted has been deleted. A new volume of that name then need not be on its host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_deleted_volume: bool,
     /// Whether the task is fenced: it may run only while its host holds a time-limited lease from the controllers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,

@@ -182,7 +182,7 @@ pub fn roll_back(
         return Err(ApiError::client(message));
     };
     crate::volume::validate::replacement::check(service, definition, &[], view)?;
-    crate::volume::validate::writers::check(&service.key, service.settings.at_most_one, definition, view)?;
+    crate::volume::validate::writers::check(service, service.settings.at_most_one, definition, view)?;
     if let Some(image) = crate::ecr::view::deleted_image(revision, view) {
         return Err(ApiError::client(format!("The image {image} of the revision no longer exists.")));
     }

@@ -284,3 +284,11 @@ proptest! {
         prop_assert!(expected > clock.now && expected.since(clock.now) <= Duration::from_secs(60));
     }
 }
+
+#[test]
+fn a_paused_job_starts_no_run() {
+    let clock = Fixture::with_job(json!({}));
+    let later = clock.now.plus(Duration::from_secs(90));
+    assert!(!plan(&clock.world.state, &key(), later).commands.is_empty());
+    assert!(plan_paused(&clock.world.state, &key(), later).commands.is_empty());
+}

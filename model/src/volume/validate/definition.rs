@@ -16,7 +16,7 @@ const NAME_LENGTH: usize = 255;
 /// Returns whether a label key is about persistent volumes or their backups. All other keys that begin with `berth.` are
 /// reserved for agents.
 pub(crate) fn is_label(key: &str) -> bool {
-    [VOLUME_LABEL, super::replacement::LABEL].contains(&key)
+    [VOLUME_LABEL, super::replacement::LABEL, crate::volume::view::writers::LABEL].contains(&key)
         || key.starts_with(CONTAINER_LABEL)
         || key.starts_with(label::PREFIX)
 }

@@ -185,6 +185,7 @@ fn new_volume<'a>(
             created_at: Timestamp::from_unix_ms(0),
             operation: None,
             backup_interval: None,
+            writers: None,
         };
         (volume, claim.clone(), facts)
     }))

@@ -38,7 +38,12 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
+        Self::at_level(crate::level::SUPPORTED)
+    }
+
+    fn at_level(level: u32) -> Self {
         let mut machine = Machine::new();
+        machine.must_apply(Command::RaiseLevel(level));
         for (number, zone) in (1..).zip(["a", "b", "c"]) {
             let mut instance = fixture::instance(number, zone, 1000, 1000);
             for name in [
@@ -208,6 +213,10 @@ fn definition(family: &str, volumes: &[(&str, bool)]) -> Json {
     })
 }
 
+fn of_project(name: &str) -> Json {
+    json!({"tags": [{"key": "berth:manifest", "value": name}]})
+}
+
 fn steps_of_a_move() -> [Step; 4] {
     [Step::Copy, Step::Verify("ab".into()), Step::Rebind, Step::Finish(String::new())]
 }
@@ -302,7 +311,7 @@ fn a_writer_is_not_stopped_for_a_deployment_while_its_host_cannot_start_the_next
 fn a_deployed_service_keeps_its_data_when_the_label_is_added_or_rolled_back() {
     let mut cluster = Cluster::new();
     for name in ["app", "db"] {
-        cluster.create(name, &[("rows", false)], json!({})).unwrap();
+        cluster.create(name, &[("rows", false)], of_project("shop")).unwrap();
     }
     cluster.run();
     let (host, other) = (cluster.only("db").instance, cluster.only("app"));

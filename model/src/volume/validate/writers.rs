@@ -1,33 +1,63 @@
-//! Rejects a second writer for the volume of a service with `atMostOne`. Such a service is typically a database, which a
-//! second server on the same files would corrupt.
+//! Rejects a request that would give a volume an undeclared second writer.
 
 use crate::core::error::ApiError;
-use crate::core::id::ServiceKey;
-use crate::ecs::service::ServiceStatus;
+use crate::core::id::ClusterName;
+use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::state::State;
+use crate::volume::view::writers::{self, LABEL, Writer};
 use crate::volume::{Claim, view};
 
-/// Checks the volumes that the service `key` begins to write to with `definition`. Services that already share a volume
-/// can still be deployed.
+/// Checks the volumes that `service` begins to write to with `definition`. Services that already share a volume can still
+/// be deployed.
 pub(crate) fn check(
-    key: &ServiceKey,
+    service: &Service,
     at_most_one: bool,
     definition: &TaskDefinition,
     view: &State,
 ) -> Result<(), ApiError> {
-    let writes = |claims: &[Claim], name: &str| claims.iter().any(|it| it.is_writable && it.name == name);
-    let service = view.service(key).filter(|service| service.status == ServiceStatus::Active);
-    let before = service.map(|service| view::claims_of(view, service)).unwrap_or_default();
-    let added = definition.facts.volumes.iter().filter(|it| it.is_writable && !writes(&before, &it.name));
+    let deployed = view.service(&service.key).filter(|it| it.status == ServiceStatus::Active);
+    let before = deployed.map(|it| view::claims_of(view, it)).unwrap_or_default();
+    let own = Writer { service, definition: Some(definition), at_most_one };
+    let added =
+        definition.facts.volumes.iter().filter(|it| it.is_writable && !writers::writes(&before, &it.name));
     for Claim { name, .. } in added {
-        let rival = view::services(view, &key.cluster)
-            .find(|(other, claims)| (at_most_one || other.settings.at_most_one) && writes(claims, name));
-        if let Some((other, _)) = rival {
-            let (service, other) = (&key.name, &other.key.name);
+        let Some(rival) = writers::of(view, &service.key.cluster, name).find(|it| !own.may_share_with(*it))
+        else {
+            continue;
+        };
+        let (service, other) = (&service.key.name, &rival.service.key.name);
+        let rule = if at_most_one || rival.at_most_one {
+            "The volume of a service with atMostOne has only one writer.".to_owned()
+        } else {
+            format!(
+                "If they can share its files, give a container of either the label {LABEL}={other},{service}."
+            )
+        };
+        return Err(ApiError::invalid(format!(
+            "Service {service} cannot write to volume {name}, because service {other} does. Delete service {other} first, \
+             or mount the volume read-only. {rule}"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that a standalone task does not write beside the running task of a service with `atMostOne`.
+pub(crate) fn check_task(
+    cluster: &ClusterName,
+    definition: &TaskDefinition,
+    view: &State,
+) -> Result<(), ApiError> {
+    let written = definition.facts.volumes.iter().filter(|claim| claim.is_writable);
+    for volume in written.filter_map(|claim| view.volume(cluster, &claim.name)) {
+        let running = view::users(view, volume).filter(|(_, claim)| claim.is_writable);
+        let mut services = running.filter_map(|(task, _)| view.service(&task.service()?));
+        if let Some(other) = services.find(|it| !Writer::deployed(view, it).admits_task(definition, volume)) {
+            let (name, other, family) = (&volume.name, &other.key.name, &definition.key.family);
             return Err(ApiError::invalid(format!(
-                "Service {service} cannot write to volume {name}, because service {other} does, and the volume of a service \
-                 with atMostOne has only one writer. Delete service {other} first, or mount the volume read-only."
+                "The task cannot write to volume {name} while service {other} does, because that service has atMostOne. Use \
+                 exec, stop the service, or mount the volume read-only. If they can share its files, give a container of \
+                 either the label {LABEL}={other},{family}."
             )));
         }
     }

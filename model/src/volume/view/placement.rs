@@ -6,6 +6,7 @@ use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::state::State;
 use crate::volume::obstacle::Obstacle;
+use crate::volume::view::writers;
 use crate::volume::{Claim, Phase, Volume, view};
 
 /// The placement constraints that a task's volumes impose. Computed once and checked against many instances.
@@ -108,8 +109,9 @@ fn obstacle(view: &State, volume: &Volume, service: Option<&Service>, claim: &Cl
     {
         return Some(Obstacle::OtherCopy(other));
     }
-    let mut writers = view::users(view, volume).filter(|(_, claim)| claim.is_writable);
-    writers.find(|(task, _)| is_stopping(view, task)).map(|(task, _)| Obstacle::Writer(task.id))
+    let writing = view::users(view, volume).filter(|(_, claim)| claim.is_writable);
+    let stopping = writing.map(|(task, _)| task).find(|task| is_stopping(view, task));
+    stopping.or_else(|| writers::rival(view, volume, service)).map(|task| Obstacle::Writer(task.id))
 }
 
 /// Returns whether a task is stopping, or is about to stop because its service was deleted.

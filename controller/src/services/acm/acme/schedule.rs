@@ -77,6 +77,10 @@ impl Worker for AcmeIssuer {
 
     /// Returns the certificates that are due for an order or a check, and drops the timers of deleted certificates.
     fn keys(&self, view: &View, now: Timestamp) -> Vec<At> {
+        // The orders of a drill would change the original's DNS records, and use up its rate limits.
+        if view.is_drill() {
+            return Vec::new();
+        }
         let (mut timers, mut due) = (self.timers.lock(), Vec::new());
         let known = std::mem::take(&mut *timers);
         let acme = self.acme(view);

@@ -89,6 +89,10 @@ impl Worker for Machines {
     }
 
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
+        // The machines that a drill knows of are those of its original.
+        if view.is_drill() {
+            return Vec::new();
+        }
         job::in_regions(view, |state| {
             let due = state.asg().machines().filter(|machine| Work::due(machine, view, now).is_some());
             due.map(|machine| machine.id.clone()).collect()

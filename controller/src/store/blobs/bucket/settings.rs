@@ -8,7 +8,7 @@ use object_store::{Certificate, ObjectStore};
 use serde::Deserialize;
 
 use crate::store::blobs::StartError;
-use crate::store::s3_client::S3Client;
+use crate::store::s3_client::{Patience, S3Client};
 
 /// The location and credentials of the S3-compatible store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +54,8 @@ impl BucketSettings {
             region: &self.region,
             key: (&credentials.access_key_id, &credentials.secret_access_key),
             certificates: certificates.unwrap_or_default(),
+            patience: Patience::Brief,
+            sends_checksums: false,
         };
         client.build().map_err(|error| StartError::Bucket(Box::new(error)))
     }

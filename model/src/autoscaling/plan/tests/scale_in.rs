@@ -43,6 +43,7 @@ fn give_volume(world: &mut World, machine: &Machine) {
         created_at: fixture::START,
         operation: None,
         backup_interval: None,
+        writers: None,
     };
     world.cluster.state.volumes.insert((cluster, volume.name.clone()), Arc::new(volume));
 }

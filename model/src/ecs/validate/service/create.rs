@@ -89,7 +89,7 @@ pub fn create(
     let service = rebalancing::with_default(request.availability_zone_rebalancing, service)?;
     check_existing(view, &service)?;
     if let Some(definition) = definition {
-        volume::validate::writers::check(&key, service.settings.at_most_one, definition, view)?;
+        volume::validate::writers::check(&service, service.settings.at_most_one, definition, view)?;
     }
     check_quota(view, &key.cluster)?;
     let command = connect::atomic_command(connected.names, Command::CreateService(Box::new(service)));

@@ -107,7 +107,7 @@ pub(crate) fn deploy(
         registry::check(&spec.service_registries, definition, view)?;
         volume::validate::replacement::check(service, definition, &request.replace_volumes, view)?;
         let at_most_one = parsed.as_ref().map_or(&service.settings, |it| &it.settings).at_most_one;
-        volume::validate::writers::check(&service.key, at_most_one, definition, view)?;
+        volume::validate::writers::check(service, at_most_one, definition, view)?;
     }
     if starts || parsed.is_some() {
         let settings = parsed.as_ref().map_or(&service.settings, |parsed| &parsed.settings);

@@ -87,6 +87,7 @@ impl TaskParams<'_> {
         self.check()?;
         let definition = name::usable_task_definition(self.task_definition, view)?;
         let launched = self.launch.check(definition, view)?;
+        volume::validate::writers::check_task(cluster, definition, view)?;
         let rules =
             launch::rules(launched.is_fargate(), self.constraints, self.strategy, self.launch.network)?;
         let strategy = launched.is_fargate().then_some(&*launched.strategy);

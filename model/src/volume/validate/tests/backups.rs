@@ -5,6 +5,7 @@ use berth_proto::backup::v1::{EnableBackupsRequest, StartRestoreJobRequest, Stor
 use super::*;
 use crate::backup::validate::{describe, recovery};
 use crate::backup::{self, Point, Subject, Work};
+use crate::core::time::Timestamp;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const URL: &str = "/mnt/backups";
@@ -13,7 +14,6 @@ impl Cluster {
     /// Returns a cluster with backups, and a database with these container labels.
     fn backed_up(labels: Json, at_most_one: bool) -> Self {
         let mut cluster = Self::new();
-        cluster.machine.must_apply(Command::RaiseLevel(backup::LEVEL));
         for id in cluster.machine.state.instances.clone().keys() {
             let instance = cluster.machine.state.instances.get_mut(id).unwrap();
             std::sync::Arc::make_mut(instance).attributes.put(volume::BACKUP_CAPABILITY, None);
@@ -62,6 +62,15 @@ impl Cluster {
         self.volume().active_operation().is_some()
     }
 
+    fn restore(
+        &mut self,
+        request: &StartRestoreJobRequest,
+        together: &[String],
+    ) -> Result<Vec<String>, ApiError> {
+        let view = (&*self.machine.state, self.machine.state.level());
+        Ok(backup::validate::restore(request, (&Point::default(), together), view, &mut self.ids)?.0)
+    }
+
     fn announcements(&self, text: &str) -> usize {
         self.machine.state.history.iter().filter(|entry| entry.message.contains(text)).count()
     }
@@ -105,8 +114,9 @@ fn a_new_volume_is_backed_up_on_its_schedule_and_trouble_is_announced_once() {
 
 #[test]
 fn a_volume_opts_out_until_its_service_drops_the_label() {
-    let mut cluster = Cluster::backed_up(json!({"berth.backup.every": "off"}), false);
-    cluster.create("reader", &[("rows", true)], json!({})).unwrap();
+    let mut cluster =
+        Cluster::backed_up(json!({"berth.backup.every": "off", "berth.writers": "db,worker"}), false);
+    cluster.create("worker", &[("rows", true)], json!({})).unwrap();
     cluster.run();
     assert_eq!(cluster.minutes_until_due(Work::Backup), None);
     cluster.deploy("db", &[("rows", true)]);
@@ -212,8 +222,91 @@ fn the_backup_of_one_volume_replaces_another_only_on_request() {
             overwrite,
             ..Default::default()
         };
-        let result =
-            backup::validate::restore(&request, &Point::default(), &cluster.machine.state, &mut cluster.ids);
-        assert_eq!(result.is_ok(), is_accepted, "{target}");
+        assert_eq!(cluster.restore(&request, &[]).is_ok(), is_accepted, "{target}");
     }
+}
+
+#[test]
+fn volumes_that_were_saved_together_are_restored_together_unless_one_is_gone() {
+    let mut cluster = Cluster::backed_up(json!({}), false);
+    cluster.deploy("db", &[("rows", true), ("log", true)]);
+    cluster.run();
+    for (together, target, expected) in [(true, "", "rows log"), (false, "", "rows"), (true, "copy", "copy")]
+    {
+        let request = StartRestoreJobRequest {
+            volume: "rows".into(),
+            target_volume: target.into(),
+            together,
+            ..Default::default()
+        };
+        let saved = ["deleted", "log", "rows"].map(str::to_owned);
+        assert_eq!(cluster.restore(&request, &saved).unwrap().join(" "), expected);
+    }
+}
+
+#[test]
+fn a_history_ends_where_its_installation_was_rebuilt() {
+    let cluster = Cluster::backed_up(json!({}), false);
+    let (first, at) = (cluster.machine.state.backup_plan().unwrap().clone(), Timestamp::from_unix_ms);
+    let third = first.clone().descendant(2, at(10)).descendant(3, at(20));
+    for (owner, at_ms, in_first, in_third) in [
+        (None, 10, true, true),
+        (None, 11, true, false),
+        (Some(1), 10, true, true),
+        (Some(1), 11, true, false),
+        (Some(2), 20, false, true),
+        (Some(2), 21, false, false),
+        (Some(3), 99, false, true),
+        (Some(4), 5, false, false),
+    ] {
+        let found = [&first, &third].map(|plan| plan.has_in_history(owner, at(at_ms)));
+        assert_eq!(found, [in_first, in_third], "{owner:?} {at_ms}");
+    }
+}
+
+#[test]
+fn a_drill_stays_one_until_it_takes_over() {
+    let mut cluster = Cluster::backed_up(json!({}), false);
+    let plan = cluster.machine.state.backup_plan().unwrap().clone().descendant(2, cluster.machine.now);
+    cluster.machine.must_apply(
+        backup::Command::Rebuild(backup::Plan { is_drill: true, enabled_at: None, ..plan }).into(),
+    );
+    for take_over in [false, true] {
+        let request = EnableBackupsRequest { take_over, ..Default::default() };
+        let plan =
+            backup::validate::enable(&request, &cluster.machine.state, 3, cluster.machine.now).unwrap();
+        assert_eq!((plan.is_drill, plan.owner, plan.ancestors.len()), (!take_over, 2, 1));
+    }
+}
+
+#[test]
+fn a_rebuild_awaits_no_unused_volume_without_a_backup() {
+    let mut cluster = Cluster::backed_up(json!({}), false);
+    cluster.start_move().unwrap();
+    assert!(cluster.advance(Step::Keep("replaced".into())));
+    for is_used in [true, false] {
+        let mut state = cluster.machine.state.clone();
+        for command in recovery::rebuild(&state, state.backup_plan().unwrap().clone()) {
+            let envelope =
+                crate::command::Envelope { command, issued_at: cluster.machine.now, traceparent: None };
+            state.apply(state.revision() + 1, &envelope).reply.unwrap();
+        }
+        let later = cluster.machine.now.plus(MINUTE * 600);
+        let all = describe::response(&state, backup::view::entries(&state), later).backups;
+        let [_installation, rows] = &all[..] else { panic!("{all:?}") };
+        assert_eq!((rows.awaits_restore, rows.status == "OVERDUE"), (is_used, is_used));
+        assert!(rows.recovery_error.contains("has no backup"));
+        cluster.deploy("db", &[]);
+    }
+}
+
+#[test]
+fn a_volume_that_starts_empty_again_begins_a_new_history() {
+    let mut cluster = Cluster::with_database();
+    let (host, created_at) = (cluster.only("db").instance, cluster.volume().created_at);
+    cluster.connect(host, false);
+    cluster.release(Some(host)).unwrap();
+    assert_eq!(cluster.volume().created_at, created_at);
+    cluster.release(None).unwrap();
+    assert!(cluster.volume().created_at > created_at);
 }

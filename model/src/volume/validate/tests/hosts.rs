@@ -78,7 +78,7 @@ fn a_task_that_mounts_part_of_a_volume_runs_on_its_host() {
         let container = json!({
             "name": "app", "image": "app", "memory": 100,
             "mountPoints": [{"sourceVolume": name, "containerPath": "/data"}],
-            "dockerLabels": {"berth.volume.store": "rows"},
+            "dockerLabels": {"berth.volume.store": "rows", "berth.writers": "store,uploads"},
         });
         let volumes = json!([
             {"name": "store", "host": {"sourcePath": "/srv/store"}},

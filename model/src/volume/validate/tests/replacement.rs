@@ -54,6 +54,7 @@ fn a_mount_can_be_added_removed_or_switched_to_existing_data() {
         let mut cluster = Cluster::with_database();
         cluster.create("other", &[("copy", true)], json!({})).unwrap();
         cluster.run();
+        cluster.deploy("other", &[]);
         cluster.register(&new).unwrap();
         update(&mut cluster, "db", &[]).unwrap();
     }
