@@ -157,6 +157,13 @@ impl Client {
         Self { for_waits: true, ..self.clone() }
     }
 
+    /// Returns whether the controllers are reached through a loopback address, as those of `berth dev` are.
+    pub(crate) fn is_local(&self) -> bool {
+        let is_loopback =
+            |address: &str| ["127.", "localhost:", "[::1]:"].iter().any(|start| address.starts_with(start));
+        self.controllers.iter().all(|controller| is_loopback(&controller.address))
+    }
+
     /// Returns a client for large requests. It has separate connections, so that transfers delay no other call.
     pub(crate) fn for_transfers(&self) -> Self {
         let own = |one: &Controller| Controller {

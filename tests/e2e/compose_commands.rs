@@ -44,6 +44,16 @@ async fn commands_run_with_the_settings_of_their_service() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_service_stays_on_its_own_data() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    run_script(&fleet, "data.sh", &[]).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_script_has_the_same_results_under_docker_compose_and_on_three_machines() {
     let Some((disk, compose)) = require_system(System::Debian12).zip(require_docker_compose()) else {
         return;

@@ -54,6 +54,11 @@ async fn files_follow_deployments_and_data_is_seeded_once() -> Result<()> {
     );
 
     locally("cp -a a b; rm -r a; touch b/app.conf; chmod g+w b/site/large; echo other >b/data/rows")?;
+    let error = apply(&fleet, &second).await.expect_err("the edit would not arrive").to_string();
+    ensure!(error.contains("./data has changed since it seeded"), "{error}");
+    locally(
+        "sed -i \"s|'./data:/data'|{type: bind, source: ./data, target: /data, x-berth: {kind: data}}|\" b/compose.yaml",
+    )?;
     let printed = apply(&fleet, &second).await?;
     ensure!(printed.contains("No changes."), "{printed}");
     fleet.berth(&["service", "wait", "shop-web"]).await?;

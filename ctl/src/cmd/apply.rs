@@ -25,6 +25,7 @@ mod domain;
 mod execute;
 mod expose;
 mod fingerprint;
+mod host_name;
 pub(super) mod imported;
 mod manifest;
 mod namespace;
@@ -36,6 +37,7 @@ pub(crate) mod project;
 mod pull;
 mod scaling;
 mod secret;
+mod seed;
 mod selection;
 mod service;
 mod stack;
@@ -199,7 +201,12 @@ impl Apply {
             one_off.convert(&mut wanted);
         }
         archive::pack(&session, &mut wanted)?;
+        if self.one_off.is_none() {
+            seed::check(&session, &mut wanted)?;
+        }
+        host_name::add(&mut wanted, &target.storage);
         Box::pin(expose::add(&session, &mut wanted, &target.storage)).await?;
+        Box::pin(host_name::add_to_changed(&session, &mut wanted, &target.storage)).await?;
         self.apply(context, &session, &wanted, images, &target.storage).await
     }
 
@@ -272,7 +279,7 @@ impl Apply {
         plan.steps.splice(..0, images);
         let notes = Box::pin(volume::check(session, wanted, &plan, storage)).await?;
         if self.one_off.is_none() {
-            show(context, &plan.steps, &notes::merge(&[&wanted.notes[..], &notes].concat()))?;
+            show(context, &plan.steps, &notes::merge(&[&wanted.notes[..], &notes].concat()), &wanted.unsent)?;
         } else {
             // Standard output belongs to the task.
             for one in wanted.services.iter().filter(|one| !one.is_one_off) {
@@ -288,7 +295,7 @@ impl Apply {
     }
 }
 
-fn show(context: &Context, steps: &[Step], notes: &[String]) -> Result<(), Failure> {
+fn show(context: &Context, steps: &[Step], notes: &[String], unsent: &[String]) -> Result<(), Failure> {
     let document: Vec<_> = steps.iter().map(Step::document).collect();
     let changed = || steps.iter().filter(|step| step.kind != Kind::Unchanged);
     context.output.document(
@@ -307,10 +314,10 @@ fn show(context: &Context, steps: &[Step], notes: &[String]) -> Result<(), Failu
             steps.iter().map(line).collect()
         },
     )?;
-    for note in notes {
+    for note in notes.iter().chain(unsent) {
         context.output.note(note);
     }
-    if changed().next().is_none() {
+    if changed().next().is_none() && unsent.is_empty() {
         context.output.note("No changes.");
     }
     Ok(())

@@ -10,6 +10,7 @@ use berth_proto::volume::v1::{DescribeArchiveRequest, PutArchivePartRequest};
 use super::deployed;
 use super::fingerprint::fingerprint;
 use super::manifest::{Manifest, plain_name};
+use super::tarball::Tree;
 use crate::context::Session;
 use crate::failure::Failure;
 use crate::{names, owner};
@@ -30,17 +31,21 @@ pub(super) fn pack(session: &Session, manifest: &mut Manifest) -> Result<(), Fai
                     "put large content into the image; to mount a path that the host already has, give the mount `x-berth: {kind: host}`",
                 )
             })?;
-            let label: String = plain_name(&tree.shown).chars().take(60).collect();
-            let prefix = format!("compose/{}/files/{label}", manifest.name);
-            // Each cluster has its own secret, which its deployers may read.
-            let salt = format!("{prefix} {}", names::short(&session.cluster));
-            let name = format!("{prefix}-{}", fingerprint(&salt, digest.as_ref()));
+            let name = secret_name(session, &manifest.name, tree, digest.as_ref());
             packed.insert(volume, (Some(name.clone()), i64::try_from(bytes.len()).ok()));
             manifest.archives.insert(name, bytes);
         }
         (reference.secret_id, reference.size_bytes) = packed[volume].clone();
     }
     Ok(())
+}
+
+pub(super) fn secret_name(session: &Session, project: &str, tree: &Tree, digest: &[u8]) -> String {
+    let label: String = plain_name(&tree.shown).chars().take(60).collect();
+    let prefix = format!("compose/{project}/files/{label}");
+    // Each cluster has its own secret, which its deployers may read.
+    let salt = format!("{prefix} {}", names::short(&session.cluster));
+    format!("{prefix}-{}", fingerprint(&salt, digest))
 }
 
 /// Returns how much of an archive is stored, or `None` if its secret does not exist.

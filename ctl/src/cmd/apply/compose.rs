@@ -111,7 +111,7 @@ pub(super) fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<S
         volumes::check(&mut scope.of("volume", key, value));
     }
     let binds = binds::Binds::of(&mut scope);
-    manifest.trees = binds.trees();
+    (manifest.trees, manifest.seeds) = (binds.trees(), binds.seeds());
     for key in dependencies::order(&mut scope) {
         service(&mut scope.of("service", key, &model["services"][key]), &binds, &mut manifest);
     }

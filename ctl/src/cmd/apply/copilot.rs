@@ -107,7 +107,7 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
         steps.push(step(stack.compare(existing.get(&stack.name))?, &stack.name));
     }
     steps.extend(gone.iter().map(|stack| step(Kind::Removed, stack.stack_name())));
-    super::show(context, &steps, &pruned.confirm(options.delete_data)?)?;
+    super::show(context, &steps, &pruned.confirm(options.delete_data)?, &[])?;
     if !options.dry_run {
         let run = Run { context, session: session.in_cluster(&shared.name), stacks, existing, pruned };
         Box::pin(run.deploy(&shared, &workloads, &gone)).await?;

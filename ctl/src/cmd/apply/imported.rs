@@ -112,7 +112,7 @@ pub(super) async fn run(options: &Apply, context: &Context, dir: &Path) -> Resul
     let run = Run { context, stacks, tags, templates, existing, cluster };
     let mut steps = [needed.steps.clone(), run.plan()?].concat();
     steps.extend(gone.iter().map(|stack| step(Kind::Removed, stack.stack_name())));
-    super::show(context, &steps, &[needed.notes.clone(), data.confirm(options.delete_data)?].concat())?;
+    super::show(context, &steps, &[needed.notes.clone(), data.confirm(options.delete_data)?].concat(), &[])?;
     if options.dry_run {
         return Ok(Exit::Success);
     }

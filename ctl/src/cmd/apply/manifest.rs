@@ -6,6 +6,7 @@ use berth_proto::ecs::v1::{CreateServiceRequest, RegisterTaskDefinitionRequest};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::seed::Seed;
 use super::storage::Unkept;
 use super::tarball::Tree;
 use crate::failure::Failure;
@@ -32,6 +33,9 @@ pub(super) struct Manifest {
     /// Likewise, the TCP ports of `EXPOSE`.
     pub(super) built_ports: BTreeMap<String, Vec<u16>>,
     pub(super) unkept: Vec<Unkept>,
+    pub(super) seeds: Vec<Seed>,
+    /// A note for each of the `seeds` that has changed.
+    pub(super) unsent: Vec<String>,
     /// The local content of the task definitions' volumes, by volume name.
     pub(super) trees: BTreeMap<String, Tree>,
     /// That content once it is packed, by the name of its secret.

@@ -17,6 +17,7 @@ use super::{Scope, entries, items, service_name, text};
 
 mod content;
 mod kind;
+mod ownership;
 
 use content::Content;
 use kind::Kind;
@@ -44,6 +45,8 @@ pub(super) struct Binds(BTreeMap<PathBuf, Bind>);
 #[derive(Default)]
 struct Bind {
     kind: Kind,
+    /// Whether `x-berth` sets the kind.
+    is_chosen: bool,
     /// The path as every checkout writes it.
     shown: String,
     content: Option<Content>,
@@ -76,11 +79,12 @@ impl Binds {
                 bind.host_path = fixed.iter().find_map(|(other, there)| beside(path, other, there));
             }
             if let Some(there) = bind.host_path.as_ref().filter(|there| *there != path) {
-                scope.note(format!(
-                    "{} stays at {} on its host, where an earlier apply put it",
-                    path.display(),
-                    there.display()
-                ));
+                let (verb, why) = if there.starts_with(ownership::ROOT) {
+                    ("is", "apart from the data of another project")
+                } else {
+                    ("stays", "where an earlier apply put it")
+                };
+                scope.note(format!("{} {verb} at {} on its host, {why}", path.display(), there.display()));
             }
         }
         for (path, bind) in &binds {
@@ -167,8 +171,9 @@ fn mounts(services: &Value) -> impl Iterator<Item = (&str, &Value, PathBuf)> {
     })
 }
 
-/// Finds the persistent volume of a path, or names a new one.
-fn persistent(scope: &Scope<'_>, path: &Path) -> Bind {
+/// Finds the persistent volume of a path, or names a new one. `private` is the path as it is shown, if the project writes to
+/// it and must not share it with others.
+fn persistent(scope: &mut Scope<'_>, path: &Path, private: Option<&str>) -> Bind {
     let (storage, relative) = (&scope.target.storage, relative(scope.project, path));
     let own = relative
         .as_ref()
@@ -183,7 +188,13 @@ fn persistent(scope: &Scope<'_>, path: &Path) -> Bind {
             .find(|it| Path::new(&it.source) == path)
             .map(|it| (it.name.as_str(), it.source.as_str()))
     };
-    let found = by_name().or_else(by_mount).or_else(by_path);
+    let found = by_name().or_else(by_mount);
+    if let Some(there) =
+        private.filter(|_| found.is_none()).and_then(|it| ownership::separate_path(scope, path, it))
+    {
+        return Bind { name: Some(own), host_path: Some(there), ..Bind::default() };
+    }
+    let found = found.or_else(by_path);
     let name = found.map_or(own.as_str(), |(name, _)| name);
     Bind {
         name: Some(name.to_owned()),

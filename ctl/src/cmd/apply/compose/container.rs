@@ -200,7 +200,12 @@ fn environment(mapping: &mut Mapping<'_>) {
         }
     }
     mapping.container.docker_labels = pairs(&mapping.service["labels"]);
-    if mapping.container.docker_labels.keys().any(|label| label.starts_with("berth.")) {
+    if mapping
+        .container
+        .docker_labels
+        .keys()
+        .any(|label| label.starts_with("berth.") && label != "berth.writers")
+    {
         mapping.reject("labels", "must not start with `berth.`, which is reserved");
     }
 }

@@ -4,7 +4,8 @@ use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
 use super::{Scope, entries, text};
-use crate::cmd::sleep::seconds;
+use crate::cmd::sleep::{lifetime, seconds};
+use crate::time::span_ms;
 
 const KEY: &str = "x-berth";
 
@@ -15,11 +16,14 @@ pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {
     for (key, _) in entries(settings).filter(|(key, _)| *key != "expires") {
         scope.note(format!("`{KEY}.{key}` has no effect at the top level"));
     }
-    duration(scope, "expires")
+    let expiry = duration(scope, "expires", lifetime)?;
+    scope
+        .note(format!("it expires, and its services are deleted, in {}", span_ms(i64::from(expiry) * 1_000)));
+    Some(expiry)
 }
 
 pub(super) fn idle_time(scope: &mut Scope<'_>, request: &mut ecs::CreateServiceRequest) {
-    request.idle_seconds = duration(scope, "idle");
+    request.idle_seconds = duration(scope, "idle", seconds);
     let key = scope.key;
     let needs_it = |(_, other): &(&str, &Value)| other["depends_on"].get(key).is_some();
     if request.idle_seconds.is_some()
@@ -32,8 +36,8 @@ pub(super) fn idle_time(scope: &mut Scope<'_>, request: &mut ecs::CreateServiceR
 }
 
 /// Reads a duration. An empty value is the same as `off`, so that a variable can turn the setting on for previews only.
-fn duration(scope: &mut Scope<'_>, name: &str) -> Option<i32> {
+fn duration(scope: &mut Scope<'_>, name: &str, parse: fn(&str) -> Result<i32, String>) -> Option<i32> {
     let given = Some(text(&scope.value[KEY][name])).filter(|given| !given.is_empty() && given != "false")?;
-    let parsed = seconds(&given).inspect_err(|error| scope.error(format!("`{KEY}.{name}`: {error}")));
+    let parsed = parse(&given).inspect_err(|error| scope.error(format!("`{KEY}.{name}`: {error}")));
     parsed.ok().filter(|seconds| *seconds > 0)
 }

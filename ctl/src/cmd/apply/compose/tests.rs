@@ -259,9 +259,12 @@ services:
     let times = |it: &DesiredService| (it.request.idle_seconds, it.request.expires_in_seconds);
     let times: Vec<_> = mapped(yaml).services.iter().map(times).collect();
     assert_eq!(times, [(None, Some(3_600)), (Some(600), Some(3_600))]);
+    assert!(mapped(yaml).notes.join("\n").contains("are deleted, in 60m"));
     let notes = mapped(&yaml.replace("expires", "expire")).notes.join("\n");
     assert!(notes.contains("`x-berth.expire` has no effect") && notes.contains("call it by name"), "{notes}");
-    for (from, to, expected) in [("''", "1m", "web depends on it"), ("1h", "soon", "not a duration")] {
+    for (from, to, expected) in
+        [("''", "1m", "web depends on it"), ("1h", "soon", "not a duration"), ("1h", "7", "needs a unit")]
+    {
         let errors = read_for(&yaml.replace(from, to), &Target::new("shop")).unwrap_err();
         assert!(errors[0].contains(expected), "{errors:?}");
     }

@@ -54,7 +54,7 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
     let mut steps: Vec<_> =
         workloads.iter().chain(&shared).map(|stack| step(Resource::Stack, stack.stack_name())).collect();
     steps.extend(repositories.iter().map(|name| step(Resource::Image, name)));
-    show(context, &steps, &notes)?;
+    show(context, &steps, &notes, &[])?;
     if options.dry_run {
         return Ok(Exit::Success);
     }

@@ -7,12 +7,14 @@ use berth_proto::ecs::v1::DockerArchive;
 
 use super::super::Scope;
 use super::{Bind, Binds, Kind};
+use crate::cmd::apply::seed::Seed;
 use crate::cmd::apply::tarball::Tree;
 
 pub(super) struct Content {
     /// It names no secret until `local` is packed.
     archive: DockerArchive,
     local: Option<Tree>,
+    seed: Option<Seed>,
 }
 
 // === impl Binds ===
@@ -22,6 +24,10 @@ impl Binds {
     pub(in crate::cmd::apply::compose) fn trees(&self) -> BTreeMap<String, Tree> {
         let all = self.0.values().filter_map(|bind| bind.content.as_ref());
         all.filter_map(|it| Some((it.archive.volume().to_owned(), it.local.clone()?))).collect()
+    }
+
+    pub(in crate::cmd::apply::compose) fn seeds(&self) -> Vec<Seed> {
+        self.0.values().filter_map(|bind| bind.content.as_ref()?.seed.clone()).collect()
     }
 
     pub(in crate::cmd::apply::compose) fn archive(&self, volume: &str) -> Option<DockerArchive> {
@@ -53,15 +59,23 @@ impl Binds {
                 // A seed stays in the task definition, because removing it would deploy the service again.
                 let earlier = storage.archive(&volume).filter(|_| existing.is_some() || bind.name.is_none());
                 let is_new = existing.map_or_else(|| earlier.is_none(), |it| it.unused());
-                if !is_new || matches!(path.try_exists(), Ok(false)) {
-                    return earlier.map(|it| Content { archive: it.clone(), local: None });
-                }
                 tree.is_data = true;
+                if !is_new || matches!(path.try_exists(), Ok(false)) {
+                    let archive = earlier?.clone();
+                    let seed = existing.filter(|_| !bind.is_chosen).map(|volume| Seed {
+                        tree,
+                        volume: volume.name.clone(),
+                        secret_id: archive.secret_id().to_owned(),
+                        host_with_path: (Path::new(&volume.source) == path).then(|| volume.host_name.clone()),
+                    });
+                    return Some(Content { archive, local: None, seed });
+                }
             }
         }
         Some(Content {
             archive: DockerArchive { volume: Some(volume), ..Default::default() },
             local: Some(tree),
+            seed: None,
         })
     }
 }

@@ -57,10 +57,17 @@ pub(super) fn decide(scope: &mut Scope<'_>, path: &Path, earlier: &BTreeMap<Path
         scope.note(format!("{shown}: host path"));
         return None;
     }
-    let volume = persistent(scope, path);
+    let is_written = uses.iter().any(|given| given["read_only"] != true);
+    let is_private = is_written && shown.starts_with('.') && chosen.is_none_or(|kind| kind == Kind::Data);
+    // Well-known configuration is sent with the deployment, and so is no volume.
+    let is_private = is_private
+        && (chosen.is_some()
+            || !has_content(path)
+            || !uses.iter().all(|given| is_configuration(path, given)));
+    let volume = persistent(scope, path, is_private.then_some(&shown));
     let facts = Facts {
         path,
-        is_written: uses.iter().any(|given| given["read_only"] != true),
+        is_written,
         uses,
         outer: path.ancestors().find_map(|it| {
             Some((it, earlier.get(it).filter(|bind| bind.name.is_some() || bind.kind == Kind::Data)?))
@@ -80,7 +87,7 @@ pub(super) fn decide(scope: &mut Scope<'_>, path: &Path, earlier: &BTreeMap<Path
         _ if facts.outer.is_some() => Bind::default(),
         Kind::Data | Kind::Host => Bind { host_path: facts.volume.host_path, ..Bind::default() },
     };
-    Some(Bind { kind, shown, ..bind })
+    Some(Bind { kind, is_chosen: chosen.is_some(), shown, ..bind })
 }
 
 fn guess(scope: &Scope<'_>, facts: &Facts<'_>, shown: &str) -> (Kind, String) {

@@ -5,10 +5,14 @@ use std::path::Path;
 use berth_proto::volume::v1::Volume;
 
 use super::*;
-use crate::cmd::apply::storage;
+use crate::cmd::apply::{host_name, storage};
 
 /// Maps a project as the user whose home is `home` would, from a checkout in it. The image `db` declares volumes.
 pub(super) fn apply_from(home: &str, yaml: &str, target: &Target) -> Manifest {
+    try_from(home, yaml, target).unwrap()
+}
+
+fn try_from(home: &str, yaml: &str, target: &Target) -> Result<Manifest, Vec<String>> {
     let files = |_: &Path| Err(std::io::ErrorKind::NotFound.into());
     let dir = format!("{home}/shop");
     let environment = [("HOME".to_owned(), home.to_owned()), ("PWD".to_owned(), dir.clone())].into();
@@ -17,10 +21,10 @@ pub(super) fn apply_from(home: &str, yaml: &str, target: &Target) -> Manifest {
     let project =
         load::load_from(&options, &load::Host { current_dir: dir.into(), environment, read: &files })
             .unwrap();
-    let mut manifest = read(&project, target).unwrap();
+    let mut manifest = read(&project, target)?;
     let declared = [("db".to_owned(), vec!["/data/".to_owned(), "/tmp".to_owned()])].into();
     image_volumes::add(&project, target, &declared, &mut manifest);
-    manifest
+    Ok(manifest)
 }
 
 fn first(yaml: &str) -> Manifest {
@@ -72,6 +76,69 @@ fn a_volume_that_was_named_by_its_absolute_path_keeps_its_name() {
         let after = apply_from(home, &with_volumes("'./data:/data'"), &running(&before));
         assert_eq!(after.definitions, before.definitions, "{home}");
     }
+}
+
+/// Returns the cluster in which `production` runs, as another project sees it.
+fn beside(production: &Manifest, services: &[&str]) -> Target {
+    let mut target = Target::new("preview");
+    target.storage.volumes = running(production).storage.volumes;
+    for volume in target.storage.volumes.values_mut() {
+        volume.services = services.iter().map(ToString::to_string).collect();
+    }
+    target
+}
+
+#[test]
+fn a_preview_from_the_same_path_gets_its_own_data_folder() {
+    let production = first(&with_volumes("'./data:/data'"));
+    for source in ["./data", "./data/db", ".", "${PWD}/data"] {
+        let yaml = format!("name: preview\n{}", with_volumes(&format!("'{source}:/data'")));
+        let mut target = beside(&production, &["shop-db"]);
+        let preview = apply_from("/ann", &yaml, &target);
+        let mount = mounted(&preview, 0)[0];
+        assert!(mount.source.starts_with("/var/lib/berth-projects/preview/ann/shop"), "{mount:?}");
+        assert!(mount.name.unwrap().starts_with("preview_bind-"), "{mount:?}");
+
+        target.storage.volumes = running(&preview).storage.volumes;
+        assert_eq!(apply_from("/ann", &yaml, &target).definitions, preview.definitions, "production is gone");
+    }
+    let reader = format!("name: preview\n{}", with_volumes("'./data:/data:ro'"));
+    assert_eq!(
+        mounted(&apply_from("/ann", &reader, &beside(&production, &["shop-db"])), 0)[0].source,
+        "/ann/shop/data"
+    );
+}
+
+#[test]
+fn the_data_folder_of_a_project_that_is_down_is_neither_taken_nor_left_behind_unasked() {
+    let yaml = format!("name: preview\n{}", with_volumes("'./data:/data'"));
+    let mut target = beside(&first(&with_volumes("'./data:/data'")), &[]);
+    assert!(try_from("/ann", &yaml, &target).unwrap_err()[0].contains("of another project"));
+    target.storage.replaced = target.storage.volumes.keys().cloned().collect();
+    assert!(mounted(&apply_from("/ann", &yaml, &target), 0)[0].source.contains("/preview/"));
+}
+
+#[test]
+fn a_single_writer_gets_a_host_name_unless_that_alone_would_restart_it() {
+    let host_name = |settings: &str, target: &Target| {
+        let mut manifest = apply_from("/ann", &format!("services: {{my_db: {{{settings}}}}}"), target);
+        host_name::add(&mut manifest, &target.storage);
+        let options = manifest.definitions[0].container_definitions[0].docker_options.clone();
+        (options.and_then(|it| it.names?.hostname), manifest)
+    };
+    for (settings, expected) in [
+        ("image: db", Some("my-db-1")),
+        ("image: db, hostname: own", Some("own")),
+        ("image: a, volumes: ['./data:/data'], scale: 2", None),
+        ("image: db, network_mode: host", None),
+        ("image: db, uts: host", None),
+        ("image: a", None),
+    ] {
+        let (name, manifest) = host_name(settings, &Target::new("shop"));
+        assert_eq!(name.as_deref(), expected, "{settings}");
+        assert_eq!(host_name(settings, &running(&manifest)).0, name, "{settings}");
+    }
+    assert_eq!(host_name("image: db", &running(&first("services: {my_db: {image: db}}"))).0, None);
 }
 
 #[test]
