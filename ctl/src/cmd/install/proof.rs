@@ -63,7 +63,9 @@ async fn check(parties: &[Party<'_>]) -> Result<(), Failure> {
     let Some(Party { session, .. }) = parties.first() else { return Ok(()) };
     all(each(parties.iter().map(|party| party.host.act("making the image of the check", &["probe_image"])))
         .await)?;
-    let registered = Box::pin(session.client.call(definition())).await?.task_definition.unwrap_or_default();
+    // If an attempt's outcome is unknown, the retry may leave an unused revision, which does no harm.
+    let registered = until(START_TIMEOUT, || session.client.call(definition())).await?;
+    let registered = registered.task_definition.unwrap_or_default();
     let arn = registered.task_definition_arn();
     let started = each(parties.iter().map(|party| party.start(arn))).await;
     let tasks: Vec<Option<String>> = started.iter().map(|task| task.as_ref().ok().cloned()).collect();
