@@ -173,6 +173,9 @@ async fn storage(
         if service.is_some_and(|one| one.running_count() + one.pending_count() > 0) {
             storage.running.insert(name.clone());
         }
+        if service.is_some_and(|one| one.desired_count() > 1) {
+            storage.replicated.insert(name.clone());
+        }
         storage.definitions.extend(found.map(|(definition, _)| (name, definition)));
     }
     Ok(storage)

@@ -13,13 +13,13 @@ use crate::failure::Failure;
 /// Linux's `HOST_NAME_MAX`, less the suffix.
 const KEY_LENGTH: usize = 62;
 
-/// Names the services, except those whose running tasks were deployed without a name.
+/// Names the services, except those whose one running task was deployed without a name.
 pub(super) fn add(manifest: &mut Manifest, storage: &Storage) {
     for definition in unnamed(manifest) {
-        let running = storage
-            .definitions
-            .get(definition.family())
-            .filter(|_| storage.running.contains(definition.family()));
+        // A service that returns from several replicas to one needs the name that it had before.
+        let family = definition.family();
+        let is_single = storage.running.contains(family) && !storage.replicated.contains(family);
+        let running = storage.definitions.get(family).filter(|_| is_single);
         if running.is_none_or(|before| before.container_definitions.iter().any(has_name)) {
             name(definition);
         }

@@ -19,6 +19,8 @@ pub(super) struct Storage {
     pub(super) definitions: BTreeMap<String, ecs::TaskDefinition>,
     /// The services that have tasks.
     pub(super) running: BTreeSet<String>,
+    /// The services with a desired count above 1.
+    pub(super) replicated: BTreeSet<String>,
     /// The volumes of `--replace-volume`.
     pub(super) replaced: BTreeSet<String>,
 }

@@ -138,7 +138,10 @@ fn a_single_writer_gets_a_host_name_unless_that_alone_would_restart_it() {
         assert_eq!(name.as_deref(), expected, "{settings}");
         assert_eq!(host_name(settings, &running(&manifest)).0, name, "{settings}");
     }
-    assert_eq!(host_name("image: db", &running(&first("services: {my_db: {image: db}}"))).0, None);
+    let mut unnamed = running(&first("services: {my_db: {image: db}}"));
+    assert_eq!(host_name("image: db", &unnamed).0, None);
+    unnamed.storage.replicated = unnamed.storage.running.clone();
+    assert_eq!(host_name("image: db", &unnamed).0.as_deref(), Some("my-db-1"));
 }
 
 #[test]
