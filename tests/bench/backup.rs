@@ -1,5 +1,7 @@
-//! Measures backups of 2 GiB beside restic, the pause of PostgreSQL, and its downtime in a move. The target is 1.2 times
-//! restic's time.
+//! Measures backups of 2 GiB beside restic, the pause and the latency of PostgreSQL, and its downtime in a move. The
+//! targets are 1.2 times restic's time, and no transaction that takes 100 ms longer than the pause.
+
+mod restore;
 
 use std::fs;
 use std::process::Command;
@@ -9,6 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use berth_tests::harness::command::{output, run};
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::hosts::Quotas;
+use berth_tests::harness::requirement::require_seaweed;
 use berth_tests::harness::software::{POSTGRES, require_software};
 use berth_tests::harness::wait::try_until;
 use berth_tests::harness::{require_quotas, require_restic};
@@ -25,16 +28,30 @@ const FILL: &str = "do head -c 48M /dev/urandom | base64 -w 0 >$n; done";
 /// Rewrites 640 KiB of every file, so that neither program can skip one.
 const CHANGE: &str =
     "for n in *; do dd if=/dev/urandom of=$n bs=640K seek=$n count=1 iflag=fullblock conv=notrunc; done";
-const LOAD: &str = "pgbench -i -s 20 && pgbench -n -c 2 -R 200 -T 9999";
+/// Logs each transaction, and ends in good order on SIGALRM.
+const LOAD: &str = "cd /tmp; rm -f pgbench_log*; echo $$ >pid; exec pgbench -n -c 4 -R 200 -T 9999 -l";
 
-pub(crate) async fn measure() {
-    if !require_restic() || !require_software(&[POSTGRES]) {
+pub(crate) async fn measure_backups() {
+    if require_restic() && require_software(&[POSTGRES]) {
+        let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+        prepare(&fleet).await.expect("enable backups");
+        Box::pin(throughput(&fleet)).await.expect("measure the backups");
+    }
+}
+
+pub(crate) async fn measure_restores() {
+    if let Some(weed) = require_seaweed().filter(|_| require_restic() && require_software(&[POSTGRES])) {
+        Box::pin(restore::measure(&weed)).await.expect("measure the restores");
+    }
+}
+
+pub(crate) async fn measure_database() {
+    if !require_software(&[POSTGRES]) {
         return;
     }
     let builder = || Fleet::builder().controllers(1).limit(LIMIT);
     let fleet = builder().agents(2).on_hosts().start().await;
     prepare(&fleet).await.expect("enable backups");
-    Box::pin(throughput(&fleet)).await.expect("measure the backups");
     Box::pin(pause(&fleet, "this machine's disk")).await.expect("measure the pause");
     Box::pin(downtime(&fleet)).await.expect("measure the move");
     drop(fleet);
@@ -122,15 +139,22 @@ async fn pause(fleet: &Fleet, disk: &str) -> Result<()> {
         json!({"name": "db", "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": true}});
     serve(fleet, "db", volume, &["postgres"]).await?;
     try_until(LIMIT, async || in_database(fleet, "pg_isready -h 127.0.0.1").await).await?;
-    in_database(fleet, &format!("({LOAD}) >/dev/null 2>&1 &")).await?;
-    try_until(LIMIT, async || in_database(fleet, "psql -Atc 'table pgbench_history limit 1' | grep .").await)
-        .await?;
-    sleep_until(Instant::now() + SETTLE).await;
+    in_database(fleet, "pgbench -i -s 20 && psql -c checkpoint && sync").await?;
+    let idle = async || {
+        sleep_until(Instant::now() + SETTLE).await;
+        Ok(())
+    };
+    let ((), usual) = under_load(fleet, idle).await?;
+    report(&format!("backup: transactions on {disk}, without"), &usual);
     let (mut pauses, mut size) = (Vec::new(), 0);
     for _ in 0..5 {
-        let point = fleet.berth_json(&["backup", "run", "db"]).await?["backups"][0]["latest"].take();
+        let (mut run, latency) =
+            under_load(fleet, async || fleet.berth_json(&["backup", "run", "db"]).await).await?;
+        let point = run["backups"][0]["latest"].take();
         let number = |name: &str| point[name].to_string().trim_matches('"').parse::<u64>();
-        pauses.push(number("pauseMs")?);
+        let pause = number("pauseMs")?;
+        report(&format!("backup: transactions, with a pause of {pause} ms"), &latency);
+        pauses.push(pause);
         size = number("sizeBytes")? >> 20;
     }
     pauses.sort_unstable();
@@ -141,8 +165,27 @@ async fn pause(fleet: &Fleet, disk: &str) -> Result<()> {
     Ok(())
 }
 
+/// Returns the result of `work`, and describes the latency of the transactions meanwhile. A failed one is an error.
+async fn under_load<T>(fleet: &Fleet, work: impl AsyncFnOnce() -> Result<T>) -> Result<(T, String)> {
+    start_load(fleet).await?;
+    let result = work().await?;
+    let stop = "cd /tmp; kill -ALRM $(cat pid); until [ -s code ]; do sleep 0.1; done; cat code";
+    ensure!(in_database(fleet, stop).await?.trim() == "0", "{}", in_database(fleet, "cat /tmp/out").await?);
+    let logged = in_database(fleet, "cut -d ' ' -f 3 /tmp/pgbench_log*").await?;
+    let mut micros = logged.lines().map(str::parse).collect::<Result<Vec<u64>, _>>()?;
+    micros.sort_unstable();
+    let millis = |percent: usize| micros[(micros.len() - 1) * percent / 100] / 1_000;
+    Ok((result, format!("p99 {} ms, at most {} ms", millis(99), millis(100))))
+}
+
+async fn start_load(fleet: &Fleet) -> Result<()> {
+    let start = format!("rm -f /tmp/code; (sh -c '{LOAD}'; echo $? >/tmp/code) >/tmp/out 2>&1 & sleep 2");
+    in_database(fleet, &start).await.map(drop)
+}
+
 /// Measures from the last commit on the old host to the first query on the new one.
 async fn downtime(fleet: &Fleet) -> Result<()> {
+    start_load(fleet).await?;
     let start = Instant::now();
     let gap = async {
         let query =

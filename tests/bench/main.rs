@@ -88,7 +88,13 @@ async fn main() {
         Box::pin(wake::measure()).await;
     }
     if is_wanted("backup") && require_hosts() {
-        Box::pin(backup::measure()).await;
+        Box::pin(backup::measure_backups()).await;
+    }
+    if is_wanted("restore") && require_docker() {
+        Box::pin(backup::measure_restores()).await;
+    }
+    if is_wanted("database") && require_hosts() {
+        Box::pin(backup::measure_database()).await;
     }
     if is_wanted("monitoring") {
         Box::pin(monitoring::measure()).await;

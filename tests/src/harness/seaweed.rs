@@ -1,7 +1,8 @@
 //! An S3-compatible store for a single test: SeaweedFS on loopback, with one bucket and one access key.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
 
@@ -14,8 +15,10 @@ use super::wait::try_until;
 use super::{log_scan, oci};
 
 const STARTS_WITHIN: Duration = Duration::from_secs(90);
-const BUCKET: &str = "images";
-const KEY: (&str, &str) = ("BERTHTESTKEY", "secret-of-the-test-bucket");
+/// The name of the bucket.
+pub const BUCKET: &str = "images";
+/// The ID and the secret of the access key.
+pub const KEY: (&str, &str) = ("BERTHTESTKEY", "secret-of-the-test-bucket");
 
 /// The SeaweedFS servers, named by the prefix of their flags. Each has an HTTP port and a gRPC port.
 const SERVERS: [&str; 4] = ["s3", "filer", "volume", "master"];
@@ -72,8 +75,20 @@ impl Seaweed {
         Ok(vec![
             format!("--blob-store=s3://{BUCKET}/berth"),
             format!("--blob-store-endpoint={s3}"),
-            format!("--blob-store-credentials={}", self.slot.dir().join("credentials.json").display()),
+            format!("--blob-store-credentials={}", self.credentials().display()),
         ])
+    }
+
+    /// Returns the address of the S3 API.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.slot.port(0)).into()
+    }
+
+    /// Returns the path of a JSON file with the access key.
+    #[must_use]
+    pub fn credentials(&self) -> PathBuf {
+        self.slot.dir().join("credentials.json")
     }
 }
 
