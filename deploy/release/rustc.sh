@@ -2,7 +2,12 @@
 # `rustc.sh RUSTC ARGUMENT...`: compiles a crate of the workspace for package.sh. A program gets a static copy in the folder
 # `static` beside it.
 set -euo pipefail
-[ -n "${CARGO_BIN_NAME:-}" ] || exec "$@"
+case ${CARGO_BIN_NAME:-} in
+# Cargo has one LTO setting for all programs. With ThinLTO, the proxy needs more CPU for each request (ADR 24).
+berth-proxy) set -- "$@" -C lto=fat ;;
+berth | berth-controller | berth-agent) ;;
+*) exec "$@" ;;
+esac
 
 export BERTH_LINKER=cc
 previous=
