@@ -67,6 +67,7 @@ async fn volumes_are_backed_up_verified_restored_and_recovered() {
 
     Box::pin(a_restore_keeps_what_it_replaces(&fleet, rows["id"].as_str().unwrap(), &content)).await;
     Box::pin(a_damaged_backup_gives_way_to_the_one_before(&fleet, &store, &content)).await;
+    Box::pin(a_rebuild_falls_back_too(&fleet, &store)).await;
     Box::pin(faults_of_the_store_are_reported(&fleet, &store)).await;
     Box::pin(a_cut_off_host_is_replaced(&mut fleet, first, &content)).await;
     Box::pin(a_dump_is_saved_instead_of_the_files(&fleet, 1 - first)).await;
@@ -79,14 +80,9 @@ async fn volumes_are_backed_up_verified_restored_and_recovered() {
 #[test]
 fn the_installation_is_fetched_from_a_store_of_version_0_4() {
     let dir = tempfile::tempdir().unwrap();
-    let (order, data) = (dir.path().join("order"), dir.path().join("data"));
     output(Command::new("tar").args(["-xzf", STORE_0_4]).current_dir(&dir)).unwrap();
-    let text = json!({"url": dir.path().join("store"), "access": {}, "passphrase": "correct horse battery", "isDrill": false});
-    fs::write(&order, text.to_string()).and_then(|()| fs::create_dir(&data)).unwrap();
-    let mut fetch = Command::new(binary::path("berth-controller").unwrap());
-    let fetched =
-        fetch.arg("fetch-backup").arg(&data).stdin(fs::File::open(order).unwrap()).output().unwrap();
-    assert!(fetched.status.success(), "{}", String::from_utf8_lossy(&fetched.stderr));
+    let data = dir.path().join("data");
+    assert_eq!(fetch_installation(&dir.path().join("store"), &data, false)["damage"], "");
     for (path, text) in [("state.berth-backup", "berth-shell:1"), ("audit", "EnableBackups")] {
         output(Command::new("grep").args(["-rq", text]).arg(data.join(path))).expect(text);
     }
@@ -135,6 +131,31 @@ async fn a_damaged_backup_gives_way_to_the_one_before(fleet: &Fleet, store: &Pat
     for name in kept_volumes(fleet).await {
         berth(fleet, &["volume", "delete", &name]).await;
     }
+}
+
+async fn a_rebuild_falls_back_too(fleet: &Fleet, store: &Path) {
+    let packs = || run(&format!("find {}/installation/data -type f", store.display())).expect("find runs");
+    let before = packs();
+    berth(fleet, &["backup", "run", "--installation"]).await;
+    let (after, away) = (packs(), fleet.scratch("pack"));
+    let pack = after.lines().find(|pack| !before.contains(pack)).expect("a new pack");
+    fs::rename(pack, &away).expect("the pack is lost");
+    let fetched = fetch_installation(store, &fleet.scratch("fetched"), true);
+    assert!(fetched["damage"].to_string().contains("is damaged"), "{}", fetched["damage"]);
+    fs::rename(away, pack).expect("the pack is back");
+}
+
+/// Downloads the installation into the new folder `data`, as `berth install --restore` does on its first host.
+fn fetch_installation(store: &Path, data: &Path, is_drill: bool) -> Value {
+    let text =
+        json!({"url": store, "access": {}, "passphrase": "correct horse battery", "isDrill": is_drill});
+    let order = data.with_extension("json");
+    fs::write(&order, text.to_string()).and_then(|()| fs::create_dir(data)).expect("write");
+    let mut fetch = Command::new(binary::path("berth-controller").expect("it is built"));
+    fetch.arg("fetch-backup").arg(data).stdin(fs::File::open(order).expect("open"));
+    let fetched = fetch.output().expect("it starts");
+    assert!(fetched.status.success(), "{}", String::from_utf8_lossy(&fetched.stderr));
+    serde_json::from_slice(&fetched.stdout).expect("it prints JSON")
 }
 
 async fn kept_volumes(fleet: &Fleet) -> Vec<String> {

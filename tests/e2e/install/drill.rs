@@ -1,5 +1,7 @@
 //! Backs up two regions to a small mounted folder, fills it, and rehearses a restore beside the running installation.
 
+use std::fs;
+
 use anyhow::{Context as _, Result, ensure};
 use berth_tests::harness::command::run;
 use berth_tests::harness::require_shell_image;
@@ -9,6 +11,7 @@ use berth_tests::harness::wait::try_until;
 use super::{PATIENCE, step};
 
 const REGIONS: [&str; 2] = ["us-east-1", "eu-west-1"];
+const CHAT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/install/chat.py");
 const SERVE_REGIONS: &str = "sed -i 's/^BERTH_FLAGS=/&--regions eu-west-1 /' /etc/berth/controller.env; systemctl restart berth-controller";
 const RESTORE: &str = "m3 --profile drill --drill --restore /mnt/store --passphrase-file .config/berth/backup-passphrases/default";
 
@@ -16,6 +19,8 @@ const RESTORE: &str = "m3 --profile drill --drill --restore /mnt/store --passphr
 async fn an_interrupted_drill_restores_two_regions_from_a_folder_that_was_full() {
     let Some(disk) = require_system(System::Debian12).filter(|_| require_shell_image()) else { return };
     let site = Site::boot(&disk, 4).await.unwrap();
+    let messages = fs::File::create(site.shared().join("messages")).unwrap();
+    let _chat = site.on_gateway("python3").unwrap().arg(CHAT).stdout(messages).spawn().unwrap();
     step("install", async || {
         site.install("m1")?;
         add_region(&site, "default", "m1", "m2").await
@@ -54,8 +59,13 @@ async fn deploy(site: &Site) -> Result<()> {
             serde_json::json!({"name": "app", "services": {"db": service}, "volumes": {"rows": {}}});
         site.berth(&format!("apply --wait --region {region} -f - <<<'{project}'"))?;
         in_task(site, host, &format!("echo {region} >/rows/region")).await?;
+        let job =
+            serde_json::json!({"name": "job", "image": image.trim(), "memory": 16, "command": ["true"]});
+        let job = serde_json::json!({"family": "job", "containerDefinitions": [job]});
+        site.berth(&format!("task-definition register --region {region} -f - <<<'{job}'"))?;
     }
-    Ok(())
+    site.berth("schedule create job --task-definition job --every 1m")?;
+    site.berth("notify add http://10.0.0.1:9000/hook --format slack").map(drop)
 }
 
 /// A volume that does not fit fails with the cause, and leaves room for the backups of others.
@@ -90,6 +100,7 @@ async fn drill(site: &Site) -> Result<()> {
         ensure!(in_task(site, host, "cat /rows/region || true").await?.trim() == region);
     }
     ensure!(site.berth("status --profile drill || true")?.contains("this installation is a drill"));
+    stays_out_of_production(site).await?;
     fails_with(site.berth("backup enable --profile drill"), "another copy of this installation owns it")?;
     ensure!(site.run("m3", listing)? == before, "the drill has changed the store");
     // This store is a copy, so the original keeps its own.
@@ -99,6 +110,27 @@ async fn drill(site: &Site) -> Result<()> {
     site.berth("backup run")?;
     // The services have recovered only after their tasks have been healthy for a while.
     try_until(PATIENCE, async || site.berth("status").map(drop)).await
+}
+
+/// The drill marks its messages, and does not run the schedule while production runs it twice.
+async fn stays_out_of_production(site: &Site) -> Result<()> {
+    let runs = |profile: &str| {
+        site.berth(&format!("schedule history job --profile {profile}")).map(|table| table.lines().count())
+    };
+    let (in_drill, in_production) = (runs("drill")?, runs("default")?);
+    for (profile, is_marked) in [("drill", true), ("default", false)] {
+        site.berth(&format!("notify test --profile {profile}"))?;
+        let messages = fs::read_to_string(site.shared().join("messages"))?;
+        let test = messages.lines().rfind(|line| line.contains("test")).context("the chat has no message")?;
+        ensure!([test.starts_with("true "), test.contains("[Drill] ")] == [is_marked; 2], "{test}");
+    }
+    try_until(PATIENCE, async || {
+        ensure!(runs("default")? >= in_production + 2, "production does not run its schedule");
+        Ok(())
+    })
+    .await?;
+    ensure!(runs("drill")? == in_drill, "the drill runs the schedule");
+    Ok(())
 }
 
 /// Waits for the task on a host, and runs a line in it.

@@ -8,7 +8,6 @@ use berth_tests::harness::site::{CLIENT, Site, System, require_system};
 use berth_tests::harness::software::require_software;
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{require_go_program, require_named};
-use tokio::process::Command;
 
 use super::restore::SEAWEED;
 use super::{PATIENCE, shop};
@@ -37,14 +36,12 @@ async fn a_compose_project_goes_from_blank_machines_to_https_with_backups() {
     let site = Site::boot(&disk, 3).await.unwrap();
     fs::copy(weed, site.shared().join("weed")).unwrap();
     site.run(CLIENT, SEAWEED).unwrap();
-    let switch = fs::read_to_string(site.shared().with_file_name("pid")).unwrap();
-    let _servers = Command::new("nsenter")
-        .arg(format!("--net=/proc/{}/ns/net", switch.trim()))
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/pebble/serve.sh"))
+    let _servers = site
+        .on_gateway(concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/pebble/serve.sh"))
+        .unwrap()
         .arg(site.shared().join("acme"))
         .args(["10.0.0.1", "10.0.0.11"])
         .envs([("PEBBLE", pebble), ("NAMED", named)])
-        .kill_on_drop(true)
         .spawn()
         .unwrap();
     let ready = "test -e /srv/acme/env; curl -sSf -T /bin/sh http://10.0.0.100:8888/buckets/backups/ready";

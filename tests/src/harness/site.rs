@@ -164,6 +164,15 @@ impl Site {
         output(self.script("beside").arg(CLIENT).arg(program).arg(argument))
     }
 
+    /// Returns a command that runs a program of the test's machine where the machines reach it as 10.0.0.1. The program
+    /// is killed when its `Child` is dropped.
+    pub fn on_gateway(&self, program: &str) -> Result<tokio::process::Command> {
+        let switch = std::fs::read_to_string(self.slot.dir().join("site/pid"))?;
+        let mut command = tokio::process::Command::new("nsenter");
+        command.args([&format!("--net=/proc/{}/ns/net", switch.trim()), program]).kill_on_drop(true);
+        Ok(command)
+    }
+
     /// Kills all processes of these hosts at once. What they wrote stays, also if they did not sync it.
     pub fn power_off(&self, hosts: &[&str]) -> Result<()> {
         output(self.script("off").args(hosts)).map(drop)
