@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use berth_process::entropy::Entropy;
+use berth_tests::harness::chance::{draw, index, pick};
 
 pub(crate) const HOSTS: usize = 3;
 
@@ -191,21 +192,6 @@ fn fault(random: &Entropy, kind: Kind) -> Fault {
     };
     let target = pick(random, &[likely, likely, Target::Leader, Target::VirtualIp, Target::Database, any]);
     Fault { kind, target, delay: Duration::from_millis(random.below(5_000)), choice: index(random, 1_000) }
-}
-
-fn draw<T: Copy>(random: &Entropy, deck: &mut Vec<T>, all: &[T]) -> T {
-    if deck.is_empty() {
-        deck.extend(all);
-    }
-    deck.swap_remove(index(random, deck.len()))
-}
-
-fn pick<T: Copy>(random: &Entropy, all: &[T]) -> T {
-    all[index(random, all.len())]
-}
-
-fn index(random: &Entropy, len: usize) -> usize {
-    random.below(len as u64) as usize
 }
 
 #[cfg(test)]

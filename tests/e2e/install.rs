@@ -8,7 +8,7 @@ mod drill;
 mod earlier;
 mod hosts;
 mod ipv6;
-mod restore;
+pub(super) mod restore;
 mod shop;
 mod tutorial;
 

@@ -55,6 +55,7 @@ mod log_drivers;
 mod login;
 mod logs;
 mod names;
+mod operator;
 mod placement;
 mod ports;
 mod pull;

@@ -7,6 +7,7 @@
 pub mod api;
 pub mod binary;
 pub mod cgroups;
+pub mod chance;
 pub mod client;
 pub mod collector;
 pub mod command;

@@ -9,8 +9,8 @@ use berth_tests::harness::wait::try_until;
 
 use super::{PATIENCE, boot, healthy, on_each_host, shop, step};
 
-const STORE: &str = "http://10.0.0.100:8333/backups/berth --store-credentials key.json";
-pub(super) const SEAWEED: &str = r#"echo '{"accessKeyId": "KEY", "secretAccessKey": "secret"}' >key.json; mkdir store
+pub(crate) const STORE: &str = "http://10.0.0.100:8333/backups/berth --store-credentials key.json";
+pub(crate) const SEAWEED: &str = r#"echo '{"accessKeyId": "KEY", "secretAccessKey": "secret"}' >key.json; mkdir store
 echo '{"identities": [{"name": "berth", "actions": ["Read", "Write", "List"],
     "credentials": [{"accessKey": "KEY", "secretKey": "secret"}]}]}' >identities.json
 setsid /srv/weed server -dir=store -ip=10.0.0.100 -master.peers=none -master.telemetry=false -master.volumeSizeLimitMB=256 \
