@@ -36,6 +36,8 @@ const SWEEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a request waits for another one on the same volume, such as a backup that is being cancelled for it.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(20);
 const BUSY_POLL: Duration = Duration::from_millis(100);
+/// The exit code that Docker records if it cannot start a command, or loses its streams. The volume tool never uses it.
+const ENGINE_FAILED: i32 = 126;
 
 /// Gives exec streams access to the persistent volumes of this host.
 #[derive(Clone)]
@@ -98,7 +100,7 @@ impl Volumes {
         let action = Box::pin(self.run_action(access, (&volume, &source), inputs, output_sender));
         // These change nothing, and run beside a backup or a move.
         if matches!(access.action(), Action::Probe | Action::ExportLive | Action::Pause | Action::CheckIdle) {
-            return action.await;
+            return action.await.and_then(check_engine);
         }
         let taken = async {
             while !self.busy.lock().insert(source.as_str().to_owned()) {
@@ -108,7 +110,7 @@ impl Volumes {
         timeout(BUSY_TIMEOUT, taken)
             .await
             .map_err(|_| failed("another request is still using the volume"))?;
-        let ended = action.await;
+        let ended = action.await.and_then(check_engine);
         self.release(&source).await;
         ended
     }
@@ -248,6 +250,27 @@ impl Volumes {
     }
 }
 
+/// Turns a failure of the container engine into an error, which the controller retries. An exit code would be final.
+fn check_engine(code: i32) -> StreamResult {
+    if code == ENGINE_FAILED {
+        return Err(failed("the container engine could not run the volume tool; its log has the cause"));
+    }
+    Ok(code)
+}
+
 fn failed(error: impl ToString) -> StreamError {
     StreamError::Failed(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_of_the_engine_is_not_an_exit_code_of_the_tool() {
+        assert_eq!([0, 1, 137].map(check_engine), [Ok(0), Ok(1), Ok(137)]);
+        assert!(
+            matches!(check_engine(126), Err(StreamError::Failed(why)) if why.contains("container engine"))
+        );
+    }
 }
