@@ -48,7 +48,19 @@ pub(super) async fn run_extended(
         attach: wanted.attach,
         caller,
     };
-    let AttachedExec { id, output, input } = runtime.exec(runtime_id, &options).await?;
+    let started = runtime.exec(runtime_id, &options).await?;
+    attend(started, &options, runtime, runtime_id, inputs, output_sender).await
+}
+
+/// Connects a command that was started with `options` to the client, until either ends.
+pub(super) async fn attend(
+    AttachedExec { id, output, input }: AttachedExec,
+    options: &ExecOptions,
+    runtime: &dyn Runtime,
+    runtime_id: &str,
+    inputs: &mut Inputs,
+    output_sender: &OutputSender,
+) -> StreamResult {
     let ended = async {
         forward_output(output, output_sender).await?;
         exit_code(runtime, &id).await

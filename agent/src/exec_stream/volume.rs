@@ -190,7 +190,7 @@ impl Volumes {
         };
         let wanted = wire::Command { arguments: toolbox.command(tool), ..wire::Command::default() };
         let ended = if action == Action::BackUp {
-            Box::pin(pipe::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender)).await
+            Box::pin(pipe::back_up(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender)).await
         } else {
             command::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender).await
         };

@@ -27,6 +27,8 @@ pub(crate) const EMPTY: &str = "empty";
 pub(crate) const KEPT: &str = "/kept";
 /// A named pipe to the agent. If it exists, the `back-up` action uses it instead of its standard output.
 pub(crate) const OUTPUT_PIPE: &str = "/dev/berth-output";
+/// A named pipe from the agent. If it exists, a restore uses it instead of its standard input.
+pub(crate) const INPUT_PIPE: &str = "/dev/berth-input";
 /// How often the volume tool writes an empty line to standard error to show that it is alive.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
@@ -53,6 +55,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             }
             "restore-new" if is_occupied(root)? => Err(occupied()),
             "restore" | "restore-new" => {
+                let input = File::open(INPUT_PIPE).unwrap_or(input);
                 stage_with(root, |staging| Session::accept(input, output)?.restore(staging))
             }
             action => run_action(action, root, input, output),

@@ -5,7 +5,7 @@ use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::volume_access::Action;
 use futures::StreamExt as _;
 
-use super::{Volumes, failed};
+use super::{Volumes, failed, pipe};
 use crate::exec_stream::output::OutputSender;
 use crate::exec_stream::{Inputs, StreamResult, command};
 use crate::runtime::Volume;
@@ -44,7 +44,11 @@ impl Volumes {
         }
         let toolbox = Toolbox::start(runtime, &self.pauses, source, IfMissing::Create, None).await?;
         let wanted = wire::Command { arguments: toolbox.command(tool), ..wire::Command::default() };
-        let mut ended = command::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender).await;
+        let mut ended = if access.action() == Action::Restore {
+            Box::pin(pipe::restore(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender)).await
+        } else {
+            command::run(&wanted, runtime, &toolbox.runtime_id, inputs, output_sender).await
+        };
         if ended == Ok(0) && !access.keep_as.is_empty() && !has_begun {
             ended = Box::pin(self.keep(&toolbox, source, &access.keep_as, output_sender)).await;
         }
