@@ -29,8 +29,9 @@ build() {
     local programs=(berth berth-controller berth-agent)
     unpack
     [ ! -d "$SOURCE/proxy" ] || programs+=(berth-proxy)
+    # At a low priority, because other tests may be running.
     (cd "$SOURCE" && CARGO_TARGET_DIR=$TARGET/upgrade/build CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none \
-        cargo build --locked --config 'profile.dev.package."*".opt-level=0' "${programs[@]/#/--package=}")
+        nice cargo build --locked --config 'profile.dev.package."*".opt-level=0' "${programs[@]/#/--package=}")
     mkdir -p "$OLD/unfinished"
     cp "${programs[@]/#/$TARGET/upgrade/build/debug/}" "$OLD/unfinished"
     mv "$OLD/unfinished" "$OLD/debug"
@@ -106,8 +107,13 @@ write() {
     done
 }
 
+# Tests that run at the same time share the folder SOURCE.
+mkdir -p "$TARGET/upgrade"
+exec 9>"$TARGET/upgrade/lock"
+flock 9
 [ "${2:-}" != package ] || { package; exit; }
 build
+exec 9>&-
 [ -x "$NEW/berth-controller" ] || die "build this clone first: make build"
 DIR=$(mktemp -d)
 export BERTH_HOME=$DIR/keys
