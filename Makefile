@@ -1,7 +1,7 @@
 # `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build images demo demo-down test test-all test-tools vm compat upgrade package lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
+.PHONY: help setup build images demo demo-down test test-all test-tools vm compat upgrade package release lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
 
 # The programs report this commit with their version. It is empty outside a clone.
 BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
@@ -49,10 +49,14 @@ compat: test-tools ## run the tests with large outside tools: OpenTofu, CDK and 
 upgrade: test-tools ## rolling upgrades from formats 1 to 4, while a client writes
 	@tests/run.sh --tier upgrade
 
-# Only the command line sets it, because other tools use an environment variable of this name.
+# Only the command line sets these, because other tools use environment variables of the same names.
 ARCH =
-package: setup ## build the Debian package, and an archive for other Linux distributions, for this machine or for ARCH="amd64 arm64"
+STEP = all
+package: setup ## build a .deb, an .rpm and an archive, for this machine or for ARCH="amd64 arm64"
 	@deploy/package.sh all $(ARCH)
+
+release: ## write the signed folder that users download from; needs BERTH_RELEASE_URL and BERTH_SIGNING_KEY
+	@deploy/release.sh $(STEP) $(ARCH)
 
 lint: setup ## formatting and lints, as `make test` checks them
 	cargo fmt --all --check

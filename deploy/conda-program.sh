@@ -24,7 +24,7 @@ if [ ! -e "$FOLDER/installed" ]; then
     timeout 600 "$conda" create --yes --quiet --prefix "$FOLDER" --override-channels --channel conda-forge "$PACKAGE" >&2
     touch "$FOLDER/installed"
 fi
-# The plugins of Docker and OpenTofu are installed outside bin.
-found=$(find -L "$FOLDER/bin" "$FOLDER/libexec" "$FOLDER/lib" "$FOLDER/plugins" -type f -name "$PROGRAM" -executable -print -quit 2>/dev/null || true)
+# The plugins of Docker and OpenTofu, and the C library of a sysroot, are installed outside bin.
+found=$(find -L "$FOLDER/bin" "$FOLDER/libexec" "$FOLDER/lib" "$FOLDER/plugins" "$FOLDER"/*/sysroot/lib64 -type f -name "$PROGRAM" -executable -print -quit 2>/dev/null || true)
 [ -n "$found" ] || { echo "conda-program.sh: the package $PACKAGE has no binary $PROGRAM" >&2; exit 1; }
 echo "$found"

@@ -1,19 +1,18 @@
 #!/usr/bin/env bash
-# Runs a command so that cargo builds for another architecture, and installs the tools that are missing:
-#   cross.sh amd64|arm64 COMMAND...
-# Rust's standard library comes from `rustup target add`, unless the sysroot of rustc (or $RUSTC) has it already.
-# Exits with 3 if that library cannot be had.
+# Runs cargo for another system than this one, with Zig as the C compiler and linker (ADR 88):
+#   cross.sh amd64|arm64|macos cargo build|check ARGUMENT...
+# Programs for Linux then need only the glibc of release/glibc-version, whichever this machine has. For macOS, only `check` works.
+# Another command than cargo runs unchanged, once the tools are installed. Exits with 3 if they cannot be installed.
 set -euo pipefail
+HERE=$(dirname "$0")
 
 case ${1:-} in
-amd64) machine=x86_64 ;;
-arm64) machine=aarch64 ;;
+amd64) target=x86_64-unknown-linux-gnu ;;
+arm64) target=aarch64-unknown-linux-gnu ;;
+macos) target=aarch64-apple-darwin ;;
 *) sed -n '2,5p' "$0" >&2; exit 2 ;;
 esac
-architecture=$1
 shift
-target=$machine-unknown-linux-gnu
-compiler=$machine-linux-gnu-gcc
 
 has_library() { compgen -G "$("${RUSTC:-rustc}" --print target-libdir --target "$target")/libstd-*.rlib" >/dev/null; }
 
@@ -26,14 +25,10 @@ if ! has_library; then
     }
 fi
 
-if ! command -v "$compiler" >/dev/null || [ ! -f "$("$compiler" -print-file-name=libc.a)" ]; then
-    packages=("gcc-${machine/_/-}-linux-gnu" "libc6-dev-$architecture-cross")
-    echo "cross: installing ${packages[*]}" >&2
-    root=()
-    [ "$(id -u)" = 0 ] || root=(sudo)
-    "${root[@]}" apt-get update -qq >&2
-    "${root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
-fi
-
-name=${target//-/_}
-exec env CARGO_BUILD_TARGET="$target" "CARGO_TARGET_${name^^}_LINKER=$compiler" "CC_$name=$compiler" "$@"
+zig=$("$HERE/venv.sh" zig deploy/release/requirements.txt) || {
+    echo "cross: Zig could not be installed, which needs python3-venv" >&2
+    exit 3
+}
+[ "$1" = cargo ] || exec "$@"
+[[ $target != *-gnu ]] || target+=.$(cat "$HERE/release/glibc-version")
+PATH=$zig/bin:$PATH exec cargo-zigbuild "${2/#build/zigbuild}" --target "$target" "${@:3}"

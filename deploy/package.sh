@@ -1,70 +1,78 @@
 #!/usr/bin/env bash
-# Makes what people install Berth from, in target/package:
-#   package.sh [all [ARCH...]]      both of these, from release builds, by default for this machine
-#   package.sh deb [ARCH...]        the Debian package, and one with its debug information, by default for this machine
-#   package.sh archive [ARCH...]    an archive with static programs, for every other Linux, by default for this machine
-# BERTH_BIN_DIR: a folder of programs to take instead of building them. BERTH_VERSION: another version than that of Cargo.toml.
-# BERTH_CROSS_BIN_DIR: the same for the other architecture.
-# Debian's own DEB_BUILD_OPTIONS=nostrip and DPKG_DEB_COMPRESSOR_TYPE=none save time where size does not matter.
+# Builds the programs, and packs them in target/package. Every package of an architecture has the same programs.
+#   package.sh [KIND [ARCH...]]     KIND is deb, rpm, archive or all, the default. ARCH is amd64 or arm64, by default this machine's
+# BERTH_BIN_DIR: a folder of programs to take instead of building them. BERTH_CROSS_BIN_DIR: the same for the other architecture.
+# BERTH_VERSION: another version than that of Cargo.toml. BERTH_PACKAGE_DIR: another folder for the packages.
+# DPKG_DEB_COMPRESSOR_TYPE=none saves time for every kind, where size does not matter.
 set -euo pipefail
+shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
+umask 022
 
 PROGRAMS=(berth berth-controller berth-agent berth-proxy)
 TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-OUTPUT=$TARGET/package
+OUTPUT=$(realpath -m "${BERTH_PACKAGE_DIR:-$TARGET/package}")
+WORK=$TARGET/package/source
 VERSION=${BERTH_VERSION:-$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)}
 BERTH_COMMIT=${BERTH_COMMIT:-$(git rev-parse --short=8 HEAD 2>/dev/null || true)}
 export BERTH_COMMIT
 # Debian's name for each architecture, with the kernel's.
 declare -A MACHINES=([amd64]=x86_64 [arm64]=aarch64)
 NATIVE=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+# Ubuntu's default, zstd, needs a newer dpkg than some hosts have.
+export DPKG_DEB_COMPRESSOR_TYPE=${DPKG_DEB_COMPRESSOR_TYPE:-xz}
+if [ "$DPKG_DEB_COMPRESSOR_TYPE" = none ]; then GZIP_LEVEL=1 RPM_PAYLOAD=w1.zstdio; else GZIP_LEVEL=6 RPM_PAYLOAD=w12.zstdio; fi
 
 say() { printf '%s\n' "package: $*" >&2; }
 die() { say "$*"; exit 1; }
 
-# `need COMMAND PACKAGE...`
+# `need COMMAND PACKAGE...`: installs the packages if the command fails.
 need() {
-    ! command -v "$1" >/dev/null || return 0
+    ! sh -c "$1" >/dev/null 2>&1 || return 0
     shift
     say "installing $*"
     local root=()
     [ "$(id -u)" = 0 ] || root=(sudo)
-    { "${root[@]}" apt-get update -qq &&
-        "${root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"; } >/dev/null ||
+    "${root[@]}" apt-get update -qq >&2 || say "apt-get update failed; using the existing package lists"
+    "${root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq -o DPkg::Lock::Timeout=300 --no-install-recommends "$@" >/dev/null ||
         die "apt could not install: $*"
 }
 
-# `build ARCH [static]`: prints the folder in which the programs are. One compilation gives both kinds.
+# `build ARCH`: prints the folder in which the programs are.
 build() {
-    local given=${BERTH_BIN_DIR:-} cross=() folder=$TARGET
-    if [ "$1" != "$NATIVE" ]; then
-        given=${BERTH_CROSS_BIN_DIR:-} cross=(deploy/cross.sh "$1") folder=$TARGET/${MACHINES[$1]}-unknown-linux-gnu
-    fi
+    local given=${BERTH_BIN_DIR:-} folder=$TARGET/${MACHINES[$1]}-unknown-linux-gnu/release
+    [ "$1" = "$NATIVE" ] || given=${BERTH_CROSS_BIN_DIR:-}
     [ -z "$given" ] || { realpath "$given"; return; }
-    # Which lines are where is a sixth of the time that compiling takes, and most of a program's size: only what Debian's tools
-    # put beside the programs has it.
-    RUSTC_WORKSPACE_WRAPPER=$PWD/deploy/release/rustc.sh CARGO_PROFILE_RELEASE_DEBUG=line-tables-only \
-        "${cross[@]}" cargo build --locked --release "${PROGRAMS[@]/#/--package=}" ||
+    need 'python3 -c "import ensurepip"' python3-venv
+    RUSTC_WORKSPACE_WRAPPER=$PWD/deploy/release/rustc.sh \
+        deploy/cross.sh "$1" cargo build --locked --release "${PROGRAMS[@]/#/--package=}" ||
         die "the binaries for $1 could not be built"
-    echo "$folder/release/${2:-}"
+    [ "$1" != "$NATIVE" ] || ln --force "${PROGRAMS[@]/#/$folder/}" "$TARGET/release/"
+    echo "$folder"
 }
 
-# `assemble ARCH PROGRAMS FOLDER`: what there is to install, as it lies below /.
+# `assemble ARCH`: fills $WORK/usr with what there is to install, as it lies below /.
 assemble() {
-    local usr=$3/usr native=$2 name
+    local usr=$WORK/usr programs
     # Completions and manuals are the same on every architecture, so programs that run here write them.
-    [ "$1" = "$NATIVE" ] || native=$(build "$NATIVE")
-    rm -rf "$3"
+    programs=$(build "$NATIVE")
+    rm -rf "$WORK"
     mkdir -p "$usr"/{bin,share/doc/berth} "$usr"/share/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
-    for name in "${PROGRAMS[@]}"; do install -m 755 "$native/$name" "$usr/bin/"; done
+    install -m 755 "${PROGRAMS[@]/#/$programs/}" "$usr/bin/"
     "$usr/bin/berth" completion bash >"$usr/share/bash-completion/completions/berth"
     "$usr/bin/berth" completion zsh >"$usr/share/zsh/vendor-completions/_berth"
     "$usr/bin/berth" completion fish >"$usr/share/fish/vendor_completions.d/berth.fish"
     deploy/debian/manuals.sh "$usr/bin" "$usr/share/man"
-    [ "$1" = "$NATIVE" ] || for name in "${PROGRAMS[@]}"; do install -m 755 "$2/$name" "$usr/bin/"; done
+    if [ "$1" != "$NATIVE" ]; then
+        programs=$(build "$1")
+        install -m 755 "${PROGRAMS[@]/#/$programs/}" "$usr/bin/"
+    fi
+    install -m 644 -D --target-directory "$usr/lib/systemd/system" deploy/systemd/*
     # Where they are in the source, so that their links lead somewhere.
-    cp --recursive --parents ./*.md docs deploy/README.md deploy/demo deploy/examples deploy/prometheus proto/berth "$usr/share/doc/berth/"
+    cp --recursive --parents ./*.md LICENSE docs deploy/README.md deploy/demo deploy/examples deploy/prometheus proto/berth "$usr/share/doc/berth/"
 }
+
+needed_glibc() { readelf --version-info "$WORK"/usr/bin/* | sed -n 's/.*Name: GLIBC_\([0-9.]\+\) .*/\1/p' | sort -V | tail -n 1; }
 
 changelog() {
     local date
@@ -73,49 +81,44 @@ changelog() {
     printf ' -- %s  %s\n' "$(sed -n 's/^Maintainer: //p' deploy/debian/control)" "$(date --utc --rfc-email --date="@$date")"
 }
 
+quietly() { (cd "$WORK" && "$@") >"$WORK/log" 2>&1 || die "$(tail -n 20 "$WORK/log")"; }
+
 make_deb() {
-    need dh debhelper dpkg-dev
-    local programs source=$OUTPUT/source cross=()
-    # The check would ask for packages that only compiling needs.
-    [ "$1" = "$NATIVE" ] || cross=(--host-arch "$1" --no-check-builddeps)
-    programs=$(build "$1")
-    assemble "$1" "$programs" "$source"
-    cp -r deploy/debian "$source/"
-    changelog >"$source/debian/changelog"
-    for unit in deploy/systemd/*; do cp "$unit" "$source/debian/berth.${unit##*/}"; done
-    (cd "$source" && dpkg-buildpackage --build=binary --no-sign "${cross[@]}") >"$OUTPUT/build.log" 2>&1 ||
-        die "$(tail -n 20 "$OUTPUT/build.log")"
-    rm -rf "$source"
+    need 'command -v dh' debhelper dpkg-dev
+    cp -r deploy/debian "$WORK/"
+    changelog >"$WORK/debian/changelog"
+    for unit in deploy/systemd/*; do cp "$unit" "$WORK/debian/berth.${unit##*/}"; done
+    GLIBC=$(needed_glibc) DESTINATION=$OUTPUT DEB_RULES_REQUIRES_ROOT=no quietly dpkg-architecture --host-arch "$1" --command debian/rules binary
     ls "$OUTPUT/berth_${VERSION}_$1.deb"
 }
 
+make_rpm() {
+    need 'command -v rpmbuild' rpm
+    quietly rpmbuild -bb --target "${MACHINES[$1]}-linux" --define "_topdir $WORK/rpm" --define "_rpmdir $OUTPUT" --define "_sourcedir $WORK" \
+        --define "_binary_payload $RPM_PAYLOAD" --define "berth_version $VERSION" --define "glibc $(needed_glibc)" "$PWD/deploy/release/berth.spec"
+    ls "$OUTPUT/berth-$VERSION-1.${MACHINES[$1]}.rpm"
+}
+
 make_archive() {
-    local programs folder=$OUTPUT/archive name
-    programs=$(build "$1" static)
-    for name in "${PROGRAMS[@]}"; do
-        ! readelf --program-headers "$programs/$name" | grep -q INTERP || die "$programs/$name is not static"
-    done
-    assemble "$1" "$programs" "$folder"
-    install -m 644 -D --target-directory "$folder/usr/lib/systemd/system" deploy/systemd/*
-    name=$OUTPUT/berth-$VERSION-linux-${MACHINES[$1]}.tar.gz
-    tar -C "$folder" --sort=name --owner=0 --group=0 -czf "$name" usr
-    rm -rf "$folder"
+    local name=$OUTPUT/berth-$VERSION-linux-${MACHINES[$1]}.tar.gz
+    tar -C "$WORK" --sort=name --owner=0 --group=0 -cf - usr | gzip -$GZIP_LEVEL >"$name"
     echo "$name"
 }
 
-usage() { sed -n '2,8p' "$0"; exit 2; }
+usage() { sed -n '2,6p' "$0"; exit 2; }
 
-kind=${1:-all}
+case ${1:-all} in
+all) kinds=(deb rpm archive) ;;
+deb | rpm | archive) kinds=("$1") ;;
+*) usage ;;
+esac
 architectures=("${@:2}")
 [ ${#architectures[@]} != 0 ] || architectures=("$NATIVE")
 for architecture in "${architectures[@]}"; do [ -n "${MACHINES[$architecture]:-}" ] || usage; done
 
 mkdir -p "$OUTPUT"
 for architecture in "${architectures[@]}"; do
-    case $kind in
-    all) make_deb "$architecture"; make_archive "$architecture" ;;
-    deb) make_deb "$architecture" ;;
-    archive) make_archive "$architecture" ;;
-    *) usage ;;
-    esac
+    assemble "$architecture"
+    for kind in "${kinds[@]}"; do "make_$kind" "$architecture"; done
+    rm -rf "$WORK"
 done

@@ -30,7 +30,13 @@ fn main() -> ExitCode {
 }
 
 fn start() -> anyhow::Result<ExitCode> {
-    if let [command, directory] = &std::env::args_os().skip(1).collect::<Vec<_>>()[..]
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    // `berth upgrade` asks both the installed controller and the new one.
+    if arguments == ["feature-level"] {
+        print(&berth_model::level::SUPPORTED.to_string());
+        return Ok(ExitCode::SUCCESS);
+    }
+    if let [command, directory] = &arguments[..]
         && command == rebuild::COMMAND
     {
         let fetched = rebuild::fetch(std::io::stdin(), directory.as_ref());

@@ -2,7 +2,7 @@
 
 use crate::args::Command;
 use crate::context::Context;
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, require_linux};
 
 pub(crate) mod acme;
 pub(crate) mod alarm;
@@ -81,7 +81,10 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Uninstall(uninstall) => Box::pin(uninstall.run(context)).await,
         Command::InstallProbe(probe) => Box::pin(probe.run()).await,
         Command::Init(init) => init.run(context),
-        Command::Dev(dev) => Box::pin(dev.run(context)).await,
+        Command::Dev(dev) => {
+            require_linux("dev")?;
+            Box::pin(dev.run(context)).await
+        }
         Command::Up(up) => Box::pin(up.run(context)).await,
         Command::Console(console) => Box::pin(console.run(context)).await,
         Command::Run(run) => Box::pin(run.run(context)).await,
@@ -107,9 +110,15 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Capacity(capacity) => Box::pin(capacity.run(context)).await,
         Command::Host(host) => Box::pin(host.run(context)).await,
         Command::JoinToken(token) => Box::pin(token.run(context)).await,
-        Command::Join(join) => Box::pin(join.run(context)).await,
+        Command::Join(join) => {
+            require_linux("join")?;
+            Box::pin(join.run(context)).await
+        }
         Command::Doctor(doctor) => Box::pin(doctor.run(context)).await,
-        Command::Driver(driver) => Box::pin(driver.run(context)).await,
+        Command::Driver(driver) => {
+            require_linux("driver")?;
+            Box::pin(driver.run(context)).await
+        }
         Command::Rotate(rotate) => Box::pin(rotate.run(context)).await,
         Command::Image(image) => Box::pin(image.run(context)).await,
         Command::Volume(volume) => Box::pin(volume.run(context)).await,

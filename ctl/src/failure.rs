@@ -49,6 +49,15 @@ pub(crate) struct Failure {
     pub(crate) silent: bool,
 }
 
+/// Rejects a command that makes this machine a host, or inspects it as one, on other systems than Linux.
+pub(crate) fn require_linux(command: &str) -> Result<(), Failure> {
+    if cfg!(target_os = "linux") {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("`berth {command}` needs Linux"))
+        .hint("run it in a Linux VM, or set up Linux hosts from here with `berth install`"))
+}
+
 // === impl Exit ===
 
 impl Exit {

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use base64::Engine as _;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -50,6 +51,11 @@ pub(crate) struct Remote {
 pub(crate) fn printable(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     text.trim().chars().filter(|one| *one == '\n' || !one.is_control()).collect()
+}
+
+/// Whether a host name means this machine, from which a port leads to the host.
+pub(crate) fn is_forwarded(name: &str) -> bool {
+    name == "localhost" || name.starts_with("127.") || name == "::1"
 }
 
 // === impl SshOptions ===
@@ -127,8 +133,27 @@ impl Remote {
 
     /// Returns the name or address to which `ssh` connects, after the aliases of its configuration.
     pub(crate) async fn host_name(&self) -> Option<String> {
+        self.setting("hostname ").await
+    }
+
+    /// Whether `ssh` connects without a jump host or a forwarded port, so that the host sees this machine's address.
+    pub(crate) async fn is_direct(&self) -> bool {
+        self.host_name().await.is_some_and(|name| !is_forwarded(&name))
+            && self.setting("proxyjump ").await.is_none()
+            && self.setting("proxycommand ").await.is_none()
+    }
+
+    async fn setting(&self, prefix: &str) -> Option<String> {
         let settings = Command::from(self.ssh(&["-G"])).stdin(Stdio::null()).output().await.ok()?;
-        printable(&settings.stdout).lines().find_map(|line| line.strip_prefix("hostname ")).map(str::to_owned)
+        printable(&settings.stdout).lines().find_map(|line| line.strip_prefix(prefix)).map(str::to_owned)
+    }
+
+    /// Returns `SSH_CONNECTION` of a separate connection over IPv4, if the destination has such an address.
+    pub(crate) async fn connection_over_ipv4(&self) -> Option<String> {
+        let mut command = Command::from(self.ssh(&["-4", "-S", "none", "-o", "BatchMode=yes"]));
+        let output = command.arg("printenv SSH_CONNECTION").stdin(Stdio::null()).kill_on_drop(true).output();
+        let output = tokio::time::timeout(COMMAND_TIMEOUT, output).await.ok()?.ok()?;
+        printable(&output.stdout).lines().last().map(str::to_owned)
     }
 
     fn ssh(&self, flags: &[&str]) -> std::process::Command {
@@ -207,10 +232,22 @@ fn wants_an_answer(message: &str) -> bool {
     message.contains("Host key verification failed") || message.contains("Permission denied")
 }
 
-/// Quotes `words` for the login shell of the host.
+/// Returns a line that runs `words` in any login shell. csh and fish read quotes differently from `sh`, so a command that
+/// needs quotes is sent in Base64.
 fn command_line(words: &[&str], needs_sudo: bool) -> Result<String, Failure> {
     let sudo: &[&str] = if needs_sudo { &["sudo", "-n", "--"] } else { &[] };
-    shlex::try_join(sudo.iter().chain(words).copied()).or_usage(|| "quoting a command".to_owned())
+    let line =
+        shlex::try_join(sudo.iter().chain(words).copied()).or_usage(|| "quoting a command".to_owned())?;
+    if !line.contains(['\'', '"']) {
+        return Ok(line);
+    }
+    // csh limits the length of a word. A multiple of three bytes needs no padding, so the parts can be joined.
+    let parts: Vec<String> = line
+        .as_bytes()
+        .chunks(750)
+        .map(|part| base64::engine::general_purpose::STANDARD.encode(part))
+        .collect();
+    Ok(format!(r#"sh -c 'line=$(printf %s "$@" | base64 -d) && eval "$line"' berth {}"#, parts.join(" ")))
 }
 
 #[cfg(test)]
@@ -229,8 +266,12 @@ mod tests {
 
     #[test]
     fn words_reach_the_command_unchanged() {
-        let words = ["echo", "a b", "$HOME", "it's", "", "one\ntwo"];
-        assert_eq!(shlex::split(&command_line(&words, false).unwrap()).unwrap(), words);
+        let long = "ä".repeat(2_000);
+        let words = ["printf", "%s|", "a b", "$HOME", "it's", "", "one\ntwo", "!a\\", &long];
+        let line = command_line(&words, false).unwrap();
+        assert!(!line.contains(['\n', '!', '\\']), "{line}");
+        let printed = std::process::Command::new("sh").args(["-c", &line]).output().unwrap().stdout;
+        assert_eq!(String::from_utf8(printed).unwrap(), words[2..].join("|") + "|");
         assert_eq!(command_line(&["true"], true).unwrap(), "sudo -n -- true");
     }
 

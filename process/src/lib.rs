@@ -28,6 +28,7 @@ pub mod jwt;
 pub mod net;
 pub mod oidc;
 pub mod ops;
+#[cfg(target_os = "linux")]
 pub mod presence;
 pub mod reconcile;
 pub mod region;

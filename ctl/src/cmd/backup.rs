@@ -88,6 +88,11 @@ impl Backup {
     }
 }
 
+/// Saves a backup without images, as `berth backup save` does, and returns its path.
+pub(crate) async fn save_state(context: &Context, file: &Path) -> Result<PathBuf, Failure> {
+    Ok(save(context, file, false).await?.file)
+}
+
 /// Downloads a backup to a temporary file, verifies it, and then gives it its name.
 async fn save(context: &Context, file: &Path, images: bool) -> Result<Report, Failure> {
     let draft = file.with_added_extension("tmp");

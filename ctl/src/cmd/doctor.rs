@@ -11,7 +11,7 @@ use clap::Args;
 use ipnet::Ipv4Net;
 
 use crate::context::Context;
-use crate::failure::{Exit, Failure, OrUsage as _};
+use crate::failure::{Exit, Failure, OrUsage as _, require_linux};
 use crate::profile::normalise;
 use crate::ssh::SshOptions;
 
@@ -26,8 +26,10 @@ mod rules;
 mod settings;
 
 use bundle::Bundle;
+pub(crate) use judge::firewall::opening;
 use report::Report;
 pub(crate) use report::Status;
+pub(crate) use rules::{Packet, Rules};
 pub(crate) use settings::Settings;
 
 /// Check the hosts, and name the cure for each fault
@@ -82,6 +84,7 @@ impl Doctor {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let mut bundle = self.bundle.as_deref().map(|path| Bundle::create(path, context)).transpose()?;
         let report = if self.local {
+            require_linux("doctor --local")?;
             let settings = self.settings()?;
             if let Some(bundle) = &mut bundle {
                 bundle.add_host(&settings.host_name, &Box::pin(bundle::collect(None)).await)?;

@@ -14,25 +14,28 @@ use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::inventory::{Entry, Inventory};
 use crate::profile::{DEFAULT_PORT, normalise};
-use crate::ssh::SshOptions;
+use crate::ssh::{SshOptions, is_forwarded};
 
 mod address;
+pub(crate) mod catalog;
 pub(crate) mod cluster;
+mod download;
 mod flags;
 pub(crate) mod host;
 mod keys;
 pub(crate) mod package;
 mod plan;
+mod preflight;
 pub(crate) mod probe;
 mod proof;
 mod restore;
 mod steps;
 
 use address::{Network, Place};
+use catalog::{Catalog, PackageOptions};
 use cluster::Selected;
 use host::{Facts, Host, all, each};
 use keys::Keys;
-use package::{Package, PackageOptions};
 use plan::{Plan, Situation};
 use restore::{Restore, RestoreOptions};
 use steps::Work;
@@ -75,8 +78,13 @@ pub(crate) struct Install {
 /// Returns the address at which the operator reaches a host's controller: where SSH connects to, because the address
 /// that the other hosts use may be private. Clients do not check the name in a controller's certificate against it.
 pub(crate) async fn endpoint(host: &Host, advertised: &str) -> String {
-    let is_forwarded = |name: &String| name == "localhost" || name.starts_with("127.") || name == "::1";
-    let name = host.remote.host_name().await.filter(|name| !is_forwarded(name));
+    let listens_on_ipv6 =
+        host.facts.controller_flags.get("--listen").is_some_and(|listen| listen.starts_with('['));
+    let name = host
+        .remote
+        .host_name()
+        .await
+        .filter(|name| !is_forwarded(name) && (listens_on_ipv6 || !name.contains(':')));
     let is_default_port = advertised.ends_with(&format!(":{DEFAULT_PORT}"));
     name.filter(|_| is_default_port)
         .and_then(|name| normalise(&name).ok())
@@ -90,7 +98,7 @@ impl Install {
         let selected = Selected::load(context)?;
         let mut inventory = Inventory::load(context)?.unwrap_or_default();
         inventory.ssh = self.ssh.or_stored(&inventory.ssh);
-        let packages = self.packages.find()?;
+        let mut catalog = self.packages.find_or_own()?;
         let restore = self.restore.read(&inventory, context.now_unix_ms())?;
         context.output.note("checking the hosts");
         let (hosts, absent) = Box::pin(self.connect(context, &inventory)).await?;
@@ -115,10 +123,13 @@ impl Install {
             absent,
         };
         let plan = situation.plan()?;
-        let work = work(&hosts, &plan, &packages, &joined)?;
+        let work = Box::pin(work(context, &hosts, &plan, &mut catalog, &joined)).await?;
         if self.dry_run {
             restore.iter().for_each(|it| context.output.note(&it.preview()));
             return report(context, &work, &selected.name, || preview(&work, &keys, &selected.name));
+        }
+        for Work { host, offer, .. } in &work {
+            offer.iter().for_each(|offer| context.output.note(&format!("{} gets {offer}.", host.facts.name)));
         }
         inventory.bootstrapped = situation.bootstrapped;
         inventory.secured |= keys.is_adopted;
@@ -163,6 +174,7 @@ impl Install {
                 }
             }
         }
+        each(hosts.iter_mut().map(Host::find_operator)).await;
         Ok((hosts, absent))
     }
 
@@ -210,9 +222,8 @@ async fn try_addresses(
     if doubts.is_empty() {
         return Ok(Vec::new());
     }
-    let port = |to: usize| hosts[to].facts.connection.split(' ').nth(3).unwrap_or("22");
     let targets: Vec<String> =
-        doubts.iter().map(|(to, address)| format!("{address}:{}", port(*to))).collect();
+        doubts.iter().map(|(to, address)| format!("{address}:{}", hosts[*to].facts.ssh_port())).collect();
     let mut words = vec!["reach"];
     words.extend(targets.iter().map(String::as_str));
     let printed = hosts[from].act("trying the other hosts' addresses", &words).await?;
@@ -242,14 +253,21 @@ pub(crate) fn is_entry_of(entry: &Entry, host: &Host) -> bool {
     entry.destination == host.destination() || (entry.name == host.facts.name && has_address())
 }
 
-fn work<'a>(
+/// Checks that the plan can work, prints the warnings, and chooses the packages.
+async fn work<'a>(
+    context: &Context,
     hosts: &'a [Host],
     plan: &'a Plan,
-    packages: &'a [Package],
+    catalog: &'a mut Catalog,
     joined: &[Joined],
 ) -> Result<Vec<Work<'a>>, Failure> {
+    let warnings = preflight::run(hosts, plan).await?;
+    for host in hosts.iter().filter(|host| host.facts.needs_package()) {
+        catalog.download(context, &host.facts).await?;
+    }
+    let running = hosts.iter().find(|host| !host.facts.needs_package()).map(|host| &host.facts.version);
     let mut work = Vec::new();
-    for (host, changes) in hosts.iter().zip(&plan.hosts) {
+    for ((host, changes), mut warnings) in hosts.iter().zip(&plan.hosts).zip(warnings) {
         let facts = &host.facts;
         let is_blank = facts.version.is_empty() && facts.installation.is_empty();
         if is_blank && joined.iter().any(|one| one.name == facts.name) {
@@ -259,16 +277,21 @@ fn work<'a>(
                  host with `hostnamectl set-hostname NAME`"
             )));
         }
-        // Replacing the package of a host that is in use is the job of `berth upgrade`.
-        let mut package = None;
-        if facts.version.is_empty() || facts.installation.is_empty() {
-            let best = package::pick(packages, facts)?;
-            package = (facts.package != best.digest()?).then_some(best);
+        let offer = if facts.needs_package() { catalog.offer(host, &facts.package).await? } else { None };
+        if let (Some(offer), Some(running)) = (&offer, running)
+            && package::numbers(&offer.programs.version) != package::numbers(running)
+        {
+            warnings.push(format!(
+                "it gets {offer}, but other hosts run {running}. `berth upgrade` gives all one version"
+            ));
         }
+        warnings
+            .iter()
+            .for_each(|warning| context.output.note(&format!("warning: {}: {warning}", facts.name)));
         let is_connected = joined.iter().any(|one| one.host_id == facts.host_id && one.agent_connected);
         let is_complete = is_connected && facts.runs("agent") && facts.runs("proxy");
         let joins = !is_complete || changes.zone.as_deref() != facts.agent_flags.get("--zone");
-        work.push(Work { host, changes, package, joins });
+        work.push(Work { host, changes, offer, warnings, joins });
     }
     Ok(work)
 }
@@ -336,6 +359,7 @@ fn report(
             "behindNat": one.changes.place.behind_nat,
             "controller": one.changes.controller.is_some(),
             "changes": one.describe(),
+            "warnings": one.warnings,
         })
     };
     let hosts: Vec<_> = work.iter().map(describe).collect();

@@ -8,7 +8,7 @@ use super::probe::Ran;
 use super::report::{Check, Status};
 use crate::time::span_ms;
 
-mod firewall;
+pub(super) mod firewall;
 mod network;
 #[cfg(test)]
 mod tests;
@@ -63,7 +63,11 @@ fn docker(facts: &Facts) -> Vec<Check> {
         Ran::Missing => {
             let check =
                 Check::new("docker", Status::Failed, "Docker is not installed").cure("Install Docker.");
-            return vec![check.command("apt-get update && apt-get install -y docker.io")];
+            return vec![
+                check
+                    .command("apt-get update && apt-get install -y docker.io")
+                    .command("command -v docker || apt-get install -y docker-cli"),
+            ];
         }
     };
     let Some(version) = info["ServerVersion"].as_str().filter(|version| !version.is_empty()) else {

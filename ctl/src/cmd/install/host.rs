@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use ipnet::Ipv4Net;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tokio::io::AsyncRead;
 
 use super::flags::Flags;
@@ -33,6 +34,9 @@ pub(crate) struct Facts {
     pub(crate) systemd: bool,
     pub(crate) kernel_wireguard: bool,
     pub(crate) programs: Vec<String>,
+    /// `service` for a Docker that systemd starts as `docker.service`, `unmanaged` for another running Docker, `snap` or
+    /// `podman`.
+    pub(crate) engine: String,
     pub(crate) live_restore: bool,
     pub(crate) swarm: bool,
     /// Docker's configuration, in Base64.
@@ -41,6 +45,9 @@ pub(crate) struct Facts {
     pub(crate) firewall: String,
     /// The value of `SSH_CONNECTION`: the client's address and port, then the server's.
     pub(crate) connection: String,
+    /// The operator's address as the host sees it, once [`Host::find_operator`] has found one.
+    #[serde(skip)]
+    pub(crate) operator: Option<Ipv4Addr>,
     pub(crate) links: Vec<Link>,
     pub(crate) routes: Vec<Route>,
     /// The ID of the installation whose keys the host has.
@@ -57,6 +64,8 @@ pub(crate) struct Facts {
     /// Which of them were ready before an upgrade that has not been completed.
     pub(crate) was_ready: Vec<String>,
     pub(crate) version: String,
+    /// The highest feature level of the installed controller, if it prints one.
+    pub(crate) level: Option<u32>,
     pub(crate) deb_version: String,
     /// The digest of the package that was last installed completely.
     pub(crate) package: String,
@@ -119,6 +128,19 @@ impl Facts {
         self.programs.iter().any(|one| one == program)
     }
 
+    pub(crate) fn uses_dnf(&self) -> bool {
+        self.has("dnf") && !self.has("apt-get")
+    }
+
+    /// False for a host that is in use, because replacing its package is the job of `berth upgrade`.
+    pub(crate) fn needs_package(&self) -> bool {
+        self.version.is_empty() || self.installation.is_empty()
+    }
+
+    pub(crate) fn ssh_port(&self) -> &str {
+        self.connection.split(' ').nth(3).unwrap_or("22")
+    }
+
     pub(crate) fn runs(&self, unit: &str) -> bool {
         self.active.iter().any(|one| one == unit)
     }
@@ -177,8 +199,22 @@ impl Host {
     /// Gathers the facts as they are now.
     pub(crate) async fn look(&self) -> Result<Facts, Failure> {
         let words = ["sh", "-c", SCRIPT, "berth", "facts"];
-        let printed =
-            self.remote.checked("looking at the host", &words, tokio::io::empty(), FACTS_TIMEOUT).await?;
+        self.parse(
+            &self.remote.checked("looking at the host", &words, tokio::io::empty(), FACTS_TIMEOUT).await?,
+        )
+    }
+
+    /// Controllers listen on IPv4, but `ssh` prefers IPv6. Such a host is asked again over IPv4.
+    pub(crate) async fn find_operator(&mut self) {
+        let client = |connection: &str| connection.split(' ').next()?.parse().ok();
+        self.facts.operator = match client(&self.facts.connection) {
+            None => self.remote.connection_over_ipv4().await.as_deref().and_then(client),
+            found => found,
+        };
+    }
+
+    /// Reads the JSON that an action has printed.
+    pub(crate) fn parse<T: DeserializeOwned>(&self, printed: &str) -> Result<T, Failure> {
         // A login script may have printed something before.
         serde_json::from_str(printed.lines().last().unwrap_or_default())
             .or_usage(|| format!("{}: reading the host's description", self.destination()))
@@ -231,10 +267,10 @@ pub(crate) fn blank(name: &str, addresses: &[&str]) -> Facts {
         system: "Linux".to_owned(),
         architecture: "x86_64".to_owned(),
         systemd: true,
-        programs: ["apt-get", "dpkg", "docker", "dockerd", "ip", "iptables", "nft"]
-            .map(str::to_owned)
-            .to_vec(),
+        programs: ["apt-get", "dpkg", "docker", "ip", "iptables", "nft", "tar"].map(str::to_owned).to_vec(),
         connection: "192.0.2.9 50000 192.0.2.1 22".to_owned(),
+        operator: Some(Ipv4Addr::new(192, 0, 2, 9)),
+        engine: "service".to_owned(),
         links: addresses.iter().enumerate().map(link).collect(),
         routes: vec![Route { dst: "default".to_owned(), dev: "eth0".to_owned() }],
         ..Facts::default()

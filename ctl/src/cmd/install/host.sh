@@ -8,12 +8,15 @@ ETC=/etc/berth
 DAEMON=/etc/docker/daemon.json
 PROBE_IMAGE=berth-install-check:1
 FETCHED=/var/lib/private/berth-fetched
+DOCKER_REPOSITORY=https://download.docker.com/linux
 
 has() { command -v "$1" >/dev/null; }
 die() { printf '%s\n' "$*" >&2; exit 1; }
 # JSON values. None of the texts needs quotes or backslashes.
 text() { printf '"%s"' "$(printf %s "$1" | tr -d '\042\134' | tr '[:cntrl:]' ' ')"; }
 truth() { if "$@" >/dev/null 2>&1; then printf true; else printf false; fi; }
+number() { case $1 in '' | *[!0-9]*) printf null ;; *) printf %s "$1" ;; esac; }
+encoded() { printf '"%s"' "$("$@" 2>/dev/null | base64 | tr -d '\n')"; }
 # Prints, as a JSON array, the words after $1 for which the command $1 succeeds.
 those() {
     check=$1 list=
@@ -28,6 +31,7 @@ is_active() { systemctl --quiet is-active "berth-$1"; }
 has_controller_data() { [ -n "$(ls -A /var/lib/private/berth-controller/)$(ls -A /var/lib/berth-controller/)" ]; }
 has_kernel_wireguard() { [ -d /sys/module/wireguard ] || modprobe --dry-run wireguard; }
 deb_version() { dpkg-query --show --showformat '${db:Status-Status} ${Version}' berth 2>/dev/null | sed -n 's/^installed //p'; }
+level_of() { number "$(timeout 60 "$1/berth-controller" feature-level 2>/dev/null)"; }
 stamp() { stat -c '%Y-%s' /usr/bin/berth-agent 2>/dev/null; }
 
 is_ready() {
@@ -44,6 +48,14 @@ was_ready() { [ -e "$ETC/$1.was-ready" ]; }
 firewall() {
     if has ufw && ufw status 2>/dev/null | grep -q '^Status: active'; then echo ufw
     elif has firewall-cmd && firewall-cmd --state >/dev/null 2>&1; then echo firewalld; fi
+}
+
+engine_kind() {
+    if docker --version 2>&1 | grep -qi podman; then echo podman
+    elif systemctl --quiet is-active docker; then echo service
+    elif [ -e /snap/docker/current ]; then echo snap
+    elif [ "$(systemctl show --property LoadState --value docker)" = loaded ] && has dockerd; then echo service
+    elif timeout 30 docker info >/dev/null; then echo unmanaged; fi
 }
 
 # sudo drops SSH_CONNECTION, but the processes above it still have it.
@@ -68,9 +80,10 @@ facts() {
     printf '"system":%s,"architecture":%s,' "$(text "$(uname -s)")" "$(text "$(uname -m)")"
     printf '"distribution":%s,' "$(text "$(sed -n 's/^PRETTY_NAME=//p' /etc/os-release 2>/dev/null)")"
     printf '"systemd":%s,"kernelWireguard":%s,' "$(truth test -d /run/systemd/system)" "$(truth has_kernel_wireguard)"
-    printf '"programs":%s,' "$(those has apt-get dpkg docker dockerd ip iptables nft wg wireguard-go)"
+    printf '"programs":%s,' "$(those has apt-get dnf dpkg docker ip iptables nft tar wg wireguard-go)"
+    printf '"engine":%s,"level":%s,' "$(text "$(engine_kind 2>/dev/null)")" "$(level_of /usr/bin)"
     printf '"liveRestore":%s,"swarm":%s,' "$(truth test "${engine% *}" = true)" "$(truth test "${engine#* }" = active)"
-    printf '"daemonJson":"%s",' "$(base64 "$DAEMON" 2>/dev/null | tr -d '\n')"
+    printf '"daemonJson":%s,' "$(encoded cat $DAEMON)"
     printf '"firewall":%s,"connection":%s,' "$(text "$(firewall)")" "$(text "$(connection)")"
     printf '"links":%s,"routes":%s,' "${links:-[]}" "${routes:-[]}"
     printf '"installation":%s,' "$(text "$(field cluster_id $ETC/controller.json $ETC/agent.json $ETC/proxy.json)")"
@@ -95,15 +108,63 @@ reach() {
     wait
 }
 
+# round_trip_ms ADDRESS:PORT: the quicker of two TCP handshakes, because ping is often missing or blocked.
+round_trip_ms() {
+    for _ in 1 2; do
+        # shellcheck disable=SC2016 # The inner shell expands them.
+        timeout 3 bash -c 'began=${EPOCHREALTIME/./}; exec 3<>"/dev/tcp/$0/$1" && echo $(((${EPOCHREALTIME/./} - began) / 1000))' \
+            "${1%:*}" "${1#*:}" 2>/dev/null || break
+    done | sort -n | head -n 1
+}
+
+memory_mib() { number "$(awk -v name="$1:" '$1 == name { print int($2 / 1024) }' /proc/meminfo)"; }
+
+# survey ADDRESS:PORT...: what the preflight checks need.
+survey() {
+    set +e
+    holder=$(lslocks --raw --output COMMAND,PATH 2>/dev/null | awk '$2 ~ "/(apt|dpkg|rpm)/.*lock" { print $1; exit }')
+    printf '\n{"memoryMib":%s,"availableMemoryMib":%s,' "$(memory_mib MemTotal)" "$(memory_mib MemAvailable)"
+    printf '"iptables":%s,"nftables":%s,' "$(encoded iptables -w 5 -S)" "$(encoded nft --json --terse list ruleset)"
+    printf '"lockHolder":%s,' "$(text "$holder")"
+    printf '"roundTripMs":%s}\n' "$(number "$(for target; do round_trip_ms "$target"; done | sort -n | tail -n 1)")"
+}
+
+# Repeats a command while another program has locked the packages. A new machine often installs updates for its first minutes.
+patiently() {
+    tries=0
+    until said=$("$@" 2>&1); do
+        tries=$((tries + 1))
+        case $said in
+        *"locked by"* | *"Could not get lock"* | *"transaction lock"*) [ $tries -lt 100 ] || die "$said" ;;
+        *) die "$said" ;;
+        esac
+        sleep 3
+    done
+}
+
+# The RHEL family has no Docker of its own.
+add_docker_repository() {
+    [ ! -e /etc/yum.repos.d/docker-ce.repo ] && ! dnf --quiet --assumeyes list docker-ce >/dev/null 2>&1 || return 0
+    if grep -qE '^ID="?rhel' /etc/os-release; then family=rhel; else family=centos; fi
+    major=$(sed -n 's/^VERSION_ID="\?\([0-9]*\).*/\1/p' /etc/os-release)
+    printf '%s\n' '[docker-ce-stable]' 'name=Docker CE' "baseurl=$DOCKER_REPOSITORY/$family/$major/\$basearch/stable" \
+        gpgcheck=1 "gpgkey=$DOCKER_REPOSITORY/$family/gpg" skip_if_unavailable=1 >/etc/yum.repos.d/docker-ce.repo
+}
+
 # tools PACKAGE...: installs them, and starts Docker.
 tools() {
-    if [ $# -gt 0 ]; then
+    if [ $# -gt 0 ] && has apt-get; then
         # A repository that fails need not be the one with these packages.
-        apt-get -qq update >&2 || true
-        apt-get -qq -y -o DPkg::Lock::Timeout=300 install "$@" >&2
+        (patiently apt-get -qq update) || true
+        patiently apt-get -qq -y install "$@"
+        # From Debian 13 on, docker.io only recommends the client.
+        has docker || patiently apt-get -qq -y install docker-cli
+    elif [ $# -gt 0 ]; then
+        case " $* " in *" docker-ce "*) add_docker_repository ;; esac
+        dnf --quiet --assumeyes install "$@" >&2
     fi
-    mkdir -p $ETC
-    chmod 700 $ETC
+    [ -d $ETC ] || mkdir -m 700 $ETC
+    chmod o= $ETC
     timeout 30 docker info >/dev/null 2>&1 || systemctl enable --now docker
 }
 
@@ -121,24 +182,38 @@ live_restore() {
     systemctl reload docker
 }
 
-# A new machine often installs its updates for the first minutes.
-patient_dpkg() {
-    tries=0
-    until said=$(dpkg "$@" 2>&1); do
-        tries=$((tries + 1))
-        case $said in *"locked by"*) [ $tries -lt 100 ] || die "$said" ;; *) die "$said" ;; esac
-        sleep 3
-    done
-}
-
 main_pid() { systemctl show --property MainPID --value "berth-$1"; }
 
-# package deb|tar BYTES: installs standard input, and restarts the units that run.
-package() {
+# receive BYTES: stores standard input as $stage/package. Programs may run below /usr, which is not certain in /tmp.
+receive() {
     stage=$(mktemp -d /usr/lib/berth-new.XXXXXX)
     trap 'rm -rf "$stage"' EXIT
+    trap 'exit 1' HUP PIPE TERM
     cat >"$stage/package"
-    [ "$(wc -c <"$stage/package")" -eq "$2" ] || die "the package arrived incomplete"
+    [ "$(wc -c <"$stage/package")" -eq "$1" ] || die "the package arrived incomplete"
+}
+
+# try_package deb|rpm|tar BYTES: runs the programs of standard input without installing them, and describes them.
+try_package() {
+    receive "$2"
+    case $1 in
+    deb)
+        # dpkg would unpack the package before it notices this, which leaves apt unusable.
+        needed=$(dpkg-deb --field "$stage/package" Depends | sed -n 's/.*libc6 (>= \([^)]*\)).*/\1/p')
+        present=$(dpkg-query --show --showformat '${Version}' "libc6:$(dpkg --print-architecture)")
+        dpkg --compare-versions "$present" ge "${needed:-0}" || die "the package needs glibc $needed, and the host has $present"
+        dpkg-deb --extract "$stage/package" "$stage"
+        ;;
+    rpm) rpm --root "$stage" --install --nodeps --noscripts --noplugins "$stage/package" ;;
+    *) tar -C "$stage" --no-same-owner -xf "$stage/package" ;;
+    esac
+    for name in berth berth-agent berth-proxy berth-controller; do version=$("$stage/usr/bin/$name" --version); done
+    printf '\n{"version":%s,"level":%s}\n' "$(text "${version#* }")" "$(level_of "$stage/usr/bin")"
+}
+
+# package deb|rpm|tar BYTES: installs standard input, and restarts the units that run.
+package() {
+    receive "$2"
     running=
     for unit in controller agent proxy; do if is_active $unit; then running="$running $unit=$(main_pid $unit)"; fi; done
     # If this upgrade breaks a server, the next run must not take that for the normal state.
@@ -146,15 +221,11 @@ package() {
     # Otherwise, a return to the previous package would be skipped as already done.
     rm -f $ETC/package
     if [ "$1" = deb ]; then
-        # dpkg would replace the programs before it notices that a library is too old.
-        if [ -n "$running" ]; then
-            dpkg-deb --fsys-tarfile "$stage/package" | tar -C "$stage" -xf - ./usr/bin/berth
-            "$stage/usr/bin/berth" --version >/dev/null
-        fi
-        patient_dpkg --install "$stage/package"
+        patiently dpkg --install "$stage/package"
+    elif [ "$1" = rpm ]; then
+        patiently rpm --upgrade --replacepkgs --replacefiles "$stage/package"
     else
         tar -C "$stage" --no-same-owner -xf "$stage/package"
-        "$stage/usr/bin/berth" --version >/dev/null
         sync "$stage"/usr/bin/* "$stage"/usr/lib/systemd/system/*
         (cd "$stage" && find usr ! -type d) | while read -r file; do
             [ -d "/${file%/*}" ] || mkdir -p "/${file%/*}"
@@ -308,9 +379,11 @@ erase() {
     rm -f $ETC/daemon.json.after $ETC/package $ETC/firewall-rules $ETC/*.was-ready
     [ "$extent" = all ] || rm -f $ETC/controller.env
     if has dpkg && dpkg --status berth >/dev/null 2>&1; then
-        if [ "$data" = delete ]; then patient_dpkg --purge berth; else patient_dpkg --remove berth; fi
+        if [ "$data" = delete ]; then patiently dpkg --purge berth; else patiently dpkg --remove berth; fi
+    elif has rpm && rpm --quiet --query berth; then
+        patiently rpm --erase berth
     fi
-    for name in berth berth-controller berth-agent berth-proxy; do
+    for name in berth berth-controller berth-agent berth-proxy berth-config; do
         rm -f /usr/bin/$name /usr/lib/systemd/system/$name.service
     done
     rm -rf /usr/share/doc/berth /usr/share/man/man?/berth.* /usr/share/man/man?/berth-* /usr/share/bash-completion/completions/berth \

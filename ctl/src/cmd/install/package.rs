@@ -1,4 +1,4 @@
-//! Finds the packages on the operator's machine, picks the one for a host, and installs it there.
+//! A package on the operator's machine: what it is, and how it is tried and installed on a host.
 
 use std::cell::OnceCell;
 use std::fs::File;
@@ -6,50 +6,51 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use clap::Args;
+use serde::Deserialize;
 use tempfile::NamedTempFile;
 
 use super::host::{Facts, Host};
 use crate::failure::{Failure, OrUsage as _};
 
-/// Where `make package` puts its results.
-const BUILT: &str = "target/package";
-const PROGRAMS: [&str; 4] = ["berth", "berth-controller", "berth-agent", "berth-proxy"];
-const UNITS: [(&str, &str); 3] = [
+pub(super) const PROGRAMS: [&str; 4] = ["berth", "berth-controller", "berth-agent", "berth-proxy"];
+const UNITS: [(&str, &str); 4] = [
+    ("berth-config.service", include_str!("../../../../deploy/systemd/berth-config.service")),
     ("berth-controller.service", include_str!("../../../../deploy/systemd/berth-controller.service")),
     ("berth-agent.service", include_str!("../../../../deploy/systemd/berth-agent.service")),
     ("berth-proxy.service", include_str!("../../../../deploy/systemd/berth-proxy.service")),
 ];
 
-#[derive(Debug, Args)]
-pub(crate) struct PackageOptions {
-    /// A .deb, an archive of `make package`, or a folder with those or with the four binaries; repeatable [default:
-    /// ./target/package, then the folder of this program]
-    #[arg(long = "package", value_name = "PATH")]
-    packages: Vec<PathBuf>,
-}
-
 /// The forms of a package, the least preferred first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+pub(super) enum Kind {
     Binaries,
     Archive,
+    Rpm,
     Deb,
 }
 
 #[derive(Debug)]
 pub(crate) struct Package {
-    pub(crate) path: PathBuf,
+    path: PathBuf,
+    /// The path or the URL, for messages.
+    pub(super) origin: String,
     /// Empty if it is unknown.
     pub(crate) version: String,
-    kind: Kind,
+    pub(super) kind: Kind,
     /// As `uname -m` prints it.
     architecture: Option<&'static str>,
-    /// Only packages found beside this program are a last resort.
-    is_last_resort: bool,
     digest: OnceCell<String>,
     /// The archive that is made of binaries.
     packed: OnceCell<NamedTempFile>,
+}
+
+/// What the programs of a package say about themselves, as `host.sh try_package` prints it.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Programs {
+    /// With the commit, as in `0.5.0 (af7cb93f)`.
+    pub(crate) version: String,
+    /// The highest feature level of the controller. Controllers before 0.5.0 do not print theirs.
+    pub(crate) level: Option<u32>,
 }
 
 /// Returns the first three numbers of a version, for comparisons. It is empty for an unknown version.
@@ -57,47 +58,29 @@ pub(crate) fn numbers(version: &str) -> Vec<u64> {
     version.split(|one: char| !one.is_ascii_digit()).take(3).map_while(|number| number.parse().ok()).collect()
 }
 
-/// Returns the newest package that the host can run.
-pub(crate) fn pick<'a>(packages: &'a [Package], facts: &Facts) -> Result<&'a Package, Failure> {
-    let fits = |package: &&Package| {
-        package.architecture.is_none_or(|architecture| architecture == facts.architecture)
-            && (package.kind != Kind::Deb || facts.has("dpkg"))
-    };
-    let best =
-        packages.iter().filter(fits).max_by_key(|one| (!one.is_last_resort, numbers(&one.version), one.kind));
-    best.ok_or_else(|| {
-        let Facts { name, distribution, architecture, .. } = facts;
-        Failure::usage(format!("there is no package for {name}, which runs {distribution} on {architecture}"))
-            .hint("`make package` builds the packages; name them or their folder with --package")
-    })
-}
+// === impl Kind ===
 
-// === impl PackageOptions ===
+impl Kind {
+    /// Returns the form that suits the host best.
+    pub(super) fn of_host(facts: &Facts) -> Self {
+        if facts.uses_dnf() {
+            Self::Rpm
+        } else if facts.has("dpkg") {
+            Self::Deb
+        } else {
+            Self::Archive
+        }
+    }
 
-impl PackageOptions {
-    pub(crate) fn find(&self) -> Result<Vec<Package>, Failure> {
-        let mut found = Vec::new();
-        for path in &self.packages {
-            let there = at(path).or_usage(|| format!("reading {}", path.display()))?;
-            if there.is_empty() {
-                return Err(Failure::usage(format!(
-                    "{} is not a package of Berth, and has none",
-                    path.display()
-                ))
-                .hint(format!(
-                    "name a .deb, a .tar.gz, or a folder with those or with {}",
-                    PROGRAMS.join(", ")
-                )));
-            }
-            found.extend(there);
+    /// Returns the name that `deploy/package.sh` gives the package of this version.
+    pub(super) fn file_name(self, machine: &str) -> String {
+        let version = berth_process::version::NUMBER;
+        match self {
+            Self::Deb if machine == "aarch64" => format!("berth_{version}_arm64.deb"),
+            Self::Deb => format!("berth_{version}_amd64.deb"),
+            Self::Rpm => format!("berth-{version}-1.{machine}.rpm"),
+            Self::Archive | Self::Binaries => format!("berth-{version}-linux-{machine}.tar.gz"),
         }
-        if self.packages.is_empty() {
-            found = at(Path::new(BUILT)).unwrap_or_default();
-            let own = std::env::current_exe().unwrap_or_default();
-            let beside = own.parent().and_then(binaries);
-            found.extend(beside.map(|package| Package { is_last_resort: true, ..package }));
-        }
-        Ok(found)
     }
 }
 
@@ -107,13 +90,18 @@ impl Package {
     fn new(path: &Path, kind: Kind, version: &str, architecture: Option<&'static str>) -> Self {
         Self {
             path: path.to_owned(),
+            origin: path.display().to_string(),
             version: version.to_owned(),
             kind,
             architecture,
-            is_last_resort: false,
             digest: OnceCell::new(),
             packed: OnceCell::new(),
         }
+    }
+
+    pub(super) fn fits(&self, facts: &Facts) -> bool {
+        self.architecture.is_none_or(|architecture| architecture == facts.architecture)
+            && (self.kind <= Kind::Archive || self.kind == Kind::of_host(facts))
     }
 
     /// Returns the SHA-256 digest of the package. Versions do not tell two builds apart.
@@ -123,7 +111,7 @@ impl Package {
         }
         let files = match self.kind {
             Kind::Binaries => PROGRAMS.map(|name| self.path.join(name)).to_vec(),
-            Kind::Archive | Kind::Deb => vec![self.path.clone()],
+            Kind::Archive | Kind::Rpm | Kind::Deb => vec![self.path.clone()],
         };
         let digest = digest_of(&files).or_usage(|| format!("reading {}", self.path.display()))?;
         Ok(self.digest.get_or_init(|| digest).as_str())
@@ -131,6 +119,15 @@ impl Package {
 
     /// Uploads and installs the package. The host's servers restart if they run.
     pub(crate) async fn install(&self, host: &Host) -> Result<(), Failure> {
+        self.upload(host, "installing the package", "package").await.map(drop)
+    }
+
+    /// Runs the package's programs on the host, without installing them.
+    pub(super) async fn try_on(&self, host: &Host) -> Result<Programs, Failure> {
+        host.parse(&self.upload(host, &format!("trying {}", self.origin), "try_package").await?)
+    }
+
+    async fn upload(&self, host: &Host, doing: &str, action: &str) -> Result<String, Failure> {
         let reading = || format!("reading {}", self.path.display());
         let path = match (self.kind, self.packed.get()) {
             (Kind::Binaries, Some(packed)) => packed.path(),
@@ -138,14 +135,18 @@ impl Package {
                 let packed = pack(&self.path).or_usage(|| format!("packing {}", self.path.display()))?;
                 self.packed.get_or_init(|| packed).path()
             }
-            (Kind::Archive | Kind::Deb, _) => self.path.as_path(),
+            (Kind::Archive | Kind::Rpm | Kind::Deb, _) => self.path.as_path(),
         };
         let file = tokio::fs::File::open(path).await.or_usage(reading)?;
         let bytes = file.metadata().await.or_usage(reading)?.len().to_string();
-        let form = if self.kind == Kind::Deb { "deb" } else { "tar" };
+        let form = match self.kind {
+            Kind::Deb => "deb",
+            Kind::Rpm => "rpm",
+            Kind::Archive | Kind::Binaries => "tar",
+        };
         // Each read of a file is a trip to another thread, so they should be few.
         let input = tokio::io::BufReader::with_capacity(1 << 20, file);
-        host.feed("installing the package", &["package", form, &bytes], input).await.map(drop)
+        host.feed(doing, &[action, form, &bytes], input).await
     }
 
     /// Notes on the host that it runs this package.
@@ -155,16 +156,16 @@ impl Package {
 }
 
 /// Returns the package at `path`, or those in the folder `path`.
-fn at(path: &Path) -> std::io::Result<Vec<Package>> {
+pub(super) fn at(path: &Path) -> std::io::Result<Vec<Package>> {
     if !std::fs::metadata(path)?.is_dir() {
-        return Ok(file(path).into_iter().collect());
+        return Ok(file(path, path.display().to_string()).into_iter().collect());
     }
     let mut found: Vec<Package> = binaries(path).into_iter().collect();
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name.starts_with("berth") && !name.contains("dbgsym") {
-            found.extend(file(&entry.path()));
+        if name.starts_with("berth") && !name.contains("dbgsym") && !name.starts_with("berth-cli-") {
+            found.extend(file(&entry.path(), entry.path().display().to_string()));
         }
     }
     Ok(found)
@@ -172,10 +173,11 @@ fn at(path: &Path) -> std::io::Result<Vec<Package>> {
 
 /// Describes a file by its name, as in `berth_0.4.0_amd64.deb` and `berth-0.4.0-linux-x86_64.tar.gz`. A .deb that was
 /// renamed is asked itself, if this machine has dpkg.
-fn file(path: &Path) -> Option<Package> {
+pub(super) fn file(path: &Path, origin: String) -> Option<Package> {
     let mut name = path.file_name()?.to_string_lossy().into_owned();
     let kind = match path.extension()?.to_str()? {
         "deb" => Kind::Deb,
+        "rpm" => Kind::Rpm,
         "gz" | "tgz" => Kind::Archive,
         _ => return None,
     };
@@ -188,10 +190,10 @@ fn file(path: &Path) -> Option<Package> {
     let architecture =
         spellings.into_iter().find(|(word, _)| name.contains(word)).map(|(_, machine)| machine);
     let version = name.split(['_', '-']).nth(1).filter(|version| !numbers(version).is_empty());
-    Some(Package::new(path, kind, version.unwrap_or_default(), architecture))
+    Some(Package { origin, ..Package::new(path, kind, version.unwrap_or_default(), architecture) })
 }
 
-fn binaries(folder: &Path) -> Option<Package> {
+pub(super) fn binaries(folder: &Path) -> Option<Package> {
     if !PROGRAMS.iter().all(|name| folder.join(name).is_file()) {
         return None;
     }
@@ -255,32 +257,7 @@ fn pack(folder: &Path) -> std::io::Result<NamedTempFile> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::host::blank;
     use super::*;
-
-    #[test]
-    fn a_host_gets_the_newest_package_that_it_can_run() {
-        let folder = tempfile::tempdir().unwrap();
-        for name in [
-            "berth_0.9.0_amd64.deb",
-            "berth_0.10.0_amd64.deb",
-            "berth-dbgsym_0.11.0_amd64.deb",
-            "berth_0.10.0_amd64.changes",
-            "berth-0.10.0-linux-x86_64.tar.gz",
-            "berth_0.10.0_arm64.deb",
-        ] {
-            std::fs::write(folder.path().join(name), name).unwrap();
-        }
-        let packages = at(folder.path()).unwrap();
-        let picked = |facts: &Facts| pick(&packages, facts).ok().map(|package| package.path.clone());
-        let mut host = blank("a", &[]);
-        assert_eq!(picked(&host), Some(folder.path().join("berth_0.10.0_amd64.deb")));
-        let arm = Facts { architecture: "aarch64".to_owned(), ..host.clone() };
-        assert_eq!(picked(&arm), Some(folder.path().join("berth_0.10.0_arm64.deb")));
-        host.programs.clear();
-        assert_eq!(picked(&host), Some(folder.path().join("berth-0.10.0-linux-x86_64.tar.gz")));
-        assert_eq!(picked(&Facts { architecture: "aarch64".to_owned(), ..host }), None);
-    }
 
     #[test]
     fn binaries_are_packed_with_the_units() {
@@ -292,7 +269,8 @@ mod tests {
         let mut archive = tar::Archive::new(packed.reopen().unwrap());
         let names: Vec<_> =
             archive.entries().unwrap().map(|one| one.unwrap().path().unwrap().into_owned()).collect();
-        assert_eq!(names.len(), 7);
+        let units = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/systemd")).unwrap();
+        assert_eq!(names.len(), PROGRAMS.len() + units.count());
         assert!(names.contains(&PathBuf::from("usr/lib/systemd/system/berth-proxy.service")));
     }
 }

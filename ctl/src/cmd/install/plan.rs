@@ -2,8 +2,6 @@
 //!
 //! The plan follows from what is on the hosts, so a second run plans only what the first left undone.
 
-use std::net::Ipv4Addr;
-
 use base64::Engine as _;
 use serde_json::{Map, Value};
 
@@ -13,7 +11,7 @@ use super::host::Facts;
 use crate::failure::Failure;
 use crate::profile::DEFAULT_PORT;
 
-const ENCRYPTION: &str = "--task-network-encryption";
+pub(super) const ENCRYPTION: &str = "--task-network-encryption";
 /// The settings that a new controller takes over from the others, because they must agree.
 const SHARED_FLAGS: [&str; 9] = [
     "--task-network",
@@ -100,6 +98,15 @@ pub(super) fn check(hosts: &[&Facts]) -> Result<(), Failure> {
         note(
             facts.installation.is_empty() && hosts[..index].iter().any(|other| other.name == facts.name),
             "two hosts have this name; rename one with `hostnamectl set-hostname NAME`",
+        );
+        note(
+            facts.engine == "podman" && facts.needs_package(),
+            "its `docker` is Podman, which Berth does not support; remove the package podman-docker",
+        );
+        note(
+            facts.engine == "snap" && facts.needs_package(),
+            "its Docker is a snap, which cannot mount the files of tasks; save its volumes, and run `snap \
+             remove docker`",
         );
         note(
             facts.controller_data && facts.installation.is_empty(),
@@ -295,8 +302,7 @@ impl Situation<'_> {
                 ports.iter().skip(usize::from(!is_controller)).map(|port| format!("{source},{port}")),
             );
         }
-        let operator = facts.connection.split(' ').next().and_then(|client| client.parse::<Ipv4Addr>().ok());
-        if let Some(operator) = operator.filter(|_| is_controller) {
+        if let Some(operator) = facts.operator.filter(|_| is_controller) {
             rules.push(format!("{operator},7400/tcp"));
         }
         rules.sort();
@@ -306,19 +312,27 @@ impl Situation<'_> {
 }
 
 fn tools(facts: &Facts, encrypts: bool) -> Result<Vec<&'static str>, Failure> {
+    let (engine, client) = match facts.distribution.split(' ').next() {
+        _ if !facts.uses_dnf() => ("docker.io", "docker-cli"),
+        Some("Amazon") => ("docker", "docker"),
+        Some("Fedora") => ("moby-engine", "docker-cli"),
+        _ => ("docker-ce", "docker-ce-cli"),
+    };
     let needs = [
-        (!facts.has("dockerd"), "docker.io"),
-        (!facts.has("ip"), "iproute2"),
-        (!facts.has("iptables"), "iptables"),
+        (facts.engine.is_empty(), engine),
+        (!facts.engine.is_empty() && !facts.has("docker"), client),
+        (!facts.has("ip"), if facts.uses_dnf() { "iproute" } else { "iproute2" }),
+        (!facts.has("iptables"), if facts.uses_dnf() { "iptables-nft" } else { "iptables" }),
+        (!facts.has("tar"), "tar"),
         (!facts.has("nft"), "nftables"),
         (encrypts && !facts.has("wg"), "wireguard-tools"),
         (encrypts && !facts.kernel_wireguard && !facts.has("wireguard-go"), "wireguard-go"),
     ];
     let missing: Vec<&'static str> =
         needs.into_iter().filter(|(is_missing, _)| *is_missing).map(|(_, name)| name).collect();
-    if !missing.is_empty() && !facts.has("apt-get") {
+    if !missing.is_empty() && !facts.has("apt-get") && !facts.uses_dnf() {
         return Err(Failure::usage(format!("{} lacks {}", facts.name, missing.join(", "))).hint(format!(
-            "install their equivalents for {} and run this again; Berth installs them only with apt",
+            "install their equivalents for {} and run this again; Berth installs them only with apt or dnf",
             facts.distribution
         )));
     }
@@ -327,7 +341,7 @@ fn tools(facts: &Facts, encrypts: bool) -> Result<Vec<&'static str>, Failure> {
 
 /// Returns Docker's configuration with `live-restore`, unless that is on. Docker would not start with it in a swarm.
 fn daemon_json(facts: &Facts) -> Result<Option<String>, Failure> {
-    if facts.live_restore || facts.swarm {
+    if facts.live_restore || facts.swarm || facts.engine == "unmanaged" {
         return Ok(None);
     }
     let bytes = base64::engine::general_purpose::STANDARD.decode(&facts.daemon_json).unwrap_or_default();
@@ -343,4 +357,4 @@ fn daemon_json(facts: &Facts) -> Result<Option<String>, Failure> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -5,9 +5,9 @@ use berth_proto::host::v1::{
     CreateJoinTokenRequest, CreateJoinTokenResponse, DeleteJoinTokenRequest, UpdateSharedKeysRequest,
 };
 
+use super::catalog::Offer;
 use super::cluster::{self, START_TIMEOUT, until};
 use super::host::{Host, all, each};
-use super::package::Package;
 use super::plan::{Changes, Controller, Step};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -19,7 +19,8 @@ pub(super) struct Work<'a> {
     pub(super) host: &'a Host,
     pub(super) changes: &'a Changes,
     /// `None` if Berth is installed already.
-    pub(super) package: Option<&'a Package>,
+    pub(super) offer: Option<Offer<'a>>,
+    pub(super) warnings: Vec<String>,
     pub(super) joins: bool,
 }
 
@@ -136,13 +137,16 @@ impl Work<'_> {
     pub(super) fn describe(&self) -> Vec<String> {
         let (changes, facts) = (self.changes, &self.host.facts);
         let mut lines = Vec::new();
+        if changes.tools.contains(&"docker-ce") {
+            lines.push("add Docker's repository to dnf, unless another one has docker-ce".to_owned());
+        }
         if !changes.tools.is_empty() {
             lines.push(format!("install {}", changes.tools.join(", ")));
         }
         if changes.daemon_json.is_some() {
             lines.push("set live-restore in /etc/docker/daemon.json".to_owned());
         }
-        lines.extend(self.package.map(|package| format!("install Berth from {}", package.path.display())));
+        lines.extend(self.offer.iter().map(|offer| format!("install {offer}")));
         if !changes.openings.is_empty() {
             let rules: Vec<String> = changes.openings.iter().map(|rule| rule.replace(',', " to ")).collect();
             lines.push(format!("allow in {}, unless it does already: {}", facts.firewall, rules.join(", ")));
@@ -172,7 +176,7 @@ impl Work<'_> {
         if let Some(settings) = &changes.daemon_json {
             host.feed("setting live-restore", &["live_restore"], settings.as_bytes()).await?;
         }
-        if let Some(package) = self.package {
+        if let Some(Offer { package, .. }) = &self.offer {
             package.install(host).await?;
             package.record(host).await?;
         }

@@ -8,7 +8,7 @@ use ipnet::Ipv4Net;
 use super::quoted;
 use crate::cmd::doctor::facts::Facts;
 use crate::cmd::doctor::report::{Check, Status};
-use crate::cmd::doctor::rules::{Dropped, Packet};
+use crate::cmd::doctor::rules::{Dropped, Packet, Rules};
 
 type Port = (u16, &'static str);
 
@@ -25,6 +25,7 @@ pub(super) fn firewall(facts: &Facts) -> Vec<Check> {
         return vec![check(Status::Warning, "cannot read the rules").cure(cure)];
     }
     let ports = ports(facts);
+    let networks: Vec<Ipv4Net> = facts.links.iter().flatten().flat_map(|link| link.networks()).collect();
     let (mut closed, mut tools, mut commands) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (source, route) in &facts.peers {
         let Some((link, destination)) =
@@ -35,7 +36,7 @@ pub(super) fn firewall(facts: &Facts) -> Vec<Check> {
         for &(port, protocol) in &ports {
             let packet = Packet { link, source: *source, destination, protocol, port };
             for dropped in facts.rules.drops(&packet) {
-                let (tool, lines) = opening(facts, &dropped, &packet);
+                let (tool, lines) = opening(&facts.rules, &networks, &dropped, &packet);
                 closed.insert(format!("{port}/{protocol}"));
                 tools.insert(tool);
                 for line in lines {
@@ -74,11 +75,16 @@ fn ports(facts: &Facts) -> BTreeSet<Port> {
     ports
 }
 
-/// Returns the firewall that drops `packet`, and its commands that admit it.
-fn opening(facts: &Facts, dropped: &Dropped, packet: &Packet<'_>) -> (&'static str, Vec<String>) {
-    let (from, protocol, port) = (admitted(facts, packet.source), packet.protocol, packet.port);
+/// Returns the firewall that drops `packet`, and its commands that admit it. `networks` are the host's own.
+pub(crate) fn opening(
+    rules: &Rules,
+    networks: &[Ipv4Net],
+    dropped: &Dropped,
+    packet: &Packet<'_>,
+) -> (&'static str, Vec<String>) {
+    let (from, protocol, port) = (admitted(networks, packet.source), packet.protocol, packet.port);
     let has_chain =
-        |name: &str| facts.rules.filter.as_ref().is_some_and(|text| text.contains(&format!("-N {name}\n")));
+        |name: &str| rules.filter.as_ref().is_some_and(|text| text.contains(&format!("-N {name}\n")));
     let firewalld = || {
         let link = quoted(packet.link);
         let zone = format!(
@@ -113,8 +119,7 @@ fn opening(facts: &Facts, dropped: &Dropped, packet: &Packet<'_>) -> (&'static s
 
 /// Returns whom to admit so that `peer` gets in: a private network that both hosts are on, which also covers later
 /// hosts, or else the peer alone. Strangers can share a public network.
-fn admitted(facts: &Facts, peer: Ipv4Addr) -> Ipv4Net {
-    let mut networks = facts.links.iter().flatten().flat_map(|link| link.networks());
-    let shared = networks.find(|network| peer.is_private() && network.contains(&peer));
+fn admitted(networks: &[Ipv4Net], peer: Ipv4Addr) -> Ipv4Net {
+    let shared = networks.iter().find(|network| peer.is_private() && network.contains(&peer));
     shared.map_or_else(|| Ipv4Net::from(peer), |network| network.trunc())
 }

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use super::super::address::Place;
 use super::super::host::{Facts, blank};
-use super::{Plan, Situation, Step, check, daemon_json};
+use super::{Plan, Situation, Step, check, daemon_json, tools};
 
-fn blanks(count: usize) -> Vec<Facts> {
+pub(in crate::cmd::install) fn blanks(count: usize) -> Vec<Facts> {
     (1..=count)
         .map(|number| blank(&format!("h{number}"), &[format!("10.0.0.{number}/24").as_str()]))
         .collect()
@@ -20,7 +20,7 @@ fn install(facts: &mut Facts, controller_flags: &str) {
     facts.controller_data = true;
 }
 
-fn situation(hosts: &[Facts]) -> Situation<'_> {
+pub(in crate::cmd::install) fn situation(hosts: &[Facts]) -> Situation<'_> {
     let place = |facts: &Facts| Place { address: facts.addresses()[0].1.addr(), behind_nat: false };
     Situation {
         hosts: hosts.iter().collect(),
@@ -99,6 +99,26 @@ fn a_host_behind_nat_gets_no_controller_and_turns_encryption_on() {
     assert_eq!(steps(&plan), [None, Some(Step::Bootstrap), None]);
     assert!(flags(&plan, 1).contains("--task-network-encryption"));
     assert_eq!(plan.hosts[2].tools, ["wireguard-tools", "wireguard-go"]);
+}
+
+#[test]
+fn missing_tools_have_the_names_of_the_distribution_and_docker_is_never_installed_twice() {
+    for (distribution, programs, engine, expected) in [
+        ("Debian", "apt-get nft", "", "docker.io iproute2 iptables tar"),
+        ("Debian", "apt-get ip iptables nft tar", "service", "docker-cli"),
+        ("Debian", "apt-get docker ip iptables nft tar", "unmanaged", ""),
+        ("Rocky Linux 9.6", "dnf nft", "", "docker-ce iproute iptables-nft tar"),
+        ("Amazon Linux 2023", "dnf ip iptables tar", "", "docker nftables"),
+    ] {
+        let programs = programs.split(' ').map(str::to_owned).collect();
+        let facts =
+            Facts { distribution: distribution.into(), programs, engine: engine.into(), ..blank("a", &[]) };
+        assert_eq!(tools(&facts, false).unwrap().join(" "), expected);
+    }
+    for engine in ["podman", "snap"] {
+        let facts = Facts { engine: engine.to_owned(), ..blank("a", &[]) };
+        assert!(check(&[&facts]).unwrap_err().message.contains(engine));
+    }
 }
 
 #[test]
