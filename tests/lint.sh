@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints and type-checks the Python, shell and JavaScript files that are not in tests/lint/exempt.txt.
+# Lints and type-checks the Python, shell, JavaScript and workflow files that are not in tests/lint/exempt.txt.
 # Checks the licences and sources of the Rust dependencies against deny.toml, and the sensor's objects against their source.
 # The tools are installed into the build cache. If that fails, their checks are skipped, except under CI=true.
 set -uo pipefail
@@ -63,6 +63,12 @@ if shellcheck=$(deploy/conda-program.sh shellcheck=0.11.0 shellcheck || deploy/f
     check '\.sh$' "$shellcheck" --external-sources
 else
     unavailable "shellcheck could not be installed"
+fi
+
+if actionlint=$(deploy/conda-program.sh actionlint=1.7.12 actionlint); then
+    check '^\.github/workflows/.*\.yml$' "$actionlint" -shellcheck "${shellcheck:-}"
+else
+    unavailable "actionlint could not be installed"
 fi
 
 # Advisories are left to `cargo deny check`: they need the network, and change without a change to the code.
