@@ -2,6 +2,7 @@
 # A machine of its own: Debian 12 with systemd, cgroup v2 and Debian's kernel, in QEMU.
 #   vm.sh test         runs in it what other machines skip or see only half of, and stops it
 #   vm.sh test-if-kvm  the same, but skipped without KVM, where it takes ten times as long
+#   vm.sh services     only installs the package, and tests it with cgroup v2, firewalls and a reboot
 #   vm.sh libvirt      tests the libvirt driver with guests of its own; `test` ends with this
 #   vm.sh disk         builds its disk from Debian's packages, if there is none
 #   vm.sh start        starts it and waits until it answers
@@ -23,7 +24,7 @@ PACKAGES+=,docker.io,iproute2,iptables,nftables,nfs-kernel-server,nfs-common,wir
 PACKAGES+=,linux-image-cloud-amd64,man-db,ufw,firewalld
 
 # What depends on the kernel and on services of the machine.
-TESTS=(storage:: task_network::encryption:: journal inside::a_container_can_read inside::task_usage_is_reported together:: faults::)
+TESTS=(storage:: task_network::encryption:: journal task_endpoint::a_container_can_read task_endpoint::task_usage shared_resources:: faults::)
 
 say() { printf '%s\n' "vm: $*" >&2; }
 die() { say "$*"; exit 1; }
@@ -73,6 +74,8 @@ disk() {
     rm -rf "$root"
     mv "$DISK/new.img" "$DISK/disk.img"
 }
+
+has_kvm() { [ -w /dev/kvm ] && command -v qemu-system-x86_64 >/dev/null && "$0" disk && [ "$(cat "$DISK/accelerator")" = kvm ]; }
 
 is_running() { [ -f "$STATE/pid" ] && kill -0 "$(cat "$STATE/pid")" 2>/dev/null; }
 
@@ -141,7 +144,7 @@ test_binary() {
 
 # Of the same programs.
 package() {
-    BERTH_BIN_DIR=$TARGET/debug CARGO_TARGET_DIR=$TARGET/vm DPKG_DEB_COMPRESSOR_TYPE=none DEB_BUILD_OPTIONS=noautodbgsym deploy/package.sh deb
+    BERTH_BIN_DIR=${BERTH_BIN_DIR:-$TARGET/debug} CARGO_TARGET_DIR=$TARGET/vm DPKG_DEB_COMPRESSOR_TYPE=none deploy/package.sh deb
 }
 
 # What it emulates takes its time.
@@ -160,19 +163,17 @@ libvirt() {
     BERTH_BIN_DIR=$TARGET/debug BERTH_VM_KVM=$kvm tests/vm/libvirt.sh test "$TARGET/vm/guest.qcow2"
 }
 
-# The services last: they are a second owner of the machine's containers and network.
-run_tests() {
-    cd "$SHARE"
-    local binary package
-    binary=$(test_binary)
-    [ -n "$binary" ] || die "the end-to-end tests do not compile"
-    package=$(package)
+# `test_services PACKAGE`
+test_services() {
     deploy/images.sh
+    deploy/software-images.sh postgres redis shop
     trap stop EXIT
     start
-    run deploy/images.sh
-    run env CI=true BERTH_VM=1 BERTH_PATIENCE=5 "$binary" "${TESTS[@]}"
-    services install "$package"
+    docker save berth-{app,shell,postgres,redis,shop}:1 >"$TARGET/vm/images.tar"
+    run docker load --quiet --input "$TARGET/vm/images.tar"
+    rm "$TARGET/vm/images.tar"
+    services install "$1"
+    run env BERTH_PATIENCE=600 tests/vm/cgroup_v2.sh
     services firewalls
     services way_back
     run systemctl reboot || true
@@ -180,14 +181,31 @@ run_tests() {
     wait_for_it
     services rebooted
     stop
+}
+
+# The services last: they are a second owner of the machine's containers and network.
+run_tests() {
+    cd "$SHARE"
+    local binary package name
+    binary=$(test_binary)
+    [ -n "$binary" ] || die "the end-to-end tests do not compile"
+    for name in "${TESTS[@]}"; do [[ $("$binary" --list "$name") == *': test'* ]] || die "no test matches $name"; done
+    package=$(package)
+    deploy/images.sh
+    trap stop EXIT
+    start
+    run deploy/images.sh
+    run env CI=true BERTH_VM=1 BERTH_PATIENCE=5 "$binary" "${TESTS[@]}"
+    test_services "$package"
     libvirt "$package"
 }
 
 case ${1:-} in
 test) run_tests ;;
-test-if-kvm) if [ -w /dev/kvm ]; then run_tests; else echo "skipped: \`make vm\` without KVM" | tee --append "${BERTH_SKIP_LIST:-/dev/null}"; fi ;;
+services) test_services "$(package)" ;;
+test-if-kvm) if has_kvm; then run_tests; else echo "skipped: \`make vm\` without QEMU and a working KVM" | tee --append "${BERTH_SKIP_LIST:-/dev/null}"; fi ;;
 disk | start | stop | libvirt) "$1" ;;
 wait) wait_for_it ;;
 run) shift; run "$@" ;;
-*) sed -n '2,12p' "$0"; exit 2 ;;
+*) sed -n '2,13p' "$0"; exit 2 ;;
 esac

@@ -87,13 +87,16 @@ async fn run_page(page: &str) {
 }
 
 /// Returns the `berth` and `curl` commands in a page's code blocks, which leaves out the build commands.
-/// `berth install` needs other machines, and has its own tests.
+/// `install.sh` and `berth install` need other machines, and have their own tests.
 fn commands(page: &str) -> Vec<String> {
     let text = std::fs::read_to_string(root().join(page)).expect("the page exists");
     let blocks = text.split("```").skip(1).step_by(2);
     let lines =
         blocks.flat_map(str::lines).filter(|line| line.starts_with("berth") || line.starts_with("curl"));
-    lines.filter(|line| !line.starts_with("berth install")).map(str::to_owned).collect()
+    lines
+        .filter(|line| !line.starts_with("berth install") && !line.contains("install.sh"))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// A simulated user who types the commands of a documentation page.

@@ -8,6 +8,8 @@ mod drill;
 mod earlier;
 mod hosts;
 mod ipv6;
+mod preflight;
+mod release;
 pub(super) mod restore;
 mod shop;
 mod tutorial;

@@ -25,6 +25,7 @@ pub mod package;
 pub mod port;
 pub mod probe;
 pub mod registry;
+pub mod release;
 pub mod requirement;
 pub mod seaweed;
 pub mod simulation;

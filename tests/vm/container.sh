@@ -2,7 +2,7 @@
 # A Debian with systemd, sshd and a container engine in namespaces of this machine, which takes seconds where tests/vm.sh takes
 # minutes:
 #   container.sh disk [SUITE]                      prints where its files are; they are made of Debian's packages if there are none.
-#                                                  The suite is bookworm, or trixie
+#                                                  The suite is bookworm, trixie, or dnf: bookworm with dnf, rpm and tcsh
 #   container.sh boot DISK FOLDER ID               runs it alone: it is 10.0.0.1, and sees this repository at /mnt
 #   container.sh start DISK FOLDER ID COMMAND...   runs it in the caller's network, with this first process (see site.sh)
 #   container.sh enter PID COMMAND...              runs a command in the machine whose first process this is
@@ -49,13 +49,14 @@ add_mirror() {
 
 make_disk() {
     local suite=$1 disk=$2 more=()
-    [ "$suite" = bookworm ] || more=(--include=docker-cli --setup-hook="$(printf %q "$0") add-recent-docker \"\$1\"")
+    [ "$suite" != dnf ] || more=("--include=dnf,rpm,createrepo-c,tcsh")
+    [ "$suite" != trixie ] || more=(--include=docker-cli --setup-hook="$(printf %q "$0") add-recent-docker \"\$1\"")
     command -v mmdebstrap >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mmdebstrap; } >&2
     rm -rf "$TARGET/vm/container-$suite"-*
     # A mirror may be a dated snapshot.
     mmdebstrap --quiet --variant=minbase --aptopt='Acquire::Check-Valid-Until "false"' --dpkgopt=force-unsafe-io \
         --customize-hook="$(printf %q "$0") add-mirror \"\$1\"" \
-        --include="$(packages | paste -sd,)" "${more[@]}" "$suite" "$disk.new" >&2
+        --include="$(packages | paste -sd,)" "${more[@]}" "${suite/dnf/bookworm}" "$disk.new" >&2
     rm -f "$disk.new"/etc/apt/sources.list.d/*
     echo 'deb [trusted=yes] file:/var/local/mirror ./' >"$disk.new/etc/apt/sources.list"
     echo berth-test >"$disk.new/etc/hostname"

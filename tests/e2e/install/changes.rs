@@ -96,7 +96,7 @@ async fn interrupted_install(site: &Site) -> Result<()> {
 async fn bad_upgrade(site: &Site) -> Result<()> {
     let build = format!(
         "mkdir bad; ln -s {PROGRAMS}/berth{{,-agent,-controller}} bad
-        printf '#!/bin/sh\\necho this proxy is broken >&2; exit 1\\n' >bad/berth-proxy"
+        printf '#!/bin/sh\\n[ $1 != --version ] || exit 0; echo this proxy is broken >&2; exit 1\\n' >bad/berth-proxy"
     );
     site.run(CLIENT, &build)?;
     let error = failure(site, "upgrade --package bad")?;

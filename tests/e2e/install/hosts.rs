@@ -69,6 +69,55 @@ async fn the_join_of_a_drivers_machine_is_repeated_after_a_reboot() {
     try_until(SOON, async || site.run("m1", has_joined)).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_units_can_use_the_files_that_flags_name() {
+    let Some(disk) = require_system(System::Debian13) else { return };
+    let site = Site::boot(&disk, 1).await.unwrap();
+    site.install_all().unwrap();
+    site.run("m1", include_str!("files.sh")).unwrap();
+    let is_ready = "ls /var/lib/berth-{controller,agent,proxy}/ready.json /var/lib/berth-controller/backups
+        curl --silent --show-error --cacert /etc/berth/fullchain.pem https://127.0.0.1:7402";
+    try_until(SOON * 3, async || {
+        site.run("m1", is_ready)?;
+        site.berth("instance list --output json | grep from-a-file")
+    })
+    .await
+    .unwrap();
+    // A second run must not close the folder again.
+    site.install_all().unwrap();
+    site.berth("acme set --dns-zone zone.test --dns-program mine").unwrap();
+    site.run("m1", "! runuser --user admin cat /etc/berth/controller.toml").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_slice_of_a_task_leaves_no_trace_in_systemd() {
+    let Some(disk) = require_system(System::Debian13) else { return };
+    let site = Site::boot(&disk, 1).await.unwrap();
+    let settings = json!({"exec-opts": ["native.cgroupdriver=systemd"]});
+    site.run("m1", &format!("echo '{settings}' >/etc/docker/daemon.json; systemctl restart docker")).unwrap();
+    site.load_images(&["berth-app:1"]).unwrap();
+    site.install_all().unwrap();
+    // Only a task with several containers gets a slice.
+    let containers = ["app", "other"].map(|name| json!({"name": name, "image": "berth-app:1"}));
+    let definition = json!({"family": "app", "memory": "64", "containerDefinitions": containers});
+    site.berth(&format!("task-definition register --file - <<<'{definition}'")).unwrap();
+    site.berth("service create app --task-definition app --desired-count 1 --wait").unwrap();
+    let slice = site
+        .run("m1", &format!("docker inspect --format '{{{{.HostConfig.CgroupParent}}}}' {CONTAINER}"))
+        .unwrap();
+    let slice = slice.trim();
+    site.run(
+        "m1",
+        &format!("systemctl daemon-reload; systemctl show '{slice}' | grep ^Memory.*={}", 64 << 20),
+    )
+    .unwrap();
+    site.berth("service scale app 0").unwrap();
+    let is_gone =
+        format!("! systemctl is-active '{slice}' && test -z \"$(find /run/systemd -name '{slice}*')\"");
+    try_until(PATIENCE, async || site.run("m1", &is_gone)).await.unwrap();
+    site.run("m1", "systemctl show docker | grep NeedDaemonReload=no").unwrap();
+}
+
 /// Makes the image `local:1`, which no registry has.
 fn build_image(site: &Site, build: u32) -> Result<String> {
     site.run("m1", &format!("docker commit --change 'ENV BUILD={build}' $(docker create {SHOP}) local:1"))

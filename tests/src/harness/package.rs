@@ -34,13 +34,20 @@ pub fn require_debian() -> Option<PathBuf> {
 /// Builds the Debian package from the binaries under test, with `folder` as the target directory. Returns the package's
 /// path.
 pub fn build(dir: &Path) -> Result<PathBuf> {
+    Ok(PathBuf::from(output(script("package.sh", dir)?.arg("deb"))?.trim()))
+}
+
+/// Returns a script of `deploy` that packs the binaries under test, with `dir` as the target directory.
+pub(super) fn script(name: &str, dir: &Path) -> Result<Command> {
     let programs = binary::path("berth")?;
     let programs = programs.parent().context("a program is in a folder")?;
-    let mut package = Command::new(root().join("deploy/package.sh"));
-    package.arg("deb").env("BERTH_BIN_DIR", programs).env("CARGO_TARGET_DIR", dir);
-    // Skip compression and debug symbols, because the package is read only once.
-    package.env("DPKG_DEB_COMPRESSOR_TYPE", "none").env("DEB_BUILD_OPTIONS", "noautodbgsym");
-    Ok(PathBuf::from(output(&mut package)?.trim()))
+    let mut script = Command::new(root().join("deploy").join(name));
+    // Without compression, because the package is read only a few times.
+    script
+        .env("BERTH_BIN_DIR", programs)
+        .env("CARGO_TARGET_DIR", dir)
+        .env("DPKG_DEB_COMPRESSOR_TYPE", "none");
+    Ok(script)
 }
 
 // === impl Machine ===

@@ -33,6 +33,8 @@ pub enum System {
     Debian12,
     /// Debian 13, with firewalld 2, and Docker 28 or later from Debian testing, which uses the containerd image store.
     Debian13,
+    /// Debian 12 that also has dnf, rpm and tcsh.
+    WithDnf,
 }
 
 /// Machines on a network of their own. Dropping it removes them, and prints their journals if the test has panicked.
@@ -53,6 +55,7 @@ pub fn require_system(system: System) -> Option<PathBuf> {
     let suite = match system {
         System::Debian12 => "bookworm",
         System::Debian13 => "trixie",
+        System::WithDnf => "dnf",
     };
     let disk = script("../tests/vm/container.sh", &["disk", suite]);
     require("Debian's packages (mmdebstrap, and apt that reaches them)", || disk.is_some()).then_some(disk)?
@@ -156,6 +159,13 @@ impl Site {
     /// further addresses on it.
     pub fn add_dualstack_links(&self) -> Result<()> {
         output(self.script("dualstack").arg(CLIENT).args(&self.hosts)).map(drop)
+    }
+
+    /// Makes a name resolve to these addresses on the client.
+    pub fn add_name_on_client(&self, name: &str, addresses: &[&str]) -> Result<()> {
+        let file = self.slot.dir().join("site/client/upper/etc/hosts");
+        let lines: Vec<String> = addresses.iter().map(|address| format!("{address} {name}\n")).collect();
+        std::fs::write(&file, std::fs::read_to_string(&file)? + &lines.concat()).context("write /etc/hosts")
     }
 
     /// Runs a program of the test's machine in the client's network. It runs lines on machines with
