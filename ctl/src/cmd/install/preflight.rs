@@ -48,9 +48,11 @@ pub(super) async fn run(hosts: &[Host], plan: &Plan) -> Result<Vec<Vec<String>>,
 }
 
 async fn survey(host: &Host, own: &Changes, planned: &[(&Facts, &Changes)]) -> Result<Survey, Failure> {
+    // Only a new controller measures, because each probe leaves an error in the log of the peer's sshd.
+    let is_new = own.controller.as_ref().is_some_and(|one| matches!(one.step, Step::Bootstrap | Step::Join));
     let targets: Vec<String> = planned
         .iter()
-        .filter(|(_, peer)| own.controller.is_some() && peer.controller.is_some() && peer.place != own.place)
+        .filter(|(_, peer)| is_new && peer.controller.is_some() && peer.place != own.place)
         .map(|(facts, peer)| format!("{}:{}", peer.place.address, facts.ssh_port()))
         .collect();
     let words: Vec<&str> = ["survey"].into_iter().chain(targets.iter().map(String::as_str)).collect();
