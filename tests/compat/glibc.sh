@@ -28,7 +28,7 @@ mount --rbind /dev dev
 mount -t proc proc proc
 mount -t tmpfs state state
 ip link set lo up
-# As on RHEL 9, whose last module is not part of glibc.
+# As on RHEL 9. The last module belongs to systemd, so a failed lookup also fails to load it here.
 echo 'hosts: files dns myhostname' >etc/nsswitch.conf
 echo 'nameserver 127.0.0.1' >etc/resolv.conf
 printf '%s\n' "\$TTL 1" "@ SOA ns admin 1 60 60 600 1" "@ NS ns" "ns A 127.0.0.1" "controller.test. A 127.0.0.1" >root.zone
@@ -40,9 +40,10 @@ run() { env -i BERTH_HOME=/state/home "$(command -v chroot)" . "/$1" "${@:2}"; }
 serve() { run "berth-$1" --identity "/state/keys/$1.json" --data-dir "/state/$2" "${@:3}" >"state/$2.log" 2>&1 & }
 die() { tail state/*.log >&2; printf 'glibc: %s\n' "$*" >&2; exit 1; }
 await() { until "$@" >state/last.log 2>&1; do [ $SECONDS -lt 120 ] || die "timed out: $*"; sleep 0.3; done; }
-has_instance() { run berth instance list --output name | grep .; }
+has_instance() { run berth --profile found instance list --output name | grep .; }
 
-run berth init --dir /state/keys --endpoint controller.test:7400 >/dev/null
+run berth init --dir /state/keys --endpoint missing.test:7400 >/dev/null
+run berth profile set found --endpoint controller.test:7400 --identity /state/keys/admin.json >/dev/null
 serve controller controller --advertise controller.test:7400 --bootstrap
 serve agent agent --controllers controller.test:7400 --runtime sim
 serve proxy proxy --controllers controller.test:7400
@@ -51,7 +52,6 @@ serve agent lost-agent --controllers missing.test:7400 --runtime sim --ops-liste
 serve proxy lost-proxy --controllers missing.test:7400 --ops-listen 127.0.0.1:0
 await has_instance
 await curl --fail --noproxy '*' http://127.0.0.1:7482/readyz
-run berth profile set lost --endpoint missing.test:7400 --identity /state/keys/admin.json >/dev/null
-! run berth --profile lost cluster list 2>state/lost-cli.log || die "a name that does not exist was resolved"
-for log in state/lost-*.log; do await grep 'failed to lookup' "$log"; done
+! run berth --profile default cluster list 2>state/lost-cli.log || die "a name that does not exist was resolved"
+for log in state/lost-*.log; do await grep 'missing.test:7400: ' "$log"; done
 [ "$(jobs -pr | wc -l)" = 7 ] || die "a server has ended"

@@ -113,7 +113,7 @@ async fn replace_lost_host(site: &Site) -> Result<()> {
     ensure!(error.contains("still connected"), "{error}");
     site.power_off(&["m3"])?;
     site.run("m4", "hostname m3")?;
-    let error = failure(site, "install 203.0.113.14")?;
+    let error = failure(site, &format!("install 203.0.113.14 --package {PROGRAMS}"))?;
     ensure!(error.contains("berth uninstall --lost m3"), "{error}");
     try_until(PATIENCE, async || site.berth("uninstall --yes --lost m3")).await?;
     site.install("203.0.113.14")?;
