@@ -77,6 +77,7 @@ mod proposal_queue;
 pub mod proposer;
 mod read_index;
 mod recovery;
+mod runtime;
 pub mod service;
 pub mod sessions;
 mod snapshot_store;
@@ -116,6 +117,7 @@ openraft::declare_raft_types!(
         NodeId = ControllerId,
         Node = openraft::BasicNode,
         SnapshotData = SnapshotIo,
+        AsyncRuntime = runtime::Runtime,
 );
 
 /// A Raft log entry.

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::digests::Digests;
+use super::greeting::GREET_TIMEOUT;
 use super::membership::Member;
 use super::peers::{Peers, request_for};
 use super::{Consensus, ControllerId};
@@ -38,7 +39,6 @@ pub(super) struct ComparisonResults {
 }
 
 const PERIOD: Duration = Duration::from_secs(10);
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
 
 // === impl Consensus ===
@@ -78,7 +78,7 @@ impl Consensus {
     /// Asks another controller which stores it has not finished copying. Returns `None` if it does not respond.
     pub(crate) async fn copying_of(&self, id: ControllerId, address: &str) -> Option<Vec<String>> {
         let mut client = self.peers().client(&self.peers().address_of(id, address));
-        let response = timeout(CALL_TIMEOUT, client.greet(request_for(id, GreetRequest::default()))).await;
+        let response = timeout(GREET_TIMEOUT, client.greet(request_for(id, GreetRequest::default()))).await;
         Some(response.ok()?.ok()?.into_inner().copying)
     }
 
@@ -110,7 +110,7 @@ impl Consensus {
             // Leave this controller's id out of the `Greet` request, so that the receiver does not treat the request as
             // an address announcement.
             let (request, before) = (request_for(member.id, GreetRequest::default()), host.unix_ms());
-            let response = timeout(CALL_TIMEOUT, client.greet(request)).await.ok()?.ok()?.into_inner();
+            let response = timeout(GREET_TIMEOUT, client.greet(request)).await.ok()?.ok()?.into_inner();
             // An older Berth release does not report its time. It accepted the token, so its clock roughly agrees with
             // ours.
             let (after, theirs) = (host.unix_ms().max(before), response.host_clock_ms.unwrap_or(before));

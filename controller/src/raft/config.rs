@@ -1,7 +1,7 @@
 //! Raft timeouts and snapshot thresholds.
 //!
-//! The defaults suit hosts in one region whose disks sync within tens of milliseconds: a dead leader is replaced within
-//! a second. With slower disks or higher network latency, raise the heartbeat and the election timeouts together.
+//! The defaults suit hosts whose disks sync within tens of milliseconds: a dead leader is replaced within a second and
+//! a few round trips. With slower disks, raise the heartbeat and the election timeouts together.
 
 use std::time::Duration;
 
@@ -110,7 +110,7 @@ impl Config {
     }
 
     /// Returns how long after its last contact with the leader a follower rejects candidates. A leader whose process
-    /// has exited is replaced after this time. It is also the timeout of a request for a vote, which needs a disk sync.
+    /// has exited is replaced after this time.
     pub(super) fn leader_lease(&self) -> Duration {
         (self.election_timeout_min.get() + self.election_timeout_max.get()) / 2
     }

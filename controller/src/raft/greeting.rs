@@ -38,8 +38,9 @@ pub(super) struct Superseded {
     leader: String,
 }
 
-/// The timeout of a `Greet` call to another controller. An address without a listener fails immediately.
-const GREET_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout of a `Greet` call to another controller, which takes three round trips on a new connection. An address
+/// without a listener fails immediately.
+pub(super) const GREET_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of the `Greet` RPC that a controller sends before it bootstraps a cluster. If the other hosts drop
 /// packets, the first start of a cluster is delayed by this long.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,6 +5,7 @@
 //! leader.
 
 mod append_stream;
+mod heartbeats;
 mod pending;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use super::commits::Commits;
 use super::peers::{PeerClient, Peers, request_for};
 use super::{ControllerId, LogId, SnapshotMeta, TypeConfig, Vote};
 use append_stream::AppendStreamPool;
+use heartbeats::Heartbeats;
 use pending::{Call, Entries, Pending};
 
 /// The factory from which openraft gets a `Connection` to each other controller.
@@ -61,6 +63,9 @@ pub(super) struct Connection {
     /// A timed-out AppendEntries call that is still in flight. The lock exists only because openraft shares connections
     /// between threads, and is never contended.
     pending: Mutex<Option<Pending>>,
+    heartbeats: Mutex<Heartbeats>,
+    /// Whether nothing has been sent yet. A connection that confirms a read sends only one message.
+    is_new: bool,
 }
 
 /// The wire format of a snapshot chunk. openraft's own request type would encode the bytes as a list of numbers.
@@ -105,6 +110,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             announced: None,
             has_replicated: false,
             pending: Mutex::default(),
+            heartbeats: Mutex::default(),
+            is_new: true,
         }
     }
 }
@@ -117,7 +124,12 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<ControllerId>, Failure<openraft::error::Infallible>> {
-        let (timeout, began) = (call_timeout(option.hard_ttl()), Instant::now());
+        // Replication keeps the short timeout, because openraft waits for its calls when the membership changes. So does
+        // a dead follower, for which a call from every read would pile up.
+        let confirms_read = std::mem::take(&mut self.is_new) && request.entries.is_empty();
+        let is_patient = confirms_read && self.peers.is_reachable(self.target);
+        let timeout = if is_patient { self.peers.unreachable_timeout() } else { option.hard_ttl() };
+        let began = Instant::now();
         let is_notice = request.entries.is_empty() && request.leader_commit > self.announced;
         if std::mem::take(&mut self.has_replicated)
             && is_notice
@@ -136,7 +148,9 @@ impl RaftNetwork<TypeConfig> for Connection {
         self.announced = request.leader_commit;
         let limit = timeout.saturating_sub(began.elapsed());
         let Some(requested) = Entries::of(&request) else {
-            let answered = tokio::time::timeout(limit, self.call(&request)).await.ok();
+            let call = self.call(&request);
+            let answered =
+                self.heartbeats.get_mut().send((request.vote, request.prev_log_id), call, limit).await;
             return self.read(RPCTypes::AppendEntries, limit, answered);
         };
         let pending = self.pending.get_mut().take().filter(|pending| pending.can_satisfy(&requested));
@@ -148,22 +162,32 @@ impl RaftNetwork<TypeConfig> for Connection {
         let sent = pending.entries().clone();
         if answered.is_none() {
             *self.pending.get_mut() = Some(pending);
+            // Without a heartbeat, the follower would hear nothing for a whole round trip.
+            let vote = request.vote;
+            let call = self.call(&AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: None,
+            });
+            self.heartbeats.get_mut().send((vote, None), call, Duration::ZERO).await;
         }
         let response = self.read(RPCTypes::AppendEntries, limit, answered)?;
         let response = sent.adapt_response(response, &requested);
         self.has_replicated = response == AppendEntriesResponse::Success;
+        *self.heartbeats.get_mut() = Heartbeats::default();
         Ok(response)
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<ControllerId>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<ControllerId>, Failure<openraft::error::Infallible>> {
         let message = self.message(&request);
         let mut client = self.client();
         let call = client.vote(message);
-        let limit = call_timeout(option.hard_ttl());
+        let limit = self.peers.unreachable_timeout();
         let answered = tokio::time::timeout(limit, call).await.ok();
         self.read(RPCTypes::Vote, limit, answered)
     }

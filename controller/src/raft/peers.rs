@@ -95,6 +95,10 @@ impl Peers {
         Self { signer, state: Arc::new(Mutex::new(state)), ..self.clone() }
     }
 
+    pub(super) fn unreachable_timeout(&self) -> Duration {
+        self.unreachable_timeout
+    }
+
     /// Returns the signer that all peer clients share.
     pub(super) fn signer(&self) -> &Signer {
         &self.signer

@@ -100,7 +100,8 @@ pub(super) async fn start_with<L: Log>(
         raft: raft.clone(),
         peers: peers.clone(),
         leadership: leadership.clone(),
-        timeout: config.unreachable_timeout(),
+        // The leader may take one such timeout to confirm the read.
+        timeout: config.unreachable_timeout() * 2,
     };
     shutdown.spawn(
         "leadership",
