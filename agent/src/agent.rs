@@ -44,6 +44,7 @@ use crate::report::Outbox;
 use crate::runtime::{Host, Runtime};
 use crate::session::{self, Session};
 use crate::session_counter::SessionCounter;
+use crate::system::System;
 use crate::task::hooks::image::{Images, PullBehavior};
 use crate::task::hooks::secrets;
 use crate::task_files::TaskFiles;
@@ -92,6 +93,8 @@ pub struct Options {
     pub address: Option<Ipv4Addr>,
     /// Whether the host is behind NAT.
     pub behind_nat: bool,
+    /// The command that reboots the host. Empty if the agent must not.
+    pub reboot_command: String,
     /// The MTU of the network between the hosts. `None` means that of the routes to them.
     pub network_mtu: Option<u32>,
     /// The networks outside the cluster that may reach tasks and Service Connect.
@@ -147,6 +150,8 @@ pub struct Agent {
     pub health: Arc<Health>,
     /// The task network, if this host has one.
     pub network: Option<Arc<Network>>,
+    pub(crate) system: Arc<System>,
+    pub(crate) runtime: Arc<dyn Runtime>,
 }
 
 /// Starts an agent, which adopts the running containers and then maintains a session with a controller. Waits
@@ -384,6 +389,8 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         copies,
         shutdown.child(),
     );
+    let system =
+        if runtime.is_simulated() { Arc::default() } else { System::start(options.reboot_command, shutdown) };
     let session = Session::new(session::Parts {
         controllers: options.controllers,
         learned_controllers: remembered.controllers,
@@ -403,7 +410,8 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
             options.docker.as_ref().map(|(dir, _)| dir.as_path()),
         ),
         behind_nat: options.behind_nat,
-        runtime,
+        system: system.clone(),
+        runtime: runtime.clone(),
         exec_streams,
         volumes,
         lease,
@@ -418,7 +426,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         shutdown: shutdown.clone(),
     });
     shutdown.spawn("session", OnError::Shutdown, session.run());
-    Ok(Agent { instance_id, engine: handle, health, network })
+    Ok(Agent { instance_id, engine: handle, health, network, system, runtime })
 }
 
 fn engine_options(options: &Options, inventory: &Inventory) -> engine::Options {
@@ -468,6 +476,7 @@ impl Default for Options {
             task_network_dir: None,
             address: None,
             behind_nat: false,
+            reboot_command: String::new(),
             network_mtu: None,
             trusted_networks: Vec::new(),
             endpoint_dir: None,

@@ -18,7 +18,7 @@ pub(crate) fn record(data_dir: &Path) {
 }
 
 /// Identifies this boot. A host that is a container shares the kernel's boot id, so the start time of process 1 is added.
-fn current() -> Option<String> {
+pub(crate) fn current() -> Option<String> {
     let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let init = fs::read_to_string("/proc/1/stat").unwrap_or_default();
     // The start time is the twentieth field after the command's name. Source: proc_pid_stat(5).

@@ -98,6 +98,8 @@ pub struct Config {
     pub launch_concurrency: usize,
     /// The time between SIGTERM and SIGKILL, unless the task definition sets `stopTimeout`.
     pub stop_timeout: NonZeroDuration,
+    /// The shell command that reboots the host. Empty if the agent must not.
+    pub reboot_command: String,
     /// The size of the log buffer that the container runtime retains for each container in blocking log mode.
     pub log_spool_mib: u64,
     /// An OpenTelemetry collector that also receives container output.
@@ -198,6 +200,7 @@ impl Config {
             controllers: self.controllers.clone(),
             declared: self.declared(number),
             stop_timeout: self.stop_timeout.get(),
+            reboot_command: self.reboot_command.clone(),
             log_spool_bytes: self.log_spool_mib << 20,
             file_systems: self.file_systems.clone(),
             launch_concurrency: self.launch_concurrency,
@@ -303,6 +306,7 @@ impl Default for Config {
             pull_concurrency: agent.pull_concurrency,
             launch_concurrency: agent.launch_concurrency,
             stop_timeout: duration(agent.stop_timeout),
+            reboot_command: String::new(),
             log_spool_mib: crate::limits::LOG_SPOOL_MIB,
             log_collector: None,
             log_collector_headers: collector::Headers::default(),

@@ -150,6 +150,11 @@ impl EventLoop {
             Message::Confirm(confirmation) => self.confirm(confirmation),
             Message::Acknowledge(reports) => self.acknowledge(reports),
             Message::Supersede(versions) => self.supersede(versions),
+            Message::StopAll => {
+                for id in self.active().tasks {
+                    self.advance_with(&id, Task::stop_for_shutdown);
+                }
+            }
             Message::Snapshot(reply) => {
                 // Ignore a failed send, because the caller may have stopped waiting.
                 let _ = reply.send(self.tasks.values().map(Task::report).collect());

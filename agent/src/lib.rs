@@ -66,6 +66,7 @@ pub mod sandbox;
 mod secret_file;
 pub mod session;
 pub mod session_counter;
+pub mod system;
 pub mod task;
 pub mod task_files;
 pub mod usage;
@@ -91,7 +92,8 @@ const AGENTS_PER_CONNECTION: usize = 100;
 /// The disk usage of a simulated host, low enough not to trigger an early cleanup.
 const SIMULATED_DISK: DiskUsage = DiskUsage { total_bytes: 100 << 30, available_bytes: 80 << 30 };
 
-/// Runs the agent, or all simulated agents, until a shutdown signal arrives. Containers keep running after that.
+/// Runs the agent, or all simulated agents, until a shutdown signal arrives. Containers keep running after that, unless
+/// the whole host is shutting down.
 pub async fn run(config: Config) -> anyhow::Result<()> {
     let shutdown = Shutdown::new();
     shutdown.enforce_exit_deadline();
@@ -113,7 +115,9 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let start = start_all(&config, credential, &metrics, watched, &presence, &shutdown);
     // Use one signal listener for the whole run. A listener created later would miss any signal that had already
     // arrived.
-    let mut signal = std::pin::pin!(shutdown.wait_for_signal());
+    // The signal ends only this scope, because the agent has more to do if the host is shutting down.
+    let signalled = shutdown.child();
+    let mut signal = std::pin::pin!(signalled.wait_for_signal());
     let agents = tokio::select! {
         biased;
         () = &mut signal => None,
@@ -125,11 +129,17 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
             add_probes(agent.clone(), &readiness, &watchdog);
             task_network.get_or_init(|| agent.network.clone());
         }
-        let instances: Vec<String> = agents.into_iter().map(|agent| agent.instance_id).collect();
+        let instances: Vec<String> = agents.iter().map(|agent| agent.instance_id.clone()).collect();
         if let Some(path) = &config.ready_file {
             write_ready_file(path, &ops_address.to_string(), &instances)?;
         }
         signal.await;
+        if let Some(agent) = agents.first() {
+            shutdown
+                .token()
+                .run_until_cancelled(Box::pin(agent.system.prepare_exit(&agent.engine, &*agent.runtime)))
+                .await;
+        }
     }
     shutdown.drain(DRAIN_TIMEOUT).await.context("end")?;
     anyhow::ensure!(!shutdown.failed(), "an agent component failed");
@@ -140,6 +150,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
 /// Containers are not removed.
 pub async fn leave_host() -> Result<(), String> {
     network::remove_all().await?;
+    system::addresses::accept(&[]).await;
     if endpoint::is_served() {
         tracing::info!("another agent on this host is serving the task endpoint; leaving it in place");
     } else {

@@ -40,6 +40,7 @@ use crate::network::{Network, SimulatedNetwork};
 use crate::report::Outbox;
 use crate::runtime::Runtime;
 use crate::session_counter::SessionCounter;
+use crate::system::{self, System};
 use crate::task::hooks::image::Images;
 use crate::usage::Usage;
 use crate::volume::registry::Registry;
@@ -90,6 +91,7 @@ pub struct Parts {
     pub address: HostAddress,
     /// Whether the operator says that the host is behind NAT.
     pub behind_nat: bool,
+    pub system: Arc<System>,
     /// The container runtime, from which logs are read.
     pub runtime: Arc<dyn Runtime>,
     /// The exec, copy and port forwarding streams. They outlive the session that requested them.
@@ -261,6 +263,7 @@ impl Session {
         let stream = stream::Stream::new(&self.parts, kept, (controller, client), sender, &welcome);
         let result = stream.run(inbound, token).await;
         self.parts.metrics.session_closed();
+        self.parts.system.set_orders(None);
         result
     }
 
@@ -293,6 +296,10 @@ impl Session {
             Vec::new()
         });
         let mut attributes = inventory.attributes.clone();
+        if !self.parts.runtime.is_simulated() {
+            // First, so that `--attribute` overrides it.
+            attributes.splice(..0, system::addresses::public());
+        }
         if let Some(network) = &self.parts.network {
             attributes.push(network.host_networks(self.servers(controller).await));
         }

@@ -224,6 +224,14 @@ impl Task {
         self.desired_status = DesiredStatus::Stopped;
     }
 
+    pub(crate) fn stop_for_shutdown(&mut self, now_ms: i64) {
+        self.begin_stopping(
+            Some(ecs::TaskStopCode::TerminationNotice),
+            "The task's host shut down".to_owned(),
+            now_ms,
+        );
+    }
+
     /// Stops the task with `TaskFailedToStart`, before any container is launched.
     pub fn reject(&mut self, reason: impl Into<String>, now_ms: i64) {
         self.begin_stopping(Some(ecs::TaskStopCode::TaskFailedToStart), reason.into(), now_ms);

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{AUDIT_MIB, CALLS_PER_KEY, LOG_ARCHIVE_MIB, LOG_MIB_BEFORE_SNAPSHOT};
 
 pub mod blobs;
+mod defaults;
 mod derived;
 pub mod region;
 mod validation;
@@ -147,6 +148,9 @@ pub struct Args {
     /// Folder of the programs that `berth acme set --dns-program` may name [default: /etc/berth/acme-dns].
     #[arg(long, value_name = "DIR")]
     acme_dns_dir: Option<PathBuf>,
+    /// Folder of the programs that `berth ingress set custom` may name [default: /etc/berth/ingress].
+    #[arg(long, value_name = "DIR")]
+    ingress_dir: Option<PathBuf>,
     /// HOST[:PORT] at which clients reach the built-in registry, such as a load balancer [default: the AWS address].
     #[arg(long, env = "BERTH_REGISTRY_HOST", value_name = "HOST")]
     registry_host: Option<String>,
@@ -280,6 +284,8 @@ pub struct Config {
     pub acme_eab_file: Option<PathBuf>,
     /// The folder of the programs that write DNS-01 records.
     pub acme_dns_dir: PathBuf,
+    /// The folder of the operator's ingress programs.
+    pub ingress_dir: PathBuf,
     /// The host in the `repositoryUri` of the built-in registry.
     pub registry_host: Option<String>,
     /// The URL of an external registry for which the ECR API returns credentials.
@@ -333,68 +339,6 @@ pub enum Error {
 }
 
 // === impl Config ===
-
-impl Default for Config {
-    fn default() -> Self {
-        Self {
-            identity: PathBuf::new(),
-            data_dir: PathBuf::new(),
-            listen: SocketAddr::from(([0, 0, 0, 0], 7400)),
-            advertise: String::new(),
-            bootstrap: false,
-            join: Vec::new(),
-            recover: false,
-            restore: None,
-            backup_dir: None,
-            backup_every: NonZeroDuration::from_secs(24 * 3600),
-            backups_kept: 7,
-            backup_images: false,
-            ops_listen: SocketAddr::from(([127, 0, 0, 1], 7401)),
-            aws_listen: SocketAddr::from(([127, 0, 0, 1], 7402)),
-            aws_tls: false,
-            aws_tls_certificate: None,
-            aws_tls_key: None,
-            aws_trust_loopback: false,
-            host_key_renewal: NonZeroDuration::from_secs(7 * 24 * 3600),
-            regions: Vec::new(),
-            calls_per_key: CALLS_PER_KEY,
-            state_budget_mib: crate::limits::STATE_BUDGET_MIB,
-            task_network: None,
-            task_network_block: None,
-            task_network_overlay: None,
-            task_network_encryption: false,
-            ready_file: None,
-            instance_lost_after: NonZeroDuration::from_secs(10),
-            task_healthy_after: NonZeroDuration::from_secs(5),
-            rebalance_after: NonZeroDuration::from_secs(15),
-            stopped_task_retention: NonZeroDuration::from_secs(7 * 24 * 3600),
-            webhook_ca: None,
-            time_zones: None,
-            remote_write: None,
-            traffic_domain: "localhost".to_owned(),
-            traffic_addresses: Vec::new(),
-            acme_directory: None,
-            acme_eab_file: None,
-            acme_dns_dir: "/etc/berth/acme-dns".into(),
-            registry_host: None,
-            registry: None,
-            registry_secret: None,
-            election_timeout: crate::raft::Config::default().election_timeout_min,
-            snapshot_entries: 20_000,
-            snapshot_mib: LOG_MIB_BEFORE_SNAPSHOT,
-            log_archive_mib: LOG_ARCHIVE_MIB,
-            audit_mib: AUDIT_MIB,
-            drivers: None,
-            // openraft logs every retry, so it is turned off. `raft::peers` and `raft::leadership` log the important
-            // events instead.
-            log: "info,openraft=off,fjall=warn,lsm_tree=warn,rustic_core=off".into(),
-            log_json: false,
-            otlp_endpoint: None,
-            blob: blobs::Config::default(),
-            smtp: crate::web::mail::Config::default(),
-        }
-    }
-}
 
 // === impl Args ===
 
@@ -475,6 +419,7 @@ impl Args {
             acme_directory: self.acme_directory.or(file.acme_directory),
             acme_eab_file: self.acme_eab_file.or(file.acme_eab_file),
             acme_dns_dir: self.acme_dns_dir.unwrap_or(file.acme_dns_dir),
+            ingress_dir: self.ingress_dir.unwrap_or(file.ingress_dir),
             registry_host: self.registry_host.or(file.registry_host),
             registry: self.registry.or(file.registry),
             registry_secret: self.registry_secret.or(file.registry_secret),

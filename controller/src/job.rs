@@ -41,6 +41,8 @@ pub(crate) struct Job {
     pub(crate) samples: Samples,
     pub(crate) metrics: MetricStore,
     pub(crate) drivers: Drivers,
+    /// The only folder from which the operator's ingress programs are run.
+    pub(crate) ingress_dir: std::path::PathBuf,
     pub(crate) acme: Option<Acme>,
     /// The Prometheus remote write URL from `--remote-write`.
     pub(crate) remote_write: Option<String>,

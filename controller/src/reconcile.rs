@@ -44,6 +44,8 @@ pub type SleepPlanner = Arc<dyn Fn(&State, Timestamp, &mut Ids) -> Plan + Send +
 /// Returns the proxies of a region that can hold virtual IPs, or `None` while some proxies may not have reported yet.
 pub type AddressHolders = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::address::LiveProxy>> + Send + Sync>;
 
+pub type ProxyHosts = Arc<dyn Fn(&State) -> BTreeSet<String> + Send + Sync>;
+
 /// Returns the recent load samples of a service that has auto scaling.
 pub type Loads = Arc<dyn Fn(&State, &ServiceKey, Timestamp) -> Vec<Sample> + Send + Sync>;
 
@@ -72,6 +74,9 @@ pub struct Context {
     pub sleep: SleepPlanner,
     /// Lists the proxies that can hold the virtual IPs of load balancers.
     pub holders: AddressHolders,
+    /// Names the hosts of a region whose proxies are ready.
+    pub proxy_hosts: ProxyHosts,
+    pub controllers: Arc<dyn Fn() -> Vec<berth_proto::admin::v1::Controller> + Send + Sync>,
     /// Returns the recent load of an ECS service.
     pub loads: Loads,
     /// Returns the recent load of an Auto Scaling group.

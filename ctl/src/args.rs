@@ -195,6 +195,11 @@ pub(crate) enum Command {
     /// Get trusted certificates from Let's Encrypt or another ACME server
     #[command(subcommand)]
     Acme(cmd::acme::Acme),
+    /// Keep a floating IP, DNS or an outside load balancer pointed at healthy hosts
+    #[command(subcommand)]
+    Ingress(cmd::ingress::Ingress),
+    /// Reboot hosts one at a time, now or in a weekly window
+    Reboot(cmd::reboot::Reboot),
     /// Let tasks use AWS without access keys
     #[command(subcommand)]
     Federation(cmd::federation::Federation),

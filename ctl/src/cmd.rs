@@ -33,6 +33,7 @@ pub(crate) mod host;
 pub(crate) mod iam;
 pub(crate) mod image;
 pub(crate) mod import;
+pub(crate) mod ingress;
 pub(crate) mod init;
 pub(crate) mod install;
 pub(crate) mod instance;
@@ -50,6 +51,7 @@ pub(crate) mod parameter;
 pub(crate) mod port_forward;
 pub(crate) mod profile;
 pub(crate) mod ps;
+pub(crate) mod reboot;
 pub(crate) mod reconciler;
 pub(crate) mod rotate;
 pub(crate) mod rule;
@@ -137,6 +139,8 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Secret(secret) => Box::pin(secret.run(context)).await,
         Command::Domain(domain) => Box::pin(domain.run(context)).await,
         Command::Federation(federation) => Box::pin(federation.run(context)).await,
+        Command::Ingress(ingress) => Box::pin(ingress.run(context)).await,
+        Command::Reboot(reboot) => Box::pin(reboot.run(context)).await,
         Command::Acme(acme) => Box::pin(acme.run(context)).await,
         Command::LoadBalancer(balancer) => Box::pin(balancer.run(context)).await,
         Command::Name(name) => Box::pin(name.run(context)).await,

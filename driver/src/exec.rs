@@ -44,7 +44,7 @@ pub async fn run(program: &Path, arguments: &[&str], timeout: Duration) -> Resul
 
 /// Removes the controller's `BERTH_*` variables: they include secrets, and would configure any `berth` command that the
 /// program runs.
-fn command(program: &Path) -> Command {
+pub(crate) fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"BERTH_")) {
         command.env_remove(name);

@@ -7,5 +7,6 @@ fuzz_target!(|bytes: &[u8]| {
     let Some((read_size, rest)) = bytes.split_first() else { return };
     berth_proxy::fuzz::path(rest);
     berth_proxy::fuzz::login(rest);
+    berth_proxy::fuzz::forwarded_for(rest);
     berth_proxy::fuzz::request_stream(rest, *read_size);
 });

@@ -9,6 +9,7 @@ use crate::command::{Outcome, Rejection, Reply};
 use crate::core::id::{ClusterName, Region, Revision, ServiceKey};
 use crate::core::limits::HISTORY_ENTRIES;
 use crate::core::time::Timestamp;
+use crate::events::inbox::{EventPayload, Kind};
 use crate::state::shared::SharedValues;
 use crate::state::{EndedResource, HistoryEntry, Installation, State};
 
@@ -65,6 +66,15 @@ impl Context<'_, Installation> {
 impl Context<'_> {
     pub(crate) fn ended(&mut self, what: EndedResource) {
         self.state.ended_at.insert(what, self.now);
+    }
+
+    /// Emits an event about ingress or a reboot, which `berth notify` sends to the chat.
+    pub(crate) fn announce_maintenance(&mut self, name: &str, reason: &str) {
+        self.state.events.emit(Kind::Notice, self.revision, self.now, || EventPayload::Notice {
+            detail_type: "Maintenance State Change".to_owned(),
+            resources: Vec::new(),
+            detail: serde_json::json!({ "eventName": name, "reason": reason }).to_string(),
+        });
     }
 
     /// Appends an entry to the event history, and drops the oldest entries if it is full.

@@ -235,6 +235,12 @@ pub enum Command {
     SetSecretPolicy(Box<SetSecretPolicy>),
     /// Stores or frees the archives of secrets.
     Archive(Box<crate::archive::Command>),
+    Ingress(Box<crate::ingress::Command>),
+    Reboot(Box<crate::reboot::Command>),
+    /// Sets or removes the window for automatic reboots.
+    SetRebootWindow(Option<crate::core::wire::Wire<berth_proto::admin::v1::RebootWindow>>),
+    /// Changes nothing, and is rejected unless these tasks are running. It guards the other commands of a `Together`.
+    RequireRunning(Vec<crate::core::id::TaskId>),
     /// Changes the access control mode (strict mode or audit mode).
     Access(crate::access::Command),
     /// Changes hosts and join tokens, or rotates keys.
@@ -325,6 +331,7 @@ impl Command {
                 | Self::Backup(_)
                 | Self::RaiseLevel(_)
                 | Self::ResetTime(_)
+                | Self::SetRebootWindow(_)
                 | Self::Access(_)
                 | Self::InRegion(_)
         ) || matches!(self, Self::Host(command) if command.is_installation_wide())

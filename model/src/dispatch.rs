@@ -134,6 +134,9 @@ impl Context<'_> {
             Command::EndAgent(id) => container_instance::end_agent(self, *id),
             Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
             Command::SetInstanceFaults(id, faults) => container_instance::set_faults(self, *id, faults),
+            Command::Ingress(command) => crate::ingress::apply::apply(self, command),
+            Command::Reboot(command) => crate::reboot::apply::apply(self, command),
+            Command::RequireRunning(tasks) => task::require_running(self, tasks),
             Command::Archive(command) => crate::archive::apply::apply(self, command),
             Command::SetSecretPolicy(change) => secretsmanager::apply::set_policy(self, change),
             Command::Elb(command) => elbv2::apply::apply(self, command),
@@ -176,6 +179,7 @@ impl Context<'_> {
             | Command::Backup(_)
             | Command::Access(_)
             | Command::ResetTime(_)
+            | Command::SetRebootWindow(_)
             | Command::RaiseLevel(_) => Err(not_regional()),
         }
     }
@@ -218,6 +222,10 @@ impl Context<'_, Installation> {
             Command::Route53(command) => crate::route53::apply::apply(self, command),
             Command::Backup(command) => crate::backup::apply::apply(self, command),
             Command::Access(command) => crate::access::apply::apply(self, command),
+            Command::SetRebootWindow(window) => {
+                self.state.reboot_window.clone_from(window);
+                APPLIED
+            }
             Command::RaiseLevel(level) => self.raise_level(*level),
             // Nothing to do here: `time::advance`, which runs after every command, resets the time.
             Command::ResetTime(_) => APPLIED,

@@ -3,6 +3,7 @@
 pub mod account_setting;
 pub(crate) mod apply;
 pub mod attribute;
+pub mod boot;
 pub mod capacity_provider;
 pub mod cluster;
 pub mod command;
@@ -23,6 +24,7 @@ pub mod quarantine;
 pub mod quota;
 pub mod resource;
 pub mod service;
+pub mod service_group;
 pub mod task;
 pub mod task_definition;
 pub mod validate;

@@ -180,6 +180,8 @@ pub enum SealedRecord {
     Balancer(String),
     /// The key of a region's logins at load balancers.
     LoginKey,
+    /// The token of a region's ingress program.
+    IngressToken,
 }
 
 /// A stored value, re-encrypted with another encryption key.

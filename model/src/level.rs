@@ -12,6 +12,7 @@ use berth_proto::ecs::v1 as pb;
 use crate::acm;
 use crate::command::Command;
 use crate::ec2::network::BEHIND_NAT;
+use crate::ecs::boot;
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable, TaskSetChange};
 use crate::ecs::placement::Decision;
@@ -23,7 +24,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 24;
+pub const SUPPORTED: u32 = 25;
 
 // === impl Installation ===
 
@@ -146,6 +147,10 @@ impl Command {
     /// Returns the lowest feature level at which the command may be written to the log.
     pub fn level(&self) -> u32 {
         match self {
+            Self::Ingress(_) | Self::Reboot(_) | Self::SetRebootWindow(_) | Self::RequireRunning(_) => {
+                boot::LEVEL
+            }
+            Self::RegisterTaskDefinition(new) if new.facts.service_group.is_some() => boot::LEVEL,
             _ if tuning::is_in(self) => tuning::LEVEL,
             Self::EndAgent(_) => 1,
             Self::ResetTime(_) => 18,

@@ -156,6 +156,8 @@ pub struct State {
     pub(crate) sns: crate::sns::Tables,
     #[serde(default, skip_serializing_if = "crate::guardduty::Tables::is_empty")]
     pub(crate) guardduty: crate::guardduty::Tables,
+    #[serde(default, skip_serializing_if = "crate::ingress::Tables::is_empty")]
+    pub(crate) ingress: crate::ingress::Tables,
     /// When each cluster, service or container instance became INACTIVE, and when each task stopped. The reaper deletes
     /// them after a retention period.
     pub(crate) ended_at: OrdMap<EndedResource, Timestamp>,
@@ -207,6 +209,7 @@ impl State {
             schedules,
             sns,
             guardduty,
+            ingress,
             // The following tables need no check. Their entries either belong to a cluster or task definition family
             // (checked above), or only describe past resources.
             task_definitions: _,
@@ -253,6 +256,7 @@ impl State {
             && schedules.is_empty()
             && sns.is_empty()
             && guardduty.is_empty()
+            && *ingress.settings == Default::default()
     }
 
     /// Returns the index of the last Raft log entry applied to this state.

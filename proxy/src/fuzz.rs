@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderValue, Request};
 
 use crate::balancing::rule::Matcher;
 use crate::http::escape::Escaper;
+use crate::http::front::{FORWARDED_FOR, Front};
 use crate::http::path::{is_plain, lenient_forms, normalize};
 use crate::http::pattern::{Case, Patterns};
 use crate::http::session::{Cipher, read_cookies};
@@ -81,6 +82,23 @@ pub fn login(text: &[u8]) {
     assert!(cipher.open::<wire::PendingLogin>(state.as_bytes()).is_none());
 }
 
+/// Checks that nothing that a client writes into X-Forwarded-For changes its address, with or without a trusted proxy.
+pub fn forwarded_for(text: &[u8]) {
+    let front =
+        Front::of(&wire::Table { forwarded_from: vec!["10.0.0.0/8".to_owned()], ..Default::default() });
+    let (client, proxy) = (([192, 0, 2, 7], 0).into(), ([10, 0, 0, 2], 1).into());
+    let headers = |added: &[u8]| {
+        HeaderValue::from_bytes(&[text, added].concat()).map(|it| HeaderMap::from_iter([(FORWARDED_FOR, it)]))
+    };
+    let (Ok(direct), Ok(forwarded)) = (headers(b""), headers(b", 192.0.2.7")) else { return };
+    assert_eq!(
+        (front.client(client, &direct).0, front.client(proxy, &forwarded).0),
+        (client, client),
+        "{text:?}"
+    );
+    front.client(proxy, &direct);
+}
+
 /// The reference wildcard matcher. For each pattern character, it tracks which prefixes of the text match so far.
 fn reference_match(pattern: &[u8], text: &[u8]) -> bool {
     let mut covered = vec![false; text.len() + 1];
@@ -128,6 +146,9 @@ mod tests {
         };
         for read_size in (0..=u8::MAX).cycle().take(2_000) {
             path(text(&["/", ".", "..", "%", "%2e", "%2F", "%32", "e", ";", "\\"]).as_bytes());
+            forwarded_for(
+                text(&["10.0.0.9", "::ffff:", "1.1.1.1", ",", " ", "\"", "[", "]:80", "ü"]).as_bytes(),
+            );
             login(text(&["S-0=", "S-1=", ";", "state=", "&", "%", "ü", "AAAAAAAAAAAAAAAAAAAA"]).as_bytes());
             request_stream(
                 text(&["GET /< ", "\r\n", "0", "\"", "ü", "content-length:", "transfer-encoding:"])

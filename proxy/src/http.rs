@@ -3,6 +3,7 @@
 pub(crate) mod cookie;
 pub(crate) mod escape;
 pub(crate) mod fault;
+pub(crate) mod front;
 pub(crate) mod hop_by_hop;
 pub(crate) mod interim;
 pub(crate) mod jwt;

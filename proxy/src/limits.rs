@@ -86,6 +86,15 @@ pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// At shutdown, how long a newly connected client gets to send its first request.
 pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The longest PROXY protocol header. A connection with a longer one is closed.
+pub(crate) const PROXY_HEADER_BYTES: usize = 4 << 10;
+
+/// How long a load balancer may take to send its PROXY protocol header.
+pub(crate) const PROXY_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long after its start a proxy without a controller fails its health path, because its cached targets may be gone.
+pub(crate) const STALE_START: Duration = Duration::from_secs(30);
+
 /// The initial interval between attempts to bind a port that is in use. `BIND_RETRY` is the interval between later
 /// attempts, and `WARNING_INTERVAL` the interval between warnings.
 pub(crate) const BIND_FIRST_RETRY: Duration = Duration::from_millis(50);

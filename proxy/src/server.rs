@@ -4,6 +4,7 @@ mod access_log;
 mod active_request;
 pub(crate) mod connection;
 mod forward;
+mod front;
 pub(crate) mod headers;
 mod listener;
 mod login;

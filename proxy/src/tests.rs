@@ -17,6 +17,7 @@ use crate::transport::socket_store::Sockets;
 
 mod early_response;
 mod framing;
+mod front;
 mod grpc;
 mod hold;
 mod http2;

@@ -11,6 +11,7 @@ use berth_proto::traffic::v1 as wire;
 use parking_lot::{Mutex, RwLock};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::balancing::routes::{ListenSocket, Routes};
 use crate::balancing::signal::ChangedGroups;
@@ -56,6 +57,8 @@ struct Inner {
     addresses: watch::Sender<Assignment>,
     /// Whether a controller session is supplying the routing table. If false, the table may be stale.
     has_session: AtomicBool,
+    /// When the proxy started. `None` once it has had a session.
+    started_at: Mutex<Option<Instant>>,
     changed_groups: Arc<ChangedGroups>,
     /// Whether this is a simulated proxy for benchmarks, which opens no sockets.
     is_simulated: bool,
@@ -101,6 +104,7 @@ impl Traffic {
             access_logs: AccessLogBuffer::default(),
             addresses: watch::Sender::default(),
             has_session: AtomicBool::new(false),
+            started_at: Mutex::new(Some(Instant::now())),
             changed_groups: Arc::default(),
             is_simulated,
             has_simulated_targets: AtomicBool::new(false),
@@ -173,6 +177,11 @@ impl Traffic {
     /// Records whether a controller session is supplying the routing table.
     pub(crate) fn set_has_session(&self, is_told: bool) {
         self.0.has_session.store(is_told, Ordering::Relaxed);
+        self.0.started_at.lock().take_if(|_| is_told);
+    }
+
+    pub(crate) fn is_starting(&self) -> bool {
+        self.0.started_at.lock().is_some_and(|at| at.elapsed() < limits::STALE_START)
     }
 
     pub(crate) fn has_session(&self) -> bool {

@@ -117,6 +117,9 @@ pub struct Flags {
     /// Time between SIGTERM and SIGKILL, unless the task definition sets stopTimeout [default: 30s].
     #[arg(long, env = "BERTH_AGENT_STOP_TIMEOUT")]
     stop_timeout: Option<NonZeroDuration>,
+    /// Shell command that reboots the host for `berth reboot`. The systemd unit sets it [default: none].
+    #[arg(long, env = "BERTH_AGENT_REBOOT_COMMAND", value_name = "COMMAND")]
+    reboot_command: Option<String>,
     /// Log buffer per container in blocking mode; the container is paused when it is a quarter full [default: 1024].
     #[arg(long, env = "BERTH_AGENT_LOG_SPOOL_MIB")]
     log_spool_mib: Option<u64>,
@@ -206,7 +209,7 @@ impl Flags {
         over!(config, flags: reserve_ports, reserve_ports_udp, trusted_networks);
         over!(config, flags: runtime, docker_host, sim_count, sim_start_latency_ms);
         over!(config, flags: image_pull_behavior, pull_concurrency, launch_concurrency, stop_timeout, admission_timeout);
-        over!(config, flags: log_spool_mib, log_collector_headers);
+        over!(config, flags: log_spool_mib, log_collector_headers, reboot_command);
         over!(config, flags: report_delay, container_cleanup_wait, image_cleanup_interval, image_minimum_age);
         over!(config, flags: images_per_cleanup, disk_pressure_percent, task_endpoint, task_network, ops_listen, log);
         config.sim_full |= flags.sim_full;

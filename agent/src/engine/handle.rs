@@ -64,6 +64,7 @@ pub(super) enum Message {
     Confirm(wire::StopConfirmation),
     Acknowledge(Vec<(String, u64)>),
     Supersede(BTreeMap<String, u64>),
+    StopAll,
     Snapshot(oneshot::Sender<Vec<wire::TaskReport>>),
     Active(oneshot::Sender<ActiveTasks>),
     Task(String, oneshot::Sender<Option<TaskSnapshot>>),
@@ -125,6 +126,11 @@ impl Handle {
     /// report version by task id.
     pub async fn supersede(&self, versions: BTreeMap<String, u64>) {
         self.send(Message::Supersede(versions)).await;
+    }
+
+    /// Stops every task, because the host is shutting down.
+    pub async fn stop_all(&self) {
+        self.send(Message::StopAll).await;
     }
 
     /// Returns the current report of every task.

@@ -46,6 +46,7 @@ pub(super) struct Stream<'a> {
     names: Vec<u8>,
     /// The host health that was last reported in this session.
     health: wire::HostHealth,
+    boot: wire::BootReport,
     heartbeat_interval: Duration,
     last_received_at: Instant,
     /// The number of heartbeats sent since `last_received_at`. Counting heartbeats instead of elapsed time means that a stall
@@ -88,6 +89,7 @@ impl<'a> Stream<'a> {
             retained,
             names: Vec::new(),
             health: wire::HostHealth::default(),
+            boot: wire::BootReport::default(),
             heartbeat_interval: interval,
             last_received_at: now,
             missed_heartbeats: 0,
@@ -253,6 +255,10 @@ impl<'a> Stream<'a> {
                 self.monitoring.acknowledge(ack);
                 Ok(())
             }
+            Some(Down::Orders(orders)) => {
+                self.parts.system.set_orders(Some(orders));
+                Ok(())
+            }
             Some(Down::Heartbeat(_)) => {
                 self.peer_sends_heartbeats = true;
                 Ok(())
@@ -322,6 +328,15 @@ impl<'a> Stream<'a> {
         let health = self.parts.health.current();
         if health != self.health && self.push(Up::Health(health.clone())).is_ok() {
             self.health = health;
+        }
+        let boot = self.parts.system.report();
+        if boot != self.boot {
+            match self.push(Up::Boot(boot.clone())) {
+                // A heartbeat before the first report would mean that this agent is too old to send any.
+                Err(Error::OutboundFull) => return Ok(()),
+                result => result?,
+            }
+            self.boot = boot;
         }
         match self.push(Up::Heartbeat(wire::Heartbeat {})) {
             // Skip the heartbeat if the channel is full. The connection's keepalive pings detect a dead peer.

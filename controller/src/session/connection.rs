@@ -1,5 +1,7 @@
 //! The event loop of one agent session, from the agent's hello until the session ends.
 
+mod host;
+
 use super::health::ReportedHealth;
 use super::manifest::{SentManifest, confirm_stops};
 use super::monitoring::Monitoring;
@@ -67,6 +69,9 @@ pub(super) struct Connection {
     /// update of the task network or the DNS names.
     turn: Option<Turn>,
     has_manifest: bool,
+    /// The read that decides on a request for a lease.
+    lease_read: Option<BoxFuture<'static, (pb::Lease, bool)>>,
+    sent_orders: Option<pb::HostOrders>,
 }
 
 /// The reason why a session ended, for the log.
@@ -107,6 +112,8 @@ impl Connection {
             in_flight: None,
             turn: None,
             has_manifest: false,
+            lease_read: None,
+            sent_orders: None,
         }
     }
 
@@ -138,6 +145,8 @@ impl Connection {
                 () = self.end.cancelled() => Err("it was replaced by a newer session, or closed by this controller"),
                 // Cancel-safe: the future stays in `in_flight` and resumes where it left off.
                 (sequence, result) = pending_or(&mut self.in_flight) => self.on_proposal_result(sequence, result).await,
+                // Cancel-safe: the future stays in `lease_read`.
+                (lease, is_granted) = pending_or(&mut self.lease_read) => self.renew_lease(lease, is_granted).await,
                 // Cancel-safe: the future stays in `monitoring`.
                 ack = pending_or(&mut self.monitoring.write) => self.on_sensor_write(ack).await,
                 // Cancel-safe: `Notify` retains a permit that was not consumed.
@@ -233,7 +242,14 @@ impl Connection {
                 Ok(())
             }
             Some(Message::ManifestReply(reply)) => self.on_manifest_reply(&reply).await,
-            Some(Message::RenewLease(lease)) => self.renew_lease(lease).await,
+            Some(Message::RenewLease(lease)) => {
+                self.request_lease(lease);
+                Ok(())
+            }
+            Some(Message::Boot(report)) => {
+                self.health.boot = Some(report);
+                Ok(())
+            }
             Some(Message::StopCandidates(candidates)) => self.confirm(&candidates).await,
             Some(Message::Health(health)) => {
                 self.health.set(&health);
@@ -244,6 +260,7 @@ impl Connection {
                 self.monitoring.note_heartbeat();
                 let view = self.view();
                 self.send_monitoring(&view).await?;
+                self.send_orders(&view).await?;
                 if let Some(candidates) = self.deferred.pending.clone() {
                     self.confirm(&candidates).await?;
                 }
@@ -325,18 +342,6 @@ impl Connection {
         }
     }
 
-    /// Grants a lease if a linearizable read shows the instance as connected. See `berth_model::lease`.
-    async fn renew_lease(&mut self, lease: pb::Lease) -> Result<(), EndReason> {
-        let current = tokio::time::timeout(HEARTBEAT_INTERVAL, self.sessions.consensus.linearize()).await;
-        let Ok(Ok(view)) = current else { return Ok(()) };
-        if !view.in_region(self.region.as_ref()).instance(self.instance).is_some_and(|it| it.connected) {
-            return Ok(());
-        }
-        // Before its lease is renewed, the agent must learn which of its tasks were replaced.
-        self.send_manifest_delta().await?;
-        self.send(controller_message::Message::Lease(lease)).await
-    }
-
     async fn send_full_manifest(&mut self) -> Result<(), EndReason> {
         let view = self.view();
         self.send_monitoring(&view).await?;
@@ -400,20 +405,6 @@ impl Connection {
         match self.sent.delta(&view, self.instance) {
             Some(delta) => self.send(controller_message::Message::ManifestDelta(delta)).await,
             None => Ok(()),
-        }
-    }
-
-    /// Proposes the agent's health check results if they differ from the stored results. Does nothing until all
-    /// controllers support the command.
-    fn propose_health(&mut self) {
-        if self.in_flight.is_some() {
-            return;
-        }
-        let (view, level) = (self.view(), self.sessions.consensus.view().level());
-        let Some(known) = view.instance(self.instance) else { return };
-        if let Some(command) = self.health.next_command(self.instance, &known.health, level) {
-            let (proposer, command) = (self.sessions.proposer.clone(), view.addressed(command));
-            self.in_flight = Some(async move { (0, proposer.propose(command).await.map(drop)) }.boxed());
         }
     }
 

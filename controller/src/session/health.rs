@@ -5,7 +5,7 @@ use std::time::Duration;
 use berth_model::command::Command;
 use berth_model::core::id::InstanceId;
 use berth_model::ecs::instance_health::{Checks, Fault, Health};
-use berth_proto::agent::v1::HostHealth;
+use berth_proto::agent::v1::{BootReport, HostHealth};
 use tokio::time::Instant;
 
 /// The shortest time between log entries that change only the message of a fault, such as a number in it.
@@ -17,6 +17,8 @@ pub(super) struct ReportedHealth {
     /// `None` until the agent has had its chance to report.
     latest: Option<(Checks, Vec<Fault>)>,
     faults_proposed_at: Option<Instant>,
+    /// Empty for an agent that sends no such report before its first heartbeat.
+    pub(super) boot: Option<BootReport>,
 }
 
 // === impl ReportedHealth ===
@@ -29,6 +31,7 @@ impl ReportedHealth {
     /// An agent reports failed health checks before its first heartbeat. If it has reported none by then, it is healthy.
     pub(super) fn note_heartbeat(&mut self) {
         self.latest.get_or_insert_default();
+        self.boot.get_or_insert_default();
     }
 
     /// Returns a command that brings `stored` closer to the report, if one is due and feature `level` allows it.

@@ -237,6 +237,14 @@ impl Components {
                 Arc::new(move |view, now, ids| reports.plan_sleep(view, now, ids))
             },
             holders: Arc::new(move |view| live.live(view)),
+            proxy_hosts: {
+                let reports = proxy_reports.clone();
+                Arc::new(move |view| reports.ready_hosts(view))
+            },
+            controllers: {
+                let consensus = consensus.clone();
+                Arc::new(move || consensus.controllers())
+            },
             metrics: Arc::new(move |view| measured.for_region(&view.scope().region)),
             group_loads: {
                 let samples = samples.clone();
@@ -258,6 +266,7 @@ impl Components {
             metrics: metrics.clone(),
             drivers,
             acme: config.acme_directory.clone().map(|directory| Acme { directory, binding }),
+            ingress_dir: config.ingress_dir.clone(),
             remote_write: config.remote_write.clone(),
             before_round: None,
         };

@@ -198,6 +198,7 @@ impl Connection {
             addresses: next.addresses.clone(),
             addresses_revision: next.revision,
             zone: next.proxy.host.zone.clone(),
+            is_withdrawn: next.proxy.host.is_withdrawn,
             passage: sent_state.tunnel.as_ref().map(|(_, tunnel)| tunnel.clone()),
             login: next.settings.common.login.clone().filter(|_| next.proxy.has_keys),
             ..next.settings.common.clone()
@@ -225,6 +226,7 @@ fn has_same_settings(one: &DesiredRouting, other: &DesiredRouting) -> bool {
     Arc::ptr_eq(&one.settings, &other.settings)
         && one.addresses == other.addresses
         && one.proxy.host.zone == other.proxy.host.zone
+        && one.proxy.host.is_withdrawn == other.proxy.host.is_withdrawn
 }
 
 /// Splits an update into messages of about [`ROUTE_PART_BYTES`]. The first message carries the settings and all other

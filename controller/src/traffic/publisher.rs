@@ -185,9 +185,12 @@ impl Proxies {
     }
 
     fn common_settings(&self, here: &State) -> pb::Table {
+        let trusted = &here.ingress().settings.trusted;
         let requests = here.certificates().filter_map(|certificate| certificate.request.as_ref());
         pb::Table {
             cookie_key: self.cookie_key.to_vec(),
+            forwarded_from: trusted.forwarded_from.clone(),
+            proxy_protocol_from: trusted.proxy_protocol_from.clone(),
             beat_ms: if here.elb().addresses().next().is_some() { heartbeat::INTERVAL_MS } else { 0 },
             proofs: requests.flat_map(|request| request.proofs.clone()).collect(),
             key_sets: self.key_sets.of(here.elb().balancers().flat_map(|balancer| balancer.jwks_endpoints())),

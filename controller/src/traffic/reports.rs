@@ -3,7 +3,7 @@
 //!
 //! Liveness has a separate lock, so the liveness call never waits for a planner.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -224,6 +224,16 @@ impl ProxyReports {
         let arns = service.spec.load_balancers.iter().map(|balancer| balancer.target_group_arn());
         let target_groups = arns.filter(|arn| region.planner.is_served(arn)).map(group).collect();
         vec![pb::Report { target_groups, ..Counters::default().report(name) }]
+    }
+
+    /// Names the hosts of a region whose proxies have a session and a complete routing table.
+    pub fn ready_hosts(&self, view: &State) -> BTreeSet<String> {
+        let reports = self.reports.lock();
+        reports
+            .regions
+            .get(&view.scope().region)
+            .map(|region| region.planner.votes.ready_hosts())
+            .unwrap_or_default()
     }
 
     /// Returns whether a region has proxies, and all of them serve the ACME challenge `token`.

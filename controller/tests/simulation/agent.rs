@@ -19,6 +19,8 @@ use tonic::{Status, Streaming};
 
 use crate::world::World;
 
+mod boot;
+
 /// A container with this image exits with 0 as soon as it has started.
 pub(crate) const EXITING_IMAGE: &str = "exit";
 
@@ -48,6 +50,8 @@ struct Host {
     /// The host's block of the task network.
     block: String,
     detections_ack: Option<u64>,
+    leases: usize,
+    system: boot::System,
 }
 
 // === impl Agent ===
@@ -88,6 +92,7 @@ impl Agent {
     /// Registers the capabilities that tasks with persistent volumes or `atMostOne` need.
     pub(crate) fn with_volumes(mut self) -> Self {
         let names = [
+            "com.amazonaws.ecs.capability.docker-remote-api.1.18",
             "com.amazonaws.ecs.capability.docker-remote-api.1.25",
             "ecs.capability.docker-plugin.local",
             "berth.capability.persistent-volumes",
@@ -128,6 +133,7 @@ impl Agent {
         let agent = self.clone();
         tokio::task::spawn_local(async move {
             for controller in (0..agent.world.controllers()).cycle().skip(first) {
+                agent.reboot_if_released().await;
                 if !agent.host.borrow().is_cut_off
                     && let Ok(inbound) = Box::pin(agent.connect(controller)).await
                 {
@@ -159,10 +165,14 @@ impl Agent {
                 Ok(Ok(Some(message))) => {
                     heard = Instant::now();
                     self.host.borrow_mut().receive(message);
+                    if self.host.borrow().system.is_released {
+                        return;
+                    }
                 }
                 Ok(_) => return,
                 Err(_) => {
                     heartbeat = Instant::now() + HEARTBEAT;
+                    self.host.borrow().report_boot();
                     self.host.borrow().send(Up::Heartbeat(pb::Heartbeat {}));
                 }
             }
@@ -199,6 +209,10 @@ impl Agent {
     /// Returns the sequence number of the last batch of detections that was acknowledged since the previous call.
     pub(crate) fn take_detections_ack(&self) -> Option<u64> {
         self.host.borrow_mut().detections_ack.take()
+    }
+
+    pub(crate) fn leases(&self) -> usize {
+        self.host.borrow().leases
     }
 
     pub(crate) fn has_session(&self) -> bool {
@@ -246,6 +260,8 @@ impl Host {
                 assert_eq!(delta.from_generation, self.generation, "a manifest delta leaves a gap");
                 self.apply(delta.to_generation, &delta.tasks, delta.removed_task_ids);
             }
+            Some(Down::Orders(orders)) => self.system.obey(&orders),
+            Some(Down::Lease(_)) => self.leases += 1,
             Some(Down::Network(network)) => self.block = network.block,
             Some(Down::DetectionsAck(ack)) => self.detections_ack = Some(ack.sequence),
             Some(Down::StopConfirmation(confirmed)) => {

@@ -54,9 +54,10 @@ async fn run_with_faults(world: &World, time: Duration) -> Workload {
     workload
 }
 
-fn inject(world: &World, agents: &[Agent]) {
+/// Injects one fault, or heals all. Without `agents`, only the controllers are affected.
+pub(crate) fn inject(world: &World, agents: &[Agent]) {
     let one = world.choose(&[0, 1, 2]);
-    let agent = &agents[world.choose(&[0, 1, 2])];
+    let agent = agents.get(world.choose(&[0, 1, 2])).into_iter();
     match world.entropy().below(16) {
         0 => world.crash(one),
         1 => {
@@ -73,8 +74,8 @@ fn inject(world: &World, agents: &[Agent]) {
         5 => world.delay_clients(one),
         6 => world.slow_disk(one, world.choose(&[100, 2_000])),
         7..=9 => world.step_clock(one, world.choose(&CLOCK_STEPS_S)),
-        10 => agent.set_cut_off(true),
-        11 => agent.exit_all(),
+        10 => agent.for_each(|agent| agent.set_cut_off(true)),
+        11 => agent.for_each(Agent::exit_all),
         _ => world.heal(),
     }
 }

@@ -42,8 +42,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Debugging commands", &["ps", "top", "logs", "exec", "cp", "port-forward", "doctor"]),
     ("Monitoring commands", &["status", "events", "metric", "alarm", "notify", "rule", "monitor", "finding"]),
     ("Storage commands", &["image", "volume", "parameter", "secret"]),
-    ("Networking commands", &["domain", "acme", "load-balancer", "name", "security-group"]),
-    ("Host commands", &["instance", "capacity", "host", "join-token", "join", "driver"]),
+    ("Networking commands", &["domain", "acme", "ingress", "load-balancer", "name", "security-group"]),
+    ("Host commands", &["instance", "capacity", "host", "reboot", "join-token", "join", "driver"]),
     (
         "Access commands",
         &["login", "logout", "whoami", "credentials", "sso", "key", "iam", "federation", "token", "audit"],

@@ -119,6 +119,7 @@ mod federation;
 mod host;
 mod jobs;
 mod login;
+mod maintenance;
 mod monitor;
 mod notify;
 mod rules;

@@ -25,6 +25,9 @@ mod report;
 mod rules;
 mod settings;
 
+/// The longest round trip to a controller with which Berth is tested.
+pub(crate) const LONGEST_ROUND_TRIP_MS: u64 = 400;
+
 use bundle::Bundle;
 pub(crate) use judge::firewall::opening;
 use report::Report;

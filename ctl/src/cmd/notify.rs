@@ -22,6 +22,7 @@ const MONITORING_RULE: &str = "berth-notifications-monitoring";
 const TARGET: &str = "topic";
 const BACKUP_EVENTS: [&str; 5] =
     ["BACKUP_FAILED", "BACKUP_OVERDUE", "VERIFICATION_FAILED", "VOLUME_RECOVERED", "RECOVERY_FAILED"];
+const MAINTENANCE_EVENTS: [&str; 3] = ["REBOOT_FAILED", "INGRESS_FAILED", "INGRESS_RECOVERED"];
 /// Controllers that record outages remove the first of these from the rule, because the others cover it. Older
 /// controllers know only the first.
 const OUTAGE_EVENTS: [&str; 5] = [
@@ -175,9 +176,16 @@ async fn add(
     webhook(client, subscription.subscription_arn()).await
 }
 
-/// Adds the events of backups to a rule that an earlier version wrote, unless someone has edited it. Returns whether the
-/// rule matches them.
-pub(crate) async fn include_backups(client: &Client) -> Result<bool, Failure> {
+/// Makes sure that the chat hears of `what`, or else tells the user how to get that.
+pub(crate) async fn offer(context: &Context, client: &Client, what: &str) {
+    if !include_recent_events(client).await.unwrap_or(false) {
+        context.output.note(&format!("To hear of {what}, run `berth notify add URL`."));
+    }
+}
+
+/// Adds the events of backups, reboots and ingress to a rule that an earlier version wrote, unless someone has edited it.
+/// Returns whether the rule matches them.
+pub(crate) async fn include_recent_events(client: &Client) -> Result<bool, Failure> {
     let rules =
         client.call(events::ListRulesRequest { name_prefix: text(NAME), ..Default::default() }).await?.rules;
     let Some(rule) = rules.iter().find(|rule| rule.name() == NAME && rule.state() != "DISABLED") else {
@@ -187,10 +195,10 @@ pub(crate) async fn include_backups(client: &Client) -> Result<bool, Failure> {
     if let Some(names) = found.pointer_mut("/detail/eventName").and_then(serde_json::Value::as_array_mut) {
         names.retain(|name| !OUTAGE_EVENTS.contains(&name.as_str().unwrap_or_default()));
     }
-    if found == pattern(&[], &[]) {
+    if found == pattern(&[], &[]) || found == pattern(&["Backup State Change"], &BACKUP_EVENTS) {
         return put_rule(client, find_topic(client).await?).await.map(|()| true);
     }
-    Ok(rule.event_pattern().contains(BACKUP_EVENTS[0]))
+    Ok([BACKUP_EVENTS[0], MAINTENANCE_EVENTS[0]].iter().all(|name| rule.event_pattern().contains(name)))
 }
 
 fn pattern(more_types: &[&str], more_names: &[&str]) -> serde_json::Value {
@@ -206,7 +214,10 @@ fn pattern(more_types: &[&str], more_names: &[&str]) -> serde_json::Value {
 }
 
 async fn put_rule(client: &Client, topic_arn: Option<String>) -> Result<(), Failure> {
-    let pattern = pattern(&["Backup State Change"], &[BACKUP_EVENTS, OUTAGE_EVENTS].concat());
+    let pattern = pattern(
+        &["Backup State Change", "Maintenance State Change"],
+        &[&BACKUP_EVENTS[..], &MAINTENANCE_EVENTS, &OUTAGE_EVENTS].concat(),
+    );
     forward(client, NAME, &pattern, topic_arn).await
 }
 

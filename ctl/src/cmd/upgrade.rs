@@ -6,7 +6,7 @@
 use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
-use berth_proto::admin::v1::Controller;
+use berth_proto::admin::v1::{Controller, DescribeRebootsRequest};
 use clap::Args;
 use serde_json::json;
 
@@ -89,6 +89,9 @@ impl Upgrade {
         };
         let (mut names, mut lines) = (Vec::new(), Vec::new());
         while !pending.is_empty() {
+            if !self.dry_run {
+                await_turn(context, &session).await?;
+            }
             // Each restart can cause an election, so the leader is looked up for each host.
             let controllers = until(START_TIMEOUT, || healthy_controllers(&session)).await?;
             pending.sort_by_key(|(host, _)| turn(&host.facts, &controllers));
@@ -157,6 +160,22 @@ async fn back_up(context: &Context, version: &str) -> Result<Option<String>, Fai
     };
     context.output.note(&format!("Saved a backup as {}.", file.display()));
     Ok(Some(file.display().to_string()))
+}
+
+/// Waits while a host is being rebooted. Controllers that do not know the call reboot nothing.
+async fn await_turn(context: &Context, session: &Session) -> Result<(), Failure> {
+    let check = || async {
+        let reason = session
+            .client
+            .call(DescribeRebootsRequest::default())
+            .await
+            .unwrap_or_default()
+            .upgrade_blocked_by;
+        if reason.is_empty() { Ok(()) } else { Err(Failure::rejected(reason)) }
+    };
+    let Err(failure) = check().await else { return Ok(()) };
+    context.output.note(&format!("Waiting, because {}.", failure.message));
+    until(START_TIMEOUT, check).await.map_err(|failure| failure.hint("run `berth upgrade` again afterwards"))
 }
 
 async fn replace(

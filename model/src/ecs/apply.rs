@@ -52,7 +52,7 @@ impl Context<'_> {
     }
 
     /// Marks the services with tasks on this instance as not steady, so that they are reconciled.
-    fn wake_services_on(&mut self, id: InstanceId) {
+    pub(crate) fn wake_services_on(&mut self, id: InstanceId) {
         let tasks = self.state.tasks_on(id).filter(|task| !task.is_stopped());
         let services: BTreeSet<ServiceKey> = tasks.filter_map(|task| task.service()).collect();
         for key in services {

@@ -11,6 +11,7 @@ use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ec2::network;
 use crate::ecs::attribute::{AVAILABILITY_ZONE, Attributes};
+use crate::ecs::boot::{Boot, Phase};
 use crate::ecs::instance_health::Health;
 use crate::ecs::resource::{Capacity, Requirements};
 
@@ -64,6 +65,8 @@ pub struct ContainerInstance {
     /// Observed state: the health of the instance's container runtime and proxy.
     #[serde(default, skip_serializing_if = "Health::is_initial")]
     pub health: Health,
+    #[serde(default, skip_serializing_if = "Boot::is_unknown")]
+    pub boot: Box<Boot>,
 }
 
 /// The options and starting point of an instance's drain.
@@ -136,9 +139,29 @@ impl ContainerInstance {
         self.connected && self.agent_ended_at.is_none()
     }
 
+    pub fn host_name(&self) -> &str {
+        self.spec.ec2_instance_id()
+    }
+
+    /// Returns the status that placement obeys. A reboot drains a host without changing `status`, which is the
+    /// operator's.
+    pub fn placement_status(&self) -> InstanceStatus {
+        if self.status == InstanceStatus::Active && self.boot.has_reached(Phase::Draining) {
+            return InstanceStatus::Draining;
+        }
+        self.status
+    }
+
+    /// Returns whether clients should be sent to the proxies of other hosts.
+    pub fn is_withdrawn(&self) -> bool {
+        self.status == InstanceStatus::Draining || self.boot.has_reached(Phase::Withdrawing)
+    }
+
     /// Returns whether new tasks may be placed on the instance: it is ACTIVE, has a live agent and is not impaired.
     /// Whether a fault of its network or of its starts keeps a task away depends on the task and on the other instances.
     pub fn takes_tasks(&self) -> bool {
-        self.status == InstanceStatus::Active && self.has_agent() && self.health.impairment().is_none()
+        self.placement_status() == InstanceStatus::Active
+            && self.has_agent()
+            && self.health.impairment().is_none()
     }
 }

@@ -11,6 +11,7 @@ use crate::plan::Plan;
 use crate::state::State;
 
 mod deployment;
+pub mod disruption;
 pub mod drain;
 pub mod gpu;
 pub mod instance;
@@ -29,7 +30,7 @@ pub mod service;
 impl Plan {
     /// Adds commands that stop these tasks, whether they are standalone or belong to services. The commands are grouped
     /// by service.
-    fn stop(&mut self, view: &State, tasks: &[&Task], code: StopCode, reason: &str) {
+    pub(crate) fn stop(&mut self, view: &State, tasks: &[&Task], code: StopCode, reason: &str) {
         let mut by_service: BTreeMap<Option<ServiceKey>, Vec<TaskId>> = BTreeMap::new();
         for task in tasks {
             by_service.entry(task.service()).or_default().push(task.id);

@@ -66,6 +66,9 @@ pub struct Facts {
     /// The persistent volumes that the task mounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Claim>,
+    /// The group of the services that run this definition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_group: Option<String>,
 }
 
 /// The attribute that marks a container instance as able to provide secrets to containers as files.

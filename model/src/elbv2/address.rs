@@ -103,7 +103,7 @@ impl Pool {
 
 impl Audience {
     /// Returns whether `address` is in a range that is reachable by this kind of client.
-    pub(crate) fn may_reach(self, address: Ipv4Addr) -> bool {
+    pub fn may_reach(self, address: Ipv4Addr) -> bool {
         match self {
             Self::Loopback => address.is_loopback(),
             Self::Internal => address.is_private() || SHARED.contains(address),

@@ -161,6 +161,7 @@ fn reseal(state: &mut Installation, value: &ResealedValue) {
         | SealedRecord::Stack(_)
         | SealedRecord::Balancer(_)
         | SealedRecord::LoginKey
+        | SealedRecord::IngressToken
         | SealedRecord::Subscription(_)
         | SealedRecord::ApiDestination(_)
         | SealedRecord::Alarm(_)
@@ -189,6 +190,7 @@ fn reseal_in_region(state: &mut State, value: &ResealedValue) {
             certificate.request.iter_mut().for_each(|request| replace(&mut request.sealed_account));
         }
         SealedRecord::Balancer(name) => state.elb.client_secrets_mut(name).into_iter().for_each(replace),
+        SealedRecord::IngressToken => replace(&mut Arc::make_mut(&mut state.ingress.settings).sealed_token),
         SealedRecord::LoginKey => replace(&mut state.elb.sealed_login_key),
         SealedRecord::Stack(name) => {
             let stack = state.stacks.stacks.get_mut(name);

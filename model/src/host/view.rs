@@ -219,7 +219,12 @@ fn regional_sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>>
         .chain(parameters)
         .chain(certificates)
         .chain(stacks)
-        .chain(login_values(view));
+        .chain(login_values(view))
+        .chain([SealedValue {
+            record: SealedRecord::IngressToken,
+            subject: crate::ingress::SEAL_CONTEXT.to_owned(),
+            sealed: &view.ingress.settings.sealed_token,
+        }]);
     all.chain(view.sns.subscriptions.values().map(|subscription| SealedValue {
         record: SealedRecord::Subscription(subscription.arn.clone()),
         subject: subscription.arn.clone(),

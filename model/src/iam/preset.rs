@@ -58,7 +58,8 @@ const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListT
     servicediscovery:List* ssm:DescribeParameters ssm:ListTagsForResource berth:ListControllers \
     scheduler:Get* scheduler:List* sns:Get* sns:List* \
     autoscaling:Describe* berth:ListReconcilers berth:DescribeSecurityGroups berth:DescribeMachineDrivers \
-    berth:DescribeBackups berth:DescribeAcmeSettings berth:DescribeFederation berth:DescribeQuarantine";
+    berth:DescribeBackups berth:DescribeAcmeSettings berth:DescribeFederation berth:DescribeQuarantine \
+    berth:DescribeIngress berth:DescribeReboots";
 
 /// Actions that change services and tasks.
 const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs:*ExpressGatewayService ecs:*TaskSet \

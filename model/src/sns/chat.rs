@@ -56,7 +56,9 @@ fn event_sentence(event: &Value) -> String {
         ("GuardDuty Runtime Protection Unhealthy" | "GuardDuty Runtime Protection Healthy", _) => {
             finding::coverage_sentence(event)
         }
-        ("Backup State Change" | "Quarantine State Change", _) => reason.to_owned(),
+        ("Backup State Change" | "Maintenance State Change" | "Quarantine State Change", _) => {
+            reason.to_owned()
+        }
         ("ECS Task State Change", _) => {
             let [group, status, reason] =
                 ["group", "lastStatus", "stoppedReason"].map(|key| string(&detail[key]));

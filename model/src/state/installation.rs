@@ -67,6 +67,9 @@ pub struct Installation {
     /// The ACME settings, once they have been changed through the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) acme: Option<Arc<crate::acm::settings::Settings>>,
+    /// When hosts are rebooted if their system asks for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reboot_window: Option<crate::core::wire::Wire<berth_proto::admin::v1::RebootWindow>>,
     /// When the newest command that changed the state was issued.
     #[serde(default)]
     pub(crate) newest: Timestamp,

@@ -9,6 +9,7 @@ use self::target::Targets;
 use crate::command::Command;
 use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, Ids, InstanceId};
+use crate::ecs::plan::disruption::{self, Subject};
 use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
@@ -82,7 +83,13 @@ pub fn backup(
 ) -> Accepted<volume::Command> {
     let volume = find(&request.cluster, &request.name, view)?;
     check_no_other_users(volume, view)?;
-    accept(begin(volume, Kind::Backup, connected_host(volume, view)?, &mut admission.ids))
+    let users: Vec<_> = view::users(view, volume).map(|(task, _)| task.id).collect();
+    let permit = disruption::permit(view, Subject::Tasks(&users), admission.now).map_err(|reason| {
+        ApiError::client(format!("The tasks of volume {} cannot stop now, because {reason}.", volume.name))
+    })?;
+    let (begun, command) =
+        accept(begin(volume, Kind::Backup, connected_host(volume, view)?, &mut admission.ids))?;
+    Ok((begun, permit.guard(command)))
 }
 
 /// Validates the first message of a `RestoreVolume` stream.

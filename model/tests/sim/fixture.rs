@@ -59,6 +59,7 @@ pub(crate) fn instance(number: u128, zone: &str, cpu_units: u32, memory_mib: u32
         network: None,
         address: None,
         agent_ended_at: None,
+        boot: Default::default(),
         health: Default::default(),
     }
 }

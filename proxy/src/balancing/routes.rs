@@ -14,6 +14,7 @@ use crate::balancing::counters::{ErrorCounters, ListenerCounters};
 use crate::balancing::group::Group;
 use crate::balancing::rule::{Action, Forward, Matcher, Rule, select};
 use crate::http::fault::ProxyError;
+use crate::http::front::Front;
 use crate::http::jwt::{JwtValidator, KeySet};
 use crate::http::pattern::CidrBlock;
 use crate::limits;
@@ -40,6 +41,7 @@ pub(crate) struct Routes {
     pub(crate) zone: String,
     pub(crate) cookie_key: Vec<u8>,
     pub(crate) login: Option<wire::LoginSettings>,
+    pub(crate) front: Front,
 }
 
 /// The parts of a routing table. Listeners and groups are reference-counted, so unchanged ones are shared between
@@ -146,6 +148,7 @@ impl Routes {
         let mut routes =
             Self { groups, acme_responses: table.proofs.clone(), zone, cookie_key, ..Self::default() };
         routes.login.clone_from(&table.login);
+        routes.front = Front::of(table);
         for (url, text) in &table.key_sets {
             let known = before.key_sets.get(url).filter(|known| known.is_parsed_from(text));
             let keys = known.cloned().unwrap_or_else(|| Arc::new(KeySet::new(text)));

@@ -155,7 +155,7 @@ async fn forward(
     body: RequestBody,
 ) -> Option<Response<UpstreamBody>> {
     let at = "10.0.0.1:8080".parse().expect("the address is valid");
-    let origin = Origin { at, peer: at, is_secure: false };
+    let origin = Origin::new(at, at, false);
     let to = (Protocol::Http1, Scheme::HTTP);
     let head = headers::to_target(head, origin, &HttpSettings::default(), &Matcher::default(), to).ok()?;
     let body = TrackedBody::new(body, IdleTimeout::new(STEP), None);

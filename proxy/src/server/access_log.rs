@@ -133,7 +133,7 @@ impl Record {
     ) -> Self {
         let host = String::from_utf8_lossy(without_port(host(head))).into_owned();
         let (scheme, path) = (origin.scheme(), head.uri.path_and_query().map_or("/", |path| path.as_str()));
-        let request = format!("{} {scheme}://{host}:{}{path} {:?}", head.method, origin.port(), head.version);
+        let request = format!("{} {scheme}://{host}:{}{path} {:?}", head.method, origin.port, head.version);
         let is_grpc = is_grpc(&head.headers);
         let kind = match (upgrade(&head.headers).is_some(), head.version == Version::HTTP_2) {
             (true, _) => {
@@ -323,8 +323,7 @@ mod tests {
         let request = Request::get("/a\"b").header("Host", "shop:80").header(USER_AGENT, agent);
         let head = request.body(()).expect("the request is valid").into_parts().0;
         let peer = "192.0.2.7:5000".parse().expect("the address is valid");
-        let origin =
-            Origin { at: "10.0.0.1:8080".parse().expect("the address is valid"), peer, is_secure: false };
+        let origin = Origin::new("10.0.0.1:8080".parse().expect("the address is valid"), peer, false);
         let arn = Arc::from("arn:aws:elasticloadbalancing:r:0:loadbalancer/app/shop/0123");
         let mut record = Record::begin(&traffic, &arn, (origin, Arc::default()), &head);
         record.set_response(&Response::builder().status(503).body(()).expect("the response is valid"));

@@ -47,6 +47,7 @@ use crate::tls::client::ClientCertificate;
 use crate::tls::server::{HTTP2, ListenerTls};
 use crate::traffic::{ClientPermit, Traffic};
 use crate::transport::cork::Corked;
+use crate::transport::proxy_protocol;
 use crate::transport::socket::Stream;
 use crate::transport::timeout::{IdleTimeout, RequestBody};
 
@@ -103,16 +104,23 @@ pub(crate) fn http1_builder() -> http1::Builder {
 /// completion here, and return `None`.
 async fn open(
     traffic: Traffic,
-    (at, peer): (SocketAddr, SocketAddr),
+    (at, mut peer): (SocketAddr, SocketAddr),
     stream: std::net::TcpStream,
     scope: Shutdown,
 ) -> io::Result<Option<ConnectionFuture>> {
-    let stream = TcpStream::from_std(stream)?;
+    let mut stream = TcpStream::from_std(stream)?;
     let Some(listener) = traffic.routes().find(at).cloned() else { return Ok(None) };
     listener.counters.accepted.inc();
     if listener.is_tunnel {
         Box::pin(tunnel::serve(&traffic, stream, peer)).await;
         return Ok(None);
+    }
+    if !listener.is_service_connect && traffic.routes().front.sends_proxy_header(peer.ip()) {
+        let Some(client) = Box::pin(proxy_protocol::read_client(&mut stream, peer)).await else {
+            listener.counters.rejected.inc();
+            return Ok(None);
+        };
+        peer = client;
     }
     if let Some(idle_timeout) = listener.stream {
         Box::pin(tcp::serve(&traffic, &listener, (at, peer), (stream, idle_timeout))).await;
@@ -126,7 +134,7 @@ async fn open(
     let client = Client {
         connection_info: ConnectionInfo::if_needed(&traffic, &listener, None),
         traffic,
-        origin: Origin { at, peer, is_secure: listener.is_secure },
+        origin: Origin::new(at, peer, listener.is_secure),
         certificate: None,
         began: Instant::now(),
         lifetime: Some(lifetime).filter(|lifetime| !lifetime.is_zero()),

@@ -36,7 +36,7 @@ use crate::limits;
 use crate::server::access_log::{ConnectionInfo, Record};
 use crate::server::headers::{self, Origin};
 use crate::server::response::{self, RelayedBody, ResponseBody};
-use crate::server::{login, mutual_tls};
+use crate::server::{front, login, mutual_tls};
 use crate::tls::client::ClientCertificate;
 use crate::tls::upstream::TargetTransport;
 use crate::traffic::Traffic;
@@ -83,6 +83,14 @@ pub(crate) async fn respond(
     interim: Option<&Arc<Interim>>,
 ) -> Response<ResponseBody> {
     let routes = traffic.routes();
+    if head.uri.path() == front::HEALTH_PATH {
+        return front::health(traffic, &routes);
+    }
+    let origin = if routes.front.is_trusted(origin.peer.ip()) {
+        front::unwrap_client(&routes, origin, &mut head)
+    } else {
+        origin
+    };
     let Some(listener) = routes.find(origin.at) else { return ProxyError::NoTarget.into_response() };
     let pace = IdleTimeout::new(listener.idle_timeout()).with_response_timeout(listener.request_timeout());
     let begin =

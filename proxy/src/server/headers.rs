@@ -13,12 +13,11 @@ use http::{Response, Uri, Version};
 
 use crate::balancing::rule::{Matcher, host, without_port};
 use crate::http::fault::ProxyError;
+use crate::http::front::{FORWARDED_FOR, FORWARDED_PROTO};
 use crate::http::hop_by_hop::{list, strip_hop_by_hop};
 use crate::limits::HOPS;
 use crate::transport::protocol::is_http2;
 
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(crate) const TRACE: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 
@@ -32,13 +31,15 @@ pub(crate) struct Origin {
     pub(crate) peer: SocketAddr,
     /// Whether the client connected over TLS.
     pub(crate) is_secure: bool,
+    /// The port that the client connected to. It differs from `at` behind a load balancer that ends TLS.
+    pub(crate) port: u16,
 }
 
 // === impl Origin ===
 
 impl Origin {
-    pub(crate) const fn port(self) -> u16 {
-        self.at.port()
+    pub(crate) const fn new(at: SocketAddr, peer: SocketAddr, is_secure: bool) -> Self {
+        Self { at, peer, is_secure, port: at.port() }
     }
 
     pub(crate) const fn scheme(self) -> &'static str {
@@ -107,7 +108,7 @@ pub(crate) fn to_target(
     }
     parts.version = Version::HTTP_11;
     if !settings.keeps_host {
-        set_host_port(&mut parts.headers, origin.port());
+        set_host_port(&mut parts.headers, origin.port);
     }
     matcher.rewrite(&mut parts).ok_or(ProxyError::Rewrite)?;
     match settings.forwarded_for() {
@@ -119,7 +120,7 @@ pub(crate) fn to_target(
         }
     }
     parts.headers.insert(FORWARDED_PROTO, HeaderValue::from_static(origin.scheme()));
-    parts.headers.insert(FORWARDED_PORT, origin.port().into());
+    parts.headers.insert(FORWARDED_PORT, origin.port.into());
     if is_http2 {
         make_http2(&mut parts, scheme, wants_trailers).ok_or(ProxyError::Rewrite)?;
     }
@@ -278,8 +279,7 @@ mod tests {
         }
         let (parts, ()) = request.body(()).expect("the request is valid").into_parts();
         let peer = "192.0.2.7:5000".parse().expect("the address is valid");
-        let origin =
-            Origin { at: "10.0.0.1:8080".parse().expect("the address is valid"), peer, is_secure: false };
+        let origin = Origin::new("10.0.0.1:8080".parse().expect("the address is valid"), peer, false);
         to_target(&parts, origin, settings, &Matcher::default(), (Protocol::Http1, Scheme::HTTP))
     }
 

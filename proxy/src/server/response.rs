@@ -47,7 +47,7 @@ pub(crate) struct RelayedBody {
 /// Builds the response of a redirect action.
 pub(crate) fn redirect(to: &wire::Redirect, head: &Parts, origin: Origin) -> Response<ResponseBody> {
     let host = String::from_utf8_lossy(without_port(host(head)));
-    let (port, path) = (origin.port().to_string(), head.uri.path().trim_start_matches('/'));
+    let (port, path) = (origin.port.to_string(), head.uri.path().trim_start_matches('/'));
     let query = head.uri.query().unwrap_or_default();
     let fill = |text: &str| {
         let parts = [
@@ -228,8 +228,7 @@ mod tests {
             change(&mut to);
             let request = Request::get("/a/b?c=d").header("Host", "shop.example:8080").body(());
             let peer = "192.0.2.7:5000".parse().expect("the address is valid");
-            let origin =
-                Origin { at: "10.0.0.1:8080".parse().expect("the address is valid"), peer, is_secure: false };
+            let origin = Origin::new("10.0.0.1:8080".parse().expect("the address is valid"), peer, false);
             let response = redirect(&to, &request.expect("the request is valid").into_parts().0, origin);
             response.headers()[LOCATION].to_str().expect("the header is ASCII").to_owned()
         };

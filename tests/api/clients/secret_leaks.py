@@ -73,6 +73,8 @@ def machines() -> None:
     spoil("host.JoinHost", token=drive("host.CreateJoinToken", cluster="default")["token"], hostName="new")
     keys = {"eabKeyId": "id", "eabHmacKey": b64(mark("eab")), "tsigKeyName": "berth", "tsigSecret": b64(mark("tsig"))}
     drive("admin.UpdateAcmeSettings", enabled=False, directory=f"{URL}/acme", dnsZone="example.test", dnsServer=HOST, **keys)
+    drive("admin.UpdateIngress", program={"name": "custom", "cluster": "default"}, token=mark("ingress"))
+    call("admin.DescribeIngress")
 
 
 def webhooks() -> None:

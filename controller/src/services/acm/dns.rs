@@ -4,27 +4,24 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use berth_driver::dns::{Update, error, over_tcp, question};
 use berth_model::acm::settings::is_in_zone;
 use berth_model::acm::validate::settings::{dns_address, dns_host};
 use berth_process::entropy::Entropy;
 use berth_proto::admin::v1::AcmeSettings;
+use domain::base::Message;
 pub(crate) use domain::base::Rtype;
-use domain::base::iana::{Class, Opcode, Rcode};
-use domain::base::message_builder::QuestionBuilder;
-use domain::base::name::{Name, ParsedName};
-use domain::base::{Message, MessageBuilder};
-use domain::rdata::tsig::Time48;
-use domain::rdata::{AllRecordData, Txt};
-use domain::tsig::{ClientTransaction, Key};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpStream, ToSocketAddrs, UdpSocket};
+use domain::base::iana::Rcode;
+use domain::base::name::ParsedName;
+use domain::rdata::AllRecordData;
+use domain::tsig::Key;
+use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
 use crate::api::Parts;
 
 const PORT: u16 = 53;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-const UPDATE_TIMEOUT: Duration = Duration::from_secs(20);
 const TTL_SECONDS: u32 = 10;
 /// How many of a zone's name servers are asked for a record.
 const MAX_NAME_SERVERS: usize = 8;
@@ -54,27 +51,10 @@ pub(super) async fn update(
     (edit, name, value): (Edit, &str, &str),
     parts: &Parts,
 ) -> io::Result<()> {
-    let now = || Time48::from_u64(u64::try_from(parts.clock.host().unix_ms() / 1_000).unwrap_or(0));
-    let mut zone = question(&settings.dns_zone, Rtype::SOA, &parts.entropy)?;
-    zone.header_mut().set_opcode(Opcode::UPDATE);
-    let (class, ttl) = match edit {
-        Edit::Add => (Class::IN, TTL_SECONDS),
-        Edit::Remove => (Class::NONE, 0),
-    };
-    let text = Txt::<Vec<u8>>::build_from_slice(value.as_bytes()).map_err(error)?;
-    let mut updates = zone.authority();
-    updates.push((parse_name(name)?, class, ttl, text)).map_err(error)?;
-    let mut request = updates.additional();
-    let signature = ClientTransaction::request(key.clone(), &mut request, now()).map_err(error)?;
+    let mut update = Update::new(&settings.dns_zone, &parts.entropy)?;
+    update.edit_text(name, value, matches!(edit, Edit::Add).then_some(TTL_SECONDS))?;
     let server = dns_host(&settings.dns_server).ok_or_else(|| error("its address is invalid"))?;
-    let mut response = timeout(UPDATE_TIMEOUT, over_tcp(server, &request.finish())).await??;
-    match (response.header().rcode(), signature.answer(&mut response, now())) {
-        (Rcode::NOERROR, Ok(())) => Ok(()),
-        (code, Ok(())) => {
-            Err(error(format!("it responded with {code}: check the zone and its update policy")))
-        }
-        (code, Err(cause)) => Err(error(format!("it responded with {code}, and TSIG failed: {cause}"))),
-    }
+    update.send(server, key, &parts.clock.host()).await
 }
 
 // === impl Resolver ===
@@ -157,29 +137,4 @@ fn values(response: &Message<Vec<u8>>, kind: Rtype) -> io::Result<Vec<String>> {
     }
     values.sort();
     Ok(values)
-}
-
-fn question(name: &str, kind: Rtype, entropy: &Entropy) -> io::Result<QuestionBuilder<Vec<u8>>> {
-    let (mut message, mut id) = (MessageBuilder::new_vec().question(), [0; 2]);
-    entropy.fill(&mut id);
-    message.header_mut().set_id(u16::from_be_bytes(id));
-    message.push((parse_name(name)?, kind)).map_err(error)?;
-    Ok(message)
-}
-
-async fn over_tcp(server: impl ToSocketAddrs, request: &[u8]) -> io::Result<Message<Vec<u8>>> {
-    let length = u16::try_from(request.len()).map_err(error)?.to_be_bytes();
-    let mut stream = TcpStream::connect(server).await?;
-    stream.write_all(&[&length[..], request].concat()).await?;
-    let mut bytes = vec![0; usize::from(stream.read_u16().await?)];
-    stream.read_exact(&mut bytes).await?;
-    Message::from_octets(bytes).map_err(error)
-}
-
-fn parse_name(name: &str) -> io::Result<Name<Vec<u8>>> {
-    Name::vec_from_str(name).map_err(error)
-}
-
-fn error(cause: impl ToString) -> io::Error {
-    io::Error::other(cause.to_string())
 }

@@ -17,11 +17,22 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::logins_server::LoginsServer,
         pb::federation_server::FederationServer,
         pb::quarantines_server::QuarantinesServer,
+        pb::ingress_server::IngressServer,
+        pb::reboots_server::RebootsServer,
         pb::domains_server::DomainsServer
     ],
     permissions: super::permissions::declare,
-    reconcilers: &[reconcile::start_reaper, reconcile::start_quarantine],
-    jobs: &[job::start::<super::blob_sweep::BlobSweep>, job::start::<super::login::refresh::Refresh>],
+    reconcilers: &[
+        reconcile::start_reaper,
+        reconcile::start_quarantine,
+        reconcile::start_ingress,
+        reconcile::start_reboots,
+    ],
+    jobs: &[
+        job::start::<super::blob_sweep::BlobSweep>,
+        job::start::<super::login::refresh::Refresh>,
+        job::start::<super::ingress::program::Publisher>,
+    ],
 };
 
 request_scope! {
@@ -42,11 +53,14 @@ request_scope! {
     UpdateAccessModeRequest,
     DescribeAcmeSettingsRequest,
     UpdateAcmeSettingsRequest,
+        UpdateRebootWindowRequest,
 }
 
 request_scope! {
     region:
     WhoAmIRequest,
+        DescribeIngressRequest,
+        UpdateIngressRequest,
     DescribeQuarantineRequest,
     UpdateQuarantineRequest,
     ReleaseQuarantinedTaskRequest,

@@ -47,6 +47,8 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.administrator(&["ListLoginSessions", "RevokeLoginSessions"]);
     operations.any_resource(&["DescribeQuarantine"]);
     operations.administrator(&["UpdateQuarantine", "ReleaseQuarantinedTask"]);
+    operations.any_resource(&["DescribeIngress", "DescribeReboots"]);
+    operations.administrator(&["UpdateIngress", "RebootHosts", "CancelReboots", "UpdateRebootWindow"]);
     security_groups(operations);
     domains(operations);
 }

@@ -1,11 +1,12 @@
-//! Starts the reconcilers that remove finished resources and that quarantine tasks.
+//! Starts the reconcilers that remove finished resources, quarantine tasks, choose the hosts for ingress and reboot hosts.
 
 use std::time::Duration;
 
 use berth_model::core::time::Timestamp;
-use berth_model::ecs;
+use berth_model::ecs::plan::disruption::Surroundings;
 use berth_model::plan::Plan;
 use berth_model::state::State;
+use berth_model::{ecs, ingress, reboot};
 use berth_process::shutdown::Shutdown;
 
 use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
@@ -15,6 +16,9 @@ const REAPER_RESYNC: Duration = Duration::from_secs(60);
 
 /// The interval at which tasks with findings are checked, in the regions that use quarantine.
 const QUARANTINE_RESYNC: Duration = Duration::from_secs(1);
+
+/// The interval at which the hosts for ingress and the progress of reboots are checked.
+const HOSTS_RESYNC: Duration = Duration::from_millis(500);
 
 pub(super) fn start_reaper(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     Box::new(row("reaper", REAPER_RESYNC, whole_region, context, plan_reaper).start(shutdown))
@@ -34,4 +38,34 @@ fn plan_quarantine(context: &Context, view: &State, _: &WholeRegion, now: Timest
     let mut plan = ecs::plan::service::quarantine::plan(view, &silent, now, &context.policy);
     plan.merge(context.expire(|now| ecs::plan::service::quarantine::expire(view, now)));
     plan
+}
+
+pub(super) fn start_ingress(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    let keys = |view: &State| view.ingress().settings.program.iter().map(|_| WholeRegion).collect();
+    Box::new(row("ingress", HOSTS_RESYNC, keys, context, plan_ingress).start(shutdown))
+}
+
+fn plan_ingress(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
+    let (silent, _) = (context.liveness)(view);
+    ingress::plan::plan(view, &(context.proxy_hosts)(view), &silent)
+}
+
+/// The regions share their controllers, so the home region's key plans the reboots of all.
+pub(super) fn start_reboots(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    let keys = |view: &State| if view.region().is_none() { whole_region(view) } else { Vec::new() };
+    Box::new(row("reboot", HOSTS_RESYNC, keys, context, plan_reboots).start(shutdown))
+}
+
+fn plan_reboots(context: &Context, _: &State, _: &WholeRegion, now: Timestamp) -> Plan {
+    let whole = (context.view)();
+    if !reboot::plan::has_work(&whole) {
+        return Plan::default();
+    }
+    let silent = whole.every_region().flat_map(|region| (context.liveness)(region).0.into_keys()).collect();
+    let proxies = whole.every_region().flat_map(|region| (context.proxy_hosts)(region)).collect();
+    reboot::plan::plan(
+        &Surroundings { silent, ..Surroundings::new(&whole, &(context.controllers)()) },
+        &proxies,
+        now,
+    )
 }

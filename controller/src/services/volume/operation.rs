@@ -301,11 +301,18 @@ impl Job {
     }
 
     pub(crate) async fn record_for(&self, volumes: &[Volume], step: Step) -> Result<(), Failure> {
-        let command = Command::Volume(Box::new(volume::Command {
+        self.propose(self.command(volumes, step)).await
+    }
+
+    fn command(&self, volumes: &[Volume], step: Step) -> Command {
+        Command::Volume(Box::new(volume::Command {
             cluster: self.volumes[0].cluster.clone(),
             names: volumes.iter().map(|volume| volume.name.clone()).collect(),
             action: volume::Action::Advance(self.operation.id, step),
-        }));
+        }))
+    }
+
+    async fn propose(&self, command: Command) -> Result<(), Failure> {
         retry(|| async {
             match self.shared.parts.consensus.propose(command.clone().in_region(self.region.as_ref())).await {
                 Ok((revision, _)) => self

@@ -193,9 +193,7 @@ impl Enable {
                 "The passphrase stays the same. To change it, give --passphrase-file with an empty store.",
             );
         }
-        if !notify::include_backups(&session.client).await.unwrap_or(false) {
-            context.output.note("To hear of failed backups, run `berth notify add URL`.");
-        }
+        notify::offer(context, &session.client, "failed backups").await;
         Ok(enabled)
     }
 }

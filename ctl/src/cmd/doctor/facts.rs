@@ -94,6 +94,7 @@ pub(super) struct Controller {
     pub(super) reach: Reach,
     /// How far this host's clock is ahead of the controller's.
     pub(super) offset_ms: Option<i64>,
+    pub(super) round_trip_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -200,9 +201,12 @@ async fn controller(
     let is_local = ip.is_some_and(|ip| ip.is_loopback()) || v4.is_some_and(|v4| is_own(links, v4));
     let route = Box::pin(OptionFuture::from(v4.filter(|_| !is_local).map(route_to))).await.flatten();
     let link = route.as_ref().and_then(|route| links.iter().find(|link| link.ifname == route.dev));
-    let reach = match resolved {
-        Ok(address) => Box::pin(probe::reach(address, link.map(|link| link.mtu))).await,
-        Err(reason) => Reach::Failed(reason),
+    let (reach, round_trip_ms) = match resolved {
+        Ok(address) => tokio::join!(
+            Box::pin(probe::reach(address, link.map(|link| link.mtu))),
+            probe::round_trip_ms(address)
+        ),
+        Err(reason) => (Reach::Failed(reason), None),
     };
     let offset_ms = match (&settings.connector, &reach) {
         (Some(connector), Reach::Reached | Reach::OnlyUpTo(_)) => {
@@ -210,7 +214,7 @@ async fn controller(
         }
         _ => None,
     };
-    (v4, Controller { endpoint: endpoint.to_owned(), is_local, route, reach, offset_ms })
+    (v4, Controller { endpoint: endpoint.to_owned(), is_local, route, reach, offset_ms, round_trip_ms })
 }
 
 /// Measures each file system that holds data of Berth or Docker once.

@@ -113,6 +113,16 @@ pub(super) async fn reach(address: SocketAddr, mtu: Option<usize>) -> Reach {
     }
 }
 
+/// Returns the quickest of three TCP handshakes, because a lost packet adds a second to one.
+pub(super) async fn round_trip_ms(address: SocketAddr) -> Option<u64> {
+    let handshakes = (0..3).map(|_| async move {
+        let began = tokio::time::Instant::now();
+        timeout(ANSWER_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
+        u64::try_from(began.elapsed().as_millis()).ok()
+    });
+    join_all(handshakes).await.into_iter().flatten().min()
+}
+
 /// Sends one packet of `size` bytes. A controller rejects it, since it is not TLS, and that proves its arrival.
 async fn is_answered(mut stream: TcpStream, size: usize) -> bool {
     let exchange = async {

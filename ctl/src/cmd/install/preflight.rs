@@ -1,24 +1,21 @@
 //! Looks for what would make a plan fail halfway, or leave an installation that works badly. It changes nothing.
 
 use std::net::Ipv4Addr;
-use std::time::Duration;
 
 use base64::Engine as _;
 use serde::Deserialize;
 
 use super::host::{Facts, Host, all, each};
 use super::plan::{Changes, ENCRYPTION, Plan, Step};
+use crate::cmd::doctor::LONGEST_ROUND_TRIP_MS;
 use crate::cmd::doctor::{Packet, Rules, opening};
 use crate::failure::Failure;
 use crate::profile::DEFAULT_PORT;
-use crate::time::parse_duration;
 
 /// Less than a VM of 1 GiB reports. Docker, Berth and the system need about half of this.
 const MEMORY_MIN_MIB: u64 = 700;
 /// Installing Docker with apt or dnf needs about this much.
 const AVAILABLE_MEMORY_MIN_MIB: u64 = 200;
-/// Source: the default of the controller's `--election-timeout`, which must cover three round trips.
-const ELECTION_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// What `host.sh survey` prints.
 #[derive(Default, Deserialize)]
@@ -64,7 +61,9 @@ fn judge(survey: &Survey, index: usize, planned: &[(&Facts, &Changes)]) -> Resul
     let (facts, own) = planned[index];
     let mut warnings = host_warnings(survey, facts);
     warnings.extend(check_firewall(survey, index, planned)?);
-    let Some(controller) = &own.controller else { return Ok(warnings) };
+    if own.controller.is_none() {
+        return Ok(warnings);
+    }
     if facts.operator.is_none() && !facts.firewall.is_empty() {
         warnings.push(format!(
             "ssh does not reach it over IPv4, which controllers use. Allow {DEFAULT_PORT}/tcp from this \
@@ -72,13 +71,8 @@ fn judge(survey: &Survey, index: usize, planned: &[(&Facts, &Changes)]) -> Resul
             facts.firewall
         ));
     }
-    let timeout = controller.flags.get("--election-timeout").and_then(|text| parse_duration(text).ok());
-    let limit_ms = timeout.unwrap_or(ELECTION_TIMEOUT).as_millis() / 3;
-    if let Some(round_trip_ms) = survey.round_trip_ms.filter(|ms| u128::from(*ms) > limit_ms) {
-        warnings.push(format!(
-            "the round trip to another controller takes {round_trip_ms} ms. Above {limit_ms} ms, reads and \
-             elections time out: choose nearer hosts, or raise --election-timeout (docs/operations.md)"
-        ));
+    if let Some(ms) = survey.round_trip_ms.filter(|ms| *ms > LONGEST_ROUND_TRIP_MS) {
+        warnings.push(format!("the round trip to another controller takes {ms} ms. Above {LONGEST_ROUND_TRIP_MS} ms, requests may time out"));
     }
     Ok(warnings)
 }

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::acm::v1::{CertificateSummary, DescribeCertificateRequest, ListCertificatesRequest};
-use berth_proto::admin::v1::{AccessMode, Controller, DescribeAccessModeRequest, ListControllersRequest};
+use berth_proto::admin::v1::{
+    AccessMode, Controller, DescribeAccessModeRequest, DescribeIngressRequest, DescribeRebootsRequest,
+    IngressStatus, ListControllersRequest, RebootStatus,
+};
 use berth_proto::backup::v1::{BackupStatus, DescribeBackupsRequest};
 use berth_proto::ecs::v1::{DeploymentRolloutState, ListClustersRequest, ListTasksRequest, Service};
 use berth_proto::host::v1::HostStatus;
@@ -33,6 +36,9 @@ pub(super) struct Facts {
     pub(super) backups: Listed<BackupStatus>,
     pub(super) access: Listed<AccessMode>,
     pub(super) is_drill: bool,
+    pub(super) reboots: RebootStatus,
+    /// The regions that have an ingress program, each with the prefix of its names.
+    pub(super) ingress: Vec<(String, IngressStatus)>,
     /// The running images that no registry holds.
     pub(super) local_images: Vec<String>,
     /// The volumes of all clusters that the caller may list. Their names begin like those of services.
@@ -89,8 +95,9 @@ pub(super) async fn gather(context: &Context) -> Result<Facts, Failure> {
         }
         Err(failure) => facts.backups.errors.push(with_hint(&failure)),
     }
-    // Older controllers do not know this call, and have nothing to report.
+    // Older controllers do not know these calls, and have nothing to report.
     facts.access.items.extend(client.call(DescribeAccessModeRequest {}).await.ok());
+    facts.reboots = client.call(DescribeRebootsRequest::default()).await.unwrap_or_default();
     let mut regions = vec![connection.region.clone()];
     match api::host_status(&client, "").await {
         Ok(listed) => {
@@ -106,6 +113,8 @@ pub(super) async fn gather(context: &Context) -> Result<Facts, Failure> {
         connection.region = region;
         let client = Client::new(&connection, &context.clock);
         add_services(&client, &prefix, &mut facts).await;
+        let ingress = client.call(DescribeIngressRequest {}).await.ok().filter(|it| it.program.is_some());
+        facts.ingress.extend(ingress.map(|status| (prefix, status)));
         match certificates(&client, context.now_unix_ms()).await {
             Ok(found) => facts.certificates.items.extend(found),
             Err(failure) => facts.certificates.errors.push(failure.message),

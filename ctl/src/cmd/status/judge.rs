@@ -17,6 +17,8 @@ use crate::view::admin::controller_problems;
 use crate::view::backup;
 use crate::view::host::{disk_space, one_line};
 
+mod maintenance;
+
 /// A disk is reported once it is this full, and has less than [`LOW_BYTES`] left. The percentage alone would flag large
 /// disks that have plenty of room.
 const FULL_PERCENT: f64 = 85.0;
@@ -74,6 +76,7 @@ pub(super) fn report(facts: &Facts, now_unix_ms: i64) -> Report {
         versions(facts),
         backups(facts, now_unix_ms),
     ];
+    sections.extend(maintenance::sections(facts));
     sections.extend(volumes(facts));
     sections.extend(access(&facts.access));
     // Figures that are only missing, as they are for some seconds after an election, do not fail the check. Nor do unread
@@ -232,7 +235,11 @@ fn hosts(facts: &Facts) -> Section {
     for host in &members {
         // Hosts are drained for maintenance, during which they may be off.
         let is_draining = host.status == "DRAINING";
-        let level = if is_draining { Level::Warning } else { Level::Failed };
+        let level = if is_draining || maintenance::is_rebooting(facts, host) {
+            Level::Warning
+        } else {
+            Level::Failed
+        };
         let problem = match (host.agent_connected, host.faults.is_empty(), is_draining) {
             (false, _, false) => "is not connected".to_owned(),
             (false, _, true) => "is draining and not connected".to_owned(),

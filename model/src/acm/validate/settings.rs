@@ -191,12 +191,12 @@ fn check_dns(Settings { spec, sealed_tsig_secret, .. }: &Settings) -> Result<(),
     )
 }
 
-fn is_plain_name(text: &str) -> bool {
+pub(crate) fn is_plain_name(text: &str) -> bool {
     !text.is_empty()
         && !text.starts_with('.')
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
-fn require(is_valid: bool, text: &str) -> Result<(), ApiError> {
+pub(crate) fn require(is_valid: bool, text: &str) -> Result<(), ApiError> {
     if is_valid { Ok(()) } else { Err(ApiError::invalid(text)) }
 }

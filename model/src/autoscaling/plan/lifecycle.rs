@@ -11,6 +11,7 @@ use crate::autoscaling::view::{host, is_connected, pinned_by, tasks};
 use crate::core::id::InstanceId;
 use crate::ecs::capacity_provider::ATTRIBUTE;
 use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::plan::disruption::{self, Subject};
 use crate::ecs::task::DesiredStatus;
 use crate::host;
 
@@ -98,6 +99,14 @@ impl<'a> Planner<'a> {
         if machine.phase == Phase::Joined {
             let waits = matches!(cause, Cause::Refresh | Cause::Outdated)
                 && !*is_replaced.get_or_insert_with(|| self.may_drain_outdated());
+            let tasks = disruption::tasks_on(self.view, instance.id);
+            if !self.group.is_deleting
+                && let Err(reason) = disruption::permit(self.view, Subject::Tasks(&tasks), self.now)
+            {
+                self.not_smaller(format!("Machine {} is not drained yet, because {reason}.", machine.id));
+                self.is_due_or_wake(self.now.plus(disruption::RECHECK));
+                return None;
+            }
             return (!waits).then(|| self.drain());
         }
         if instance.status == InstanceStatus::Active {

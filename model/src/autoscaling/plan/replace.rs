@@ -37,7 +37,12 @@ impl<'a> Planner<'a> {
         }
         let (limit, grace) = (self.group.tuning.unhealthy, Duration::from_secs(self.group.grace_s.into()));
         let due = lost.into_iter().filter(|(machine, instance)| {
-            self.is_due_or_wake(instance.connected_at.plus(limit).max(machine.since.plus(grace)))
+            let absence = if instance.boot.is_rebooting_as_planned() {
+                instance.boot.expected_absence()
+            } else {
+                Duration::ZERO
+            };
+            self.is_due_or_wake(instance.connected_at.plus(limit.max(absence)).max(machine.since.plus(grace)))
         });
         let due: Vec<&Machine> = due.map(|(machine, _)| machine).collect();
         let reason = format!("Its host has been lost for more than {} s.", limit.as_secs());

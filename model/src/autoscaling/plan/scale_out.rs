@@ -282,6 +282,7 @@ impl<'a> Planner<'a> {
             id: InstanceId::new(u128::MAX - 1),
             cluster: spec.cluster.clone(),
             status: InstanceStatus::Active,
+            boot: Box::default(),
             connected: true,
             connected_at: self.now,
             capacity,

@@ -203,8 +203,11 @@ fn is_due(entry: &Entry<'_>, Uptime { since, observed_at: now }: Uptime) -> bool
         return hosts.all(|host| now.since(host.connected_at) >= JOIN_WINDOW);
     }
     // Every lease of a lost host began before it was declared lost, or before the controllers were restored and came up.
-    let lost_at = volume.host.and_then(|host| region.instance(host)).map_or(since, |it| it.connected_at);
-    now.since(lost_at.max(since)) >= delay(entry).unwrap_or_default().max(FENCED_AFTER)
+    let host = volume.host.and_then(|host| region.instance(host));
+    let lost_at = host.map_or(since, |it| it.connected_at);
+    let absence =
+        host.filter(|it| it.status != InstanceStatus::Inactive).map(|it| it.boot.expected_absence());
+    now.since(lost_at.max(since)) >= delay(entry).max(absence).unwrap_or_default().max(FENCED_AFTER)
 }
 
 fn failed_recovery(volume: &Volume) -> Option<&volume::Operation> {

@@ -26,7 +26,7 @@ pub(crate) fn report(context: &mut Context<'_>, instance: InstanceId, reports: &
     }
     if let Some(known) = context.state.instance(instance).filter(|_| moved.any).cloned() {
         context.instance_changed(instance, known.cluster.clone(), moved.offers_more);
-        if known.status == InstanceStatus::Draining {
+        if known.placement_status() == InstanceStatus::Draining {
             // Daemon tasks stop last on a draining instance, so their services need to plan again.
             context.wake_daemons(&known.cluster);
         }

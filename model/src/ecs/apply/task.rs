@@ -272,6 +272,13 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
     APPLIED
 }
 
+pub(crate) fn require_running(context: &Context<'_>, tasks: &[TaskId]) -> Reply {
+    match tasks.iter().find(|id| !context.state.task(**id).is_some_and(|task| task.is_running())) {
+        Some(id) => Err(gone("running task", id)),
+        None => UNCHANGED,
+    }
+}
+
 /// Formats a service event such as `(service web) has started 2 tasks: (task A) (task B).` Source: ECS service event
 /// messages.
 fn tasks_event(service: &str, verb: &str, kind: &str, tasks: &[TaskId]) -> String {

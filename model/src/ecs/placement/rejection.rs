@@ -55,6 +55,8 @@ pub enum Reason {
     BehindNat,
     /// The task would exceed its cluster's quota, on any instance.
     Quota(QuotaExcess),
+    /// The instance has a task or a volume of this other member of the service's group.
+    GroupMember(ServiceName),
 }
 
 /// An instance, and the reasons why it cannot run a task.
@@ -93,6 +95,7 @@ impl Reason {
             | Self::Attribute(_)
             | Self::MemberOf(_)
             | Self::BehindNat
+            | Self::GroupMember(_)
             | Self::Quota(_)
             | Self::DistinctInstance
             | Self::Volume(..)

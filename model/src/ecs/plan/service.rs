@@ -46,6 +46,7 @@ mod daemon;
 mod events;
 mod exclusive;
 mod faults;
+mod group;
 mod health;
 mod hooks;
 mod inventory;
@@ -150,7 +151,8 @@ impl<'a> Planner<'a, '_> {
         if self.plan_rollout(&census, &counts) {
             return;
         }
-        let (texts, steps, is_waiting) = self.start_and_stop_tasks(&census);
+        let (mut texts, steps, is_waiting) = self.start_and_stop_tasks(&census);
+        texts.extend(self.respect_group());
         self.advance(&census, &counts, texts, steps, is_waiting);
         self.keep_previous_revision();
         let protections = census.live.iter();

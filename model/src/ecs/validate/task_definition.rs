@@ -63,6 +63,7 @@ pub(super) fn build(
     facts.volumes = crate::volume::validate::definition::claims(&definition)?;
     crate::volume::validate::nested::claim_enclosing(&definition, &mut facts.volumes);
     crate::volume::label::check(&definition, &facts.volumes).map_err(ApiError::client)?;
+    facts.service_group = crate::ecs::service_group::named_by(&definition).map_err(ApiError::client)?;
     if !facts.volumes.is_empty() {
         facts.required_attributes.push(crate::volume::CAPABILITY.to_owned());
     }

@@ -3,6 +3,7 @@
 //! The placer checks all instances with this module, `apply` checks the chosen instance again, and placement
 //! explanations list the conditions that failed. The resource conditions are in [`fits`], which the agent also calls.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ use crate::ecs::resource::{Requirements, fits};
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::Facts;
+use crate::ecs::view::service_group;
 use crate::state::State;
 use crate::volume;
 use crate::volume::obstacle::Obstacle;
@@ -43,6 +45,8 @@ pub struct Conditions<'a> {
     subnets: &'a [String],
     distinct_instance: bool,
     volumes: Pins,
+    /// The hosts of the other members of the service's group, each with a member's name.
+    group_hosts: BTreeMap<InstanceId, ServiceName>,
     needs_fencing: bool,
     /// Set if faults of starts exclude an instance. If it is true, so do faults of the network.
     rejects_faults: Option<bool>,
@@ -83,6 +87,7 @@ impl<'a> Conditions<'a> {
             subnets: &[],
             distinct_instance: false,
             volumes: Pins::default(),
+            group_hosts: BTreeMap::new(),
             needs_fencing: false,
             rejects_faults: None,
             is_host_target: false,
@@ -111,8 +116,11 @@ impl<'a> Conditions<'a> {
         let volumes = Pins::new(view, cluster, service, &volume::view::claims(view, service, facts));
         let is_host_target = service.is_some_and(|service| !service.spec.load_balancers.is_empty())
             && !facts.required_attributes.iter().any(|name| name == TASK_ENI);
+        let group_hosts =
+            service.map(|service| service_group::taken_hosts(view, service)).unwrap_or_default();
         Self {
             volumes,
+            group_hosts,
             is_host_target,
             needs_fencing: service.is_some_and(|service| service.settings.at_most_one),
             ..self
@@ -137,10 +145,11 @@ impl<'a> Conditions<'a> {
         self.rejects_faults = Some(uses_network);
     }
 
-    /// Returns whether the instance is in the wrong place for the task: its volumes are elsewhere, or load balancers
-    /// could not connect to it there.
+    /// Returns whether the instance is in the wrong place for the task: its volumes are elsewhere, its group has a
+    /// member there, or load balancers could not connect to it there.
     pub(crate) fn is_misplaced_on(&self, instance: &ContainerInstance) -> bool {
         (self.is_host_target && instance.attributes.has(BEHIND_NAT))
+            || self.group_hosts.contains_key(&instance.id)
             || self
                 .volumes
                 .obstacles(instance)
@@ -226,8 +235,8 @@ impl<'a> Conditions<'a> {
         mut refuse: impl FnMut(Reason) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let instance = instance_load.instance;
-        if instance.status != InstanceStatus::Active {
-            refuse(Reason::NotActive(instance.status))?;
+        if instance.placement_status() != InstanceStatus::Active {
+            refuse(Reason::NotActive(instance.placement_status()))?;
         }
         if !instance.has_agent() {
             refuse(Reason::Disconnected)?;
@@ -248,6 +257,9 @@ impl<'a> Conditions<'a> {
         }
         for (name, obstacle) in self.volumes.obstacles(instance) {
             refuse(Reason::Volume(name.to_owned(), obstacle))?;
+        }
+        if let Some(member) = self.group_hosts.get(&instance.id) {
+            refuse(Reason::GroupMember(member.clone()))?;
         }
         if let Some(needed) = self.architecture {
             let has = instance.attribute(CPU_ARCHITECTURE).unwrap_or_default();

@@ -1,11 +1,11 @@
 //! Plans which proxy holds each virtual IP of a load balancer.
 //!
 //! An address stays with its proxy as long as that proxy is live, because moving it breaks connections. If the proxy is
-//! lost, the address moves to the proxy that holds the fewest addresses.
+//! lost or its host drains, the address moves to the proxy that holds the fewest addresses.
 
 // `Ipv4Addr` is imported from `core`, not `std::net`, because the model does no I/O.
 use core::net::Ipv4Addr;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::Command;
 use crate::elbv2;
@@ -28,6 +28,14 @@ pub struct LiveProxy {
 
 /// Plans the assignment of a region's virtual IPs to the live `proxies`.
 pub fn plan(view: &State, proxies: &[LiveProxy]) -> Plan {
+    let withdrawn: BTreeSet<&str> =
+        view.instances().filter(|it| it.connected && it.is_withdrawn()).map(|it| it.host_name()).collect();
+    let staying: Vec<LiveProxy> = proxies
+        .iter()
+        .filter(|live| live.can_hold && !withdrawn.contains(live.host.as_str()))
+        .cloned()
+        .collect();
+    let proxies = if staying.is_empty() { proxies } else { &staying };
     let mut plan = Plan::default();
     let mut held: BTreeMap<&str, usize> = BTreeMap::new();
     let (mut moves, mut lost) = (Vec::new(), Vec::new());

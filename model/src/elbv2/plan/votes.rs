@@ -63,6 +63,16 @@ pub(super) fn majority<'a>(
 // === impl Votes ===
 
 impl Votes {
+    /// Names the hosts whose proxies have a complete routing table.
+    pub fn ready_hosts(&self) -> BTreeSet<String> {
+        let ready = self
+            .proxies
+            .values()
+            .flatten()
+            .filter(|it| !it.has_error && (it.revision > 0 || it.has_full_tables));
+        ready.map(|proxy| proxy.host.clone()).collect()
+    }
+
     /// Records that a proxy is live. No task finishes draining until that proxy has reported.
     pub fn add_live_proxy(&mut self, id: &str) {
         if !self.proxies.contains_key(id) {

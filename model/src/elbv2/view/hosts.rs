@@ -26,6 +26,7 @@ pub(super) struct Identity<'a> {
     zone: &'a str,
     is_connected: bool,
     is_registered: bool,
+    is_withdrawn: bool,
 }
 
 // === impl Identity ===
@@ -38,6 +39,7 @@ impl<'a> Identity<'a> {
             network: instance.network,
             zone: instance.zone(),
             is_connected: instance.connected,
+            is_withdrawn: instance.is_withdrawn(),
             is_registered: instance.status != InstanceStatus::Inactive,
         }
     }
@@ -63,8 +65,13 @@ impl Hosts {
 
     /// Returns the zone of the named host, or an empty string if no agent has that host name.
     pub(crate) fn zone<'a>(&self, view: &'a State, name: &str) -> &'a str {
-        let named = self.by_name.get(name).into_iter().flatten().filter_map(|id| view.instance(*id));
-        named.max_by_key(|instance| instance.connected).map_or("", |instance| instance.zone())
+        self.named(view, name).map_or("", ContainerInstance::zone)
+    }
+
+    /// Returns the instance with this host name. A machine that has been replaced may have left one that is lost.
+    pub(super) fn named<'a>(&self, view: &'a State, name: &str) -> Option<&'a ContainerInstance> {
+        let named = self.by_name.get(name)?.iter().filter_map(|id| view.instance(*id));
+        named.max_by_key(|instance| instance.connected).map(AsRef::as_ref)
     }
 
     /// Returns all container instances on the named host, or `None` if no agent with an address has that host name.

@@ -52,7 +52,7 @@ pub struct RouteChanges {
     hosts: BTreeSet<String>,
     has_all_hosts: bool,
     has_addresses: bool,
-    /// Whether any load balancers, certificates or holders of virtual IPs changed.
+    /// Whether any load balancers, certificates, trusted proxies or holders of virtual IPs changed.
     pub has_settings: bool,
 }
 
@@ -119,7 +119,9 @@ impl Routes {
             hosts: touched.hosts,
             has_all_hosts: has_rules,
             has_addresses,
-            has_settings: has_certificates || !old.elb.holders.ptr_eq(&view.elb.holders),
+            has_settings: has_certificates
+                || !old.elb.holders.ptr_eq(&view.elb.holders)
+                || old.ingress.settings != view.ingress.settings,
         }
     }
 
@@ -136,7 +138,8 @@ impl Routes {
                 Arc::clone(self.all_clients.get_or_insert_with(|| Arc::new(Clients::of(view, view.tasks()))))
             }
         };
-        Host { zone: hosts.zone(view, name).to_owned(), clients, is_known: instances.is_some() }
+        let is_withdrawn = hosts.named(view, name).is_some_and(|instance| instance.is_withdrawn());
+        Host { zone: hosts.zone(view, name).to_owned(), is_withdrawn, clients, is_known: instances.is_some() }
     }
 
     /// Returns the port of the mTLS tunnel between proxies, or `None` if no service needs the tunnel.

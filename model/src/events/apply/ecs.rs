@@ -90,7 +90,7 @@ fn instance_event(before: &ContainerInstance, after: &ContainerInstance) -> Opti
             InstanceStatus::Inactive => "DEREGISTERED",
         }
     } else if before.connected && !after.connected {
-        "LOST"
+        if after.boot.is_rebooting_as_planned() { "REBOOTING" } else { "LOST" }
     } else if before.has_agent() != after.has_agent() {
         if after.has_agent() { "RECONNECTED" } else { "AGENT_STOPPED" }
     } else if is_impaired(before) != is_impaired(after) {

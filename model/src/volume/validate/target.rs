@@ -1,16 +1,17 @@
 //! Chooses the container instance to which volumes move. The instance must be able to run all services that use the
 //! volumes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::error::ApiError;
-use crate::core::id::{ClusterName, InstanceId};
+use crate::core::id::{ClusterName, InstanceId, ServiceKey, ServiceName};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::placement::rejection::Reason;
 use crate::ecs::resource::Requirements;
 use crate::ecs::service::Service;
 use crate::ecs::task_definition::Facts;
 use crate::ecs::view::fit::{Conditions, Images, InstanceLoad};
+use crate::ecs::view::service_group;
 use crate::state::State;
 use crate::volume::{CAPABILITY, view};
 
@@ -21,13 +22,15 @@ pub(crate) struct Targets<'a> {
     /// The instances that the volumes are leaving, which cannot be chosen as destinations.
     excluded: &'a [InstanceId],
     reserved: BTreeMap<InstanceId, Requirements>,
+    /// The services that earlier choices have given each instance.
+    arrivals: BTreeSet<(InstanceId, ServiceKey)>,
 }
 
 // === impl Targets ===
 
 impl<'a> Targets<'a> {
     pub(crate) fn new(view: &'a State, excluded: &'a [InstanceId]) -> Self {
-        Self { view, excluded, reserved: BTreeMap::new() }
+        Self { view, excluded, reserved: BTreeMap::new(), arrivals: BTreeSet::new() }
     }
 
     /// Returns the requested instance if the services fit on it. If none is requested, returns the instance with the
@@ -42,12 +45,13 @@ impl<'a> Targets<'a> {
         let services = services.filter(|(_, claims)| claims.iter().any(|claim| names.contains(&claim.name)));
         let services: Vec<&Service> = services.map(|(service, _)| service).collect();
         let mut why = "the cluster has no other instance".to_owned();
-        let mut fitting = Vec::new();
+        let (mut fitting, taken) = (Vec::new(), self.group_hosts(&services));
         for instance in self.view.instances_in(cluster) {
             if self.excluded.contains(&instance.id) || wanted.is_some_and(|id| id != instance.id) {
                 continue;
             }
-            match self.reserved_with(instance, &services) {
+            let member = taken.get(&instance.id).map(|name| Err(Reason::GroupMember(name.clone())));
+            match member.unwrap_or_else(|| self.reserved_with(instance, &services)) {
                 Ok(held) => fitting.push((
                     instance.capacity.memory_mib.saturating_sub(held.memory_mib),
                     instance.id,
@@ -63,7 +67,21 @@ impl<'a> Targets<'a> {
             ApiError::client(format!("No container instance can take volume {}: {why}.", names.join(", ")))
         })?;
         self.reserved.insert(id, held);
+        self.arrivals.extend(services.iter().map(|service| (id, service.key.clone())));
         Ok(id)
+    }
+
+    /// Returns the hosts that `services` must leave to the other members of their groups.
+    fn group_hosts(&self, services: &[&Service]) -> BTreeMap<InstanceId, ServiceName> {
+        let mut taken = BTreeMap::new();
+        for service in services {
+            let others = service_group::others(self.view, service);
+            let arriving =
+                self.arrivals.iter().filter(|(_, key)| others.iter().any(|other| other.key == *key));
+            taken.extend(arriving.map(|(host, key)| (*host, key.name.clone())));
+            taken.extend(service_group::taken_hosts(self.view, service));
+        }
+        taken
     }
 
     /// Returns the resources that would be reserved on `instance` after adding the tasks of `services`.

@@ -23,6 +23,7 @@ use crate::validate::tests::world::{World, verdict, with};
 use crate::validate::{Accepted, Admission};
 use crate::volume::{self, Action, Source, Step, Volume, validate};
 
+mod groups;
 mod hosts;
 mod replacement;
 mod writers;

@@ -58,7 +58,7 @@ impl ConnectionInfo {
                 .map_or(EMPTY_FIELD, |(_, value)| value.as_str())
         };
         let now_ms = traffic.clock().unix_ms();
-        let ends = format!("{} {} {}", origin.peer.ip(), origin.peer.port(), origin.port());
+        let ends = format!("{} {} {}", origin.peer.ip(), origin.peer.port(), origin.port);
         let tls = [self.protocol, self.cipher, &seconds].map(or_dash).join(" ");
         let client = format!("{} {} {}", quote(field("subject")), field("validity"), field("serial-number"));
         traffic.access_logs().write(

@@ -54,7 +54,18 @@ pub(super) async fn remove(slice: &str) -> Result<(), String> {
 async fn start_transient(slice: &str) -> Result<String, String> {
     let systemd =
         ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
-    let method = ["StartTransientUnit", "ssa(sv)a(sa(sv))", slice, "replace", "0", "0"];
+    // By default, a shutdown would stop the slice and its containers before the agent has moved their traffic.
+    let method = [
+        "StartTransientUnit",
+        "ssa(sv)a(sa(sv))",
+        slice,
+        "replace",
+        "1",
+        "DefaultDependencies",
+        "b",
+        "false",
+        "0",
+    ];
     run("busctl", &[&["--allow-interactive-authorization=no", "call"][..], &systemd, &method].concat(), "")
         .await
 }

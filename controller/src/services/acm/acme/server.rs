@@ -51,9 +51,7 @@ impl AcmeIssuer {
             .map(|key| Arc::new(ExternalAccountKey::new(settings.eab_key_id.clone(), &key)))
             .or_else(|| flags?.binding.clone());
         let tsig = unseal(&stored.sealed_tsig_secret).and_then(|secret| {
-            let (algorithm, name) =
-                (settings.tsig_algorithm.parse().ok()?, settings.tsig_key_name.parse().ok()?);
-            tsig::Key::new(algorithm, &secret, name, None, None).ok()
+            berth_driver::dns::key(&settings.tsig_algorithm, &settings.tsig_key_name, &secret)
         });
         let web = match settings.ca_pem.as_str() {
             "" => self.job.web.clone(),

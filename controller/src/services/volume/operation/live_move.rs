@@ -2,13 +2,15 @@
 
 use berth_backup::transfer::READY;
 use berth_model::core::id::InstanceId;
-use berth_model::volume::{Progress, Step};
+use berth_model::ecs::plan::disruption::{self, Subject};
+use berth_model::volume::{Progress, Step, view};
 use berth_proto::agent::v1::volume_access::Action;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{Bytes, Failure, Job, line, no_input};
+use super::{Bytes, Failure, HEARTBEAT, Job, STOP_TIMEOUT, line, no_input};
 
 // === impl Job ===
 
@@ -35,7 +37,7 @@ impl Job {
         }
         *self.progress.lock() = Progress { copied_bytes: 0, total_bytes };
         try_join_all(outputs.iter_mut().map(await_ready)).await?;
-        self.record(Step::Stop).await?;
+        self.stop_when_permitted().await?;
         self.await_stop().await?;
         try_join_all(volumes.iter().map(|volume| self.call(from, volume, Action::CheckIdle, no_input())))
             .await?;
@@ -45,6 +47,29 @@ impl Job {
             self.record_for(&[volume], Step::Verify(checksum)).await?;
         }
         Ok(())
+    }
+
+    /// Stops the volumes' tasks once the other members of their service groups are healthy.
+    async fn stop_when_permitted(&self) -> Result<(), Failure> {
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        loop {
+            let view = self.view();
+            let users: Vec<_> = self
+                .volumes(&view)
+                .flat_map(|volume| view::users(&view, volume))
+                .map(|(task, _)| task.id)
+                .collect();
+            let result = match disruption::permit(&view, Subject::Tasks(&users), self.shared.now()) {
+                Ok(permit) => self.propose(permit.guard(self.command(&self.volumes, Step::Stop))).await,
+                Err(reason) => {
+                    Err(Failure::Permanent(format!("The volume's tasks cannot stop, because {reason}.")))
+                }
+            };
+            if result.is_ok() || Instant::now() >= deadline {
+                return result;
+            }
+            sleep(HEARTBEAT).await;
+        }
     }
 }
 

@@ -200,12 +200,10 @@ fn environment(mapping: &mut Mapping<'_>) {
         }
     }
     mapping.container.docker_labels = pairs(&mapping.service["labels"]);
-    if mapping
-        .container
-        .docker_labels
-        .keys()
-        .any(|label| label.starts_with("berth.") && label != "berth.writers")
-    {
+    if mapping.container.docker_labels.keys().any(|label| {
+        label.starts_with("berth.")
+            && !["berth.writers", super::extension::GROUP_LABEL].contains(&label.as_str())
+    }) {
         mapping.reject("labels", "must not start with `berth.`, which is reserved");
     }
 }

@@ -1,4 +1,4 @@
-//! Maps the `x-berth` settings of services, volumes and mounts. Backup settings become container labels.
+//! Maps the `x-berth` settings of services, volumes and mounts. Backup settings and groups become container labels.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,7 @@ use super::{Scope, entries, items, text};
 const KEY: &str = "x-berth";
 const EVERY_LABEL: &str = "berth.backup.every";
 const COMMAND_LABEL: &str = "berth.backup.command";
+pub(super) const GROUP_LABEL: &str = "berth.service-group";
 const RECOVER_LABEL: &str = "berth.backup.recover";
 
 /// Returns whether the volumes that a service's image declares are to be persistent.
@@ -33,6 +34,7 @@ pub(super) fn service(
             "domain",
             "domain_port",
             "dns_validation",
+            "group",
             "idle",
             "image_volumes",
             "login",
@@ -48,6 +50,17 @@ pub(super) fn service(
         if !value.is_null() && flag(value).is_none() {
             scope.error(format!("`{KEY}.{path}` must be true or false"));
         }
+    }
+    match &settings["group"] {
+        Value::Null => {}
+        _ if is_global(scope.value) => {
+            scope.error(format!("`{KEY}.group` does not apply to a global service"))
+        }
+        // A second copy of the project, such as a preview, has groups of its own.
+        Value::String(name) if !name.is_empty() => {
+            _ = labels.insert(GROUP_LABEL.to_owned(), format!("{}-{name}", scope.project.name))
+        }
+        _ => scope.error(format!("`{KEY}.group` must be a name")),
     }
     labels.extend(interval(scope.value).map(|every| (EVERY_LABEL.to_owned(), every)));
     if let Some(line) = command(&backup["command"]) {

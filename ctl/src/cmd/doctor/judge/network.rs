@@ -122,8 +122,12 @@ pub(super) fn peers(facts: &Facts) -> Vec<Check> {
     }
     if checks.iter().all(|check| check.name != "peers") {
         let (controllers, probed) = (facts.controllers.len(), facts.probes.peers.len());
-        let detail =
-            format!("controllers reached: {controllers}; hosts reached over the task network: {probed}");
+        let longest = facts.controllers.iter().filter_map(|one| one.round_trip_ms).max();
+        let longest =
+            longest.map(|ms| format!("; longest round trip to a controller: {ms} ms")).unwrap_or_default();
+        let detail = format!(
+            "controllers reached: {controllers}; hosts reached over the task network: {probed}{longest}"
+        );
         checks.push(Check::new("peers", Status::Ok, detail));
     }
     checks
@@ -133,7 +137,11 @@ fn controller(controller: &Controller, facts: &Facts) -> Option<Check> {
     let endpoint = &controller.endpoint;
     let check = |status, detail: String| Check::new("peers", status, detail);
     Some(match &controller.reach {
-        Reach::Reached => return None,
+        Reach::Reached => {
+            let ms = controller.round_trip_ms.filter(|ms| *ms > crate::cmd::doctor::LONGEST_ROUND_TRIP_MS)?;
+            check(Status::Warning, format!("the round trip to {endpoint} takes {ms} ms"))
+                .cure("Check the link, or move the hosts closer together.")
+        }
         Reach::OnlyUpTo(mtu) => {
             let link = controller.route.as_ref().map_or("", |route| route.dev.as_str());
             check(

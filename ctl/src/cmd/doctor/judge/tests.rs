@@ -45,6 +45,7 @@ fn healthy() -> Facts {
         route: Some(route("", "")),
         reach: Reach::Reached,
         offset_ms: Some(0),
+        round_trip_ms: Some(300),
     };
     Facts {
         settings: Settings {
@@ -188,6 +189,7 @@ fn names_faults_of_docker_the_clock_and_the_disk() {
         (|it| it.docker = info("28.5.2", false), "live-restore", Status::Warning, "reload docker"),
         (|it| it.rules.nat = Some(String::new()), "docker-rules", Status::Failed, "restart docker"),
         (|it| it.controllers[1].offset_ms = Some(-90_000), "clock", Status::Failed, "behind"),
+        (|it| it.controllers[1].round_trip_ms = Some(700), "peers", Status::Warning, "takes 700 ms"),
         (|it| it.controllers[1].offset_ms = Some(9_000), "clock", Status::Warning, "ahead of"),
         (
             |it| it.time_service = Some("CanNTP=no\nNTPSynchronized=no".into()),

@@ -47,7 +47,7 @@ fn small_busy_and_distant_hosts_get_a_warning() {
     let good = || Survey {
         memory_mib: Some(950),
         available_memory_mib: Some(600),
-        round_trip_ms: Some(80),
+        round_trip_ms: Some(300),
         ..Survey::default()
     };
     assert_eq!(verdict(&blanks(3), &good()).unwrap(), "");
@@ -55,7 +55,7 @@ fn small_busy_and_distant_hosts_get_a_warning() {
         (Survey { memory_mib: Some(460), ..good() }, "only 460 MiB"),
         (Survey { available_memory_mib: Some(90), ..good() }, "only 90 MiB"),
         (Survey { lock_holder: "apt-get".to_owned(), ..good() }, "apt-get is updating"),
-        (Survey { round_trip_ms: Some(130), ..good() }, "takes 130 ms"),
+        (Survey { round_trip_ms: Some(600), ..good() }, "takes 600 ms"),
     ] {
         assert!(verdict(&blanks(3), &survey).unwrap().contains(expected), "{expected}");
     }

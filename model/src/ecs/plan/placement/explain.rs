@@ -270,7 +270,7 @@ impl Reason {
             Self::Attribute(_) | Self::Architecture { .. } | Self::ImagePlatform { .. } => "ATTRIBUTE",
             Self::MemberOf(_) => "MemberOf placement constraint unsatisfied.",
             Self::DistinctInstance => "DistinctInstance placement constraint unsatisfied.",
-            Self::BehindNat => "ATTRIBUTE",
+            Self::BehindNat | Self::GroupMember(_) => "ATTRIBUTE",
             Self::Quota(excess) => excess.resource.failure_code(),
             Self::Full(_) => "RESOURCE:TASKS",
             Self::Volume(..) => "VOLUME",
@@ -298,6 +298,7 @@ impl Reason {
             Self::MemberOf(expression) => format!("memberOf {expression}"),
             Self::DistinctInstance => "distinctInstance".to_owned(),
             Self::BehindNat => "behind NAT".to_owned(),
+            Self::GroupMember(_) => "has another member of the service group".to_owned(),
             Self::Quota(excess) => format!("cluster quota on {}", excess.resource.name()),
             Self::Full(_) => "number of tasks".to_owned(),
             Self::Volume(name, obstacle) => obstacle.summary(name),
@@ -324,6 +325,7 @@ impl Reason {
             Self::DistinctInstance => {
                 "encountered error \"DistinctInstance placement constraint unsatisfied.\""
             }
+            Self::GroupMember(_) => "has another member of the service group",
             Self::BehindNat => "is behind NAT, where load balancers reach only awsvpc tasks",
             Self::Quota(_) => "cannot be used within the cluster's quota",
             Self::Full(_) => "encountered error \"RESOURCE:TASKS\"",
@@ -354,6 +356,7 @@ impl Reason {
             Self::Attribute(name) => format!("attribute {name} is missing"),
             Self::MemberOf(expression) => format!("memberOf {expression} is not satisfied"),
             Self::DistinctInstance => "it already has a task of this group".to_owned(),
+            Self::GroupMember(name) => format!("it has {name}, which is in the same service group"),
             Self::BehindNat => "it is behind NAT, where load balancers reach only awsvpc tasks".to_owned(),
             Self::Full(tasks) => format!("it has reached its limit of {tasks} tasks"),
             Self::Volume(name, obstacle) => obstacle.detail(name),
@@ -383,7 +386,7 @@ impl Reason {
             | Self::Architecture { .. }
             | Self::ImagePlatform { .. } => 1,
             Self::Disconnected | Self::Impaired(_) => 2,
-            Self::NotActive(_) | Self::BehindNat => 3,
+            Self::NotActive(_) | Self::GroupMember(_) | Self::BehindNat => 3,
             Self::Missing => 4,
             // Rank the hosts without the volume last, so that the host with the volume is reported as the closest
             // match, even if that host is unavailable.
@@ -408,6 +411,7 @@ impl Reason {
             | Self::Attribute(_)
             | Self::MemberOf(_)
             | Self::BehindNat
+            | Self::GroupMember(_)
             | Self::Quota(_)
             | Self::DistinctInstance
             | Self::Volume(..)

@@ -318,7 +318,11 @@ impl Case {
 
 fn is_true(reason: &Reason, instance: &ContainerInstance, needs: &Requirements) -> bool {
     match reason {
-        Reason::Missing | Reason::ImagePlatform { .. } | Reason::BehindNat | Reason::Quota(_) => false,
+        Reason::Missing
+        | Reason::ImagePlatform { .. }
+        | Reason::BehindNat
+        | Reason::GroupMember(_)
+        | Reason::Quota(_) => false,
         Reason::NotActive(status) => *status == instance.status && *status != InstanceStatus::Active,
         Reason::Disconnected => !instance.connected,
         Reason::Impaired(_) => instance.health.checks.impairment().is_some(),

@@ -147,7 +147,7 @@ impl<'a> Planner<'a> {
             let is_impaired = instance.health.impairment().is_some()
                 || (instance.health.fault(FaultKind::Starts).is_some()
                     && here.wanted().any(Task::is_running));
-            match instance.status {
+            match instance.placement_status() {
                 InstanceStatus::Active if !instance.connected => {}
                 // No replacement could start on an impaired instance, so its running task is kept until the instance
                 // recovers.

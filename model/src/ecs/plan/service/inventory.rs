@@ -159,8 +159,10 @@ impl<'a> Inventory<'a> {
             let reason = if is_stuck { faults::HUNG_RUNTIME_REASON } else { faults::NETWORK_REASON };
             self.evacuated.insert(task.id, reason);
         }
-        let is_on_draining =
-            is_interrupted || is_stuck || is_stranded || instance.status != InstanceStatus::Active;
+        let is_on_draining = is_interrupted
+            || is_stuck
+            || is_stranded
+            || instance.placement_status() != InstanceStatus::Active;
         let disposition = match verdict.readiness {
             _ if deployment != primary.id => Disposition::Old,
             _ if is_on_draining || self.replaced.contains(&task.id) => Disposition::Draining,

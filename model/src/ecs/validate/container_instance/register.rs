@@ -153,6 +153,7 @@ fn registration(
         address: None,
         agent_ended_at: None,
         health: Default::default(),
+        boot: Default::default(),
     };
     Ok((id, Command::RegisterInstance(Box::new(instance))))
 }

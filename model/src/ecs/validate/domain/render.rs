@@ -126,6 +126,11 @@ fn addresses(view: &State, acme: &pb::AcmeSettings) -> BTreeSet<String> {
     if !acme.public_addresses.iter().all(|it| is_ipv6(it)) {
         return given.collect();
     }
+    let floating =
+        view.ingress.settings.program.as_ref().and_then(|program| program.options.get("floating-ip"));
+    if let Some(floating) = floating {
+        return floating.split(',').map(str::to_owned).chain(given).collect();
+    }
     let hosts = view.instances().filter(|host| host.status != InstanceStatus::Inactive);
     let addresses = hosts.filter_map(|host| host.address.or_else(|| host.network.map(|place| place.address)));
     addresses.map(|address| address.to_string()).chain(given).collect()

@@ -29,6 +29,7 @@ pub(super) fn compute(
     let mode = definition.network_mode();
     let expression = |constraint: &pb::TaskDefinitionPlacementConstraint| constraint.expression().to_owned();
     Facts {
+        service_group: None,
         task_cpu_units: cpu_units,
         task_memory_mib: memory_mib,
         containers: definition.container_definitions.iter().map(|one| container_facts(mode, one)).collect(),

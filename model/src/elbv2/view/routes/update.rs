@@ -38,6 +38,8 @@ pub struct Subscriber {
 pub struct Host {
     /// The host's availability zone, or empty if it is unknown.
     pub zone: String,
+    /// Whether clients should be sent to other hosts.
+    pub is_withdrawn: bool,
     pub(super) clients: Arc<Clients>,
     /// Whether any agent has this host name. If none does, the host's tasks are unknown, so every task of the region is
     /// treated as local.

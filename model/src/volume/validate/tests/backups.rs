@@ -310,3 +310,16 @@ fn a_volume_that_starts_empty_again_begins_a_new_history() {
     cluster.release(None).unwrap();
     assert!(cluster.volume().created_at > created_at);
 }
+
+#[test]
+fn a_recovery_waits_for_a_host_that_has_announced_its_shutdown() {
+    let mut cluster = Cluster::backed_up(json!({"berth.backup.recover": "true"}), true);
+    cluster.report("");
+    let host = cluster.only("db").instance;
+    let report = berth_proto::agent::v1::BootReport { is_shutting_down: true, ..Default::default() };
+    let command = crate::reboot::view::record(cluster.machine.state.instance(host).unwrap(), &report);
+    cluster.machine.must_apply(command.unwrap());
+    cluster.connect(host, false);
+    assert!(!cluster.recovers_after(MINUTE * 14));
+    assert!(cluster.recovers_after(MINUTE * 2));
+}

@@ -8,6 +8,7 @@ use super::super::routing::is_wanted;
 use super::last_failure;
 use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
+use crate::ecs::boot::{Cause, Reboot};
 use crate::ecs::placement::rejection::PlacementFailure;
 use crate::ecs::service::{Deployment, Service};
 use crate::ecs::task::{Health, Task};
@@ -51,6 +52,9 @@ impl Tasks<'_> {
     /// For a service without a healthy task `since` then, returns how long that is tolerated, and a sentence with a
     /// leading space that says why.
     pub(super) fn diagnose(&self, deployment: &Deployment, since: Timestamp) -> (Duration, String) {
+        if let Some(host) = self.rebooting_host() {
+            return (START_TOLERANCE, format!(" It waits for the reboot of host {host}."));
+        }
         // The timer starts a little after its cause.
         let began = since.minus(2 * QUICK_START);
         let fault = self.fault(deployment, began);
@@ -89,6 +93,14 @@ impl Tasks<'_> {
         let fails_balancer = task.standing == Some(TaskTargetStatus::Unhealthy)
             && (started_at(task) < began || self.readiness(task) == Readiness::Unhealthy);
         !self.is_cut_off(task) && task.observed.health != Health::Unhealthy && !fails_balancer
+    }
+
+    fn rebooting_host(&self) -> Option<&str> {
+        let mut hosts =
+            self.view.tasks_of(&self.service.key).filter_map(|task| self.view.instance(task.instance));
+        let is_awaited =
+            |reboot: &Reboot| reboot.cause != Cause::Shutdown && reboot.services.contains(&self.service.key);
+        hosts.find(|host| host.boot.reboot.as_ref().is_some_and(is_awaited)).map(|host| host.host_name())
     }
 
     fn busy_volume(&self) -> Option<String> {
