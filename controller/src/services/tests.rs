@@ -21,6 +21,7 @@ mod identity;
 mod layers;
 mod log;
 mod login;
+mod maintenance;
 mod missing_gateways;
 mod permissions;
 mod policies;

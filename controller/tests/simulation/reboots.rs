@@ -76,6 +76,18 @@ fn a_lost_host_holds_up_reboots_and_deployments_unless_they_are_forced() {
 }
 
 #[test]
+fn a_cancellation_spares_the_hosts_that_are_not_down() {
+    scenario(1, async |world| {
+        let site = Site::start(&world).await;
+        site.api.must_call("admin.RebootHosts", json!({"all": true})).await;
+        site.await_down(0).await;
+        let status = site.api.must_call("admin.CancelReboots", json!({})).await;
+        assert_eq!(status["upgrade_blocked_by"], "host host-1 is being rebooted");
+        site.settle([1, 0, 0]).await;
+    });
+}
+
+#[test]
 fn a_host_that_does_not_return_stops_the_round() {
     scenario(1, async |world| {
         let site = Site::start(&world).await;

@@ -44,6 +44,9 @@ const PACKAGES: [(&str, &str); 4] = [
 const NO_REJECTION_CASE: &[&str] = &[
     "admin.DescribeFederation",
     "admin.DescribeQuarantine",
+    "admin.DescribeIngress",
+    "admin.DescribeReboots",
+    "admin.CancelReboots",
     "admin.DescribeAcmeSettings",
     "admin.ListLostContent",
     "admin.ListControllers",
@@ -89,6 +92,7 @@ fn every_operation_has_a_success_and_a_rejection_case() {
         super::login::COVERED,
         super::domain::COVERED,
         super::quarantine::COVERED,
+        super::maintenance::COVERED,
         super::missing_gateways::COVERED,
     ]
     .into_iter()

@@ -25,7 +25,7 @@ pub(super) const FAULTY_DRIVER: &str = "faulty";
 const KEYED_JOBS: [&str; 5] = ["acme-certificate", "machine", "machine-driver", "volume", "volume-cleanup"];
 
 /// The reconcilers. Their planners are pure functions, and `process::reconcile` tests how a failing one is quarantined.
-const PLANNERS: [&str; 19] = [
+const PLANNERS: [&str; 21] = [
     "service",
     "queue",
     "instance",
@@ -44,13 +44,15 @@ const PLANNERS: [&str; 19] = [
     "object-expiry",
     "guardduty",
     "archive-expiry",
+    "ingress",
+    "reboot",
     "reaper",
 ];
 
-/// The jobs that have work only with backups or single sign-on. Those need a real store and real threads, or an identity
-/// provider, so no fault is planted in them here.
-const NOT_SIMULATED: [&str; 5] =
-    ["backup", "login-key", "login-refresh", "volume-recovery", "volume-restore"];
+/// The jobs that have work only with backups, single sign-on or ingress. Those need a real store and real threads, an
+/// identity provider or a child process, so no fault is planted in them here.
+const NOT_SIMULATED: [&str; 6] =
+    ["backup", "ingress-program", "login-key", "login-refresh", "volume-recovery", "volume-restore"];
 
 /// The longest timeout among the tested jobs. It belongs to the machine jobs, and is the sum of the timeouts of all
 /// calls to a driver.
