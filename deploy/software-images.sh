@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # Builds images of real software from the distribution's packages, without a registry and without installing anything:
-#   software-images.sh [NAME...]   berth-NAME:1 for postgres, redis, nginx and shop (default: all), unless up to date
+#   software-images.sh [NAME...]   berth-NAME:1 for postgres, redis, nginx, shop and patroni (default: all), unless up to date
 #   software-images.sh remove      removes them
-# shop is the Python application of deploy/examples/shop.
+# shop is the Python application of deploy/examples/shop. patroni is the image of deploy/examples/patroni, and needs mmdebstrap.
 set -euo pipefail
 shopt -s inherit_errexit extglob
 cd "$(dirname "$0")/.."
 umask 022
 
-ALL=(postgres redis nginx shop)
+ALL=(postgres redis nginx shop patroni)
 CACHE=$(realpath -m "${BERTH_CACHE:-${CARGO_TARGET_DIR:-target}}/software-images")
-DIGEST=$(cat deploy/software-images.sh deploy/software-images/* deploy/examples/shop/*.py | sha256sum | cut -d' ' -f1)
+DIGEST=$(cat deploy/software-images.sh deploy/software-images/* deploy/examples/shop/*.py deploy/examples/patroni/Dockerfile | sha256sum | cut -d' ' -f1)
 LIB=lib/$(uname -m)-linux-gnu
 
 # The direct dependencies of package $1 that match the pattern $2.
@@ -126,6 +126,14 @@ JSON
     tar -c manifest.json config.json layer.tar | docker load --quiet >/dev/null
 }
 
+# Builds the example's own Dockerfile, on a base that stands in for Docker Hub's Debian. A mirror may be a dated snapshot.
+build_patroni() {
+    mmdebstrap --quiet --variant=minbase --aptopt='Acquire::Check-Valid-Until "false"' --dpkgopt=force-unsafe-io bookworm |
+        docker import - berth-debian:12
+    docker build --quiet --network host --build-arg BASE=berth-debian:12 --label "berth.source=$DIGEST" --tag berth-patroni:1 deploy/examples/patroni
+    docker image rm berth-debian:12
+}
+
 build() (
     NAME=$1 VARIABLE=
     [[ " ${ALL[*]} " == *" $NAME "* ]] || { sed -n '2,5p' deploy/software-images.sh >&2; exit 2; }
@@ -134,6 +142,7 @@ build() (
     flock 9
     built=$(docker image inspect --format '{{index .Config.Labels "berth.source"}}' "berth-$NAME:1" 2>/dev/null || true)
     [ "$built" != "$DIGEST" ] || exit 0
+    [ "$NAME" != patroni ] || { build_patroni >/dev/null; exit; }
     BUSYBOX=$(deploy/fetch.sh busybox-static busybox)
     apt-cache show redis-tools >/dev/null 2>&1 || apt-get update -qq >&2
     SCRATCH=$(mktemp -d -p "$CACHE")

@@ -3,6 +3,7 @@
 //!
 //! The tests after the first repeat it on less friendly hosts.
 
+mod availability;
 mod changes;
 mod drill;
 mod earlier;

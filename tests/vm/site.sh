@@ -6,13 +6,14 @@
 #   site.sh FOLDER off NAME...              cuts their power
 #   site.sh FOLDER wipe NAME...             cuts their power, and discards their disks
 #   site.sh FOLDER nat NAME                 puts a machine behind a router that forwards only SSH, from its next boot
-#   site.sh FOLDER public NAME...           adds a link in 203.0.113.0/24 with the default route, until the next power cut
+#   site.sh FOLDER public NAME...           adds a link in 203.0.113.0/24 with the default route
 #   site.sh FOLDER run NAME LINE            runs a shell line: as root on a host, and as the operator on the client
 #   site.sh FOLDER dualstack NAME...        adds a link in 192.168.6.0/24 and 2001:db8::/64, which allows virtual IPs
 #   site.sh FOLDER beside NAME COMMAND...   runs a program of this machine in the network of that one
 #   site.sh FOLDER load IMAGES NAME...      copies images, separated by commas, from this machine's engine
 #   site.sh FOLDER journal NAME             prints the end of what Berth and the system have logged
 # The hosts m1, m2, … are 10.0.0.11, 10.0.0.12, …, and accept the operator's key for root and for admin, who may use sudo.
+# A host may reboot itself, or power itself off.
 # The machine `client` is 10.0.0.100 and has no services. It has the folder PROGRAMS' binaries in /opt/berth, this repository
 # at /mnt and FOLDER/shared at /srv. Only ~/ssh_config knows the hosts' names and the key.
 set -euo pipefail
@@ -20,6 +21,8 @@ HERE=$(cd "$(dirname "$0")" && pwd)
 FOLDER=${1:-}
 MTU=1400
 GATEWAY=10.0.0.1
+# Long enough for a host that reboots to be declared lost, as a real one is.
+FIRMWARE_SECONDS=12
 BOOT_SECONDS=$((180 * ${BERTH_PATIENCE:-1}))
 
 die() { printf 'site: %s\n' "$*" >&2; exit 1; }
@@ -87,10 +90,11 @@ EOF
 }
 
 plug_public() {
+    touch "$FOLDER/$1/public"
     ip link show internet >/dev/null 2>&1 || ip link add internet up type bridge
     ip link add "public-$1" master internet up type veth peer name eth1 netns "$1"
     ip -n "$1" -batch - <<EOF
-link set eth1 up
+link set eth1 address 02:00:00:00:01:$(printf %02x "$(number "$1")") up
 address add 203.0.113.$(number "$1")/24 dev eth1
 route replace default via 203.0.113.1
 EOF
@@ -129,21 +133,34 @@ client_mounts() {
     for name in berth berth-controller berth-agent berth-proxy; do printf '%s\t%s\n' "$1/$name" "/opt/berth/$name"; done
 }
 
-power_on() {
-    local name=$1 disk id programs first=(/sbin/init)
+# Returns when the machine is off.
+run_machine() {
+    local name=$1 disk id programs first=(/sbin/init) link status=0
     { read -r disk; read -r id; read -r programs; } <"$FOLDER/settings"
-    [ ! -f "$FOLDER/$name/pid" ] || die "$name is on already"
-    mkdir -p "$FOLDER/$name"
     ip netns add "$name"
     if [ -f "$FOLDER/$name/nat" ]; then plug_behind_router "$name"; else plug "$name" "$name"; fi
+    [ ! -f "$FOLDER/$name/public" ] || plug_public "$name"
     if [ "$name" = client ]; then
         client_mounts "$programs" >"$FOLDER/$name/mounts"
         first=(bash -c 'touch /run/up; while :; do sleep infinity & wait; done')
     fi
     setsid nsenter --net="/run/netns/$name" "$HERE/container.sh" start "$disk" "$FOLDER/$name" "$id/$name" \
-        bash -ec "$(declare -f prepare); prepare \"\$1\" \"\$2\"; exec \"\${@:3}\"" - "$name" "$(cat "$FOLDER/key.pub")" "${first[@]}" \
-        >>"$FOLDER/$name/log" 2>&1 </dev/null &
+        bash -ec "$(declare -f prepare); prepare \"\$1\" \"\$2\"; exec \"\${@:3}\"" - "$name" "$(cat "$FOLDER/key.pub")" "${first[@]}" &
     echo $! >"$FOLDER/$name/pid"
+    wait $! || status=$?
+    nft delete table netdev "$name"
+    for link in to public lan; do ip link delete "$link-$name" 2>/dev/null || true; done
+    ip netns delete "$name"
+    [ ! -e "/run/netns/router-$name" ] || ip netns delete "router-$name"
+    # In a PID namespace, the kernel ends the first process with SIGHUP for a restart. Source: reboot(2).
+    if [ $status = 129 ]; then sleep $FIRMWARE_SECONDS && run_machine "$name"; else rm "$FOLDER/$name/pid"; fi
+}
+
+power_on() {
+    [ ! -f "$FOLDER/$1/pid" ] || die "$1 is on already"
+    mkdir -p "$FOLDER/$1"
+    run_machine "$1" >>"$FOLDER/$1/log" 2>&1 </dev/null &
+    until [ -s "$FOLDER/$1/pid" ] || ! kill -0 $! 2>/dev/null; do sleep 0.05; done
 }
 
 # A unit that has failed does not count: the test says better what is missing.
@@ -166,12 +183,7 @@ power_off() {
     for name in "$@"; do first+=("$(first_process "$name")"); done
     kill -KILL "${first[@]}"
     for name in "$@"; do
-        while kill -0 "$(cat "$FOLDER/$name/pid")" 2>/dev/null; do sleep 0.1; done
-        rm "$FOLDER/$name/pid"
-        nft delete table netdev "$name"
-        ip link delete "to-$name"
-        ip netns delete "$name"
-        [ ! -e "/run/netns/router-$name" ] || ip netns delete "router-$name"
+        while [ -f "$FOLDER/$name/pid" ]; do sleep 0.1; done
     done
 }
 
@@ -239,5 +251,5 @@ inside-dualstack) for name in "${@:3}"; do plug_dualstack "$name"; done ;;
 inside-beside) SITE_RUN="$HERE/site.sh $FOLDER inside-run" exec nsenter --net="/run/netns/$3" "${@:4}" ;;
 inside-run) run "$3" "$4" ;;
 inside-journal) journal "$3" ;;
-*) sed -n '2,17p' "$0"; exit 2 ;;
+*) sed -n '2,18p' "$0"; exit 2 ;;
 esac

@@ -16,6 +16,8 @@ pub const NGINX: &str = "berth-nginx:1";
 /// The Python application of `deploy/examples/shop`. Listens on port 8000 after `START_SECONDS`, by default 20.
 /// `GET /` needs no database.
 pub const SHOP: &str = "berth-shop:1";
+/// PostgreSQL, Patroni, etcd and HAProxy, for `deploy/examples/patroni`.
+pub const PATRONI: &str = "berth-patroni:1";
 
 /// Returns whether the machine's Docker daemon has these images. Builds them if they are missing or out of date.
 pub fn require_software(images: &[&str]) -> bool {

@@ -1,0 +1,74 @@
+//! Ingress, reboots and the Patroni example. The steps are in the scripts of `availability/`.
+#![expect(clippy::print_stderr, reason = "the scripts report the figures of docs/performance.md")]
+
+use std::path::Path;
+use std::process::Command;
+
+use berth_tests::harness::binary;
+use berth_tests::harness::command::output;
+use berth_tests::harness::requirement::{require_named, require_seaweed};
+use berth_tests::harness::site::{Site, System, require_system};
+use berth_tests::harness::software::{PATRONI, SHOP, require_software};
+
+use super::restore::SEAWEED;
+use super::{healthy, step};
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/install/availability");
+
+#[test]
+fn the_ingress_programs_work_with_bind9_and_mocks_of_providers() {
+    let Some(named) = require_named() else { return };
+    let script = format!("{SCRIPTS}/programs.py");
+    output(Command::new("python3").arg(script).arg(binary::path("berth").unwrap()).arg(named)).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reboots_of_all_hosts_fail_no_request() {
+    on_three_hosts("reboots").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn power_cuts_of_each_host_lose_no_row() {
+    on_three_hosts("power_cuts").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn patroni_is_deployed_repaired_and_restored() {
+    on_three_hosts("deployment replacement backup").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_host_serves_behind_haproxy_and_shuts_down_cleanly() {
+    let Some(site) = boot(2).await else { return };
+    step("install", async || site.install("m1")).await;
+    play(&site, "one_host.py").await;
+}
+
+/// `steps` names functions of `three_hosts.py`.
+async fn on_three_hosts(steps: &str) {
+    let (Some(named), Some(weed)) = (require_named(), require_seaweed()) else { return };
+    let Some(site) = boot(3).await else { return };
+    step("install", async || {
+        std::fs::copy(named, site.shared().join("named"))?;
+        std::fs::copy(weed, site.shared().join("weed"))?;
+        std::fs::write(site.shared().join("store.sh"), SEAWEED)?;
+        std::fs::write(site.shared().join("steps"), steps)?;
+        site.add_public_links()?;
+        site.install("m1 m2 m3 --private-network 10.0.0.0/24")?;
+        healthy(&site).await
+    })
+    .await;
+    play(&site, "three_hosts.py").await;
+}
+
+async fn boot(hosts: usize) -> Option<Site> {
+    let disk = require_system(System::Debian12).filter(|_| require_software(&[SHOP, PATRONI]))?;
+    let site = step("boot", async || Site::boot(&disk, hosts).await).await;
+    step("load the images", async || site.load_images(&[SHOP, PATRONI])).await;
+    Some(site)
+}
+
+async fn play(site: &Site, script: &str) {
+    let path = format!("{SCRIPTS}/{script}");
+    eprintln!("{}", step(script, async || site.run_beside_client(Path::new("python3"), &path)).await);
+}
