@@ -1,9 +1,12 @@
-//! The operator actions that run while faults are active: deployments, scaling, volume moves, backups and one-off tasks.
+//! The operator actions that run while faults are active: deployments, scaling, volume moves, backups, reboots and
+//! one-off tasks.
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use berth_process::clock::Clock;
+use berth_proto::admin::v1::RebootHostsRequest;
+use berth_proto::admin::v1::reboots_client::RebootsClient;
 use berth_proto::backup::v1::StartBackupJobsRequest;
 use berth_proto::backup::v1::backups_client::BackupsClient;
 use berth_proto::ecs::v1 as ecs;
@@ -12,7 +15,7 @@ use berth_proto::volume::v1::volumes_client::VolumesClient;
 use berth_tests::harness::api::Api;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::cluster::{Cluster, Connection, VOLUME};
+use crate::cluster::{Cluster, Connection, VOLUME, host_name};
 use crate::schedule::{Change, HOSTS};
 
 const JOB: &str = "job";
@@ -106,6 +109,11 @@ async fn send(api: &Api, connection: &Connection, change: Change, round: u64) ->
                 ..Default::default()
             };
             BackupsClient::new(connection.clone()).start_backup_jobs(request).await?;
+        }
+        Change::Reboot => {
+            let request =
+                RebootHostsRequest { hosts: vec![host_name(round as usize % HOSTS)], ..Default::default() };
+            RebootsClient::new(connection.clone()).reboot_hosts(request).await?;
         }
         Change::RunJobs => {
             let request =

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::changes;
 use crate::checks::exclusive::{GRACE, Watcher};
 use crate::checks::recovery::{self, Roles};
-use crate::checks::{durability, leaks, monitoring};
+use crate::checks::{disruption, durability, leaks, monitoring};
 use crate::clients::Clients;
 use crate::cluster::{Cluster, VOLUME};
 use crate::faults::{self, ActiveFault};
@@ -65,6 +65,7 @@ pub(crate) async fn run(options: Options, plants: &[PlantedBug], logs: &Path) ->
 async fn play(cluster: &mut Cluster, options: Options, plants: &[PlantedBug]) -> Result<()> {
     let watcher = Watcher::start(cluster);
     cluster.deploy().await.context("deploy the shop")?;
+    disruption::deploy_group(cluster, DEADLINE).await?;
     changes::register_job(&cluster.apis[0]).await?;
     let mut tasks = JoinSet::new();
     let clients = Clients::start(cluster, options.seed, &mut tasks);
@@ -209,6 +210,7 @@ impl Run<'_> {
             let is_acknowledged =
                 async |_: &Cluster| Ok(request.try_join_next().context("the change is rejected")??);
             self.cluster.require(Check::Recovery, DEADLINE, is_acknowledged).await?;
+            disruption::finish_reboots(self.cluster, DEADLINE).await?;
             *self.summary.changes.entry(format!("{change:?}").replace('"', "")).or_default() += 1;
         }
         let roles = self.verify(round.number).await?;
@@ -267,6 +269,7 @@ impl Run<'_> {
             .require(Check::Leaks, deadline(Check::Leaks), async |it| Box::pin(leaks::check(it)).await)
             .await?;
         monitoring::check(cluster, DEADLINE).await?;
+        disruption::check_hosts(cluster)?;
         if let Some(panic) = cluster.panics().first() {
             return Err(Check::Crash.violated(panic).into());
         }

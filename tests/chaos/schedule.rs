@@ -17,7 +17,9 @@ const CLOCK_STEPS: [i64; 4] = [20, 50, 600, 3_600];
 /// timeouts for lost hosts and health checks.
 const HOLDS: [u64; 6] = [2, 6, 14, 18, 25, 40];
 
-const CHANGES: [Change; 12] = [
+const CHANGES: [Change; 14] = [
+    Change::Reboot,
+    Change::Reboot,
     Change::Deploy("shop-web"),
     Change::Deploy("shop-worker"),
     Change::Deploy("shop-db"),
@@ -74,6 +76,7 @@ pub(crate) enum Change {
     MoveVolume,
     RunJobs,
     BackUp,
+    Reboot,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

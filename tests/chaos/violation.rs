@@ -19,6 +19,7 @@ pub(crate) enum Check {
     Crash,
     Backups,
     Monitoring,
+    Disruption,
 }
 
 #[derive(Clone, Debug)]

@@ -18,6 +18,7 @@ use berth_tests::harness::slot::Slot;
 use berth_tests::harness::{cgroups, wait};
 
 use super::{Cluster, IMAGES, OPS_PORTS, RPC_PORT, Server, host_name, mount_point};
+use crate::checks::disruption::{GROUP, REBOOT_MARK};
 use crate::kernel::Kernel;
 use crate::schedule::{Disk, HOSTS, Program};
 use crate::violation::Alarm;
@@ -126,8 +127,10 @@ impl Cluster {
     /// Applies the example's Compose file with an override.
     pub(crate) fn apply(&self, changes: &str) -> Result<()> {
         let (mut apply, file) = (self.berth()?, self.slot.dir().join("override.yaml"));
+        let group = file.with_file_name("group.yaml");
+        fs::write(&group, GROUP)?;
         fs::write(&file, changes)?;
-        apply.args(["apply", "--wait", "-f", COMPOSE_FILE, "-f"]).arg(file);
+        apply.args(["apply", "--wait", "-f", COMPOSE_FILE, "-f"]).arg(group).arg("-f").arg(file);
         output(apply.envs([("DB_PASSWORD", "chaos"), ("START_SECONDS", "3")])).map(drop)
     }
 
@@ -181,6 +184,7 @@ impl Cluster {
             Program::Agent => {
                 let (engine, parent) = (self.hosts.engine(host), cgroups::slot_parent(self.slot.number()));
                 let docker = format!("--docker-host {} --docker-cgroup-parent {parent}", engine.address());
+                let client = format!("{client} --reboot-command :>{REBOOT_MARK}");
                 format!("{AGENT_FLAGS} {client} {docker} --zone zone-{0} --attribute host={0}", host + 1)
             }
             Program::Proxy | Program::Engine => client,
