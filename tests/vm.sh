@@ -3,6 +3,7 @@
 #   vm.sh test         runs in it what other machines skip or see only half of, and stops it
 #   vm.sh test-if-kvm  the same, but skipped without KVM, where it takes ten times as long
 #   vm.sh services     only installs the package, and tests it with cgroup v2, firewalls and a reboot
+#   vm.sh small-host   only runs the shop, a backup and a leak with 1 GiB of memory
 #   vm.sh libvirt      tests the libvirt driver with guests of its own; `test` ends with this
 #   vm.sh disk         builds its disk from Debian's packages, if there is none
 #   vm.sh start        starts it and waits until it answers
@@ -163,8 +164,7 @@ libvirt() {
     BERTH_BIN_DIR=$TARGET/debug BERTH_VM_KVM=$kvm tests/vm/libvirt.sh test "$TARGET/vm/guest.qcow2"
 }
 
-# `test_services PACKAGE`
-test_services() {
+start_with_images() {
     deploy/images.sh
     deploy/software-images.sh postgres redis shop
     trap stop EXIT
@@ -172,6 +172,19 @@ test_services() {
     docker save berth-{app,shell,postgres,redis,shop}:1 >"$TARGET/vm/images.tar"
     run docker load --quiet --input "$TARGET/vm/images.tar"
     rm "$TARGET/vm/images.tar"
+}
+
+# `test_small_host PACKAGE`
+test_small_host() {
+    MEMORY=1G start_with_images
+    services first_host "$1"
+    run tests/vm/small_host.sh
+    stop
+}
+
+# `test_services PACKAGE`
+test_services() {
+    start_with_images
     services install "$1"
     run env BERTH_PATIENCE=600 tests/vm/cgroup_v2.sh
     services firewalls
@@ -197,15 +210,17 @@ run_tests() {
     run deploy/images.sh
     run env CI=true BERTH_VM=1 BERTH_PATIENCE=5 "$binary" "${TESTS[@]}"
     test_services "$package"
+    test_small_host "$package"
     libvirt "$package"
 }
 
 case ${1:-} in
 test) run_tests ;;
 services) test_services "$(package)" ;;
+small-host) test_small_host "$(package)" ;;
 test-if-kvm) if has_kvm; then run_tests; else echo "skipped: \`make vm\` without QEMU and a working KVM" | tee --append "${BERTH_SKIP_LIST:-/dev/null}"; fi ;;
 disk | start | stop | libvirt) "$1" ;;
 wait) wait_for_it ;;
 run) shift; run "$@" ;;
-*) sed -n '2,13p' "$0"; exit 2 ;;
+*) sed -n '2,14p' "$0"; exit 2 ;;
 esac

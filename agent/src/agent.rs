@@ -372,6 +372,8 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         clock: clock.clone(),
         metrics: metrics.clone(),
     };
+    let data_dir = options.docker.as_ref().map(|(dir, _)| dir.clone());
+    let disks = cleanup::report::Disks { parts: cleanup_parts.clone(), volumes: volumes.clone(), data_dir };
     let cleanup = Cleanup::new(options.cleanup, cleanup_parts);
     shutdown.spawn("cleanup", OnError::Shutdown, cleanup.run(shutdown.token().clone()));
     if options.limits_tasks {
@@ -413,6 +415,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         system: system.clone(),
         runtime: runtime.clone(),
         exec_streams,
+        disks,
         volumes,
         lease,
         images,

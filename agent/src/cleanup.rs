@@ -18,12 +18,17 @@ use crate::task::hooks::image::Images;
 use crate::task_files::TaskFiles;
 
 pub(crate) mod limits;
+pub mod report;
 
 /// How long a stopped container is retained even under disk pressure, so that its exit status and last log lines can be
 /// read.
 const MIN_CONTAINER_AGE: Duration = Duration::from_secs(60);
 /// How long an image is retained even under disk pressure, so that the task that needs it can create its container.
-const MIN_IMAGE_AGE: Duration = Duration::from_secs(5 * 60);
+const MIN_IMAGE_AGE: Duration = Duration::from_secs(60);
+/// With less than this left, cleanup starts this many percent early. A controller on the same disk would otherwise reject
+/// pushes first.
+const SMALL_DISK: (u64, u64) = (8 << 30, 15);
+
 /// The longest interval between checks of disk usage.
 const DISK_PERIOD: Duration = Duration::from_secs(60);
 
@@ -43,6 +48,7 @@ pub struct Options {
 }
 
 /// The dependencies of [`Cleanup`].
+#[derive(Clone)]
 pub struct Parts {
     /// The container runtime from which containers, volumes and images are removed.
     pub runtime: Arc<dyn Runtime>,
@@ -159,7 +165,8 @@ impl Cleanup {
         if is_under_pressure {
             tracing::warn!(percent, "the disk is filling up; cleaning up early");
         }
-        is_under_pressure
+        let is_near = percent + SMALL_DISK.1 >= self.options.disk_pressure_percent;
+        is_under_pressure || (is_near && disk.is_some_and(|disk| disk.available_bytes < SMALL_DISK.0))
     }
 
     fn tasks_with_files(&self) -> Vec<String> {
@@ -250,7 +257,8 @@ impl Cleanup {
         for image in self.parts.images.pulled().into_iter().filter(|image| !wanted.contains(&image.reference))
         {
             let age_ms = now - image.pulled_at_ms.max(image.used_at_ms);
-            if removed >= self.options.images_per_cycle || age_ms < millis(least_age) {
+            if (removed >= self.options.images_per_cycle && !is_under_pressure) || age_ms < millis(least_age)
+            {
                 break;
             }
             // The runtime does not remove an image that a container uses.

@@ -16,6 +16,7 @@ use crate::endpoint::DNS_PORT;
 use crate::file_system::FileSystems;
 use crate::logs::collector;
 use crate::network::{OVERLAY_PORT, TUNNEL_PORT};
+use crate::reserve::Reserve;
 use crate::task::hooks::image::PullBehavior;
 use crate::{agent, cleanup, inventory};
 
@@ -67,6 +68,8 @@ pub struct Config {
     pub reserve_cpu_units: u32,
     /// Memory reserved for the system.
     pub reserve_memory_mib: u32,
+    /// Whether the kernel keeps all tasks together out of the reserved memory.
+    pub protect_host: bool,
     /// Disk space reserved for the system, images and logs.
     pub reserve_disk_mib: u32,
     /// TCP ports reserved for the system, which tasks cannot use.
@@ -147,6 +150,10 @@ pub struct Config {
 // === impl Config ===
 
 impl Config {
+    pub(crate) fn reserve(&self) -> Option<Reserve> {
+        (self.protect_host && self.runtime == RuntimeKind::Docker).then_some(Reserve(self.reserve_memory_mib))
+    }
+
     /// Validates the configuration and returns all errors. The result is empty if the configuration is valid.
     #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
@@ -262,6 +269,7 @@ impl Config {
             disk_mib: self.disk_mib,
             reserved_cpu_units: self.reserve_cpu_units,
             reserved_memory_mib: self.reserve_memory_mib,
+            reserve: self.reserve(),
             reserved_disk_mib: self.reserve_disk_mib,
             reserved_ports: self.reserve_ports.iter().copied().collect::<BTreeSet<_>>(),
             reserved_ports_udp: self.reserve_ports_udp.iter().copied().collect(),
@@ -289,6 +297,7 @@ impl Default for Config {
             disk_mib: None,
             reserve_cpu_units: 0,
             reserve_memory_mib: 0,
+            protect_host: false,
             reserve_disk_mib: 0,
             // The ports of SSH and Docker, and those that the ECS agent reserves.
             reserve_ports: vec![22, 2375, 2376, 51678, 51679, 51680],

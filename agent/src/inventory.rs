@@ -35,6 +35,8 @@ pub struct InstanceConfig {
     pub reserved_cpu_units: u32,
     /// Memory reserved for the system.
     pub reserved_memory_mib: u32,
+    /// Set with `--protect-host`.
+    pub reserve: Option<crate::reserve::Reserve>,
     /// Overrides the host's detected disk size.
     pub disk_mib: Option<u32>,
     /// Disk space reserved for the system.
@@ -79,7 +81,10 @@ impl Inventory {
             host_name: instance_config.host_name.clone(),
             capacity: Capacity {
                 cpu_units: cpu_units.saturating_sub(instance_config.reserved_cpu_units),
-                memory_mib: memory_mib.saturating_sub(instance_config.reserved_memory_mib),
+                memory_mib: match instance_config.reserve.filter(|_| instance_config.memory_mib.is_none()) {
+                    Some(reserve) => reserve.capacity_mib(memory_mib),
+                    None => memory_mib.saturating_sub(instance_config.reserved_memory_mib),
+                },
                 reserved_tcp_ports: instance_config.reserved_ports.iter().copied().collect(),
                 reserved_udp_ports: instance_config.reserved_ports_udp.iter().copied().collect(),
                 gpu_ids: gpu::ids(Path::new(gpu::DRIVER_DIR)),

@@ -61,6 +61,7 @@ pub mod pause;
 mod program;
 pub mod pull;
 pub mod report;
+pub mod reserve;
 pub mod runtime;
 pub mod sandbox;
 mod secret_file;
@@ -241,10 +242,11 @@ fn store_and_runtime(
                 ledger::disk::DiskStore::open(&config.data_dir.join("ledger")).context("open the ledger")?;
             let endpoint = config.docker_host.clone();
             info!(docker_host = endpoint, "using the container engine");
+            let reserve = config.reserve();
             let (parent, docker_config) = (config.docker_cgroup_parent.clone(), config.docker_config.clone());
             let runtime: MakeRuntime = Box::new(move |id| {
                 Arc::new(
-                    Docker::new(endpoint, id, clock).with_cgroup_parent(parent).with_config(docker_config),
+                    Docker::new(endpoint, id, clock).with_cgroups(parent, reserve).with_config(docker_config),
                 )
             });
             Ok((Box::new(store), runtime))

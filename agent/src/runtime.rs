@@ -123,6 +123,7 @@ pub struct Image {
     pub digest: String,
     /// Whether the image was pulled from the built-in registry.
     pub is_builtin: bool,
+    pub size_bytes: u64,
 }
 
 /// A directory or volume that is mounted into a container.

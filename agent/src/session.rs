@@ -70,6 +70,7 @@ pub struct Parts {
     pub signer: Signer,
     /// The container instance's cluster, resources and attributes.
     pub inventory: Inventory,
+    pub disks: crate::cleanup::report::Disks,
     /// The minimum time between two batches of reports.
     pub report_delay: Duration,
     /// The agent's durable state, including the manifest.

@@ -428,10 +428,10 @@ impl Task {
             |at: usize| self.containers.get(at).map(|container| container.reason.clone()).unwrap_or_default();
         let (code, reason) = match cause {
             StopCause::Desired => (None, String::new()),
-            StopCause::EssentialExited(_) => (
-                Some(ecs::TaskStopCode::EssentialContainerExited),
-                self.exit_reason("Essential container in task exited"),
-            ),
+            StopCause::EssentialExited(at) => {
+                let own = container::essential_exit(&self.desired.definition, at, &reason_of(at));
+                (Some(ecs::TaskStopCode::EssentialContainerExited), self.exit_reason(&own))
+            }
             StopCause::FailedToStart(at) => (Some(ecs::TaskStopCode::TaskFailedToStart), reason_of(at)),
             StopCause::Unresolvable(at) => {
                 let reason = self.unresolvable();

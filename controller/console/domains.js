@@ -29,17 +29,6 @@ export async function visibleDomains(filters) {
 /** @type {(domain: Resource) => string} */
 const pageOf = domain => to('service', domain.cluster, domain.service, { tab: 'domains' });
 
-/**
- * The row of the start page for a domain that needs attention.
- * @type {(domain: Resource) => Resource | undefined}
- */
-export function domainProblem(domain) {
-  if (['ACTIVE', 'PENDING'].includes(domain.status) && !domain.statusReason) return undefined;
-  const isServed = domain.status === 'ACTIVE';
-  return { id: `domain ${domain.name}`, state: isServed ? 'degraded' : domain.status, kind: 'Domain', name: domain.name, href: pageOf(domain),
-    what: isServed ? 'its certificate cannot be renewed' : domain.status === 'NO_ROUTE' ? 'does not reach its service' : 'has no trusted certificate', why: domain.statusReason };
-}
-
 /** @type {(props: { cluster: string, service: string, done: () => void }) => unknown} */
 function AddDomain({ cluster, service, done }) {
   const [{ name, port, dnsValidation }, bind, reset] = useForm({ name: '', dnsValidation: false });

@@ -9,14 +9,9 @@ import { Table } from './table.js';
 const LIST = 'host.v1.Hosts/ListHostStatus';
 /** The start page shows this many hosts. */
 const SHOWN = 10;
-/** When `berth status` warns of a disk. */
-const [FULL_PERCENT, LOW_BYTES] = [85, 20 * 2 ** 30];
 
 /** @typedef {{ usedPercent?: number, availableBytes?: number }} Disk */
 /** @typedef {Record<string, any> & { name: string, address?: string, cpuPercent?: number, memoryPercent?: number, load?: number, disk?: Disk }} Host */
-
-/** @type {(disk?: Disk) => boolean} */
-export const isFull = disk => disk?.usedPercent >= FULL_PERCENT && (disk.availableBytes ?? 0) < LOW_BYTES;
 
 /**
  * Adds the name, address and load to container instances. The figures stay absent if they cannot be read, as during an election.
@@ -27,7 +22,7 @@ export async function withStatus(instances) {
   const byId = new Map(listed.map(host => [host.containerInstanceId, host]));
   return instances.map(instance => {
     const { address, cpuPercent, memoryPercent, load, dockerDisk, agentDisk } = byId.get(short(instance.containerInstanceArn)) ?? {};
-    const disk = [dockerDisk, agentDisk].find(isFull) ?? dockerDisk;
+    const disk = agentDisk?.usedPercent > dockerDisk?.usedPercent ? agentDisk : dockerDisk;
     const measured = instance.agentConnected ? { cpuPercent, memoryPercent, load, disk } : {};
     return { ...instance, name: instance.ec2InstanceId || brief(instance.containerInstanceArn), address, ...measured };
   });
@@ -39,14 +34,14 @@ export const hostState = host => !host.agentConnected ? 'disconnected' : host.he
 /** @type {(props: { id?: string, name?: string }) => unknown} */
 export const HostLink = ({ id, name }) => id ? html`<a href=${to('instances', { open: brief(id) })} title=${short(id)}>${name || brief(id)}</a>` : '–';
 
-/** @type {(props: { of?: number, isHigh?: boolean }) => unknown} */
-const Percent = ({ of, isHigh = of >= 90 }) => of === undefined ? '–' : html`<${Level} percent=${of} isHigh=${isHigh} />${Math.round(of)} %`;
+/** @type {(props: { of?: number }) => unknown} */
+const Percent = ({ of }) => of === undefined ? '–' : html`<${Level} percent=${of} isHigh=${of >= 90} />${Math.round(of)} %`;
 
 /** @type {(disk: Disk) => string} */
-export const freeSpace = disk => disk.availableBytes === undefined ? '' : `${amount(disk.availableBytes / 2 ** 20)} free`;
+const freeSpace = disk => disk.availableBytes === undefined ? '' : `${amount(disk.availableBytes / 2 ** 20)} free`;
 
 /** @type {(props: { of?: Disk }) => unknown} */
-export const DiskUse = ({ of }) => of ? html`<${Percent} of=${of.usedPercent ?? 0} isHigh=${isFull(of)} /><small>${freeSpace(of)}</small>` : '–';
+export const DiskUse = ({ of }) => of ? html`<${Percent} of=${of.usedPercent ?? 0} /><small>${freeSpace(of)}</small>` : '–';
 
 /** @type {(host: Host) => number} */
 const urgency = host => hostState(host) === 'ACTIVE' ? Math.max(host.cpuPercent ?? 0, host.memoryPercent ?? 0, host.disk?.usedPercent ?? 0) : 101;

@@ -12,7 +12,7 @@ const CARDS = 12;
 const SERVICES = 8;
 const ADDRESSES = 4;
 /** The backup states that need a person, the worst first. */
-export const BACKUP_FAULTS = ['FAILED', 'UNVERIFIED', 'OVERDUE'];
+const BACKUP_FAULTS = ['FAILED', 'UNVERIFIED', 'OVERDUE'];
 
 /** @typedef {Record<string, any>} Resource A resource as the API describes it. */
 /** @typedef {{ key: string, name: string, kind: string, cluster: string, services: Resource[] }} Project */

@@ -12,9 +12,9 @@ async function rules() {
   return (await Promise.all(buses.map(bus => all(`${EVENTS}/ListRules`, { EventBusName: bus.Name }, 'Rules').catch(unlessDenied([]))))).flat();
 }
 
-export const visibleRules = () => ifAllowed(`${EVENTS}/ListEventBuses`, rules);
+const visibleRules = () => ifAllowed(`${EVENTS}/ListEventBuses`, rules);
 
-export const lastError = ({ Deliveries: { LastErrorCode = '', LastErrorMessage = '' } = {} }) => [LastErrorCode, LastErrorMessage].filter(Boolean).join(': ');
+const lastError = ({ Deliveries: { LastErrorCode = '', LastErrorMessage = '' } = {} }) => [LastErrorCode, LastErrorMessage].filter(Boolean).join(': ');
 const state = rule => rule.Deliveries?.IsFailing ? 'FAILING' : rule.State.startsWith('ENABLED') ? 'ENABLED' : rule.State;
 
 /** The same for a rule and for one of its targets. */

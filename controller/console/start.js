@@ -1,26 +1,23 @@
 // The start: what is wrong now, before all else; then the applications and the hosts.
 
 import { html } from './view.js';
-import { call, denials, ifAllowed, unlessDenied } from './api.js';
-import { alike, clusters, exitCodes, faultsOf, instances, isFailure, projectOf, serviceOf, services, stateOf, tasks, trouble, volumes, whyStopped, zoneOf } from './cluster.js';
+import { denials, unlessDenied } from './api.js';
+import { alike, clusters, exitCodes, instances, isFailure, projectOf, serviceOf, services, stateOf, tasks, volumes, whyStopped } from './cluster.js';
 import { Age, Loaded, OFTEN_MS, Status, brief, clusterOf, count, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 import { Explain } from './explain.js';
 import { groupsOf } from './capacity.js';
+import { conditions } from './conditions.js';
 import { LastLines } from './logs.js';
-import { domainProblem, visibleDomains } from './domains.js';
+import { visibleDomains } from './domains.js';
 import { monitoringProblems } from './findings.js';
-import { HostOverview, freeSpace, isFull, withStatus } from './host-status.js';
-import { BACKUP_FAULTS, Projects, ServiceActions } from './projects.js';
-import { lastError, visibleRules } from './rules.js';
-import { jobsOf } from './schedules.js';
-import { visibleStacks } from './stacks.js';
+import { HostOverview, withStatus } from './host-status.js';
+import { Projects, ServiceActions } from './projects.js';
 import { FirstSteps } from './steps.js';
 
 /** What is not there in this deployment, or not for this key, is nothing that is wrong. */
 const orNone = promise => promise.catch(() => []);
 
-const DESCRIBE_BACKUPS = 'backup.v1.Backups/DescribeBackups';
 
 /** @type {(clusters: Record<string, any>[]) => Promise<Map<string, Record<string, any>[]>>} */
 async function volumesByCluster(clusters) {
@@ -33,86 +30,23 @@ async function volumesByCluster(clusters) {
 async function look() {
   const found = await clusters();
   const each = load => Promise.all(found.map(cluster => load(cluster.clusterName))).then(lists => lists.flat());
-  const [allServices, stopped, hosts, controllers, alarms, groups, allStacks, jobs, allRules, allVolumes, backups, domains, monitoring] = await Promise.all([
+  const [listed, allServices, stopped, hosts, groups, allVolumes, domains, monitoring] = await Promise.all([
+    conditions(),
     each(services),
     each(cluster => tasks(cluster, { desiredStatus: 'STOPPED' }, 3)),
     each(cluster => instances(cluster).catch(unlessDenied([]))).then(withStatus),
-    orNone(call('admin.v1.Admin/ListControllers').then(answer => answer.controllers)),
-    orNone(call('cloudwatch.v1.Alarms/DescribeAlarms', { StateValue: 'ALARM' }).then(answer => answer.MetricAlarms || [])),
     orNone(groupsOf(found)),
-    orNone(visibleStacks()),
-    orNone(jobsOf(found)),
-    orNone(visibleRules()),
     volumesByCluster(found),
-    orNone(ifAllowed(DESCRIBE_BACKUPS, async () => (await call(DESCRIBE_BACKUPS)).backups ?? [])),
     orNone(visibleDomains(found.map(one => ({ cluster: one.clusterName })))),
     orNone(monitoringProblems()),
   ]);
-  const waiting = found.filter(cluster => cluster.pendingTasksCount > 0);
-  const pending = (await Promise.all(waiting.map(cluster => tasks(cluster.clusterName, {}, 5)))).flat()
-    .filter(task => !serviceOf(task) && ['PROVISIONING', 'PENDING'].includes(task.lastStatus));
-  return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, controllers, alarms, groups, pending,
-    stacks: allStacks, jobs, rules: allRules, volumes: allVolumes, backups, domains, monitoring };
-}
-
-/** One line for each thing that somebody should look at. */
-function problems({ services, hosts, controllers, alarms, groups, pending, stacks, jobs, rules, backups, domains, monitoring }) {
-  const ofServices = services.filter(trouble).map(service => {
-    const [cluster, primary] = [clusterOf(service.serviceArn), service.deployments?.find(one => one.status === 'PRIMARY') || {}];
-    return {
-      id: service.serviceArn, state: trouble(service), href: to('service', cluster, service.serviceName), name: service.serviceName,
-      kind: 'Service', cluster, explain: { service: service.serviceName },
-      what: service.outage?.cause === 'RESTARTS_EXHAUSTED' ? 'is no longer restarted' : `${service.runningCount || 0} of ${count(service.desiredCount || 0, 'task')} running`,
-      why: service.outage?.reason || primary.lastFailureReason || (primary.rolloutState === 'FAILED' ? primary.rolloutStateReason : '') || service.events?.[0]?.message,
-    };
-  });
-  const ofTasks = pending.map(task => ({
-    id: task.taskArn, state: task.lastStatus, href: to('task', clusterOf(task.taskArn), short(task.taskArn)), name: brief(task.taskArn),
-    kind: 'Task', cluster: clusterOf(task.taskArn), explain: { task: short(task.taskArn) }, what: 'is waiting for capacity or its image', why: task.group,
-  }));
-  const ofHosts = hosts.filter(host => !host.agentConnected || host.healthStatus?.overallStatus === 'IMPAIRED').map(host => ({
-    id: host.containerInstanceArn, state: host.agentConnected ? 'IMPAIRED' : 'disconnected', kind: 'Host', name: host.name,
-    cluster: clusterOf(host.containerInstanceArn), href: to('instances', { open: brief(host.containerInstanceArn) }),
-    what: `${count(host.runningTasksCount || 0, 'task')} on it`, why: faultsOf(host) || `zone ${zoneOf(host)}`,
-  }));
-  const ofDisks = hosts.filter(host => isFull(host.disk)).map(host => ({
-    id: `disk ${host.containerInstanceArn}`, state: 'low disk', kind: 'Host', name: host.name, href: to('instances', { open: brief(host.containerInstanceArn) }),
-    what: `its disk is ${Math.round(host.disk.usedPercent)} % full`, why: freeSpace(host.disk),
-  }));
-  const ofBackups = backups.filter(backup => BACKUP_FAULTS.includes(backup.status)).map(backup => ({
-    id: `backup ${backup.repository}`, state: backup.status, kind: 'Backup of', name: backup.volume || 'the installation', href: backup.volume ? to('volumes') : undefined,
-    what: backup.latest ? html`the latest is from <${Age} of=${backup.latest.createdAt} /> ago` : 'there is none', why: backup.error || backup.verifyError,
-  }));
-  const ofDomains = domains.map(domainProblem).filter(Boolean);
-  const ofControllers = controllers.filter(one => !one.reachable).map(one => ({
-    id: one.controllerId, state: 'unreachable', kind: 'Controller', name: one.address, href: to('controllers'), what: 'is not responding',
-  }));
-  // Target tracking has an alarm that fires whenever a service is idle.
-  const ofAlarms = alarms.filter(alarm => !/^TargetTracking-.*-AlarmLow-/.test(alarm.AlarmName)).map(alarm => ({
-    id: alarm.AlarmArn, state: 'ALARM', kind: 'Alarm', name: alarm.AlarmName, href: to('alarms'), what: alarm.StateReason,
-  }));
-  const ofGroups = groups.filter(group => group.problem).map(group => ({
-    id: group.arn, state: 'degraded', kind: 'Group', name: group.name, href: to('group', group.name),
-    what: 'cannot start or remove machines', why: group.problem,
-  }));
-  const ofStacks = stacks.filter(stack => !stack.ParentId && /FAILED$|^ROLLBACK_COMPLETE$/.test(stack.StackStatus)).map(stack => ({
-    id: stack.StackId, state: stack.StackStatus, kind: 'Stack', name: stack.StackName, href: to('stack', stack.StackName),
-    what: 'its last operation failed', why: stack.StackStatusReason,
-  }));
-  const ofJobs = jobs.filter(job => job.state === 'ENABLED' && /FAILED|TIMED_OUT|NO_CAPACITY|DENIED/.test(job.lastRun?.status)).map(job => ({
-    id: job.arn, state: job.lastRun.status, kind: 'Schedule', name: job.name, href: to('schedule', job.name), what: 'its last run failed', why: job.lastRun.reason,
-  }));
-  const ofRules = rules.filter(rule => rule.Deliveries?.IsFailing).map(rule => ({
-    id: `deliveries ${rule.Arn}`, state: 'FAILING', kind: 'Rule', name: rule.Name, href: to('schedules', { 'event-rules.open': rule.Arn }),
-    what: 'cannot deliver its events', why: lastError(rule),
-  }));
-  return [...ofServices, ...ofControllers, ...ofHosts, ...ofDisks, ...monitoring, ...ofDomains, ...ofBackups, ...ofGroups, ...ofStacks, ...ofJobs, ...ofRules, ...ofAlarms, ...ofTasks];
+  return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, groups, volumes: allVolumes, domains, problems: [...listed, ...monitoring] };
 }
 
 export function Start() {
   const seen = useData(look, [], undefined, OFTEN_MS);
   return html`<${Loaded} from=${seen}>${data => {
-    const wrong = problems(data);
+    const wrong = data.problems;
     const first = data.clusters.find(one => one.registeredContainerInstancesCount) ?? data.clusters.find(one => one.clusterName === 'default') ?? data.clusters[0];
     return html`
       <div role="status"><h1>${wrong.length ? count(wrong.length, 'problem needs', 'problems need') + ' attention' : 'No problems'}</h1></div>
@@ -121,8 +55,8 @@ export function Start() {
         columns=${[
           { name: 'State', cell: row => html`<${Status} of=${row.state} />` },
           { name: 'Resource', cell: row => html`<span class="quiet">${row.kind}</span> <a href=${row.href}>${row.name}</a>` },
-          { name: 'Problem', cell: row => row.what },
-          { name: 'Reason', cell: row => html`<span class="text">${row.why}</span>` },
+          { name: 'Problem', cell: row => html`<span class="text">${row.what}</span>` },
+          { name: 'Details', cell: row => html`<span class="text">${row.why}</span>` },
         ]} />`}
       ${data.services.length > 0 ? html`<${Projects} services=${data.services} volumes=${data.volumes} domains=${data.domains} />`
         : first ? html`<${FirstSteps} key=${first.clusterName} cluster=${first} groups=${data.groups} />

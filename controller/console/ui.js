@@ -126,7 +126,7 @@ export function Life() {
 }
 
 const GOOD = /^(RUNNING|ACTIVE|IN_SERVICE|COMPLETED|SUCCESSFUL|SUCCEEDED|HEALTHY|OK|ENABLED|IN_USE|FOUND|(CREATE|UPDATE|IMPORT)_COMPLETE|steady|connected|healthy|leader|follower)$/;
-const BAD = /FAIL|ROLLBACK|UNHEALTHY|ALARM|IMPAIRED|^down$|OVERDUE|UNVERIFIED|EXPIRED|NO_ROUTE|MISSING|DIFFERENT|low disk|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT|NO_CAPACITY|DENIED|MISSED|DECLINED/i;
+const BAD = /FAIL|ROLLBACK|UNHEALTHY|ALARM|IMPAIRED|^down$|OVERDUE|UNVERIFIED|EXPIRED|NO_ROUTE|MISSING|DIFFERENT|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT|NO_CAPACITY|DENIED|MISSED|DECLINED/i;
 /** A state, by its word, a sign and a colour. */
 export function Status({ of, title }) {
   if (!of) return null;

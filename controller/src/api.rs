@@ -175,7 +175,7 @@ impl Api {
         let budget = StateBudget::new(parts.state_budget_mib, Arc::clone(&parts.consensus));
         registry.register_collector(Box::new(budget.clone()));
         let regions = parts.regions.clone();
-        let handlers = Handlers::new(parts, concurrency.clone(), Arc::clone(&authenticator));
+        let handlers = Handlers::new(parts, concurrency.clone(), budget.clone(), Arc::clone(&authenticator));
         Ok(Self {
             handlers,
             authenticator,

@@ -90,7 +90,7 @@ pub struct Args {
     /// Rate limit per access key on this controller, in requests per second [default: 2000].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     calls_per_key: Option<u32>,
-    /// Reject requests that add to the replicated state once it has this size [default: 512].
+    /// Reject requests that add to the replicated state once it has this size [default: 512, or an eighth of the memory].
     #[arg(long, env = "BERTH_STATE_BUDGET_MIB", value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..))]
     state_budget_mib: Option<u64>,
     /// IP range for awsvpc tasks [default: the installation's; 10.80.0.0/12 for a new one].

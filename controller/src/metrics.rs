@@ -14,6 +14,7 @@ use crate::session::registry::Registry as LiveSessions;
 use crate::store::logs::Disk;
 
 mod backups;
+pub(crate) mod conditions;
 pub(crate) mod reconcilers;
 
 /// Computes the gauges from the current view on each scrape.

@@ -43,11 +43,13 @@ use crate::store::metrics::{MetricStore, RegionMetrics};
 use crate::traffic::ProxyReports;
 
 mod exec_streams;
+mod inspection;
 pub(crate) mod leader;
 mod reconcilers;
 mod usage;
 
 pub(crate) use exec_streams::ExecStreamRouter;
+pub(crate) use inspection::Inspector;
 pub(crate) use reconcilers::ReconcilerStatuses;
 
 /// The timeout for a call to another controller, such as asking whether it has an agent's session.
@@ -62,7 +64,7 @@ pub(crate) struct Store {
 }
 
 /// Serves the API's operations on the set of controllers, such as listing and removing them.
-pub(crate) struct Members(pub(crate) Consensus, pub(crate) Copies);
+pub(crate) struct Members(pub(crate) Consensus, pub(crate) Copies, pub(crate) Arc<Inspector>);
 
 /// Serves the calls from other controllers that are not part of Raft.
 pub(crate) struct PeerBackend {
@@ -82,6 +84,7 @@ pub(crate) struct PeerBackend {
     /// This controller's replica of the audit trail, if it stores one.
     pub(crate) audit: Option<Disk>,
     pub(crate) copies: Copies,
+    pub(crate) inspector: Arc<Inspector>,
 }
 
 /// Opens container log streams through whichever controller has the agent's session.
@@ -182,6 +185,14 @@ impl api::Membership for Members {
         // The leader has the most accurate list of controllers. Use the local list if this controller is the leader, or
         // cannot reach the leader.
         Ok(self.with_copying(self.0.controllers()).await)
+    }
+
+    async fn inspect(
+        &self,
+        controller: &admin::Controller,
+        request: peer::InspectRequest,
+    ) -> Option<peer::Inspection> {
+        self.2.ask(&self.0, controller, request).await
     }
 
     async fn reset_time(&self) -> Result<(Timestamp, Timestamp), api::ProposeError> {
@@ -327,9 +338,12 @@ impl PeerSessions for PeerBackend {
     }
 
     async fn read_usage(&self, question: agent::ReadUsage) -> Result<agent::Usage, Status> {
-        let task = question.task_id.parse().map_err(|_| Status::invalid_argument("not a task id"))?;
         let view = self.reconcilers.consensus.view();
-        let instance = view.task_anywhere(task).ok_or_else(|| Status::not_found("no such task"))?.instance;
+        let instance = match &question.disks {
+            Some(disks) => disks.container_instance_id.parse().ok(),
+            None => question.task_id.parse().ok().and_then(|task| Some(view.task_anywhere(task)?.instance)),
+        };
+        let instance = instance.ok_or_else(|| Status::not_found("no such task or host"))?;
         let response = self.sessions.usage().query(instance, question).await;
         response.map_err(|error| Status::unavailable(error.to_string()))
     }
@@ -345,6 +359,10 @@ impl PeerSessions for PeerBackend {
 
     async fn list_reconcilers(&self) -> Result<Vec<admin::Reconciler>, Status> {
         self.reconcilers.local().ok_or_else(|| Status::unavailable("this controller is not the leader"))
+    }
+
+    async fn inspect(&self, request: peer::InspectRequest) -> peer::Inspection {
+        self.inspector.own(request).await
     }
 
     fn copying(&self) -> Vec<String> {

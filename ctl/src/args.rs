@@ -200,6 +200,8 @@ pub(crate) enum Command {
     Ingress(cmd::ingress::Ingress),
     /// Reboot hosts one at a time, now or in a weekly window
     Reboot(cmd::reboot::Reboot),
+    /// Show what uses the disks of hosts and controllers, and free space
+    Disk(cmd::disk::Disk),
     /// Let tasks use AWS without access keys
     #[command(subcommand)]
     Federation(cmd::federation::Federation),
@@ -215,7 +217,7 @@ pub(crate) enum Command {
     /// Manage alarms
     #[command(subcommand, alias = "alarms")]
     Alarm(cmd::alarm::Alarm),
-    /// Send failed deployments, crash loops and lost hosts to a chat
+    /// Send what is wrong to a chat, and a heartbeat to a monitor
     #[command(subcommand)]
     Notify(cmd::notify::Notify),
     /// Detect suspicious behaviour in containers

@@ -20,6 +20,7 @@ pub(crate) mod console;
 pub(crate) mod controller;
 pub(crate) mod cp;
 pub(crate) mod dev;
+pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod domain;
 pub(crate) mod driver;
@@ -140,6 +141,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Domain(domain) => Box::pin(domain.run(context)).await,
         Command::Federation(federation) => Box::pin(federation.run(context)).await,
         Command::Ingress(ingress) => Box::pin(ingress.run(context)).await,
+        Command::Disk(disk) => Box::pin(disk.run(context)).await,
         Command::Reboot(reboot) => Box::pin(reboot.run(context)).await,
         Command::Acme(acme) => Box::pin(acme.run(context)).await,
         Command::LoadBalancer(balancer) => Box::pin(balancer.run(context)).await,

@@ -10,6 +10,9 @@ use crate::context::Session;
 
 const KEY: &str = "berth:cluster";
 
+/// The tag of a revision, secret or repository that the controllers may trim once nothing needs it.
+pub(crate) const GENERATED: &str = "berth:generated";
+
 pub(crate) fn elb(session: &Session) -> Vec<elb::Tag> {
     vec![elb::Tag { key: Some(KEY.to_owned()), value: cluster(session) }]
 }

@@ -109,6 +109,9 @@ pub struct Failure {
 /// validation" and "DNS validation".
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(72 * 60 * 60);
 
+/// The time between orders while the clock is ahead. Let's Encrypt issues five certificates a week for one name.
+const WRONG_CLOCK_WAIT: Duration = Duration::from_hours(48);
+
 /// A change to the stored certificates or the private CA.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
@@ -235,12 +238,29 @@ impl Certificate {
     /// Returns whether a requested certificate needs to be issued: for the first time, or for renewal once a third of
     /// its lifetime remains.
     pub fn is_due(&self, now: Timestamp) -> bool {
-        if self.request.is_none() || self.has_timed_out(now) {
-            return false;
-        }
+        self.request.is_some()
+            && !self.has_timed_out(now)
+            && !self.is_held_back(now)
+            && (!self.is_issued() || now >= self.renewal().0)
+    }
+
+    /// Returns whether a renewal must wait, because the certificate was already due when it arrived. The clock is then
+    /// wrong, and the next certificate would be no better.
+    pub fn is_held_back(&self, now: Timestamp) -> bool {
+        let (due_at, third) = self.renewal();
+        let wait = self.imported_at..self.imported_at.plus(third.min(WRONG_CLOCK_WAIT));
+        self.request.is_some() && self.is_issued() && self.imported_at >= due_at && wait.contains(&now)
+    }
+
+    /// Returns when a third of the lifetime remains, and the length of that third.
+    fn renewal(&self) -> (Timestamp, Duration) {
         let seconds = |time: &Option<prost_types::Timestamp>| time.as_ref().map_or(0, |time| time.seconds);
         let (begin, end) = (seconds(&self.spec.not_before), seconds(&self.spec.not_after));
-        !self.is_issued() || now.unix_ms() / 1_000 >= end - (end - begin) / 3
+        let third = (end - begin) / 3;
+        (
+            Timestamp::from_unix_ms((end - third).saturating_mul(1_000)),
+            Duration::from_secs(third.unsigned_abs()),
+        )
     }
 }
 

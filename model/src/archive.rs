@@ -13,7 +13,7 @@ pub(crate) mod apply;
 pub mod limits;
 pub mod plan;
 pub mod validate;
-mod view;
+pub(crate) mod view;
 
 /// The feature level that added archives.
 pub const LEVEL: u32 = 21;

@@ -239,6 +239,8 @@ pub enum Command {
     Reboot(Box<crate::reboot::Command>),
     /// Sets or removes the window for automatic reboots.
     SetRebootWindow(Option<crate::core::wire::Wire<berth_proto::admin::v1::RebootWindow>>),
+    /// Records conditions, or changes how they are announced.
+    Condition(Box<crate::condition::Command>),
     /// Changes nothing, and is rejected unless these tasks are running. It guards the other commands of a `Together`.
     RequireRunning(Vec<crate::core::id::TaskId>),
     /// Changes the access control mode (strict mode or audit mode).
@@ -332,6 +334,7 @@ impl Command {
                 | Self::RaiseLevel(_)
                 | Self::ResetTime(_)
                 | Self::SetRebootWindow(_)
+                | Self::Condition(_)
                 | Self::Access(_)
                 | Self::InRegion(_)
         ) || matches!(self, Self::Host(command) if command.is_installation_wide())

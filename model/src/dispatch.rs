@@ -180,6 +180,7 @@ impl Context<'_> {
             | Command::Access(_)
             | Command::ResetTime(_)
             | Command::SetRebootWindow(_)
+            | Command::Condition(_)
             | Command::RaiseLevel(_) => Err(not_regional()),
         }
     }
@@ -226,6 +227,7 @@ impl Context<'_, Installation> {
                 self.state.reboot_window.clone_from(window);
                 APPLIED
             }
+            Command::Condition(command) => crate::condition::apply::apply(self, command),
             Command::RaiseLevel(level) => self.raise_level(*level),
             // Nothing to do here: `time::advance`, which runs after every command, resets the time.
             Command::ResetTime(_) => APPLIED,

@@ -49,6 +49,11 @@ pub const DEFAULT_BUS: &str = "default";
 /// The name of the rule and of the SNS topic that `berth notify` maintains.
 pub const NOTIFY_NAME: &str = "berth-notifications";
 
+/// The `detail-type` of the events of conditions, and their names.
+pub const CONDITION_TYPE: &str = "Condition State Change";
+pub const CONDITION_EVENTS: [&str; 4] =
+    ["CONDITION_STARTED", "CONDITION_CONTINUES", "CONDITION_RESOLVED", "QUORUM_RESTORED"];
+
 /// The EventBridge state of one region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {

@@ -182,6 +182,8 @@ pub enum SealedRecord {
     LoginKey,
     /// The token of a region's ingress program.
     IngressToken,
+    /// The URL of the heartbeat.
+    Heartbeat,
 }
 
 /// A stored value, re-encrypted with another encryption key.

@@ -24,7 +24,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 25;
+pub const SUPPORTED: u32 = 26;
 
 // === impl Installation ===
 
@@ -147,6 +147,7 @@ impl Command {
     /// Returns the lowest feature level at which the command may be written to the log.
     pub fn level(&self) -> u32 {
         match self {
+            Self::Condition(_) => crate::condition::LEVEL,
             Self::Ingress(_) | Self::Reboot(_) | Self::SetRebootWindow(_) | Self::RequireRunning(_) => {
                 boot::LEVEL
             }

@@ -272,7 +272,7 @@ impl Volume {
     }
 
     /// Returns whether the volume is data that a restore has replaced, and that no task has used since.
-    pub(crate) fn is_kept_copy(&self) -> bool {
+    pub fn is_kept_copy(&self) -> bool {
         self.backup_interval.as_ref().is_some_and(|(_, chooser)| chooser.is_empty())
     }
 

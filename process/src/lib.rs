@@ -23,6 +23,7 @@ pub mod config;
 pub mod credential;
 pub mod entropy;
 pub mod files;
+pub mod footprint;
 pub mod identity;
 pub mod jwt;
 pub mod net;

@@ -46,7 +46,6 @@ async fn messages_reach_web_servers_mailboxes_and_chats() {
         };
     tokio::join!(clients.run("notifications.py"), kill);
     assert_eq!(fleet.files_with("s3cret"), Vec::<std::path::PathBuf>::new(), "a secret in the clear");
-    fleet.allow("a backup job failed");
     fleet.allow_disturbance();
     fleet.finish().await;
 }

@@ -16,6 +16,7 @@ use crate::SOON;
 const QUESTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/questions.py");
 const DEPLOYMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/deployment.py");
 const APPLICATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/applications.py");
+const CONDITIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/conditions.py");
 const FINDINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/findings.py");
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/pages.py");
 const STACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/stacks.py");
@@ -162,21 +163,67 @@ async fn browse_with_commands(script: &str) {
     let proxy = fleet.start_proxy_on_host(0).await.expect("the proxy starts");
     let link = fleet.berth(&["console", "--no-browser"]).await.expect("the CLI prints a login link");
     let mut browser = Command::new("python3");
-    browser.arg(script).arg(link.trim()).arg(axe).stdin(Stdio::piped()).stdout(Stdio::piped());
+    browser.arg(script).arg(link.trim()).arg(axe);
+    obey(browser, async |words| match words {
+        ["berth", arguments @ ..] => fleet.berth(arguments).await,
+        command => fleet.on_host(Member::Agent(0), command),
+    })
+    .await;
+    drop(proxy);
+    fleet.finish().await;
+}
+
+/// Runs a script, and sends it the result of each command that it prints.
+async fn obey(mut browser: Command, mut run: impl AsyncFnMut(&[&str]) -> anyhow::Result<String>) {
+    browser.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut browser = browser.kill_on_drop(true).spawn().expect("python3 starts");
     let mut commands = BufReader::new(browser.stdout.take().expect("stdout is piped")).lines();
     let mut results = browser.stdin.take().expect("stdin is piped");
     while let Some(line) = commands.next_line().await.expect("the output is text") {
         let words: Vec<String> = serde_json::from_str(&line).expect("the line is a command");
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let result = match words.as_slice() {
-            ["berth", arguments @ ..] => fleet.berth(arguments).await,
-            command => fleet.on_host(Member::Agent(0), command),
-        };
+        let result = run(&words).await;
         let result = json!(result.map_err(|error| format!("{error:#}")));
         results.write_all(format!("{result}\n").as_bytes()).await.expect("the script reads its input");
     }
     assert!(browser.wait().await.expect("python3 ends").success(), "see above for what is wrong");
-    drop(proxy);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conditions_are_seen_in_all_five_places_until_they_are_cured() {
+    let Some(axe) = require_browser() else { return };
+    let (authority, ca_file) = (
+        berth_process::tls::CertificateAuthority::generate("chat").unwrap(),
+        tempfile::NamedTempFile::new().unwrap(),
+    );
+    std::fs::write(&ca_file, authority.certificate_pem).unwrap();
+    let flags = format!("--state-budget-mib 2 --webhook-ca {}", ca_file.path().display());
+    let builder = Fleet::builder().controllers(3).agents(2).simulated().controller_flag(&flags);
+    let mut fleet = builder.limit(Duration::from_secs(1_200)).start().await;
+    fleet.allow_disturbance();
+    fleet.allow("a backup job failed");
+    let url = format!("http://{}", fleet.aws_address_of(0));
+    let link = fleet.berth(&["console", "--no-browser", "--url", &url]).await.unwrap();
+    let mut browser = Command::new("python3");
+    browser
+        .arg(CONDITIONS)
+        .arg(link.trim())
+        .arg(axe)
+        .arg(ca_file.path())
+        .arg(fleet.data_dir(Member::Controller(1)));
+    obey(browser, async |words| {
+        let member = |name: &str| name.parse().map_or(Member::Agent(1), Member::Controller);
+        match words {
+            ["berth", "status", ..] => {
+                return Ok(String::from_utf8(fleet.berth_output(&words[1..]).await?.stdout)?);
+            }
+            ["berth", arguments @ ..] => return fleet.berth(arguments).await,
+            ["kill", name] => fleet.kill(member(name)),
+            ["start", name] => fleet.start(member(name)).await,
+            _ => return fleet.metrics(Member::Controller(0)).await,
+        }
+        Ok(String::new())
+    })
+    .await;
     fleet.finish().await;
 }

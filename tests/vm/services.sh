@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Berth as people install it, from its package and by the words of docs/install.md:
 #   services.sh install PACKAGE   a cluster for a look around; then the first host of the manual, and a service that runs
+#   services.sh first_host PACKAGE   only the first host of the manual
 #   services.sh upgrade           another version, which touches no container
 #   services.sh firewalls         ufw and firewalld as they come: tasks find their endpoint, and others find tasks
 #   services.sh way_back          by the words of docs/operations.md: a backup is restored, and a lost majority gone on without
@@ -84,13 +85,23 @@ install_berth() {
     ! systemctl start "${UNITS[@]}" 2>/dev/null || die "something starts that nobody has configured"
     man --path berth berth-service berth-controller berth-agent >/dev/null || die "there are no manual pages"
     look_around
+    set_up_cluster
+    deploy_service
+}
+
+first_host() {
+    cp "$1" .
+    follow "Install the package"
+    set_up_cluster
+}
+
+set_up_cluster() {
     follow "Create the keys"
     follow "Start the controllers"
     await "the controller serves requests" berth host enable-shared-keys
     follow "Secure the cluster"
     add_host
     await "the host is registered" is_registered
-    deploy_service
 }
 
 # The same programs, as another version.
@@ -232,6 +243,7 @@ package=$(realpath "${2:-.}")
 cd ~/berth
 case ${1:-} in
 install) install_berth "$package" ;;
+first_host) first_host "$package" ;;
 upgrade | firewalls | way_back | stateful | watchdog | rebooted | remove) "$1" ;;
-*) sed -n '2,12p' "$0"; exit 2 ;;
+*) sed -n '2,13p' "$0"; exit 2 ;;
 esac

@@ -68,9 +68,12 @@ pub struct Flags {
     /// CPU units reserved for the system [default: 0].
     #[arg(long, env = "BERTH_AGENT_RESERVE_CPU_UNITS")]
     reserve_cpu_units: Option<u32>,
-    /// Memory reserved for the system [default: 0].
+    /// Memory reserved for the system [default: 0; with --protect-host, 480 and a tenth of the memory].
     #[arg(long, env = "BERTH_AGENT_RESERVE_MEMORY_MIB")]
     reserve_memory_mib: Option<u32>,
+    /// Keep all tasks together out of the reserved memory, and limit their processes. `berth join` turns it on [default: false].
+    #[arg(long, env = "BERTH_AGENT_PROTECT_HOST", action = clap::ArgAction::Set)]
+    protect_host: Option<bool>,
     /// Disk space reserved for the system, images and logs [default: 0].
     #[arg(long, env = "BERTH_AGENT_RESERVE_DISK_MIB")]
     reserve_disk_mib: Option<u32>,
@@ -145,10 +148,10 @@ pub struct Flags {
     /// Minimum age of an unused image before it is removed [default: 1h].
     #[arg(long, env = "BERTH_AGENT_IMAGE_MINIMUM_AGE")]
     image_minimum_age: Option<NonZeroDuration>,
-    /// Maximum images removed per cleanup [default: 5].
+    /// Maximum images removed per cleanup, unless the disk is filling up [default: 5].
     #[arg(long, env = "BERTH_AGENT_IMAGES_PER_CLEANUP")]
     images_per_cleanup: Option<usize>,
-    /// Disk usage that triggers an early cleanup [default: 85].
+    /// Disk usage that triggers an early cleanup; 15 less with under 8 GiB left [default: 85].
     #[arg(long, env = "BERTH_AGENT_DISK_PRESSURE_PERCENT")]
     disk_pressure_percent: Option<u64>,
     /// Serve task metadata and credentials at 169.254.170.2 [default: true].
@@ -205,7 +208,7 @@ impl Flags {
     pub fn apply_to(self, mut config: Config) -> Config {
         let flags = self;
         over!(config, flags: identity, controllers, data_dir, cluster, zones, host_name);
-        over!(config, flags: reserve_cpu_units, reserve_memory_mib, reserve_disk_mib);
+        over!(config, flags: reserve_cpu_units, reserve_memory_mib, reserve_disk_mib, protect_host);
         over!(config, flags: reserve_ports, reserve_ports_udp, trusted_networks);
         over!(config, flags: runtime, docker_host, sim_count, sim_start_latency_ms);
         over!(config, flags: image_pull_behavior, pull_concurrency, launch_concurrency, stop_timeout, admission_timeout);

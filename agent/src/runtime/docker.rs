@@ -30,11 +30,13 @@ use super::{
     LogOptions, LogRecord, Runtime, Status, TaskLimits, UnreadBytes, Volume, label,
 };
 use crate::limits;
+use crate::reserve::Reserve;
 
 mod access;
 mod cgroups;
 mod container;
 mod create;
+mod defaults;
 mod describe;
 mod error;
 mod events;
@@ -97,7 +99,7 @@ impl Docker {
     pub fn new(endpoint: impl Into<String>, instance_id: impl Into<String>, clock: Clock) -> Self {
         let instance_id = instance_id.into();
         Self {
-            cgroups: TaskCgroups::new(&instance_id, None),
+            cgroups: TaskCgroups::new(&instance_id, None, None),
             open_files: Arc::new(OpenFiles::new(&instance_id)),
             endpoint: endpoint.into(),
             instance_id,
@@ -121,10 +123,11 @@ impl Docker {
         self
     }
 
-    /// Sets the parent cgroup of Docker's containers, which is the daemon's `--cgroup-parent`.
+    /// Sets the parent cgroup of Docker's containers, which is the daemon's `--cgroup-parent`, and the memory that
+    /// all tasks together must leave to the host.
     #[must_use]
-    pub fn with_cgroup_parent(mut self, parent: Option<String>) -> Self {
-        self.cgroups = TaskCgroups::new(&self.instance_id, parent);
+    pub fn with_cgroups(mut self, parent: Option<String>, reserve: Option<Reserve>) -> Self {
+        self.cgroups = TaskCgroups::new(&self.instance_id, parent, reserve);
         self
     }
 
@@ -236,6 +239,8 @@ impl Runtime for Docker {
         let client = self.client().await?;
         let about = client.info().await.map_err(to_runtime_error)?;
         self.observe(&about).await?;
+        // After a reboot, existing containers may start before a new one is created.
+        self.cgroups.ceiling(&client, self.socket()).await?;
         Ok(host::describe(&self.client().await?, &about, self.is_local()).await)
     }
 

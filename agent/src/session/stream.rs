@@ -214,6 +214,10 @@ impl<'a> Stream<'a> {
                 self.prefetch.set_images(wanted);
                 Ok(())
             }
+            Some(Down::ReadUsage(wire::ReadUsage { request_id, disks: Some(disks), .. })) => {
+                usage::read_disks(self.parts, request_id, disks.prune, self.sender.clone());
+                Ok(())
+            }
             Some(Down::ReadUsage(question)) => {
                 let response = usage::read_usage(self.parts, question).await;
                 match self.push(Up::Usage(response)) {

@@ -1,9 +1,45 @@
-//! Responds to a controller's requests for the resource usage of a task.
+//! Responds to a controller's requests for the resource usage of a task, and for that of the disks.
 
+use std::convert::Infallible;
+use std::time::Duration;
+
+use berth_process::shutdown::OnError;
 use berth_proto::agent::v1 as wire;
+use futures::FutureExt as _;
+use tokio::sync::mpsc;
 
 use super::Parts;
 use crate::task::timestamp;
+
+/// The response does not wait longer for the removals, which then continue.
+const PRUNE_PATIENCE: Duration = Duration::from_secs(7);
+
+/// Responds from another task, because measuring takes seconds.
+pub(super) fn read_disks(
+    parts: &Parts,
+    request_id: String,
+    prune: bool,
+    sender: mpsc::Sender<Box<wire::AgentMessage>>,
+) {
+    let (disks, token) = (parts.disks.clone(), parts.shutdown.token().clone());
+    let respond = async move {
+        let mut report = disks.report().await;
+        let pruning = async { if prune { disks.prune().await } else { Ok(()) } }.boxed().shared();
+        if let Ok(Err(error)) = tokio::time::timeout(PRUNE_PATIENCE, pruning.clone()).await {
+            report.error = error.to_string();
+        }
+        let usage = wire::Usage { request_id, disks: Some(report), ..wire::Usage::default() };
+        // The session may have ended. What a failed removal leaves is in the next report.
+        let _ = sender
+            .send(Box::new(wire::AgentMessage { message: Some(wire::agent_message::Message::Usage(usage)) }))
+            .await;
+        let _ = pruning.await;
+    };
+    parts.shutdown.spawn("disk report", OnError::Shutdown, async move {
+        token.run_until_cancelled(Box::pin(respond)).await;
+        Ok::<(), Infallible>(())
+    });
+}
 
 /// Returns a task's usage samples and the progress of its image pulls.
 pub(super) async fn read_usage(parts: &Parts, question: wire::ReadUsage) -> wire::Usage {
@@ -28,5 +64,5 @@ pub(super) async fn read_usage(parts: &Parts, question: wire::ReadUsage) -> wire
         }
     }
     let containers = parts.usage.of_task(&question.task_id, since_ms);
-    wire::Usage { request_id: question.request_id, containers, pulls }
+    wire::Usage { request_id: question.request_id, containers, pulls, disks: None }
 }

@@ -106,6 +106,20 @@ impl Exit {
     }
 }
 
+/// Returns the stop reason of a task whose essential container `at` has exited with `reason`.
+pub(super) fn essential_exit(definition: &crate::definition::Definition, at: usize, reason: &str) -> String {
+    let unlimited =
+        definition.containers.get(at).filter(|it| it.memory.is_none() && definition.memory_mib.is_none());
+    match unlimited.filter(|_| reason.starts_with("OutOfMemoryError")) {
+        Some(container) => format!(
+            "OutOfMemoryError: the host ran out of memory for tasks, and killed container {}, which reserves {} MiB",
+            container.name(),
+            container.memory_reservation()
+        ),
+        None => "Essential container in task exited".to_owned(),
+    }
+}
+
 // === impl Container ===
 
 impl Container {

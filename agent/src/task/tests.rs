@@ -190,7 +190,7 @@ fn a_container_without_limits_inherits_the_task_limits() {
     let task = task(vec![own, container("free")], message);
     let (own, free) = (launch(&task, 0), launch(&task, 1));
     assert_eq!((own.memory_limit_mib, own.cpu_shares, own.cpu_limit_units), (Some(64), 100, Some(512)));
-    assert_eq!((free.memory_limit_mib, free.cpu_shares), (Some(256), 2));
+    assert_eq!((free.memory_limit_mib, free.cpu_shares), (Some(256), 412));
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn each_change_produces_one_report() {
     assert_eq!(task.take_report(), None, "a pull is nobody's news");
     task.pulled(
         0,
-        runtime::Image { id: "i".to_owned(), digest: "sha256:1".to_owned(), is_builtin: false },
+        runtime::Image { id: "i".to_owned(), digest: "sha256:1".to_owned(), ..Default::default() },
         2,
     );
     assert_eq!(task.next(2).begin, [(0, Action::Create)]);

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
+use berth_model::condition::trend::Trend;
 use berth_proto::agent::v1::HostSample;
+use tokio::time::Instant;
 
 use crate::disk::{DiskUsage, of_path};
 use crate::runtime::Runtime;
@@ -18,6 +20,9 @@ pub(super) struct HostSampler {
     disk: Option<DiskUsage>,
     agent_disk: Option<DiskUsage>,
     sample_count: u32,
+    started_at: Option<Instant>,
+    trends: [Trend; 2],
+    full_in_seconds: Option<u64>,
 }
 
 /// The CPU time since boot in kernel ticks, summed over all cores: in total, and while busy.
@@ -40,6 +45,10 @@ impl HostSampler {
         if self.sample_count.is_multiple_of(SAMPLES_PER_DISK_QUERY) {
             self.disk = runtime.disk_usage().await;
             self.agent_disk = data_dir.and_then(of_path);
+            let now = self.started_at.get_or_insert_with(Instant::now).elapsed();
+            let disks = self.trends.iter_mut().zip([self.disk, self.agent_disk]);
+            self.full_in_seconds =
+                disks.filter_map(|(trend, disk)| trend.observe(disk?.available_bytes, now)).min();
         }
         self.sample_count = self.sample_count.wrapping_add(1);
         let disk = self.disk?;
@@ -54,6 +63,7 @@ impl HostSampler {
             disk_available_bytes: Some(disk.available_bytes),
             agent_disk: self.agent_disk.map(used_percent),
             agent_disk_available_bytes: self.agent_disk.map(|disk| disk.available_bytes),
+            disk_full_in_seconds: self.full_in_seconds,
             load: std::fs::read_to_string("/proc/loadavg").ok().as_deref().and_then(load),
         })
     }

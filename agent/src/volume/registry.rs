@@ -62,6 +62,12 @@ impl Registry {
         Ok(valid.map(message).collect())
     }
 
+    /// Returns all copies that take disk space, also outdated ones.
+    pub async fn stored(&self) -> io::Result<Vec<PersistentVolume>> {
+        let entries = self.update(|entries| Ok(entries.clone())).await?;
+        Ok(entries.into_iter().filter(|entry| entry.state != State::Removed).map(message).collect())
+    }
+
     /// Returns the volume copies that were created for an import that has not been committed.
     pub async fn staged(&self) -> io::Result<Vec<PersistentVolume>> {
         let entries = self.update(|entries| Ok(entries.clone())).await?;

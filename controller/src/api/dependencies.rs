@@ -81,6 +81,11 @@ pub trait Membership: Send + Sync + 'static {
     /// Lists all controllers, as seen by this controller.
     async fn controllers(&self) -> Result<Vec<admin::Controller>, Unavailable>;
 
+    /// Asks a controller about its disk and its files. Returns `None` if it does not respond.
+    async fn inspect(&self, _: &admin::Controller, _: peer::InspectRequest) -> Option<peer::Inspection> {
+        None
+    }
+
     /// Collects the key status of every controller. `own` is the status of this controller.
     async fn keys(&self, own: ControllerKeys) -> Vec<ControllerKeys> {
         vec![own]

@@ -33,6 +33,7 @@ use crate::config::region::SelectedRegion;
 use crate::limits::{CATCH_UP_TIMEOUT, CONFLICT_RETRIES, CONTENDED_RETRIES, METRIC_READS};
 
 pub(crate) use super::scope::ScopedRequest;
+use super::state_budget::StateBudget;
 pub(crate) use typed::{Reply, WriteResult};
 
 /// Implements every service of the API. Clones share their state.
@@ -43,6 +44,7 @@ pub(crate) struct Handlers(Arc<Shared>);
 pub(crate) struct Shared {
     pub(crate) parts: Parts,
     pub(crate) load: ConcurrencyLimits,
+    pub(crate) budget: StateBudget,
     pub(crate) authenticator: Arc<Authenticator>,
     /// The Session Manager sessions whose data channel this controller serves.
     pub(crate) sessions: Sessions,
@@ -90,12 +92,18 @@ type Decide<'a> = dyn FnMut(&View, &mut Admission) -> Result<Option<Command>, Ap
 // === impl Handlers ===
 
 impl Handlers {
-    pub(super) fn new(parts: Parts, load: ConcurrencyLimits, authenticator: Arc<Authenticator>) -> Self {
+    pub(super) fn new(
+        parts: Parts,
+        load: ConcurrencyLimits,
+        budget: StateBudget,
+        authenticator: Arc<Authenticator>,
+    ) -> Self {
         let providers = Providers::new(parts.web.clone());
         Self(Arc::new(Shared {
             parts,
             load,
             authenticator,
+            budget,
             sessions: Sessions::default(),
             providers,
             login_limit: LoginLimit::default(),

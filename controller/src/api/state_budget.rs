@@ -77,6 +77,7 @@ const STORED_PER_REQUEST_BYTE: u64 = 2;
 /// The pause is at least `MIN_PAUSE`.
 const PAUSE_FACTOR: u32 = 20;
 const MIN_PAUSE: Duration = Duration::from_secs(1);
+const IDLE_PAUSE: Duration = Duration::from_secs(600);
 
 const MIB: u64 = 1 << 20;
 
@@ -145,6 +146,17 @@ impl StateBudget {
     /// Adds an admitted request to the estimated size of the state.
     pub(super) fn record_admitted(&self, request_bytes: usize) {
         self.size.lock().admitted_bytes += RECORD_BYTES + STORED_PER_REQUEST_BYTE * request_bytes as u64;
+    }
+
+    /// Returns the size at the last measurement, and the limit. A state with much room is measured rarely.
+    pub(crate) fn usage(&self) -> (u64, u64) {
+        let size = self.size();
+        if size.bytes + size.admitted_bytes > self.limit_bytes / 2
+            || size.due_at.is_none_or(|at| at.elapsed() > IDLE_PAUSE)
+        {
+            self.refresh();
+        }
+        (size.bytes, self.limit_bytes)
     }
 
     fn size(&self) -> Size {

@@ -54,7 +54,7 @@ pub struct Config {
     store_endpoint: Option<String>,
     store_region: String,
     store_credentials: Option<PathBuf>,
-    store_ca: Option<PathBuf>,
+    pub(crate) store_ca: Option<PathBuf>,
     mib: Option<u64>,
     grace: NonZeroDuration,
     sweep_every: NonZeroDuration,

@@ -26,7 +26,7 @@ impl Default for Config {
             host_key_renewal: NonZeroDuration::from_secs(7 * 24 * 3600),
             regions: Vec::new(),
             calls_per_key: CALLS_PER_KEY,
-            state_budget_mib: crate::limits::STATE_BUDGET_MIB,
+            state_budget_mib: share_of_memory(crate::limits::STATE_BUDGET_MIB, 8),
             task_network: None,
             task_network_block: None,
             task_network_overlay: None,
@@ -63,4 +63,10 @@ impl Default for Config {
             smtp: crate::web::mail::Config::default(),
         }
     }
+}
+
+/// Lowers a default to a share of the host's memory. The controller's systemd unit hides /proc/meminfo.
+fn share_of_memory(most_mib: u64, divisor: u64) -> u64 {
+    let system = rustix::system::sysinfo();
+    most_mib.min(((system.totalram * u64::from(system.mem_unit)) >> 20) / divisor)
 }

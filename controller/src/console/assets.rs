@@ -40,6 +40,7 @@ const FILES: &[(&str, &[u8])] = &files![
     "chart.js",
     "cluster.js",
     "clusters.js",
+    "conditions.js",
     "definitions.js",
     "domains.js",
     "environment.js",

@@ -89,8 +89,12 @@ impl DiskSpace {
 
     /// Returns whether the blob store may grow by `bytes`.
     pub(crate) fn has_room_for_blobs(self, bytes: u64) -> bool {
-        let floor = self.reserve() + self.audit_headroom() + self.reserve() / LOG_SPACE_DIVISOR;
-        self.free >= floor.saturating_add(bytes)
+        self.free >= self.blob_floor().saturating_add(bytes)
+    }
+
+    /// Returns the free space at which the blob store stops growing.
+    pub(crate) fn blob_floor(self) -> u64 {
+        self.reserve() + self.audit_headroom() + self.reserve() / LOG_SPACE_DIVISOR
     }
 
     /// Returns the size to which a store may grow without using the disk space reserved for Raft, capped at `most`.

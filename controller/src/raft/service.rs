@@ -18,12 +18,12 @@ use berth_proto::peer::v1::peers_server::{Peers, PeersServer};
 use berth_proto::peer::v1::{
     ChannelFrame, CopyLogsRequest, CopyLogsResponse, CopyMetricsRequest, CopyMetricsResponse,
     EndConduitRequest, EndConduitResponse, GreetRequest, GreetResponse, HasChannelRequest,
-    HasChannelResponse, HasSessionRequest, HasSessionResponse, JoinRequest, JoinResponse,
-    ListLogStreamsRequest, ListLogStreamsResponse, ListTaskSamplesRequest, MeasureLogGroupsRequest,
-    MeasureLogGroupsResponse, OpenConduitRequest, ProposeRequest, ProposeResponse, RaftMessage,
-    ReadIndexRequest, ReadIndexResponse, ReadLogEventsRequest, ReadLogEventsResponse, ReportBeatsRequest,
-    ReportBeatsResponse, ReportSessionsRequest, ReportSessionsResponse, StoreLogsRequest, StoreLogsResponse,
-    StoreMetricsRequest, StoreMetricsResponse,
+    HasChannelResponse, HasSessionRequest, HasSessionResponse, InspectRequest, Inspection, JoinRequest,
+    JoinResponse, ListLogStreamsRequest, ListLogStreamsResponse, ListTaskSamplesRequest,
+    MeasureLogGroupsRequest, MeasureLogGroupsResponse, OpenConduitRequest, ProposeRequest, ProposeResponse,
+    RaftMessage, ReadIndexRequest, ReadIndexResponse, ReadLogEventsRequest, ReadLogEventsResponse,
+    ReportBeatsRequest, ReportBeatsResponse, ReportSessionsRequest, ReportSessionsResponse, StoreLogsRequest,
+    StoreLogsResponse, StoreMetricsRequest, StoreMetricsResponse,
 };
 use bytes::Bytes;
 use futures::future::{join_all, ready};
@@ -348,6 +348,10 @@ impl Peers for PeerService {
     async fn read_usage(&self, request: Request<ReadUsage>) -> Result<Response<Usage>, Status> {
         let question = self.verify(request)?;
         self.sessions.read_usage(question).await.map(Response::new)
+    }
+
+    async fn inspect(&self, request: Request<InspectRequest>) -> Result<Response<Inspection>, Status> {
+        Ok(Response::new(self.sessions.inspect(self.verify(request)?).await))
     }
 
     async fn list_task_samples(

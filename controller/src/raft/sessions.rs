@@ -6,9 +6,9 @@ use std::pin::Pin;
 use berth_proto::admin::v1::Reconciler;
 use berth_proto::agent::v1::{ConduitInput, LogChunk, OpenLogs, ReadUsage, SilentPeers, TaskSamples, Usage};
 use berth_proto::peer::v1::{
-    CopyLogsRequest, CopyLogsResponse, ListLogStreamsRequest, ListLogStreamsResponse,
-    MeasureLogGroupsRequest, MeasureLogGroupsResponse, OpenConduitStart, ProxyStatus, ReadLogEventsRequest,
-    ReadLogEventsResponse, StoreLogsRequest,
+    CopyLogsRequest, CopyLogsResponse, InspectRequest, Inspection, ListLogStreamsRequest,
+    ListLogStreamsResponse, MeasureLogGroupsRequest, MeasureLogGroupsResponse, OpenConduitStart, ProxyStatus,
+    ReadLogEventsRequest, ReadLogEventsResponse, StoreLogsRequest,
 };
 use berth_proto::traffic::v1 as traffic;
 use futures::Stream;
@@ -141,6 +141,11 @@ pub trait Sessions: Send + Sync + 'static {
     /// Returns the names of the local stores that have not finished copying from other controllers.
     fn copying(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Returns what this controller knows about its disk and its files.
+    async fn inspect(&self, _: InspectRequest) -> Inspection {
+        Inspection::default()
     }
 
     /// Returns this controller's local audit trail store, if it has one.

@@ -17,8 +17,10 @@ use crate::config::region::SelectedRegion;
 
 mod access;
 mod blob_sweep;
+mod conditions;
 mod copies;
 pub(super) mod definition;
+mod disks;
 mod domains;
 mod events;
 mod exec_stream;

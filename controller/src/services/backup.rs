@@ -21,7 +21,7 @@ mod installation;
 pub mod rebuild;
 mod relay;
 mod restore;
-mod vault;
+pub(super) mod vault;
 mod volumes;
 mod worker;
 

@@ -14,7 +14,7 @@ use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
 use crate::api::tagging::tag_handlers;
 
 pub(super) mod definition;
-mod deliver;
+pub(super) mod deliver;
 mod permissions;
 
 pub(crate) use deliver::{publish, send};

@@ -7,6 +7,7 @@ mod agents;
 mod capacity_provider;
 mod cluster;
 mod collected_metrics;
+mod conditions;
 mod consensus;
 mod container_instance;
 mod controller;

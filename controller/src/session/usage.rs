@@ -19,6 +19,9 @@ use crate::limits::USAGE_QUERIES;
 /// How long an agent may take to respond to a usage query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long an agent or a controller may take to measure its disks.
+pub(crate) const DISK_TIMEOUT: Duration = Duration::from_secs(25);
+
 /// Why a usage query failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
@@ -26,7 +29,7 @@ pub enum QueryError {
     AgentNotConnected,
     #[error("the limit of {USAGE_QUERIES} concurrent usage requests is reached")]
     TooMany,
-    #[error("the instance's agent did not respond within {} s", RESPONSE_TIMEOUT.as_secs())]
+    #[error("the instance's agent did not respond in time")]
     Timeout,
 }
 
@@ -67,11 +70,12 @@ impl UsageQueries {
             }
             waiting.insert(requested.id.clone(), sender);
         }
+        let patience = if question.disks.is_some() { DISK_TIMEOUT } else { RESPONSE_TIMEOUT };
         let question = pb::ReadUsage { request_id: requested.id.clone(), ..question };
         let message = pb::controller_message::Message::ReadUsage(question);
         let message = pb::ControllerMessage { message: Some(message) };
         entry.outbound.try_send(message).map_err(|_| QueryError::AgentNotConnected)?;
-        match tokio::time::timeout(RESPONSE_TIMEOUT, response).await {
+        match tokio::time::timeout(patience, response).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(_)) | Err(_) => Err(QueryError::Timeout),
         }

@@ -46,8 +46,8 @@ use crate::traffic::observations::{self, Targets};
 use crate::traffic::{Proxies, ProxyReports, heartbeat};
 use crate::wiring::leader;
 use crate::wiring::{
-    ExecStreamRouter, LogStreams, Members, PeerBackend, ReconcilerStatuses, ReplicatedMetrics, Store,
-    UsageRouter,
+    ExecStreamRouter, Inspector, LogStreams, Members, PeerBackend, ReconcilerStatuses, ReplicatedMetrics,
+    Store, UsageRouter,
 };
 use crate::{metrics, services, store, web};
 
@@ -124,9 +124,10 @@ impl Components {
         let store = Store { consensus: consensus.clone(), proposer: proposer.clone() };
         let registry_access = config.registry.clone().zip(config.registry_secret.clone());
         let copies = Copies { blobs: blobs.clone(), logs: disk.clone(), audit: audit.disk.clone() };
+        let inspector = Inspector::new(config, disk.is_some(), blobs.clone());
         let parts = api::Parts {
             consensus: Arc::new(store),
-            membership: Arc::new(Members(consensus.clone(), copies.clone())),
+            membership: Arc::new(Members(consensus.clone(), copies.clone(), inspector.clone())),
             reconcilers: Arc::clone(&reconciling) as Arc<dyn api::Reconcilers>,
             logs: Arc::new(LogStreams { sessions: sessions.clone(), consensus: consensus.clone() }),
             archive: Arc::new(filtering),
@@ -173,6 +174,7 @@ impl Components {
             archive: archive.clone(),
             audit: audit.disk.clone(),
             copies,
+            inspector,
         };
         let keyring = Some(api.authenticator().keyring().clone());
         let others = Routes::new(PeerService::with_keyring(consensus.clone(), Arc::new(door), keyring))
@@ -202,6 +204,7 @@ impl Components {
         );
         let aws = if config.aws_trust_loopback { api::auth::loopback::trust(aws) } else { aws };
         metrics::register(registry, &sessions, consensus.feed(), [disk.clone(), audit.disk.clone()]);
+        metrics::conditions::register(registry, consensus.clone());
         metrics::reconcilers::register(registry, current.clone());
         store::metrics::exposition::register(registry, metrics.clone(), clock.clone());
         let (feed, silent) = (consensus.feed().clone(), leases.clone());

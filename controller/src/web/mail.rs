@@ -46,7 +46,7 @@ pub struct Config {
     url: Option<String>,
     from: Option<String>,
     credentials: Option<PathBuf>,
-    ca: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
     hello_name: Option<String>,
 }
 

@@ -8,7 +8,7 @@ use tonic::async_trait;
 use super::{PEER_TIMEOUT, UsageRouter, unavailable};
 use crate::api;
 use crate::raft::unavailable::Unavailable;
-use crate::session::usage::QueryError;
+use crate::session::usage::{DISK_TIMEOUT, QueryError};
 
 // === impl UsageRouter ===
 
@@ -24,11 +24,11 @@ impl api::UsageSource for UsageRouter {
             Err(QueryError::AgentNotConnected) => {}
             Err(error) => return Err(unavailable(error)),
         }
+        let patience = if question.disks.is_some() { DISK_TIMEOUT } else { PEER_TIMEOUT };
         let others = self.consensus.members().into_iter().filter(|member| member.id != self.consensus.id());
         for member in others {
             let mut peer = self.consensus.peer_at(&member.address);
-            if let Ok(Ok(response)) =
-                tokio::time::timeout(PEER_TIMEOUT, peer.read_usage(question.clone())).await
+            if let Ok(Ok(response)) = tokio::time::timeout(patience, peer.read_usage(question.clone())).await
             {
                 return Ok(response.into_inner());
             }

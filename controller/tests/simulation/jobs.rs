@@ -21,7 +21,8 @@ use crate::world::{SECOND_REGION, World, scenario, until};
 mod infrastructure;
 
 /// The jobs that run once for the whole installation, rather than once per resource.
-const GLOBAL_JOBS: [&str; 4] = ["metrics", "remote-write", "key-rotation", "blob-sweep"];
+const GLOBAL_JOBS: [&str; 6] =
+    ["conditions", "heartbeat", "metrics", "remote-write", "key-rotation", "blob-sweep"];
 
 /// The per-region background jobs for which [`create_work`] creates something to process.
 const JOBS: [&str; 7] =
@@ -88,8 +89,9 @@ async fn check(world: &World, fault: Fault, delay: Duration, error: &str) {
     sleep(delay).await;
     until("each job has quarantined its faulty key", async || {
         let found = quarantined(&home).await;
-        let mut expected =
-            Vec::from_iter(JOBS.iter().chain(&["metrics"]).map(|job| (json!(job), json!(error))));
+        let mut expected = Vec::from_iter(
+            JOBS.iter().chain(&["conditions", "metrics"]).map(|job| (json!(job), json!(error))),
+        );
         expected.sort_by_key(|(job, _)| job.to_string());
         ensure!(found == expected, "{found:?}");
         Ok(())

@@ -35,17 +35,48 @@ fn an_outage_sends_one_message_and_one_recovery_across_leaders() {
         // The only host is never declared lost, and each new leader has to notice its silence again.
         agent.set_cut_off(true);
         replace_leader(&world).await;
-        hear(&world, "chat", "is down. It has no healthy task. Its host does not respond").await;
+        hear(&world, "chat", "is down: 1 of 1 running. It has no healthy task. Its host does not respond")
+            .await;
         replace_leader(&world).await;
         sleep(Duration::from_secs(20)).await;
         assert_eq!(service().await["outage"]["cause"], "NO_HEALTHY_TASK");
         agent.set_cut_off(false);
         replace_leader(&world).await;
-        hear(&world, "chat", "has recovered").await;
+        hear(&world, "chat", "Resolved after").await;
         replace_leader(&world).await;
         assert!(service().await["outage"].is_null());
         let all = world.external().accepted(&format!("{HEALTHY}/chat"), "");
         assert_eq!(all.len(), 2, "{all:?}");
+    });
+}
+
+#[test]
+fn a_time_without_a_quorum_stops_the_heartbeat_and_is_reported_when_it_ends() {
+    scenario(3, async |world| {
+        let (api, monitor) = (world.api(), format!("{HEALTHY}/monitor"));
+        let count = |url: &str| world.external().accepted(url, "").len();
+        notify_as_before_outages(&api).await;
+        api.must_call(
+            "admin.UpdateNotificationSettings",
+            json!({"installation": "shop", "heartbeat_url": monitor}),
+        )
+        .await;
+        sleep(Duration::from_secs(70)).await;
+        assert_eq!(count(&monitor), 2);
+
+        world.others(world.leader().await).for_each(|follower| world.crash(follower));
+        sleep(Duration::from_secs(130)).await;
+        assert_eq!(count(&monitor), 2);
+        world.heal();
+        hear(&world, "chat", "[shop] Resolved after 2m: the controllers were off or had no quorum").await;
+
+        let follower = world.others(world.leader().await).next().unwrap();
+        world.crash(follower);
+        hear(&world, "chat", &format!("Failed: controller controller-{follower}:7400 is unreachable. Cure:"))
+            .await;
+        world.heal();
+        hear(&world, "chat", "is unreachable. (controller-down:").await;
+        assert!(count(&monitor) > 2 && count(&format!("{HEALTHY}/chat")) == 3);
     });
 }
 

@@ -43,7 +43,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Monitoring commands", &["status", "events", "metric", "alarm", "notify", "rule", "monitor", "finding"]),
     ("Storage commands", &["image", "volume", "parameter", "secret"]),
     ("Networking commands", &["domain", "acme", "ingress", "load-balancer", "name", "security-group"]),
-    ("Host commands", &["instance", "capacity", "host", "reboot", "join-token", "join", "driver"]),
+    ("Host commands", &["instance", "capacity", "host", "disk", "reboot", "join-token", "join", "driver"]),
     (
         "Access commands",
         &["login", "logout", "whoami", "credentials", "sso", "key", "iam", "federation", "token", "audit"],

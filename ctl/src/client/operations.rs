@@ -113,6 +113,7 @@ mod acm;
 mod backup;
 mod capacity;
 mod cloudformation;
+mod conditions;
 mod domain;
 mod ecr;
 mod federation;

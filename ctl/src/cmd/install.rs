@@ -29,7 +29,9 @@ mod preflight;
 pub(crate) mod probe;
 mod proof;
 mod restore;
+mod safeguards;
 mod steps;
+mod unready;
 
 use address::{Network, Place};
 use catalog::{Catalog, PackageOptions};
@@ -133,6 +135,8 @@ impl Install {
         }
         inventory.bootstrapped = situation.bootstrapped;
         inventory.secured |= keys.is_adopted;
+        let first_host = hosts.first().map(|host| host.facts.name.as_str());
+        let name = self.domain.as_deref().or(first_host).filter(|_| !inventory.secured && restore.is_none());
         inventory.private_network =
             self.private_network.map(|net| net.to_string()).or(inventory.private_network);
         Box::pin(apply(context, &work, &plan, (&keys, selected.name.as_str()), inventory, restore.as_ref()))
@@ -142,7 +146,10 @@ impl Install {
             .iter()
             .flat_map(|host| &host.controller)
             .any(|one| one.flags.get("--traffic-domain").is_some());
-        report(context, &work, &selected.name, || next_steps(&selected.name, &keys.directory, has_domain))
+        let missing = Box::pin(safeguards::missing(&context.connect()?.client, name)).await;
+        report(context, &work, &selected.name, || {
+            next_steps(&selected.name, &keys.directory, has_domain) + &missing
+        })
     }
 
     /// Connects to the named hosts, then to the installation's other hosts. Also returns those of the others that SSH

@@ -109,6 +109,10 @@ impl Join {
         let mut agent = Environment::load(services.environment(Component::Agent))?;
         let mut proxy = Environment::load(services.environment(Component::Proxy))?;
         let (client, request) = (self.client(context)?, self.request(&services, &agent)?);
+        // A host that has joined before may have tasks that need all of its memory.
+        if agent.get("--controllers").is_none() {
+            agent.suggest("BERTH_AGENT_PROTECT_HOST", "true");
+        }
         agent.add(&self.agent_flags)?;
         agent.set("--zone", self.zone.as_deref())?;
         agent.set("--address", self.address.map(|address| address.to_string()).as_deref())?;

@@ -17,36 +17,38 @@ use crate::input;
 use crate::table::{Table, Visibility};
 use crate::wait::POLL;
 
+mod settings;
+
 const NAME: &str = "berth-notifications";
 const MONITORING_RULE: &str = "berth-notifications-monitoring";
 const TARGET: &str = "topic";
-const BACKUP_EVENTS: [&str; 5] =
-    ["BACKUP_FAILED", "BACKUP_OVERDUE", "VERIFICATION_FAILED", "VOLUME_RECOVERED", "RECOVERY_FAILED"];
-const MAINTENANCE_EVENTS: [&str; 3] = ["REBOOT_FAILED", "INGRESS_FAILED", "INGRESS_RECOVERED"];
-/// Controllers that record outages remove the first of these from the rule, because the others cover it. Older
-/// controllers know only the first.
-const OUTAGE_EVENTS: [&str; 5] = [
-    "SERVICE_TASK_START_IMPAIRED",
-    "SERVICE_DOWN",
-    "SERVICE_RECOVERED",
-    "SERVICE_OUTAGE_CLOSED",
-    "SERVICE_DEGRADED",
+/// The pattern of the rule. Controllers from 0.5.0 on replace most of these events by those of conditions.
+const EVENT_TYPES: [&str; 5] = [
+    "ECS Deployment State Change",
+    "ECS Service Action",
+    "ECS Container Instance State Change",
+    "Scheduled Run Failed",
+    "Backup State Change",
 ];
+const EVENT_NAMES: &str = "SERVICE_DEPLOYMENT_FAILED LOST RUN_FAILED SERVICE_TASK_START_IMPAIRED BACKUP_FAILED \
+    BACKUP_OVERDUE VERIFICATION_FAILED VOLUME_RECOVERED RECOVERY_FAILED";
+
 const FORMAT_ATTRIBUTE: &str = "BerthChatFormat";
 /// How long `berth notify test` waits for a result. It is longer than one delivery attempt can take.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Send outages, failed deployments and lost hosts to a chat
+/// Send what is wrong to a chat, and a heartbeat to a monitor
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-Webhooks get the outages, failed deployments, lost hosts and failed scheduled runs of all clusters in the region.
-Those of the home region also get failed and overdue backups, and recoveries of volumes.
-With `berth monitor`, they get findings, changes of coverage and quarantines.
+Webhooks hear when a condition of `berth status` has lasted, and when it ends. They also get failed deployments and recoveries of
+volumes, and with `berth monitor` its findings. See docs/notifications.md.
 
 Examples:
   berth notify add https://chat.example.com/hooks/SECRET
   berth notify add < webhook.txt
-  berth notify test")]
+  berth notify test
+  berth notify heartbeat https://monitor.example.com/ping/SECRET
+  berth notify silence host-lost --for 2d")]
 pub(crate) enum Notify {
     /// Add an incoming webhook of Slack, Mattermost, Discord, Microsoft Teams or Google Chat
     Add {
@@ -67,6 +69,8 @@ pub(crate) enum Notify {
         /// Its ID from `berth notify list`
         id: String,
     },
+    #[command(flatten)]
+    Settings(settings::Settings),
 }
 
 /// A chat webhook that is subscribed to the SNS topic.
@@ -102,6 +106,7 @@ impl Notify {
                 );
                 output.document(&added, || vec![added.id.clone()], || text)?;
             }
+            Self::Settings(settings) => Box::pin(settings.run(context, client)).await?,
             Self::List => {
                 let all = webhooks(client, topic.as_deref()).await?;
                 let when_empty = "No webhooks. Add one with `berth notify add URL`.";
@@ -176,48 +181,17 @@ async fn add(
     webhook(client, subscription.subscription_arn()).await
 }
 
-/// Makes sure that the chat hears of `what`, or else tells the user how to get that.
+/// Tells the user how to hear of `what`, if there is no webhook.
 pub(crate) async fn offer(context: &Context, client: &Client, what: &str) {
-    if !include_recent_events(client).await.unwrap_or(false) {
+    if !rule(client, NAME).await.is_ok_and(|rule| rule.is_some_and(|it| it.state() != "DISABLED")) {
         context.output.note(&format!("To hear of {what}, run `berth notify add URL`."));
     }
 }
 
-/// Adds the events of backups, reboots and ingress to a rule that an earlier version wrote, unless someone has edited it.
-/// Returns whether the rule matches them.
-pub(crate) async fn include_recent_events(client: &Client) -> Result<bool, Failure> {
-    let rules =
-        client.call(events::ListRulesRequest { name_prefix: text(NAME), ..Default::default() }).await?.rules;
-    let Some(rule) = rules.iter().find(|rule| rule.name() == NAME && rule.state() != "DISABLED") else {
-        return Ok(false);
-    };
-    let mut found: serde_json::Value = serde_json::from_str(rule.event_pattern()).unwrap_or_default();
-    if let Some(names) = found.pointer_mut("/detail/eventName").and_then(serde_json::Value::as_array_mut) {
-        names.retain(|name| !OUTAGE_EVENTS.contains(&name.as_str().unwrap_or_default()));
-    }
-    if found == pattern(&[], &[]) || found == pattern(&["Backup State Change"], &BACKUP_EVENTS) {
-        return put_rule(client, find_topic(client).await?).await.map(|()| true);
-    }
-    Ok([BACKUP_EVENTS[0], MAINTENANCE_EVENTS[0]].iter().all(|name| rule.event_pattern().contains(name)))
-}
-
-fn pattern(more_types: &[&str], more_names: &[&str]) -> serde_json::Value {
-    let types = [
-        "ECS Deployment State Change",
-        "ECS Service Action",
-        "ECS Container Instance State Change",
-        "Scheduled Run Failed",
-    ];
-    let names = ["SERVICE_DEPLOYMENT_FAILED", "LOST", "RUN_FAILED"];
-    let (types, names) = ([&types, more_types].concat(), [&names, more_names].concat());
-    json!({"source": ["aws.ecs", "berth"], "detail-type": types, "detail": {"eventName": names}})
-}
-
 async fn put_rule(client: &Client, topic_arn: Option<String>) -> Result<(), Failure> {
-    let pattern = pattern(
-        &["Backup State Change", "Maintenance State Change"],
-        &[&BACKUP_EVENTS[..], &MAINTENANCE_EVENTS, &OUTAGE_EVENTS].concat(),
-    );
+    let names = Vec::from_iter(EVENT_NAMES.split(' '));
+    let pattern =
+        json!({"source": ["aws.ecs", "berth"], "detail-type": EVENT_TYPES, "detail": {"eventName": names}});
     forward(client, NAME, &pattern, topic_arn).await
 }
 
@@ -227,7 +201,7 @@ pub(crate) async fn include_findings(client: &Client) -> Result<(), Failure> {
     if webhooks(client, topic.as_deref()).await?.is_empty() {
         return Ok(());
     }
-    if monitoring_rule(client).await?.is_some() {
+    if rule(client, MONITORING_RULE).await?.is_some() {
         return put_target(client, MONITORING_RULE, topic).await;
     }
     let types = [
@@ -247,12 +221,12 @@ pub(crate) async fn include_findings(client: &Client) -> Result<(), Failure> {
 
 /// Returns whether findings are sent to the webhooks.
 pub(crate) async fn has_findings(client: &Client) -> Result<bool, Failure> {
-    Ok(monitoring_rule(client).await?.is_some_and(|rule| rule.state() != "DISABLED"))
+    Ok(rule(client, MONITORING_RULE).await?.is_some_and(|rule| rule.state() != "DISABLED"))
 }
 
-async fn monitoring_rule(client: &Client) -> Result<Option<events::Rule>, Failure> {
-    let request = events::ListRulesRequest { name_prefix: text(MONITORING_RULE), ..Default::default() };
-    Ok(client.call(request).await?.rules.into_iter().find(|rule| rule.name() == MONITORING_RULE))
+async fn rule(client: &Client, name: &str) -> Result<Option<events::Rule>, Failure> {
+    let request = events::ListRulesRequest { name_prefix: text(name), ..Default::default() };
+    Ok(client.call(request).await?.rules.into_iter().find(|rule| rule.name() == name))
 }
 
 /// Writes a rule that sends the events of `pattern` to the topic.

@@ -102,8 +102,7 @@ impl Reboot {
             None => {
                 let Self { hosts, all, if_required, force, .. } = self;
                 let queued = client.call(RebootHostsRequest { hosts, all, if_required, force }).await?;
-                // Failures are also shown here and in `berth status`, so the round does not depend on this.
-                let _ = notify::include_recent_events(&client).await;
+
                 if self.no_wait { queued } else { follow(context, &client, queued, self.timeout).await? }
             }
         };
@@ -127,7 +126,7 @@ impl Window {
 }
 
 /// Returns a host's status and what it waits for, as one line.
-pub(super) fn line(host: &HostReboot) -> String {
+fn line(host: &HostReboot) -> String {
     let state = match host.status.as_str() {
         "REQUIRED" => "needs a reboot".to_owned(),
         "OVERDUE" => "has needed a reboot for over a week".to_owned(),

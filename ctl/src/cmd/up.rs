@@ -93,7 +93,7 @@ pub(crate) struct Up {
     /// CPU units per task, 1024 per core [default: the current value, or 256]
     #[arg(long, value_name = "UNITS")]
     cpu: Option<u32>,
-    /// Memory per task [default: the current value, or 512]
+    /// Memory per task [default: the current value, or 512; less if no host has room for two such tasks]
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
     /// Minimum task count [default: 1]
@@ -154,6 +154,12 @@ impl Up {
                 session.client.call(self.create(&session, &configuration)).await?.service.unwrap_or_default(),
             ),
         };
+        let memory = current(&service).map_or("", |own| own.memory());
+        if target.is_none() && self.memory.is_none() && memory.parse().is_ok_and(|mib: u32| mib < 512) {
+            context.output.note(&format!(
+                "The hosts are small, so each task gets {memory} MiB. Use `--memory` to change that."
+            ));
+        }
         let deployed = configuration.confirm(&session, &self.name).await?;
         self.domains.add(&session, &self.name).await?;
         if !self.detach {

@@ -61,7 +61,8 @@ pub(crate) async fn build(
 ) -> Result<BuiltImage, Failure> {
     let local = Architecture::parse(&docker::architecture().await?).unwrap_or(Architecture::Amd64);
     let name = super::name::of_service(&session.cluster, service);
-    let repository = Repository::open(session, &name).await?;
+    let mut repository = Repository::open(session, &name).await?;
+    repository.holds_builds = true;
     let architectures = if build.architectures.is_empty() {
         vec![Architecture::of_cluster(session, local).await?]
     } else {
@@ -136,7 +137,12 @@ impl Build {
         };
         command.arg("--").arg(&self.context);
         let sink = if output.is_quiet() { Sink::Hidden } else { Sink::Shown };
-        docker::run("docker build", command, sink, BUILD_TIMEOUT).await?;
+        // The previous build would stay for ever without a name. Docker deletes it when its last tag is removed.
+        let previous = format!("{lasting}-previous");
+        docker::tag(&lasting, &previous).await;
+        let built = docker::run("docker build", command, sink, BUILD_TIMEOUT).await;
+        docker::untag(&previous).await;
+        built?;
         let sources = Source::of_docker(output, &unique).await;
         docker::untag(&unique).await;
         let fits = |source: &Source| {

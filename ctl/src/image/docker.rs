@@ -48,9 +48,14 @@ pub(super) async fn save(image: &str) -> Result<File, Failure> {
     Ok(file)
 }
 
-/// Removes a tag from an image that has another tag. Errors are ignored, because a leftover tag is harmless.
+/// Gives an image another tag, if the image exists.
+pub(super) async fn tag(image: &str, tag: &str) {
+    let _ = query("docker tag", &["tag", image, tag]).await;
+}
+
+/// Removes a tag, and the image if it has no other. Errors are ignored, because a leftover tag is harmless.
 pub(super) async fn untag(tag: &str) {
-    let _ = query("docker image rm", &["image", "rm", "--no-prune", tag]).await;
+    let _ = query("docker image rm", &["image", "rm", tag]).await;
 }
 
 /// Runs a command to completion. `name` identifies the command in error messages.

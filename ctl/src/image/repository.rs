@@ -16,9 +16,15 @@ use crate::failure::{Exit, Failure, OrUsage as _};
 /// part arrived twice.
 const INTERRUPTED: [&str; 3] = ["UploadNotFoundException", "InvalidLayerPartException", "ServerException"];
 
+/// A full registry removes unused builds, which takes up to a minute and a half.
+const FULL_RETRIES: u32 = 5;
+const FULL_PAUSE: Duration = Duration::from_secs(20);
+
 /// A repository that may not exist yet.
 pub(crate) struct Repository {
     pub(super) name: String,
+    /// Whether it is for the builds of a service, of which the controllers remove the unused ones.
+    pub(super) holds_builds: bool,
     found: Option<ecr::Repository>,
     client: Client,
     transfers: Client,
@@ -35,7 +41,13 @@ impl Repository {
             ..failure
         })?;
         let client = session.client.for_waits();
-        Ok(Self { name: name.to_owned(), found, transfers: client.for_transfers(), client })
+        Ok(Self {
+            name: name.to_owned(),
+            found,
+            holds_builds: false,
+            transfers: client.for_transfers(),
+            client,
+        })
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -55,7 +67,17 @@ impl Repository {
     pub(super) async fn create(&mut self) -> Result<(), Failure> {
         let request =
             ecr::CreateRepositoryRequest { repository_name: self.name_field(), ..Default::default() };
-        self.found = match call(&self.client, request).await {
+        let tag = ecr::Tag { key: Some(crate::owner::GENERATED.to_owned()), value: Some("true".to_owned()) };
+        let tags = Vec::from_iter(self.holds_builds.then_some(tag));
+        let created = match call(&self.client, ecr::CreateRepositoryRequest { tags, ..request.clone() }).await
+        {
+            // A policy that was written for an earlier version may not allow tags.
+            Err(failure) if self.holds_builds && failure.is("AccessDeniedException") => {
+                call(&self.client, request).await
+            }
+            created => created,
+        };
+        self.found = match created {
             Err(failure) if failure.is("RepositoryAlreadyExistsException") => {
                 describe(&self.client, &self.name).await?
             }
@@ -102,12 +124,17 @@ impl Repository {
     /// Uploads a blob, and starts over if the upload is interrupted. Calls `report` with the number of bytes uploaded
     /// so far.
     pub(super) async fn upload(&self, blob: &Blob, report: &dyn Fn(u64)) -> Result<(), Failure> {
-        let (mut attempt, mut backoff) = (1, backoff());
+        let (mut attempt, mut backoff, mut waits) = (1, backoff(), 0);
         loop {
             let failure = match self.upload_once(blob, report).await {
                 Err(failure) if !failure.is("LayerAlreadyExistsException") => failure,
                 _ => return Ok(()),
             };
+            if self.holds_builds && waits < FULL_RETRIES && failure.message.contains("blob store is full") {
+                waits += 1;
+                tokio::time::sleep(FULL_PAUSE).await;
+                continue;
+            }
             let is_interrupted = matches!(failure.exit, Exit::Unreachable | Exit::TimedOut)
                 || INTERRUPTED.iter().any(|exception| failure.is(exception));
             if !is_interrupted || attempt == UPLOAD_ATTEMPTS {

@@ -29,6 +29,9 @@ const CLOCK_SKEW_MS: i64 = 1_000;
 /// dependencies half a minute to come up.
 const FAILED_ATTEMPTS: i32 = 7;
 
+/// The scheduler may be about to stop an old task, so a lack of room must last this long.
+const OBSTRUCTED_FOR: Duration = Duration::from_secs(3);
+
 /// The result of checking whether a service has become stable.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -58,6 +61,8 @@ pub(crate) struct Watch {
     /// The deployment to wait for. Defaults to the primary deployment at the first poll.
     awaited: Option<Deployment>,
     seen: BTreeSet<String>,
+    /// Since when the controllers have said that a new task will never fit.
+    obstructed_since: Option<Instant>,
 }
 
 /// Waits until all the named services are stable.
@@ -253,6 +258,15 @@ impl Watch {
                 ));
             }
             return Verdict::Stable;
+        }
+        // A command that only waits may be waiting for a host that is being added.
+        let obstacle =
+            service.capacity_obstacle.as_ref().filter(|_| self.event_scope != EventScope::Deployment);
+        self.obstructed_since = obstacle.map(|_| self.obstructed_since.unwrap_or_else(Instant::now));
+        if let Some(obstacle) =
+            obstacle.filter(|_| self.obstructed_since.is_some_and(|at| at.elapsed() >= OBSTRUCTED_FOR))
+        {
+            return Verdict::Failed(format!("its deployment cannot continue. {obstacle}"));
         }
         let breaker =
             service.deployment_configuration.as_ref().and_then(|own| own.deployment_circuit_breaker.as_ref());

@@ -9,7 +9,7 @@ use crate::ecs::task_definition::TaskDefinitionStatus;
 use crate::state::State;
 
 /// Returns the revisions that something runs, will run or can roll back to, and the newest active one of each family.
-pub(super) fn needed_definitions(region: &State) -> BTreeSet<&TaskDefinitionKey> {
+pub(crate) fn needed_definitions(region: &State) -> BTreeSet<&TaskDefinitionKey> {
     let mut needed = region.definitions_in_use();
     for service in region.services() {
         needed.extend(service.task_sets.iter().map(|set| &set.deployment.task_definition));

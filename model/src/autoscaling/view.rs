@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Group, Machine};
+use super::group::Backoff;
+use super::{Drivers, Group, Machine};
 use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
@@ -14,6 +15,18 @@ use crate::volume::limits::OLD_COPY_RETENTION;
 
 pub mod launch;
 pub(crate) mod zone;
+
+/// Describes the group's current problem, if any: settings that cannot launch a machine, an active launch
+/// backoff, or a fault of the driver.
+pub fn problem(group: &Group, view: &State, drivers: &Drivers, now: Timestamp) -> Option<String> {
+    if let Err(problem) = launch::resolve(group, view, drivers) {
+        return Some(problem);
+    }
+    let lasts = |backoff: &&Backoff| backoff.until.is_none_or(|until| until > now);
+    let status = view.asg().status(&group.name);
+    let backoff = status.and_then(|it| it.launch_backoff.iter().chain(&it.delete_backoff).find(lasts));
+    backoff.map(|backoff| backoff.reason.clone()).or_else(|| drivers.get(&group.driver)?.problem.clone())
+}
 
 /// The ARN of a group.
 pub fn arn(group: &Group, view: &State) -> String {

@@ -157,8 +157,15 @@ impl<'a> Entry<'a> {
                 attempts.ended_at.or(self.status.first_backup_at),
             ),
         };
+        let host = self
+            .volume
+            .and_then(|(region, volume)| region.instance(volume.host?))
+            .filter(|host| host.connected);
+        let returned_at = host.map(|host| host.connected_at).filter(|at| *at <= now);
         let (last, wait) = match attempts.failures {
             0 => (last, interval),
+            // The backoff may have grown to the whole interval while the host was away.
+            _ if work == Work::Backup && returned_at > attempts.ended_at => (returned_at, first_retry),
             failures => (attempts.ended_at, exponential(first_retry, interval, failures - 1)),
         };
         // A time in the future was recorded by a wrong clock.

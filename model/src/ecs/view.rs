@@ -16,6 +16,7 @@ pub mod gpu;
 pub(crate) mod launch;
 pub mod name;
 pub(crate) mod quarantine;
+pub mod room;
 pub mod service_group;
 pub mod task_count;
 

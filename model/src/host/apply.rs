@@ -133,6 +133,9 @@ fn reseal(state: &mut Installation, value: &ResealedValue) {
             state.keys.get_mut(id).into_iter().for_each(|key| replace(&mut key.sealed_secret));
         }
         SealedRecord::PrivateCa => state.private_ca.iter_mut().for_each(|ca| replace(&mut ca.sealed_key)),
+        SealedRecord::Heartbeat => {
+            state.conditions.heartbeat.iter_mut().for_each(|it| replace(&mut it.sealed_url))
+        }
         SealedRecord::AcmeSettings => {
             if let Some(settings) = state.acme.as_mut().map(Arc::make_mut) {
                 replace(&mut settings.sealed_eab_key);
@@ -216,6 +219,7 @@ fn reseal_in_region(state: &mut State, value: &ResealedValue) {
         | SealedRecord::Login(_)
         | SealedRecord::PrivateCa
         | SealedRecord::AcmeSettings
+        | SealedRecord::Heartbeat
         | SealedRecord::BackupPlan
         | SealedRecord::Federation
         | SealedRecord::Object(..)

@@ -146,6 +146,11 @@ fn installation_sealed_values(view: &Installation) -> impl Iterator<Item = Seale
         subject: subject.to_owned(),
         sealed,
     }));
+    let keys = keys.chain(view.conditions.heartbeat.iter().map(|heartbeat| SealedValue {
+        record: SealedRecord::Heartbeat,
+        subject: crate::condition::SEAL_CONTEXT.to_owned(),
+        sealed: &heartbeat.sealed_url,
+    }));
     let backups = view.backups.plan.iter().map(|plan| SealedValue {
         record: SealedRecord::BackupPlan,
         subject: crate::backup::SEAL_CONTEXT.to_owned(),

@@ -59,6 +59,7 @@ fn event_sentence(event: &Value) -> String {
         ("Backup State Change" | "Maintenance State Change" | "Quarantine State Change", _) => {
             reason.to_owned()
         }
+        ("Condition State Change", _) => format!("{reason}\n{}", string(&event["time"])),
         ("ECS Task State Change", _) => {
             let [group, status, reason] =
                 ["group", "lastStatus", "stoppedReason"].map(|key| string(&detail[key]));

@@ -70,6 +70,9 @@ pub struct Installation {
     /// When hosts are rebooted if their system asks for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reboot_window: Option<crate::core::wire::Wire<berth_proto::admin::v1::RebootWindow>>,
+    /// The progress and the settings of messages about conditions.
+    #[serde(default, skip_serializing_if = "crate::condition::Tables::is_empty")]
+    pub(crate) conditions: crate::condition::Tables,
     /// When the newest command that changed the state was issued.
     #[serde(default)]
     pub(crate) newest: Timestamp,

@@ -16,6 +16,7 @@ NOT_DENIED = {
     "GetCallerIdentity": "it returns only the caller's own name",
     "WhoAmI": "the same, with the caller's own policies",
     "GetSessionToken": "the session has the caller's rights, which are none",
+    "ListConditions": "it lists only what the caller may describe",
     "DescribeAccessMode": "every user should know whether the cluster is strict",
     "AssumeRoleWithWebIdentity": "the token in the request is the credential",
     "StartLogin": "the identity provider authenticates the caller",

@@ -10,7 +10,6 @@ import pathlib
 import re
 import socketserver
 import ssl
-import tempfile
 import threading
 
 from access import admin, allow, denied, document, user
@@ -103,19 +102,15 @@ def check_formats() -> None:
 
 
 def start_chat():
+    admin.berth("notify", "settings", "--name", "shop")
     admin.berth("notify", "add", f"http://{HOST}/hooks/s3cret-chat")
     admin.berth("notify", "test")
-    assert json.loads(received("/hooks/s3cret-chat", "test message")[1]) == {"text": "This is a test message from Berth."}
+    assert json.loads(received("/hooks/s3cret-chat", "test message")[1]) == {"text": "[shop] This is a test message from Berth."}
     assert "s3cret" not in admin.berth("notify", "list", "-o", "json")
     statuses["/hooks/s3cret-gone"] = 404
     gone = admin.berth("notify", "add", f"http://{HOST}/hooks/s3cret-gone", "-o", "name").strip()
     admin.berth_fails("404 Not Found", "notify", "test")
     admin.berth("notify", "remove", gone)
-    with tempfile.TemporaryDirectory() as store:
-        admin.berth("backup", "enable", store)
-        admin.berth("backup", "run")
-    admin.berth_fails("No such file or directory", "backup", "run")
-    admin.berth("backup", "disable")
     ecs.register_task_definition(**definition("job", container={"image": "sim/exit:3"}))
     admin.berth("schedule", "create", "job", "-t", "job", "--every", "1000d")
     admin.berth_fails("FAILED", "schedule", "run", "job", "--wait")
@@ -128,14 +123,13 @@ def start_chat():
 
 def check_chat():
     for text in (
-        "The backup of the installation failed: cannot read",
-        "Run 1 of schedule job ended as FAILED. Container main exited with code 3.",
+        "run 1 of schedule job ended as FAILED. Container main exited with code 3.",
         "The deployment of service broken in cluster default failed.",
-        "Service crashing in cluster default is down. Its tasks keep failing.",
-        "in cluster default is lost",
+        "Failed: service default/crashing is down",
+        "is not connected. ",
     ):
         received("/hooks/s3cret-chat", text)
-    assert len([one for one in requests if "Service crashing" in one[2]]) == 1, requests
+    assert len([one for one in requests if "service default/crashing" in one[2]]) == 1, requests
     assert re.search(r"crashing +DOWN", admin.berth("service", "list"))
     described = admin.berth("service", "describe", "crashing")
     assert re.match(r"Name: +crashing\nStatus: +DOWN for .*\nImage: +sim/exit:1\nVariables: +A=b c\n", described), described
@@ -144,7 +138,7 @@ def check_chat():
     inbox = sns.subscribe(TopicArn=topic, Protocol="email", Endpoint="ops@example.com", ReturnSubscriptionArn=True)["SubscriptionArn"]
     page(re.search(r"http://\S+", mailed("confirm").get_content())[0])
     ecs.update_service(service="crashing", desiredCount=0)
-    mailed("Service crashing in cluster default no longer counts as down")
+    assert "service default/crashing" in mailed("[shop] Berth notification: Resolved after")["Subject"]
     sns.unsubscribe(SubscriptionArn=inbox)
     admin.berth("notify", "remove", admin.berth("notify", "list", "-o", "name").strip())
     refused("ResourceNotFoundException", events.describe_rule, Name="berth-notifications")

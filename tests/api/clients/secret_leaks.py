@@ -75,6 +75,9 @@ def machines() -> None:
     drive("admin.UpdateAcmeSettings", enabled=False, directory=f"{URL}/acme", dnsZone="example.test", dnsServer=HOST, **keys)
     drive("admin.UpdateIngress", program={"name": "custom", "cluster": "default"}, token=mark("ingress"))
     call("admin.DescribeIngress")
+    drive("admin.UpdateNotificationSettings", heartbeatUrl=f"{URL}/{mark('heartbeat')}")
+    call("admin.DescribeNotificationSettings")
+    call("admin.ListConditions")
 
 
 def webhooks() -> None:

@@ -75,7 +75,7 @@ def overview(person: Person) -> None:
     see_in(person, ".who", "^Administrator")
     see_in(person, "nav [aria-label=Infrastructure]", "Instances Capacity Volumes")
     see_in(person, SHOP, r"http://\S+:8000/ .*not enabled, 1 volume .*shop-db ● running 1 of 1 .*shop-mailer ▲ down .*shop-web ● running")
-    see_in(person, "[aria-label=Problems]", "down Service shop-mailer")
+    see_in(person, "[aria-label=Problems]", "failed Service shop-mailer")
     see_in(person, "[aria-label=Hosts]", r"alder [\d.]+ ● active .*\d % \d+ % \d+ % .* free")
     assert not has(person, "[aria-label^='Roll back']"), "a first revision has nothing to roll back to"
     person.check("the overview")

@@ -116,7 +116,7 @@ class Person(Browser):
 def ask(person):
     """Each begins at the first page and takes at most two steps."""
     # 1: Is anything wrong now?
-    person.see("0 of 1 task running")
+    person.see("is down: 0 of 1 running")
     person.check("start")
     # 2: Why did it stop? Its exit code and its last words are in the row.
     failed = person.until("a failed task", "document.querySelector('[aria-label^=\"Tasks that failed\"] .turn')?.ariaLabel")

@@ -1,14 +1,14 @@
-//! Ingress, reboots and the Patroni example. The steps are in the scripts of `availability/`.
+//! Ingress, reboots, a small disk and the Patroni example. The steps are in the scripts of `availability/`.
 #![expect(clippy::print_stderr, reason = "the scripts report the figures of docs/performance.md")]
 
 use std::path::Path;
 use std::process::Command;
 
-use berth_tests::harness::binary;
 use berth_tests::harness::command::output;
 use berth_tests::harness::requirement::{require_named, require_seaweed};
 use berth_tests::harness::site::{Site, System, require_system};
 use berth_tests::harness::software::{PATRONI, SHOP, require_software};
+use berth_tests::harness::{binary, require_shell_image};
 
 use super::restore::SEAWEED;
 use super::{healthy, step};
@@ -42,6 +42,14 @@ async fn one_host_serves_behind_haproxy_and_shuts_down_cleanly() {
     let Some(site) = boot(2).await else { return };
     step("install", async || site.install("m1")).await;
     play(&site, "one_host.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_disk_outlasts_endless_logs_and_200_builds() {
+    let Some(disk) = require_system(System::Debian12).filter(|_| require_shell_image()) else { return };
+    let site = step("boot", async || Site::boot(&disk, 1).await).await;
+    step("load the image", async || site.load_images(&["berth-shell:1"])).await;
+    play(&site, "small_disk.py").await;
 }
 
 /// `steps` names functions of `three_hosts.py`.

@@ -40,7 +40,8 @@ async fn the_shop_is_restored_after_all_machines_are_wiped() {
     assert!(format!("{:#}", restore("key.json").unwrap_err()).contains("the passphrase is wrong"));
     // The images were in no registry, as `berth status` has warned.
     let error = format!("{:#}", restore("passphrase").unwrap_err());
-    assert!(error.contains("default/shop-db: 0 of 1 running. CannotPullContainerError"), "{error}");
+    let of_database = error.lines().find(|line| line.contains("default/shop-db is down: 0 of 1 running"));
+    assert!(of_database.is_some_and(|line| line.contains("CannotPullContainerError")), "{error}");
     step("copy the images", async || site.load_images(&shop::IMAGES)).await;
     step("check", async || check(&site, &saved).await).await;
     assert!(format!("{:#}", restore("passphrase").unwrap_err()).contains("already has Berth's data"));

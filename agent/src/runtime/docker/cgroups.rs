@@ -5,6 +5,8 @@
 //! cgroups from the kernel and stores nothing across restarts. Each container's create request tells Docker which
 //! cgroup to put it in.
 //!
+//! With `--protect-host`, that parent is one cgroup for all containers ([`ceiling`]).
+//!
 //! With Docker's `cgroupfs` driver a cgroup is a directory ([`cgroupfs`]). With the `systemd` driver it is a slice
 //! ([`slices`]).
 
@@ -16,8 +18,10 @@ use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum as Driver, SystemIn
 use parking_lot::Mutex;
 
 use super::error::to_runtime_error;
+use crate::reserve::Reserve;
 use crate::runtime::{Error, TaskLimits};
 
+mod ceiling;
 mod cgroupfs;
 mod slices;
 mod values;
@@ -34,6 +38,7 @@ pub(super) struct TaskCgroups {
     instance_id: String,
     /// The value of the Docker daemon's `--cgroup-parent` option.
     parent: Option<String>,
+    reserve: Option<Reserve>,
     state: Mutex<State>,
 }
 
@@ -46,6 +51,8 @@ struct State {
     created: BTreeMap<String, String>,
     /// Whether the agent has already logged that task-level cgroups are unavailable.
     has_logged_unavailable: bool,
+    /// The cgroup of all containers, and when Docker last confirmed its location. It is `None` if it could not be created.
+    ceiling: Option<(tokio::time::Instant, Option<ceiling::Ceiling>)>,
 }
 
 /// The cgroup version: v1 has one hierarchy per controller, and v2 has a single unified hierarchy.
@@ -74,8 +81,8 @@ enum Parent {
 // === impl TaskCgroups ===
 
 impl TaskCgroups {
-    pub(super) fn new(instance_id: &str, parent: Option<String>) -> Self {
-        Self { instance_id: instance_id.to_owned(), parent, state: Mutex::default() }
+    pub(super) fn new(instance_id: &str, parent: Option<String>, reserve: Option<Reserve>) -> Self {
+        Self { instance_id: instance_id.to_owned(), parent, reserve, state: Mutex::default() }
     }
 
     /// Creates a task's cgroup with these limits, and returns the cgroup parent for its containers. Returns `None` if
@@ -175,9 +182,17 @@ impl TaskCgroups {
         limits: TaskLimits,
     ) -> Result<String, String> {
         let place = self.detect_location(about, socket).await?;
+        Self::create_in(&place, about, &self.name(task_id)?, limits).await
+    }
+
+    async fn create_in(
+        place: &CgroupLocation,
+        about: &SystemInfo,
+        name: &str,
+        limits: TaskLimits,
+    ) -> Result<String, String> {
         let runc = about.runc_commit.as_ref().and_then(|commit| commit.id.as_deref());
         let weights = WeightFormula::of_runc(runc.unwrap_or_default());
-        let name = self.name(task_id)?;
         match &place.parent {
             Parent::Directory(parent) => {
                 let (version, group) = ((place.version, weights), format!("{parent}/{name}"));
@@ -186,7 +201,7 @@ impl TaskCgroups {
                 Ok(group)
             }
             Parent::Slice(_) => {
-                let slice = place.dir_name(&name);
+                let slice = place.dir_name(name);
                 slices::create(&slice, &values::properties((place.version, weights), limits)).await?;
                 Ok(slice)
             }
@@ -207,7 +222,10 @@ impl TaskCgroups {
         about: &SystemInfo,
         socket: Option<&Path>,
     ) -> Result<CgroupLocation, String> {
-        let place = docker_cgroup_location(about, self.parent.as_deref())?;
+        let mut place = docker_cgroup_location(about, self.parent.as_deref())?;
+        if self.reserve.is_some() {
+            place.parent = place.child(ceiling::NAME);
+        }
         check_same_cgroup_namespace(socket.ok_or("Docker runs on another host")?).await?;
         self.state.lock().location = Some(place.clone());
         Ok(place)
@@ -251,6 +269,13 @@ impl CgroupLocation {
         match self.parent {
             Parent::Directory(_) => runtime_id.to_owned(),
             Parent::Slice(_) => format!("docker-{runtime_id}.scope"),
+        }
+    }
+
+    fn child(&self, name: &str) -> Parent {
+        match &self.parent {
+            Parent::Directory(path) => Parent::Directory(format!("{path}/{name}")),
+            Parent::Slice(parent) => Parent::Slice(slices::child(parent, name)),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bollard::query_parameters::CreateContainerOptions;
 
 use super::error::{is_disk_limit_error, is_log_buffer_error, is_status, to_runtime_error};
-use super::{Docker, container, links, open_files, options, port_ranges, sysctls};
+use super::{Docker, container, defaults, links, open_files, options, port_ranges, sysctls};
 use crate::limits;
 use crate::runtime::{ContainerSpec, Error, label};
 
@@ -16,6 +16,12 @@ impl Docker {
         let client = self.client_with_timeout(limits::CREATE_TIMEOUT).await?;
         options::check_image(&client, container_spec).await?;
         let open_files = self.open_files.default_limit(&client, container_spec, self.is_local()).await?;
+        let defaults = match self.open_files.defaults.get(&client, container_spec.definition.image()).await {
+            Err(error @ Error::Unavailable(_)) => return Err(error),
+            // The container's own creation reports what is wrong with its image.
+            found => found.unwrap_or_default(),
+        };
+        let ceiling = self.cgroups.ceiling(&client, self.socket()).await?;
         let link_variables = links::variables(&client, container_spec).await?;
         let options =
             CreateContainerOptions { name: Some(container_spec.name.clone()), ..Default::default() };
@@ -25,6 +31,8 @@ impl Docker {
             let mut body = container::body(container_spec, published, limits_disk);
             options::apply(container_spec, &mut body);
             open_files::apply(open_files, &mut body);
+            defaults::bound_log(&defaults, &mut body);
+            ceiling.iter().for_each(|ceiling| ceiling.apply(container_spec, &mut body));
             links::apply(&link_variables, &mut body);
             sysctls::apply(client.client_version().minor_version, &mut body);
             let created = client.create_container(Some(options.clone()), body.clone()).await;

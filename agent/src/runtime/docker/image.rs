@@ -38,6 +38,7 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
         id: found.id.unwrap_or_default(),
         digest: builtin.or_else(|| digest.map(|(_, digest)| digest.to_owned())).unwrap_or_default(),
         is_builtin: !recorded.is_empty(),
+        size_bytes: found.size.unwrap_or(0).unsigned_abs(),
     }))
 }
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use berth_proto::ecs::v1 as ecs;
 use bollard::Docker as Client;
 use bollard::models::{ContainerCreateBody, ResourcesUlimits};
-use bollard::query_parameters::{CreateContainerOptions, RemoveContainerOptions};
 use parking_lot::Mutex;
 use tokio::net::UnixStream;
 use tokio::sync::OnceCell;
 
-use super::error::{is_status, to_runtime_error};
+use super::defaults::Defaults;
+use super::error::to_runtime_error;
 use crate::runtime::{ContainerSpec, Error};
 
 const NOFILE: &str = "nofile";
@@ -22,8 +22,7 @@ const API_MINOR: usize = 46;
 
 /// Finds the limit once for each run of Docker.
 pub(super) struct OpenFiles {
-    /// The name of the container that shows Docker's defaults. It is never started.
-    sample: String,
+    pub(super) defaults: Defaults,
     limit: Mutex<Arc<OnceCell<Option<i64>>>>,
 }
 
@@ -39,11 +38,12 @@ pub(super) fn apply(limit: Option<i64>, body: &mut ContainerCreateBody) {
 
 impl OpenFiles {
     pub(super) fn new(instance_id: &str) -> Self {
-        Self { sample: format!("berth-limits-{instance_id}"), limit: Mutex::default() }
+        Self { defaults: Defaults::new(instance_id), limit: Mutex::default() }
     }
 
     pub(super) fn forget(&self) {
         *self.limit.lock() = Arc::default();
+        self.defaults.forget();
     }
 
     /// Returns the limit to set for a container. `None` leaves it to the definition or to Docker.
@@ -74,33 +74,8 @@ impl OpenFiles {
             return Ok(None);
         };
         let Some(limit) = hard_limit(&socket).await else { return Ok(None) };
-        Ok(if self.has_default(client, image).await? { None } else { Some(limit) })
-    }
-
-    /// Returns whether Docker is configured with a default. Its API shows that only in a container's description.
-    async fn has_default(&self, client: &Client, image: &str) -> Result<bool, Error> {
-        // An interrupted attempt may have left the container behind.
-        self.remove_sample(client).await?;
-        let options = CreateContainerOptions { name: Some(self.sample.clone()), ..Default::default() };
-        let body = ContainerCreateBody {
-            image: Some(image.to_owned()),
-            entrypoint: Some(vec!["true".to_owned()]),
-            network_disabled: Some(true),
-            ..Default::default()
-        };
-        client.create_container(Some(options), body).await.map_err(to_runtime_error)?;
-        let described = client.inspect_container(&self.sample, None).await.map_err(to_runtime_error)?;
-        let ulimits = described.host_config.and_then(|host| host.ulimits).unwrap_or_default();
-        self.remove_sample(client).await?;
-        Ok(ulimits.iter().any(|limit| limit.name.as_deref() == Some(NOFILE)))
-    }
-
-    async fn remove_sample(&self, client: &Client) -> Result<(), Error> {
-        let options = RemoveContainerOptions { v: true, ..Default::default() };
-        match client.remove_container(&self.sample, Some(options)).await {
-            Err(error) if !is_status(&error, 404) => Err(to_runtime_error(error)),
-            _ => Ok(()),
-        }
+        let ulimits = self.defaults.get(client, image).await?.ulimits.unwrap_or_default();
+        Ok(ulimits.iter().all(|limit| limit.name.as_deref() != Some(NOFILE)).then_some(limit))
     }
 }
 

@@ -7,8 +7,8 @@ use crate::definition::Definition;
 use crate::definition::resources::gpus;
 use crate::runtime::{ContainerSpec, TaskLimits};
 
-/// The minimum CPU shares, which ECS gives to a container that requests no CPU. Docker would treat 0 as its default,
-/// the weight of a whole core.
+/// Docker's default. ECS gives a container without a CPU setting the minimum, with which any other container starves it.
+const DEFAULT_SHARES: i64 = 1_024;
 const MIN_SHARES: i64 = 2;
 const MAX_SHARES: i64 = 262_144;
 /// Soft and hard `nofile` limit on Fargate. Source: ECS API, `Ulimit`.
@@ -41,12 +41,21 @@ pub fn task_limits(definition: &Definition) -> Option<TaskLimits> {
 
 /// Returns a task's CPU shares: its task-level CPU units, or else the sum of its containers' shares.
 pub(crate) fn shares_of_task(definition: &Definition) -> i64 {
-    let of_containers = || definition.containers.iter().map(shares).sum();
+    let of_containers = || definition.containers.iter().map(|container| shares(definition, container)).sum();
     definition.cpu_units.map_or_else(of_containers, i64::from).clamp(MIN_SHARES, MAX_SHARES)
 }
 
-fn shares(container: &ecs::ContainerDefinition) -> i64 {
-    i64::from(container.cpu()).clamp(MIN_SHARES, MAX_SHARES)
+/// The containers without a CPU setting divide what the others leave of their task's.
+fn shares(definition: &Definition, container: &ecs::ContainerDefinition) -> i64 {
+    let all = || definition.containers.iter().map(|container| i64::from(container.cpu()));
+    let shares = match (container.cpu(), definition.cpu_units) {
+        (1.., _) => container.cpu().into(),
+        (_, Some(units @ 1..)) => {
+            (i64::from(units) - all().sum::<i64>()) / all().filter(|own| *own == 0).count().max(1) as i64
+        }
+        _ => DEFAULT_SHARES,
+    };
+    shares.clamp(MIN_SHARES, MAX_SHARES)
 }
 
 /// Sets a container's resource limits, which default to its task's limits. This default matters because applications
@@ -54,7 +63,7 @@ fn shares(container: &ecs::ContainerDefinition) -> i64 {
 /// limit.
 pub(super) fn add(context: &Context<'_>, container_spec: &mut ContainerSpec) {
     let definition = &context.task.desired().definition;
-    container_spec.cpu_shares = shares(context.container);
+    container_spec.cpu_shares = shares(definition, context.container);
     container_spec.cpu_limit_units = definition.cpu_units.filter(|units| *units > 0);
     let own = context.container.memory.and_then(|mib| u32::try_from(mib).ok());
     container_spec.memory_limit_mib = own.or(definition.memory_mib).filter(|mib| *mib > 0);
@@ -108,7 +117,7 @@ mod tests {
     fn a_task_without_cpu_units_sums_its_containers_shares() {
         let weight =
             |cpu_of_each: &[i32]| limits(None, Some("64"), cpu_of_each).map(|limits| limits.cpu_shares);
-        assert_eq!((weight(&[256, 512]), weight(&[0, 0])), (Some(768), Some(4)));
+        assert_eq!((weight(&[256, 512]), weight(&[0, 0])), (Some(768), Some(2_048)));
     }
 
     #[test]

@@ -3,6 +3,8 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use berth_model::core::id::Region;
+
 use super::{Call, Guard};
 
 /// A request extension on every call that is subject to policies.
@@ -18,7 +20,11 @@ impl Probe {
 
     /// Returns whether the caller may also send `request` to the method at `path`.
     pub(crate) fn allows(&self, path: &str, request: &dyn Any) -> bool {
-        let Guard { authorizer, principal, region, .. } = &*self.0;
-        authorizer.probe(Call { principal, region: region.as_ref(), path, granted_by: None }, request).is_ok()
+        self.allows_in(self.0.region.as_ref(), path, request)
+    }
+
+    pub(crate) fn allows_in(&self, region: Option<&Region>, path: &str, request: &dyn Any) -> bool {
+        let Guard { authorizer, principal, .. } = &*self.0;
+        authorizer.probe(Call { principal, region, path, granted_by: None }, request).is_ok()
     }
 }

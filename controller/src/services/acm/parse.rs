@@ -70,9 +70,19 @@ pub(crate) fn parse_pem(
 
 /// Returns when the first certificate in `pem` expires, or `None` if it cannot be read.
 pub(crate) fn not_after(pem: &str) -> Option<Timestamp> {
-    let body = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
-    let (_, certificate) = X509Certificate::from_der(&body).ok()?;
-    Some(Timestamp { seconds: certificate.validity().not_after.timestamp(), nanos: 0 })
+    expiries(pem).next()
+}
+
+/// Returns when the last CA of a bundle expires. An earlier one may have been replaced.
+pub(crate) fn last_not_after(pem: &str) -> Option<Timestamp> {
+    expiries(pem).max_by_key(|end| end.seconds)
+}
+
+fn expiries(pem: &str) -> impl Iterator<Item = Timestamp> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(|body| {
+        let seconds = X509Certificate::from_der(&body.ok()?).ok()?.1.validity().not_after.timestamp();
+        Some(Timestamp { seconds, nanos: 0 })
+    })
 }
 
 fn text(what: &str, given: &str, most: usize) -> Result<String, ApiError> {

@@ -19,6 +19,8 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::quarantines_server::QuarantinesServer,
         pb::ingress_server::IngressServer,
         pb::reboots_server::RebootsServer,
+        pb::conditions_server::ConditionsServer,
+        pb::disks_server::DisksServer,
         pb::domains_server::DomainsServer
     ],
     permissions: super::permissions::declare,
@@ -32,6 +34,8 @@ pub(crate) static SERVICE: Definition = Definition {
         job::start::<super::blob_sweep::BlobSweep>,
         job::start::<super::login::refresh::Refresh>,
         job::start::<super::ingress::program::Publisher>,
+        job::start::<super::conditions::announcer::Announcer>,
+        job::start::<super::conditions::heartbeat::Heartbeat>,
     ],
 };
 
@@ -54,6 +58,7 @@ request_scope! {
     DescribeAcmeSettingsRequest,
     UpdateAcmeSettingsRequest,
         UpdateRebootWindowRequest,
+    DescribeNotificationSettingsRequest, UpdateNotificationSettingsRequest,
 }
 
 request_scope! {

@@ -49,6 +49,10 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.administrator(&["UpdateQuarantine", "ReleaseQuarantinedTask"]);
     operations.any_resource(&["DescribeIngress", "DescribeReboots"]);
     operations.administrator(&["UpdateIngress", "RebootHosts", "CancelReboots", "UpdateRebootWindow"]);
+    // The handler leaves out the conditions of resources that the caller may not describe.
+    operations.any_caller(&["ListConditions"]);
+    operations.administrator(&["DescribeNotificationSettings", "UpdateNotificationSettings"]);
+    operations.administrator(&["DescribeDiskUsage", "PruneDisks"]);
     security_groups(operations);
     domains(operations);
 }

@@ -19,6 +19,7 @@ pub(super) async fn read(
     let view = shared.linearized_view(region).await?;
     let task = find(&request.cluster, &request.task, &view).map_err(IntoStatus::into_status)?;
     let question = ReadUsage {
+        disks: None,
         request_id: String::new(),
         task_id: task.id.to_string(),
         since_seconds: request.since_seconds,

@@ -184,6 +184,11 @@ impl Vault {
     }
 }
 
+/// Returns the CA that the operator gave for the store, while backups are enabled.
+pub(crate) fn authority(shared: &Shared, whole: &Installation) -> Option<String> {
+    unseal(shared, whole.backup_plan().filter(|plan| plan.enabled_at.is_some())?).ok()?.access.ca
+}
+
 fn unseal(shared: &Shared, plan: &Plan) -> io::Result<Secrets> {
     let text = shared.authenticator.sealing_key().unseal_stored(SEAL_CONTEXT, &plan.sealed);
     let secrets = text.and_then(|text| serde_json::from_str(&text).ok());

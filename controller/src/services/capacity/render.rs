@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use berth_model::autoscaling::group::{Backoff, TemplateRef};
+use berth_model::autoscaling::group::TemplateRef;
 use berth_model::autoscaling::machine::Phase;
 use berth_model::autoscaling::refresh::Outcome;
 use berth_model::autoscaling::tuning::{self, Tuning};
@@ -54,7 +54,7 @@ pub(super) fn group(group: &Group, view: &State, drivers: &Drivers, now: Timesta
         (false, Some(_)) => "REFRESHING",
         (false, None) => "ACTIVE",
     };
-    let problem = resolved.as_ref().err().cloned().or_else(|| problem(group, view, drivers, now));
+    let problem = groups::problem(group, view, drivers, now);
     pb::Group {
         name: group.name.clone(),
         arn: groups::arn(group, view),
@@ -120,14 +120,6 @@ fn shape(shape: &Shape) -> pb::Shape {
         price: shape.price,
         max: shape.max,
     }
-}
-
-/// Describes the group's current problem, if any: an active launch backoff, or a fault of the driver.
-fn problem(group: &Group, view: &State, drivers: &Drivers, now: Timestamp) -> Option<String> {
-    let lasts = |backoff: &&Backoff| backoff.until.is_none_or(|until| until > now);
-    let status = view.asg().status(&group.name);
-    let backoff = status.and_then(|it| it.launch_backoff.iter().chain(&it.delete_backoff).find(lasts));
-    backoff.map(|backoff| backoff.reason.clone()).or_else(|| drivers.get(&group.driver)?.problem.clone())
 }
 
 fn template(reference: &TemplateRef, view: &State) -> pb::LaunchTemplate {

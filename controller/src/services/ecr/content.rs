@@ -68,7 +68,7 @@ pub(crate) fn blob_error(error: blobs::Error) -> Error {
         }
         blobs::Error::Full => (
             Exception::LimitExceeded,
-            "The blob store is full. Delete images and retry after a minute, or add disk space.".to_owned(),
+            "The blob store is full. Run `berth disk prune` or delete images, and retry after a minute, or add disk space.".to_owned(),
         ),
         blobs::Error::TooManyUploads => {
             (Exception::Throttling, "Rate exceeded: too many unfinished uploads.".to_owned())

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use berth_model::core::time::Timestamp;
 use berth_model::ecr::{Command, plan};
+use berth_model::retention::{self, Reach};
 use berth_model::state::{State, View};
 use tokio::time::sleep;
 
@@ -18,7 +19,7 @@ use crate::threads::compute;
 const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The job that applies the lifecycle policy of each repository, and removes the layers that no image uses.
+/// The job that applies the lifecycle policy of each repository, and removes unused builds and layers.
 pub(super) struct Collector(Content, Proposer);
 
 /// Records this controller's registry host name in every region with repositories, so that hosts recognise a
@@ -60,14 +61,19 @@ impl Worker for Collector {
     async fn round(&self, RegionalKey { region, key: name }: Self::Key, _: Timestamp) -> Outcome {
         let (parts, now) = (&self.0.0.parts, self.1.expiry_time());
         let (state, grace) = (parts.consensus.view().in_region(region.as_ref()), parts.blobs.grace());
-        let (mut commands, early, state) = compute::run(move || {
-            let repository = state.ecr().repositories.get(&name);
-            let commands = repository.map(|it| plan::collect(it, &state, now, grace)).unwrap_or_default();
-            (commands, repository.and_then(|it| plan::reclaim(it)), state)
+        let (mut commands, builds, early, state) = compute::run(move || {
+            let Some(repository) = state.ecr().repositories.get(&name) else {
+                return (Vec::new(), None, Vec::new(), state);
+            };
+            let builds = |reach| retention::plan::builds(repository, &state, reach);
+            let early = Vec::from_iter(builds(Reach::Pressure).into_iter().chain(plan::reclaim(repository)));
+            (plan::collect(repository, &state, now, grace), builds(Reach::Routine), early, state)
         })
         .await;
-        if early.is_some() && parts.blobs.is_full().await {
+        if !early.is_empty() && parts.blobs.is_full().await {
             commands.extend(early);
+        } else {
+            commands.extend(builds);
         }
         let count = commands.len();
         for command in commands {

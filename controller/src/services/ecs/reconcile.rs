@@ -212,10 +212,7 @@ fn plan_outages(context: &Context, view: &State, _: &WholeRegion, now: Timestamp
     if (context.view)().level() < ecs::service::availability::LEVEL {
         return Plan::default();
     }
-    // The rule comes first, so that it matches the outages that are found right after an upgrade.
-    if let Some(command) = berth_model::events::plan::upgrade_notify_rule(view) {
-        return Plan { commands: vec![command], ..Plan::default() };
-    }
+
     let (silent, _) = (context.liveness)(view);
     ecs::plan::service::outage::plan(view, &silent, now, &context.policy)
 }

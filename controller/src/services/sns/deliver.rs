@@ -97,7 +97,11 @@ pub(crate) async fn send(
         "{scheme}://{}{CONFIRMATION_PATH}?Action=ConfirmSubscription&TopicArn={topic_arn}&Token={token}",
         parts.aws_address
     );
-    let mark = if job.feed.view().is_drill() { "[Drill] " } else { "" };
+    let whole = job.feed.view();
+    let mut mark = if whole.is_drill() { "[Drill] " } else { "" }.to_owned();
+    if topic_arn.rsplit(':').next() == Some(NOTIFY_NAME) {
+        mark += &format!("[{}] ", whole.display_name());
+    }
     let body = match subscription.protocol {
         Protocol::Chat => Format::of(subscription.attribute(Format::ATTRIBUTE), &endpoint)
             .body(&format!("{mark}{}", chat::sentence(&message)))
@@ -145,7 +149,7 @@ fn subject(message: &Message, topic_arn: &str) -> String {
 
 /// Starts a POST request to `endpoint`, and returns it with the host name. A user and password in the URL become basic
 /// authentication.
-pub(super) fn post(endpoint: &str) -> Option<(Builder, String)> {
+pub(crate) fn post(endpoint: &str) -> Option<(Builder, String)> {
     let mut url =
         reqwest::Url::parse(endpoint).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
     let mut request = Request::builder().method(http::Method::POST);

@@ -45,6 +45,8 @@ const NO_REJECTION_CASE: &[&str] = &[
     "admin.DescribeFederation",
     "admin.DescribeQuarantine",
     "admin.DescribeIngress",
+    "admin.ListConditions",
+    "admin.DescribeNotificationSettings",
     "admin.DescribeReboots",
     "admin.CancelReboots",
     "admin.DescribeAcmeSettings",
@@ -93,6 +95,7 @@ fn every_operation_has_a_success_and_a_rejection_case() {
         super::domain::COVERED,
         super::quarantine::COVERED,
         super::maintenance::COVERED,
+        super::conditions::COVERED,
         super::missing_gateways::COVERED,
     ]
     .into_iter()

@@ -31,6 +31,7 @@ use crate::services;
 const NOT_DENIED: &[(&str, &str)] = &[
     ("GetCallerIdentity", "it returns only the caller's own name"),
     ("WhoAmI", "the same, with the caller's own policies"),
+    ("ListConditions", "it lists only what the caller may describe"),
     ("DescribeAccessMode", "every user should know whether the cluster is strict"),
     ("AssumeRoleWithWebIdentity", "the token in the request is the credential"),
     ("StartLogin", "the identity provider authenticates the caller"),

@@ -18,5 +18,7 @@ pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
 }
 
 fn plan_expiry(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
-    context.expire(|now| archive::plan::plan(view, now))
+    let mut plan = context.expire(|now| archive::plan::plan(view, now));
+    plan.merge(context.expire(|now| berth_model::retention::plan::plan(view, now)));
+    plan
 }

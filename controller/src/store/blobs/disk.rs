@@ -17,6 +17,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use berth_model::core::digest::Digest;
 use berth_process::clock::Clock;
+use berth_proto::peer::v1::BlobRoom;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -24,7 +25,10 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::hash::digest_of;
-use super::limits::{CHUNK_BYTES, FULL_FOR, SCRUB_BYTES_PER_SECOND, VERIFIED_FOR, VERIFY_CLAIM_WINDOW};
+use super::limits::{
+    CHUNK_BYTES, FULL_FOR, PRESSED_FOR, PRESSURE_BYTES, PRESSURE_DIVISOR, SCRUB_BYTES_PER_SECOND,
+    VERIFIED_FOR, VERIFY_CLAIM_WINDOW,
+};
 use super::metrics::{Metrics, signed};
 use super::{blocking, file};
 use crate::disk::budget::DiskSpace;
@@ -51,6 +55,8 @@ pub(super) struct Disk {
     damaged: Mutex<BTreeSet<Digest>>,
     /// When a write last failed for lack of space.
     full_at: Mutex<Option<Instant>>,
+    /// When room was last found to be short, or an operator asked for some.
+    pressed_at: Mutex<Option<Instant>>,
     /// Notified when a blob is found to be damaged or missing.
     pub(super) lost: Notify,
 }
@@ -112,6 +118,7 @@ impl Disk {
             index: Mutex::default(),
             damaged: Mutex::default(),
             full_at: Mutex::default(),
+            pressed_at: Mutex::default(),
             lost: Notify::new(),
         }
     }
@@ -149,8 +156,24 @@ impl Disk {
         }
     }
 
-    /// Returns whether a write has recently failed for lack of space. Does not block.
+    /// Measures the room for further blobs. If little is left, or with `prune`, the store counts as full for a while.
+    pub(super) fn room(&self, prune: bool) -> io::Result<BlobRoom> {
+        let (space, most) = (DiskSpace::of(&self.data_dir)?, self.max_bytes.unwrap_or(u64::MAX));
+        let within_limit = most.saturating_sub(self.metrics.bytes.get().unsigned_abs());
+        let (capacity_bytes, left_bytes) =
+            (space.total.min(most), space.free.saturating_sub(space.blob_floor()).min(within_limit));
+        if prune || left_bytes < (capacity_bytes / PRESSURE_DIVISOR).min(PRESSURE_BYTES) {
+            *self.pressed_at.lock() = Some(Instant::now());
+        }
+        Ok(BlobRoom { capacity_bytes, left_bytes, has_rejected: self.has_rejected(), full_in_seconds: None })
+    }
+
+    /// Returns whether space should be freed early. Does not block.
     pub(super) fn is_full(&self) -> bool {
+        self.has_rejected() || self.pressed_at.lock().is_some_and(|at| at.elapsed() < PRESSED_FOR)
+    }
+
+    fn has_rejected(&self) -> bool {
         self.full_at.lock().is_some_and(|at| at.elapsed() < FULL_FOR)
     }
 

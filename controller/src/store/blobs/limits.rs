@@ -69,6 +69,14 @@ pub(super) const FULL_SWEEP_EVERY: Duration = Duration::from_secs(5);
 /// How long the store counts as full after it has rejected a write, which gives the operator time to delete something.
 pub(super) const FULL_FOR: Duration = Duration::from_secs(3_600);
 
+/// Space is freed early once the room for blobs is below this share of the disk and this size. That is twice the room at
+/// which the operator is warned.
+pub(super) const PRESSURE_DIVISOR: u64 = 10;
+pub(super) const PRESSURE_BYTES: u64 = 10 << 30;
+
+/// How long space is then freed early. An index, its images, their layers and the blobs each go in a pass of their own.
+pub(super) const PRESSED_FOR: Duration = Duration::from_secs(180);
+
 /// The part size of uploads to S3. The largest blob stays within S3's 10,000 parts.
 pub(super) const PART_BYTES: u64 = 8 << 20;
 /// The maximum number of parts in memory across all uploads to S3. Further parts wait.

@@ -57,6 +57,10 @@ impl Metrics {
 // === impl Missing ===
 
 impl Missing {
+    pub(super) fn get(&self) -> u64 {
+        self.0.lock().unwrap_or(0).unsigned_abs()
+    }
+
     pub(super) fn set(&self, count: i64) {
         *self.0.lock() = Some(count);
     }

@@ -54,7 +54,12 @@ pub(super) async fn run(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus
 // === impl Blobs ===
 
 impl Blobs {
-    /// Returns whether any controller has recently lacked the space for a blob.
+    /// Returns the room on this controller's disk, and how many referenced blobs are missing. Blocks.
+    pub(crate) fn inspect(&self, prune: bool) -> (Option<berth_proto::peer::v1::BlobRoom>, u64) {
+        (self.0.disk.as_ref().and_then(|disk| disk.room(prune).ok()), self.0.metrics.missing.get())
+    }
+
+    /// Returns whether any controller is short of space for blobs.
     pub(crate) async fn is_full(&self) -> bool {
         let Some(disk) = &self.0.disk else { return false };
         let peers = self.0.peers.group().others;
@@ -87,7 +92,7 @@ impl Reclaimer {
         }
         if count > 0 {
             disk.metrics().swept.inc_by(count);
-            info!(blobs = count, "deleted unreferenced blobs early, because space has run out");
+            info!(blobs = count, "deleted unreferenced blobs early, because space is short");
         }
         Ok(())
     }

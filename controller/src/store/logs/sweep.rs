@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_model::core::time::Timestamp;
+use berth_proto::peer::v1::LogStreamRecord;
 
 use super::Disk;
 use super::writer::Change;
@@ -14,6 +15,11 @@ use crate::store::epoch::{RESTORE_HOLD, epoch_ms};
 /// space.
 const PERIOD: Duration = Duration::from_secs(60);
 
+/// Each sweep reads every stream, so a longer one is followed by a pause of this many times its length.
+const PAUSE_FACTOR: u32 = 200;
+
+const IDLE_STREAM: Duration = Duration::from_hours(7 * 24);
+
 /// The retention cutoff of each log group: older events have expired.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Expiry {
@@ -21,6 +27,8 @@ pub(super) struct Expiry {
     groups: BTreeMap<u64, Option<i64>>,
     /// Streams of unknown groups are retained if they were created before this time.
     held_before_ms: Option<i64>,
+    /// A stream without events goes if it has been idle since this time.
+    idle_before_ms: i64,
 }
 
 // === impl Expiry ===
@@ -28,7 +36,16 @@ pub(super) struct Expiry {
 impl Expiry {
     pub(super) fn new(groups: impl IntoIterator<Item = (u64, Option<Timestamp>)>) -> Self {
         let before = |(id, before): (u64, Option<Timestamp>)| (id, before.map(Timestamp::unix_ms));
-        Self { groups: groups.into_iter().map(before).collect(), held_before_ms: None }
+        Self { groups: groups.into_iter().map(before).collect(), ..Self::default() }
+    }
+
+    /// Also removes the streams whose events the size limit has dropped. One that is still written to must stay.
+    pub(super) fn without_emptied(self, now: Timestamp) -> Self {
+        Self { idle_before_ms: now.minus(IDLE_STREAM).unix_ms(), ..self }
+    }
+
+    pub(super) fn is_emptied(&self, record: &LogStreamRecord, oldest_slice: u64) -> bool {
+        (1..oldest_slice).contains(&record.last_slice) && record.last_ingestion_ms < self.idle_before_ms
     }
 
     /// Retains the streams from before a recent restore. Their groups return if a newer backup is restored.
@@ -58,7 +75,10 @@ pub async fn sweep(disk: Disk, consensus: Consensus) {
         let now = Timestamp::from_unix_ms(consensus.expiry_clock().unix_ms());
         let groups = view.every_region().flat_map(|region| region.log_groups());
         let groups: Vec<_> = groups.map(|group| (group.id, group.expired_before(now))).collect();
-        disk.remove_expired(Expiry::new(groups).after_restore(epoch_ms(&view), now)).await;
+        let began = tokio::time::Instant::now();
+        disk.remove_expired(Expiry::new(groups).without_emptied(now).after_restore(epoch_ms(&view), now))
+            .await;
+        ticks.reset_after((began.elapsed() * PAUSE_FACTOR).clamp(PERIOD, PERIOD * 10));
     }
 }
 

@@ -176,6 +176,25 @@ async fn expired_events_and_events_of_deleted_groups_are_removed() {
 }
 
 #[tokio::test]
+async fn an_idle_stream_goes_once_the_size_limit_has_dropped_its_events() {
+    let dir = tempfile::tempdir().unwrap();
+    let running = RunningDisk::open(dir.path(), 4 * MIB);
+    running.put("old", &[(10, "first")]).await;
+    let entropy = Entropy::seeded(1);
+    for at in 0..300 {
+        let noise = String::from_iter((0..2_048).map(|_| format!("{:032x}", entropy.u128())));
+        running.put("new", &[(20 + at, &noise)]).await;
+    }
+    for (now_ms, left) in [(1_000, &["new", "old"][..]), (i64::MAX, &["new"])] {
+        let expiry = Expiry::new([(GROUP, None)]).without_emptied(Timestamp::from_unix_ms(now_ms));
+        running.disk.submit(Change::Expire(expiry)).await.unwrap();
+        let request = pb::ListLogStreamsRequest { group_id: GROUP, limit: 10, ..Default::default() };
+        let streams = running.disk.streams(request).await.unwrap().streams;
+        assert_eq!(Vec::from_iter(streams.iter().map(|record| record.name.as_str())), left);
+    }
+}
+
+#[tokio::test]
 async fn a_recreated_stream_is_empty() {
     let dir = tempfile::tempdir().unwrap();
     let running = RunningDisk::open(dir.path(), 64 * MIB);

@@ -413,7 +413,10 @@ impl<'a> Batch<'a> {
             let (key, value) = found.into_inner()?;
             let Some(group) = key::group(&key) else { continue };
             let mut record: pb::LogStreamRecord = decode(&value)?;
-            let Some(before_ms) = expiry.before(group, record.created_at_ms) else {
+            let is_emptied = expiry.is_emptied(&record, oldest) && !self.streams.contains_key(&*key);
+            let Some(before_ms) =
+                expiry.before(group, record.created_at_ms).max(is_emptied.then_some(i64::MAX))
+            else {
                 *sizes.entry(group).or_default() += estimated_bytes(&record, oldest);
                 continue;
             };

@@ -95,6 +95,7 @@ async fn check(world: &World, delay: Duration, error: &str) {
     let (home, second) = (world.api(), world.api().in_region(SECOND_REGION));
     Box::pin(create_work(world, &second, SECOND_REGION, 2)).await;
     Box::pin(create_work(world, &home, HOME, 1)).await;
+    home.must_call("admin.UpdateNotificationSettings", json!({"heartbeat_url": HEALTHY})).await;
     // Restart the controller during the volume backups, which aborts the backups in both regions.
     let backup =
         async |api: &Api| api.call("volume.BackupVolume", json!({"name": "saved"})).await.unwrap_err();

@@ -150,6 +150,7 @@ impl Run<'_> {
                 request.tags.extend([
                     new_tag(OWNER, &manifest.name),
                     new_tag(CHECKSUM, &definition_checksum(definition)),
+                    new_tag(crate::owner::GENERATED, "true"),
                 ]);
                 let response =
                     session.client.call(request).await.map_err(|failure| with_context(family, failure))?;
@@ -208,7 +209,11 @@ impl Run<'_> {
     async fn put_secrets(&self, kind: Kind) -> Result<(), Failure> {
         for (name, value) in &self.manifest.secrets {
             if self.plan.kind(Resource::Secret, name) == Some(kind) {
-                secret::put(self.session, name, value)
+                let containers = self.manifest.definitions.iter().flat_map(|it| &it.container_definitions);
+                let mut files = containers.flat_map(|it| &it.docker_options).flat_map(|it| &it.files);
+                let is_version =
+                    name.starts_with("compose/") && files.any(|file| file.secret_ids.contains(name));
+                secret::put(self.session, name, value, is_version)
                     .await
                     .map_err(|failure| with_context(name, failure))?;
             }

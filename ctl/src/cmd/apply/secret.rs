@@ -1,7 +1,7 @@
 //! Stores the secrets of a file in Secrets Manager.
 
 use berth_proto::secretsmanager::v1::{
-    CreateSecretRequest, DescribeSecretRequest, GetSecretValueRequest, PutSecretValueRequest,
+    CreateSecretRequest, DescribeSecretRequest, GetSecretValueRequest, PutSecretValueRequest, Tag,
 };
 
 use super::change::Kind;
@@ -28,19 +28,16 @@ pub(super) async fn compare(session: &Session, name: &str, value: &str) -> Resul
     }
 }
 
-pub(super) async fn put(session: &Session, name: &str, value: &str) -> Result<(), Failure> {
+/// `is_version` says that the name stands for this value alone, as with the `secrets` and `configs` of Compose.
+pub(super) async fn put(session: &Session, name: &str, value: &str, is_version: bool) -> Result<(), Failure> {
     let kind = compare(session, name, value).await?;
+    let mut tags = owner::secret(session);
+    if is_version {
+        tags.push(Tag { key: Some(owner::GENERATED.to_owned()), value: Some("true".to_owned()) });
+    }
     let (name, secret_string) = (Some(name.to_owned()), Some(value.to_owned()));
     if kind == Kind::New {
-        session
-            .client
-            .call(CreateSecretRequest {
-                name,
-                secret_string,
-                tags: owner::secret(session),
-                ..Default::default()
-            })
-            .await?;
+        session.client.call(CreateSecretRequest { name, secret_string, tags, ..Default::default() }).await?;
     } else if kind == Kind::Changed {
         let request = PutSecretValueRequest { secret_id: name, secret_string, ..Default::default() };
         session.client.call(request).await?;

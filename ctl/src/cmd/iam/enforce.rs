@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::{json, terminal};
 
-pub(crate) const GRACE_PERIOD: &str = "Workloads from before the upgrade keep the earlier access rules until their next deployment, or `berth iam enforce`.";
+const GRACE_PERIOD: &str = "Workloads from before the upgrade keep the earlier access rules until their next deployment, or `berth iam enforce`.";
 
 /// List what the policies of roles would deny, and enforce them
 #[derive(Debug, Args)]

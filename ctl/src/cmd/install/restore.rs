@@ -16,7 +16,6 @@ use super::plan::Step;
 use super::steps::Work;
 use crate::cmd::backup::scheduled::instant;
 use crate::cmd::backup::store::StoreOptions;
-use crate::cmd::status;
 use crate::context::{Context, Session};
 use crate::failure::{Failure, OrUsage as _};
 use crate::inventory::Inventory;
@@ -125,7 +124,7 @@ async fn await_services(context: &Context) -> Result<(), Failure> {
     let mut progress = Progress::start(&context.output, "starting the services");
     let (mut fewest, mut advanced_at) = (usize::MAX, Instant::now());
     loop {
-        let (lines, is_starting) = status::unready_services(context).await?;
+        let (lines, is_starting) = Box::pin(super::unready::services(context)).await?;
         if lines.is_empty() {
             progress.done("the services run");
             return Ok(());

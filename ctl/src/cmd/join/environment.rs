@@ -85,6 +85,13 @@ impl Environment {
         Ok(())
     }
 
+    /// Adds a variable unless the file has it. Unlike a flag, a variable does not keep an older agent from starting.
+    pub(super) fn suggest(&mut self, name: &str, value: &str) {
+        if !self.other_lines.iter().any(|line| line.contains(name)) {
+            self.other_lines.push(format!("{name}={value}"));
+        }
+    }
+
     pub(super) fn store(&self) -> Result<(), Failure> {
         write_private(&self.path, &self.text()).or_usage(|| format!("writing {}", self.path.display()))
     }

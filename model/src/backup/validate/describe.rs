@@ -35,7 +35,7 @@ pub fn response<'a>(
 }
 
 /// Returns the images that services run, and that their hosts got from no registry. Such an image has no digest.
-fn local_images(whole: &Installation) -> Vec<String> {
+pub(crate) fn local_images(whole: &Installation) -> Vec<String> {
     let mut images = BTreeSet::new();
     for region in whole.every_region() {
         for task in region.services().filter_map(|it| region.tasks_of(&it.key).find(|task| task.is_running()))

@@ -7,6 +7,14 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 static OVERRIDES: OnceLock<BTreeMap<String, TimeZone>> = OnceLock::new();
 
+/// The year of the built-in rules. `tests/tidy` fails if the crate that has them changes.
+const BUILT_IN_YEAR: i64 = 2026;
+
+/// Returns the year of the rules in use, unless the operator has replaced them.
+pub fn built_in_year() -> Option<i64> {
+    OVERRIDES.get().is_none().then_some(BUILT_IN_YEAR)
+}
+
 /// Replaces the built-in rules of these zones. Only the first call in a process has an effect.
 pub fn override_rules(zones: BTreeMap<String, TimeZone>) {
     OVERRIDES.get_or_init(|| zones);

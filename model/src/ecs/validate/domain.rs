@@ -19,7 +19,7 @@ use crate::state::State;
 use crate::validate::draft::Draft;
 use crate::validate::{Admission, MaybeAccepted, check_names};
 
-mod render;
+pub(crate) mod render;
 mod route;
 
 pub use render::{is_relevant, judge, list};

@@ -35,6 +35,8 @@ pub mod size;
 mod task;
 mod volume;
 
+use size::Sizes;
+
 /// Validates RegisterTaskDefinition.
 pub fn register(
     request: &pb::RegisterTaskDefinitionRequest,
@@ -59,7 +61,7 @@ pub(super) fn build(
         return Err(ApiError::client("Family contains invalid characters."));
     }
     let tags = tag::parse(&request.tags)?;
-    let (definition, mut facts) = normalize(draft(request), view)?;
+    let (definition, mut facts) = normalize(draft(request), Sizes::of(&tags), view)?;
     facts.volumes = crate::volume::validate::definition::claims(&definition)?;
     crate::volume::validate::nested::claim_enclosing(&definition, &mut facts.volumes);
     crate::volume::label::check(&definition, &facts.volumes).map_err(ApiError::client)?;
@@ -248,6 +250,7 @@ fn non_empty(text: Option<&String>) -> Option<String> {
 /// planners read (`Facts`).
 fn normalize(
     mut definition: pb::TaskDefinition,
+    sizes: Sizes,
     view: &State,
 ) -> Result<(pb::TaskDefinition, Facts), ApiError> {
     let length = definition.encoded_len();
@@ -270,11 +273,11 @@ fn normalize(
     docker::check(&definition)?;
     crate::ecs::host_port::check(&definition).map_err(ApiError::client)?;
     if definition.requires_compatibilities().any(|one| one == pb::Compatibility::Fargate) {
-        fargate::check(&definition, view)?;
+        fargate::check(&definition, sizes, view)?;
     }
     let facts = facts::compute(&definition, cpu_units, memory_mib);
     definition.requires_attributes = facts.required_attributes.iter().map(|name| attribute(name)).collect();
-    definition.compatibilities = facts::compatibilities(&definition, view);
+    definition.compatibilities = facts::compatibilities(&definition, sizes, view);
     Ok((definition, facts))
 }
 

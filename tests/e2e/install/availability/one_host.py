@@ -124,6 +124,7 @@ web = {"image": "berth-shop:1", "command": ["python3", "-c", APP], "ports": [por
 db = {"image": "berth-shop:1", "command": ["sh", "-c", DATABASE], "user": "root", "stop_signal": "SIGUSR1", "volumes": ["data:/data"]}
 apply("shop", services={"web": web, "db": db}, volumes={"data": {}})
 chat = Chat("10.0.0.100")
+berth("notify settings --longest-delay 0s")
 berth(f"notify add {chat.url}/chat")
 own_program()
 behind_haproxy()

@@ -193,7 +193,8 @@ impl Timers {
         now: Timestamp,
     ) -> Option<Work> {
         let must_move = acme.enabled && certificate.must_move_to(&acme.directory);
-        let is_due = must_move || certificate.is_due(now) || self.renew_at.is_some_and(|at| at <= now);
+        let is_suggested = self.renew_at.is_some_and(|at| at <= now) && !certificate.is_held_back(now);
+        let is_due = must_move || certificate.is_due(now) || is_suggested;
         if is_due && region.is_abandoned(certificate) {
             return Some(Work::Delete);
         }

@@ -62,6 +62,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         deployments: deployment::deployments(service, &spec, &counts, view),
         events: service.events.iter().rev().map(event).collect(),
         created_at: Some(service.created_at.to_message()),
+        capacity_obstacle: berth_model::ecs::view::room::obstacle(view, service).map(|it| it.to_string()),
         outage: service.availability.outage.as_ref().map(|outage| pb::ServiceOutage {
             cause: text(outage.cause.as_str()),
             reason: text(&outage.reason),

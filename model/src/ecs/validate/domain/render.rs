@@ -177,7 +177,7 @@ fn status(domain: &Domain, view: &State, acme: &pb::AcmeSettings, now: Timestamp
     (status, reason)
 }
 
-fn is_routed(domain: &Domain, view: &State) -> bool {
+pub(crate) fn is_routed(domain: &Domain, view: &State) -> bool {
     let rule =
         view.gateways().route_of(domain).and_then(|route| view.elb().rule(route.rules()[0], view.scope()));
     let mut listeners = rule.into_iter().flat_map(|(balancer, ..)| &balancer.listeners);

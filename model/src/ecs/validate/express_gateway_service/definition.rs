@@ -90,7 +90,8 @@ impl TaskSettings {
         admission: &mut Admission,
     ) -> Result<TaskDefinitionKey, ApiError> {
         let Some(reference) = &self.definition else {
-            let request = self.request(service, &draft.view().scope().region)?;
+            let memory = self.memory.clone().or_else(|| small_default(draft.view(), service));
+            let request = Self { memory, ..self }.request(service, &draft.view().scope().region)?;
             let (key, command) = task_definition::register(&request, draft.view(), admission)?;
             let known = current(service, draft.view());
             if let (Command::RegisterTaskDefinition(made), Some(known)) = (&command, known)
@@ -136,6 +137,10 @@ impl TaskSettings {
                 mount_points: storage.mount_points,
                 ..main
             }],
+            tags: vec![pb::Tag {
+                key: Some(crate::retention::TAG.to_owned()),
+                value: Some("true".to_owned()),
+            }],
             volumes: storage.volumes,
             execution_role_arn: self.execution_role_arn,
             task_role_arn: self.task_role_arn,
@@ -150,6 +155,12 @@ impl TaskSettings {
             ..pb::RegisterTaskDefinitionRequest::default()
         })
     }
+}
+
+/// Returns less than AWS's default memory if no host has room for two such tasks, which a deployment needs.
+fn small_default(view: &State, service: &ServiceKey) -> Option<String> {
+    let half = crate::ecs::view::room::largest_host_mib(view, &service.cluster)? / 2;
+    (half < 512).then(|| (1_u32 << half.max(32).ilog2()).to_string())
 }
 
 /// Builds the definition of the main container. Logging to `awslogs` is enabled if the request configures it or

@@ -19,7 +19,7 @@ use crate::ecs::resource::Requirements;
 use crate::ecs::task::{DesiredStatus, Observed, Owner, Scheduling, Task, tags};
 use crate::ecs::task_definition::{Facts, TaskDefinition};
 use crate::ecs::validate::launch::{self, Launch};
-use crate::ecs::validate::task_definition::size::is_fargate_size;
+use crate::ecs::validate::task_definition::size::Sizes;
 use crate::ecs::view::launch::{assign, restrict_to_pool};
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
@@ -94,7 +94,7 @@ impl TaskParams<'_> {
         let rules = fargate::placement(Cow::Owned(rules), strategy, view.cluster(cluster)).into_owned();
         let facts = overrides::facts(definition, self.overrides)?;
         if launched.is_fargate() {
-            check_size(&facts)?;
+            check_size(&facts, Sizes::of(&definition.tags))?;
         }
         let mut spec = launched.shown(&definition.definition);
         spec.enable_execute_command = (self.execute_command == Some(true)).then_some(true);
@@ -161,9 +161,9 @@ impl TaskParams<'_> {
 }
 
 /// Checks that the task's CPU and memory are still a valid Fargate size after overrides.
-fn check_size(facts: &Facts) -> Result<(), ApiError> {
+fn check_size(facts: &Facts, sizes: Sizes) -> Result<(), ApiError> {
     let size = facts.task_cpu_units.zip(facts.task_memory_mib);
-    if size.is_some_and(|(cpu_units, memory_mib)| is_fargate_size(cpu_units, memory_mib)) {
+    if size.is_some_and(|(cpu_units, memory_mib)| sizes.allows(cpu_units, memory_mib)) {
         return Ok(());
     }
     Err(ApiError::client("No Fargate configuration exists for given values."))

@@ -102,14 +102,18 @@ fn static_ports(
 }
 
 /// Returns the launch types that can run the task definition, in the order in which ECS lists them.
-pub(super) fn compatibilities(definition: &pb::TaskDefinition, view: &crate::state::State) -> Vec<i32> {
+pub(super) fn compatibilities(
+    definition: &pb::TaskDefinition,
+    sizes: super::Sizes,
+    view: &crate::state::State,
+) -> Vec<i32> {
     let mode = definition.network_mode();
     let own_network = mode == pb::NetworkMode::Awsvpc;
     let uses_efs = definition.volumes.iter().any(|volume| volume.efs_volume_configuration.is_some());
     let rows = [
         (pb::Compatibility::External, !own_network && !uses_efs),
         (pb::Compatibility::Ec2, true),
-        (pb::Compatibility::Fargate, fargate::check(definition, view).is_ok()),
+        (pb::Compatibility::Fargate, fargate::check(definition, sizes, view).is_ok()),
         (pb::Compatibility::ManagedInstances, own_network || mode == pb::NetworkMode::Host),
     ];
     rows.into_iter().filter(|(_, holds)| *holds).map(|(name, _)| name.into()).collect()

@@ -12,11 +12,15 @@ use crate::state::State;
 use crate::volume::validate::definition::VOLUME_LABEL;
 
 /// Rejects a task definition that cannot run on Fargate, with ECS's error messages.
-pub(super) fn check(definition: &pb::TaskDefinition, view: &State) -> Result<(), ApiError> {
+pub(super) fn check(
+    definition: &pb::TaskDefinition,
+    sizes: size::Sizes,
+    view: &State,
+) -> Result<(), ApiError> {
     if definition.network_mode() != pb::NetworkMode::Awsvpc {
         return Err(ApiError::client("Fargate only supports network mode ‘awsvpc’."));
     }
-    check_size(definition)?;
+    check_size(definition, sizes)?;
     check_task(definition)?;
     definition.volumes.iter().try_for_each(|volume| check_volume(definition, volume))?;
     definition
@@ -25,7 +29,7 @@ pub(super) fn check(definition: &pb::TaskDefinition, view: &State) -> Result<(),
         .try_for_each(|container| check_container(definition, container, view))
 }
 
-fn check_size(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
+fn check_size(definition: &pb::TaskDefinition, sizes: size::Sizes) -> Result<(), ApiError> {
     let at_task = |member: &str| {
         ApiError::client(format!("Fargate requires that '{member}' be defined at the task level."))
     };
@@ -34,7 +38,7 @@ fn check_size(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
     let is_windows = definition.runtime_platform.is_some_and(|platform| {
         !matches!(platform.operating_system_family(), pb::OsFamily::Unspecified | pb::OsFamily::Linux)
     });
-    if size::is_fargate_size(cpu_units, memory_mib) && !(is_windows && cpu_units < 1024) {
+    if sizes.allows(cpu_units, memory_mib) && !(is_windows && cpu_units < 1024) {
         return Ok(());
     }
     Err(ApiError::client("No Fargate configuration exists for given values."))

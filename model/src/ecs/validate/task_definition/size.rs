@@ -23,9 +23,27 @@ pub fn memory_mib(text: &str) -> Result<u32, ApiError> {
         .ok_or_else(|| ApiError::client(format!("Invalid 'memory' setting for task. {TROUBLESHOOTING_HINT}")))
 }
 
+/// The sizes that a Fargate task may have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sizes {
+    OfAws,
+    /// For the definitions that Berth generates, which must also fit small hosts.
+    Any,
+}
+
+impl Sizes {
+    pub(crate) fn of(tags: &[crate::core::tag::Tag]) -> Self {
+        if tags.iter().any(|tag| tag.key == crate::retention::TAG) { Self::Any } else { Self::OfAws }
+    }
+
+    pub(crate) fn allows(self, cpu_units: u32, memory_mib: u32) -> bool {
+        self == Self::Any || is_fargate_size(cpu_units, memory_mib)
+    }
+}
+
 /// Returns whether Fargate supports this combination of CPU and memory. With 8 and 16 vCPUs, memory goes in steps of 4
 /// and 8 GiB respectively. Source: the sizes that RegisterTaskDefinition accepts.
-pub(crate) fn is_fargate_size(cpu_units: u32, memory_mib: u32) -> bool {
+fn is_fargate_size(cpu_units: u32, memory_mib: u32) -> bool {
     let steps = |from: u32, to: u32, step: u32| {
         (from..=to).contains(&memory_mib) && (memory_mib - from).is_multiple_of(step)
     };
