@@ -102,7 +102,9 @@ impl Inspector {
 
 fn is_kept_copy(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.starts_with("set-aside") || name.starts_with("before-restore.") || name.contains(".damaged")
+    // A restore onto a blank host has nothing to set aside, but creates the folder.
+    (name.starts_with("set-aside") || name.starts_with("before-restore.") || name.contains(".damaged"))
+        && !std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 fn measure(data_dir: &Path, entries: &[PathBuf]) -> DiskReport {

@@ -43,6 +43,11 @@ async fn the_shop_is_restored_after_all_machines_are_wiped() {
     let of_database = error.lines().find(|line| line.contains("default/shop-db is down: 0 of 1 running"));
     assert!(of_database.is_some_and(|line| line.contains("CannotPullContainerError")), "{error}");
     step("copy the images", async || site.load_images(&shop::IMAGES)).await;
+    // As the hint says. By now the backoff between attempts can be longer than the test waits.
+    assert!(error.contains("berth service update NAME --force-new-deployment"), "{error}");
+    for name in ["db", "queue", "worker", "web"] {
+        site.berth(&format!("service update shop-{name} --force-new-deployment --wait")).unwrap();
+    }
     step("check", async || check(&site, &saved).await).await;
     assert!(format!("{:#}", restore("passphrase").unwrap_err()).contains("already has Berth's data"));
 }
@@ -97,7 +102,9 @@ async fn check(site: &Site, saved: &BTreeSet<u64>) -> Result<()> {
     site.berth("backup run")?;
     ensure!(site.berth("backup list shop_data")?.contains("other history"));
     site.berth("backup verify")?;
-    healthy(site).await
+    healthy(site).await?;
+    ensure!(!site.berth("status")?.contains("keeps old data"), "blank hosts had no data");
+    Ok(())
 }
 
 /// Calls Berth's own S3 API on the first host.

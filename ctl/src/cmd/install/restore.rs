@@ -136,7 +136,8 @@ async fn await_services(context: &Context) -> Result<(), Failure> {
             let text =
                 format!("the installation is restored, but some services do not run:\n{}", lines.join("\n"));
             return Err(Failure::wait_failed(text)
-                .hint("the controllers keep trying. `berth service events NAME` has the details"));
+                .hint("`berth service events NAME` has the details. The controllers keep trying, up to six minutes apart; \
+                 `berth service update NAME --force-new-deployment` tries at once"));
         }
         progress.update(&format!("starting the services; left: {}", lines.len()));
         tokio::time::sleep(Duration::from_secs(2)).await;
