@@ -74,7 +74,7 @@ kinds! {
     Certificate: "certificate", "certificates", 10 * MINUTE,
         "correct the cause, and Berth orders it again; `berth domain list` shows the DNS records";
     CertificateFile: "certificate-file", "certificates", 0,
-        "replace it with a current one. After changing a file, restart the controller";
+        "replace it with a current one";
     DomainUnrouted: "domain-unrouted", "certificates", 10 * MINUTE,
         "run `berth domain add SERVICE NAME` again, or remove the domain";
     VersionsMixed: "versions-mixed", "versions", DAY,

@@ -57,8 +57,11 @@ impl Worker for Heartbeat {
 }
 
 impl Heartbeat {
-    /// A drill must not hide that its original is down.
+    /// A drill must not hide that its original is down. Nor may a leader look alive that no longer checks conditions.
     fn due<'a>(&self, view: &'a View) -> Option<&'a condition::Heartbeat> {
+        if view.conditions().checked_at.is_some_and(|at| self.job.now().since(at) > 10 * PERIOD) {
+            return None;
+        }
         let is_time = self.sent_at.lock().is_none_or(|at| at.elapsed() >= PERIOD);
         view.conditions().heartbeat.as_ref().filter(|it| (is_time || it.error.is_none()) && !view.is_drill())
     }
