@@ -380,6 +380,12 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         let run = cleanup::limits::run(runtime.clone(), handle.clone(), shutdown.token().clone());
         shutdown.spawn("task limits", OnError::Shutdown, run);
     }
+    let (guarded, token) = (runtime.clone(), shutdown.token().clone());
+    shutdown.spawn("eviction", OnError::Shutdown, async move {
+        token.run_until_cancelled(guarded.evict_leaks()).await;
+        token.cancelled().await;
+        Ok::<(), std::convert::Infallible>(())
+    });
     let copies = exec_stream::Volumes::new(runtime.clone(), pauses, volumes.clone());
     if !runtime.is_simulated() {
         shutdown.spawn("volume sweep", OnError::Shutdown, copies.clone().sweep(shutdown.token().clone()));

@@ -4,12 +4,31 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reserve(pub u32);
 
+/// The memory of a container when the agent killed it to protect the host. It is displayed as the stop reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Eviction {
+    pub(crate) used_mib: u64,
+    pub(crate) reserved_mib: u64,
+}
+
+impl Eviction {
+    pub(crate) const REASON: &str = "OutOfMemoryError: the host ran out of memory for tasks";
+}
+
+impl std::fmt::Display for Eviction {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (reason, Self { used_mib, reserved_mib }) = (Self::REASON, self);
+        write!(
+            formatter,
+            "{reason}, and killed a container that used {used_mib} MiB and reserved {reserved_mib} MiB"
+        )
+    }
+}
+
 impl Reserve {
     /// Returns how much memory the kernel lets all tasks use together.
     pub(crate) fn ceiling_mib(self, host_mib: u32) -> u32 {
-        // This includes the page cache for the code of the daemons. Without room for that, a host stalls before the
-        // kernel kills anything.
-        let automatic = (480 + host_mib / 10).min(host_mib / 5 * 3).min(4_096);
+        let automatic = (384 + host_mib / 10).min(host_mib / 5 * 3).min(4_096);
         host_mib.saturating_sub(if self.0 == 0 { automatic } else { self.0 })
     }
 
@@ -28,8 +47,8 @@ mod tests {
     fn the_reserve_follows_the_host_unless_it_is_given() {
         for (given, host, expected) in [
             (0, 460, (184, 384)),
-            (0, 960, (384, 800)),
-            (0, 8_000, (6_720, 6_720)),
+            (0, 960, (480, 800)),
+            (0, 8_000, (6_816, 6_816)),
             (0, 64_096, (60_000, 60_000)),
             (500, 960, (460, 460)),
         ] {

@@ -230,6 +230,8 @@ pub struct Container {
     pub exit_code: Option<i32>,
     /// Whether the container was killed for exceeding its memory limit.
     pub out_of_memory: bool,
+    /// Set if [`Runtime::evict_leaks`] has killed the container since its last start.
+    pub eviction: Option<crate::reserve::Eviction>,
     /// The result of the container's health check.
     pub health: Health,
     /// When the container was last started.
@@ -448,6 +450,8 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     async fn reports_out_of_memory(&self, _runtime_id: &str, _exited_at_ms: i64) -> bool {
         false
     }
+    /// Keeps killing the containers that would exhaust the host's memory. Returns if the host is not protected.
+    async fn evict_leaks(&self) {}
     /// Lists all containers of this instance.
     async fn list(&self) -> Result<Vec<ListedContainer>, Error>;
     /// Returns an endless stream of future container events. Only one reader may consume events at a time.

@@ -8,7 +8,7 @@ use berth_tests::harness::api::id_of;
 use berth_tests::harness::cgroups;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::wait::until;
-use berth_tests::harness::{require_docker, require_shell_image};
+use berth_tests::harness::{require_docker, require_hosts, require_shell_image};
 use serde_json::{Value, json};
 
 use super::SOON;
@@ -188,5 +188,36 @@ async fn containers_share_pid_and_ipc_namespaces_in_every_network_mode() {
     }
     wait_until_nothing_is_left(&fleet).await;
     fleet.allow_disturbance();
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leak_is_killed_before_memory_runs_out_and_its_neighbour_lives() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let host_mib = meminfo.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() >> 10;
+    let flags =
+        format!("--protect-host true --reserve-memory-mib {} --memory-mib {host_mib}", host_mib - 400);
+    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().agent_flag(&flags).start().await;
+    // Each `dd` holds its buffer, because nothing reads the pipe. No process of the leak is the largest on the host.
+    let hold = |mib| format!("dd if=/dev/zero bs={mib}M | sleep 3600");
+    let leak = format!("while sleep 0.25; do {} & done", hold(4));
+    for (family, script, reservation) in [("database", hold(200), 256), ("leak", leak, 32)] {
+        let mut container = container(family, &script);
+        container["memoryReservation"] = json!(reservation);
+        register(&fleet, &json!({"family": family, "containerDefinitions": [container]})).await;
+    }
+    let database = start(&fleet, "database").await;
+    let leak = start(&fleet, "leak").await;
+    let stopped = wait_for(&fleet, leak.task_arn(), "STOPPED").await;
+    let reason = stopped.stopped_reason();
+    assert!(
+        reason.starts_with("OutOfMemoryError: the host") && reason.ends_with("reserved 32 MiB"),
+        "{reason}"
+    );
+    assert_eq!(describe(&fleet, database.task_arn()).await.unwrap().last_status(), "RUNNING");
+    fleet.allow("killed a container, because memory is running out");
     fleet.finish().await;
 }

@@ -323,7 +323,7 @@ impl Operator {
                 .await
                 .unwrap_or_default();
             let mut ended = found.filter(|found| found.status == runtime::Status::Exited);
-            if let Some(ended) = &mut ended {
+            if let Some(ended) = ended.as_mut().filter(|ended| ended.eviction.is_none()) {
                 ended.out_of_memory = ended.out_of_memory
                     || operator.ran_out_of_memory(&ended.labels).await
                     || operator.runtime.reports_out_of_memory(&runtime_id, at_ms).await;
@@ -344,7 +344,7 @@ impl Operator {
             return false;
         };
         let found = self.retry_while_unavailable(|| self.runtime.inspect(&sandbox)).await.unwrap_or_default();
-        found.is_some_and(|found| found.out_of_memory)
+        found.is_some_and(|found| found.out_of_memory || found.eviction.is_some())
     }
 
     /// Returns an operation that adds a container's last log lines to `exit`, to help diagnose an unexpected failure.

@@ -335,6 +335,7 @@ impl Runtime for Docker {
 
     async fn start(&self, runtime_id: &str) -> Result<(), Error> {
         let _call = self.calls.begin(Duration::ZERO);
+        self.cgroups.forget_eviction(runtime_id);
         self.announce_start(runtime_id).await;
         let client = self.client_with_timeout(limits::START_TIMEOUT).await?;
         let start = self.starts.begin(runtime_id);
@@ -405,11 +406,16 @@ impl Runtime for Docker {
 
     async fn inspect(&self, runtime_id: &str) -> Result<Option<Container>, Error> {
         let found = self.inspect_any(runtime_id).await?.map(state::container);
+        let found = found.map(|found| Container { eviction: self.cgroups.eviction(runtime_id), ..found });
         Ok(found.filter(|found| found.labels.get(label::CONTAINER_INSTANCE) == Some(&self.instance_id)))
     }
 
     async fn reports_out_of_memory(&self, runtime_id: &str, exited_at_ms: i64) -> bool {
-        events::has_oom(self, runtime_id, exited_at_ms).await
+        self.cgroups.has_kernel_just_killed() || events::has_oom(self, runtime_id, exited_at_ms).await
+    }
+
+    async fn evict_leaks(&self) {
+        self.cgroups.evict_leaks().await;
     }
 
     async fn list(&self) -> Result<Vec<ListedContainer>, Error> {

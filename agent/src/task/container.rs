@@ -5,6 +5,7 @@ use berth_model::ecs::task::step::{Action, Health, ObservedContainer, Stage};
 use berth_proto::ecs::v1 as ecs;
 
 use crate::limits;
+use crate::reserve::Eviction;
 use crate::runtime;
 
 /// The exit code of a process killed by SIGKILL.
@@ -89,7 +90,7 @@ impl Exit {
             code: container.exit_code,
             out_of_memory: container.out_of_memory && container.exit_code == Some(KILLED),
             at_ms: container.finished_at_ms.unwrap_or(now_ms),
-            reason: String::new(),
+            reason: container.eviction.map(|eviction| eviction.to_string()).unwrap_or_default(),
             last_log_lines: Vec::new(),
         }
     }
@@ -98,7 +99,7 @@ impl Exit {
     fn reason(&self, was_asked: bool) -> &str {
         // With cgroup v1, Docker flags all containers of a task that exceeded its shared memory limit as OOM-killed,
         // even those that the kernel did not kill. So ignore the flag if the agent stopped the container.
-        if self.out_of_memory && !was_asked {
+        if self.out_of_memory && !was_asked && self.reason.is_empty() {
             "OutOfMemoryError: Container killed due to memory usage"
         } else {
             &self.reason
@@ -108,16 +109,16 @@ impl Exit {
 
 /// Returns the stop reason of a task whose essential container `at` has exited with `reason`.
 pub(super) fn essential_exit(definition: &crate::definition::Definition, at: usize, reason: &str) -> String {
-    let unlimited =
-        definition.containers.get(at).filter(|it| it.memory.is_none() && definition.memory_mib.is_none());
-    match unlimited.filter(|_| reason.starts_with("OutOfMemoryError")) {
-        Some(container) => format!(
-            "OutOfMemoryError: the host ran out of memory for tasks, and killed container {}, which reserves {} MiB",
-            container.name(),
-            container.memory_reservation()
-        ),
-        None => "Essential container in task exited".to_owned(),
+    let has_no_limit = definition.memory_mib.is_none()
+        && definition.containers.get(at).is_some_and(|it| it.memory.is_none());
+    if reason.starts_with(Eviction::REASON) {
+        reason
+    } else if has_no_limit && reason.starts_with("OutOfMemoryError") {
+        Eviction::REASON
+    } else {
+        "Essential container in task exited"
     }
+    .to_owned()
 }
 
 // === impl Container ===

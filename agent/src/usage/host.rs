@@ -94,12 +94,13 @@ fn cpu(stat: &str) -> Option<Cpu> {
 
 /// Returns the percentage of memory that is not available to new processes. Source: proc(5), `/proc/meminfo`.
 fn memory(meminfo: &str) -> Option<f64> {
-    let kib = |name: &str| -> Option<u64> {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
-        line.trim_start_matches(':').trim().trim_end_matches("kB").trim().parse().ok()
-    };
-    let total = kib("MemTotal")?;
-    Some(percent(total.saturating_sub(kib("MemAvailable")?), total))
+    let total = field(meminfo, "MemTotal:")?;
+    Some(percent(total.saturating_sub(field(meminfo, "MemAvailable:")?), total))
+}
+
+/// Returns the number after `name` in one of the kernel's tables.
+pub(crate) fn field(table: &str, name: &str) -> Option<u64> {
+    table.split_whitespace().skip_while(|word| *word != name).nth(1)?.parse().ok()
 }
 
 #[cfg(test)]

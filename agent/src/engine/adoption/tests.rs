@@ -14,6 +14,7 @@ fn found(task: &str, name: &str, status: Status) -> Container {
         status,
         exit_code: (status == Status::Exited).then_some(1),
         out_of_memory: false,
+        eviction: None,
         health: Health::Unknown,
         started_at_ms: Some(5),
         finished_at_ms: (status == Status::Exited).then_some(9),

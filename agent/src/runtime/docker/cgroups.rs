@@ -23,6 +23,7 @@ use crate::runtime::{Error, TaskLimits};
 
 mod ceiling;
 mod cgroupfs;
+mod eviction;
 mod slices;
 mod values;
 
@@ -53,6 +54,7 @@ struct State {
     has_logged_unavailable: bool,
     /// The cgroup of all containers, and when Docker last confirmed its location. It is `None` if it could not be created.
     ceiling: Option<(tokio::time::Instant, Option<ceiling::Ceiling>)>,
+    kills: eviction::Kills,
 }
 
 /// The cgroup version: v1 has one hierarchy per controller, and v2 has a single unified hierarchy.

@@ -32,6 +32,7 @@ pub(super) fn container(found: ContainerInspectResponse) -> Container {
         status,
         exit_code: state.exit_code.filter(|_| ended).and_then(|code| i32::try_from(code).ok()),
         out_of_memory: state.oom_killed == Some(true),
+        eviction: None,
         health: health(&state, retries),
         started_at_ms: state.started_at.as_deref().and_then(unix_ms),
         finished_at_ms: state.finished_at.as_deref().and_then(unix_ms),

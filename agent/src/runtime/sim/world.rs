@@ -303,6 +303,7 @@ impl SimContainer {
             status: self.status,
             exit_code: self.exit_code,
             out_of_memory: self.out_of_memory,
+            eviction: None,
             health: self.health,
             started_at_ms: self.started_at_ms,
             finished_at_ms: self.finished_at_ms,

@@ -355,12 +355,14 @@ impl Builder {
             "127.0.0.1:0".to_owned(),
         ];
         // Register a fixed capacity, whatever the machine has, because tests depend on how many tasks fit.
-        arguments.extend(["--cpu-units", "4096", "--memory-mib", "4096"].map(str::to_owned));
         // Prefer cached images: the test images are in no registry, and a host without internet access would hang on
         // the pull.
-        let pulls = "--image-pull-behavior";
-        if !self.agent_flags.iter().any(|flag| flag == pulls) {
-            arguments.extend([pulls, "prefer-cached"].map(str::to_owned));
+        for default in
+            [["--cpu-units", "4096"], ["--memory-mib", "4096"], ["--image-pull-behavior", "prefer-cached"]]
+        {
+            if !self.agent_flags.iter().any(|flag| flag == default[0]) {
+                arguments.extend(default.map(str::to_owned));
+            }
         }
         // Disable the disk pressure check, so that tests do not depend on how full this machine's disk is.
         arguments.extend(["--disk-pressure-percent", "100"].map(str::to_owned));

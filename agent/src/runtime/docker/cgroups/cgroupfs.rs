@@ -96,7 +96,7 @@ fn enable_controllers(top: &Path, below: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn children(group: &Path) -> Vec<PathBuf> {
+pub(super) fn children(group: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(group).into_iter().flatten().flatten();
     entries
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
