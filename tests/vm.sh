@@ -93,9 +93,12 @@ boot() {
         kill -0 $! || die "the folder cannot be shared: $(tail -n 5 "$STATE/share.log")"
         sleep 0.1
     done
-    qemu-system-x86_64 -accel "$(cat "$DISK/accelerator")" -cpu max -smp 2 -m "$MEMORY" \
+    local cpu=max tuning=
+    # These are slow to emulate: the HPET clock, byte-wise copies, five-level page tables, and code at changing addresses.
+    [ "$(cat "$DISK/accelerator")" = kvm ] || cpu=max,erms=off,la57=off tuning='tsc=reliable norandmaps init_on_alloc=0'
+    qemu-system-x86_64 -accel "$(cat "$DISK/accelerator")" -cpu $cpu -smp 2 -m "$MEMORY" \
         -object "memory-backend-memfd,id=memory,size=$MEMORY,share=on" -machine memory-backend=memory \
-        -kernel "$DISK/kernel" -append 'root=/dev/nvme0n1 rw console=ttyS0 quiet' \
+        -kernel "$DISK/kernel" -append "root=/dev/nvme0n1 rw console=ttyS0 quiet $tuning" \
         -drive "file=$STATE/disk.qcow2,if=none,id=disk,cache=unsafe" -device nvme,serial=berth,drive=disk \
         -netdev "user,id=lan,restrict=on,hostfwd=tcp:127.0.0.1:$(cat "$STATE/port")-:22" \
         -device virtio-net-pci,netdev=lan \

@@ -92,7 +92,7 @@ impl TaskCgroups {
     }
 
     fn ceiling_directory(&self) -> Option<PathBuf> {
-        let place = self.reserve.and(self.state.lock().location.clone())?;
+        let place = self.reserve.and_then(|_| self.state.lock().location.clone())?;
         let hierarchy = if place.version == Version::V1 { "memory" } else { "" };
         Some(Path::new(CGROUP_ROOT).join(hierarchy).join(place.parent_path()))
     }
