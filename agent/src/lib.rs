@@ -47,6 +47,7 @@ pub mod file_system;
 pub mod firelens;
 pub mod health;
 pub mod inventory;
+mod kernel_table;
 pub mod lease;
 pub mod ledger;
 pub mod limits;

@@ -25,7 +25,7 @@ use crate::pause::PauseContainers;
 use crate::runtime::Runtime;
 use crate::task::timestamp;
 
-pub(crate) mod host;
+mod host;
 pub(crate) mod interfaces;
 pub(crate) mod reading;
 

@@ -210,8 +210,11 @@ async fn a_leak_is_killed_before_memory_runs_out_and_its_neighbour_lives() {
         register(&fleet, &json!({"family": family, "containerDefinitions": [container]})).await;
     }
     let database = start(&fleet, "database").await;
-    let leak = start(&fleet, "leak").await;
-    let stopped = wait_for(&fleet, leak.task_arn(), "STOPPED").await;
+    // A new agent must learn the database's reservation again.
+    restart_agent(&mut fleet, |_| ()).await;
+    fleet.allow_disturbance();
+    let leak = until("the host takes a task", SOON, async || fleet.start_task_on("leak", 0).await).await;
+    let stopped = wait_for(&fleet, &leak, "STOPPED").await;
     let reason = stopped.stopped_reason();
     assert!(
         reason.starts_with("OutOfMemoryError: the host") && reason.ends_with("reserved 32 MiB"),

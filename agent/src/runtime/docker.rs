@@ -397,6 +397,7 @@ impl Runtime for Docker {
         match self.client().await?.remove_container(runtime_id, Some(options)).await {
             Err(error) if !is_status(&error, 404) => Err(to_runtime_error(error)),
             _ => {
+                self.cgroups.note_reservation(runtime_id, None);
                 self.ranges.release(runtime_id);
                 self.kill_strays(vec![runtime_id.to_owned()]).await;
                 Ok(())
@@ -405,7 +406,9 @@ impl Runtime for Docker {
     }
 
     async fn inspect(&self, runtime_id: &str) -> Result<Option<Container>, Error> {
-        let found = self.inspect_any(runtime_id).await?.map(state::container);
+        let found = self.inspect_any(runtime_id).await?;
+        self.cgroups.note_reservation(runtime_id, found.as_ref().and_then(|it| it.host_config.as_ref()));
+        let found = found.map(state::container);
         let found = found.map(|found| Container { eviction: self.cgroups.eviction(runtime_id), ..found });
         Ok(found.filter(|found| found.labels.get(label::CONTAINER_INSTANCE) == Some(&self.instance_id)))
     }

@@ -7,6 +7,7 @@ use berth_proto::agent::v1::HostSample;
 use tokio::time::Instant;
 
 use crate::disk::{DiskUsage, of_path};
+use crate::kernel_table::field;
 use crate::runtime::Runtime;
 
 /// Disk usage is queried only once per this many host samples. The disk fills slowly, and each query needs a call to
@@ -96,11 +97,6 @@ fn cpu(stat: &str) -> Option<Cpu> {
 fn memory(meminfo: &str) -> Option<f64> {
     let total = field(meminfo, "MemTotal:")?;
     Some(percent(total.saturating_sub(field(meminfo, "MemAvailable:")?), total))
-}
-
-/// Returns the number after `name` in one of the kernel's tables.
-pub(crate) fn field(table: &str, name: &str) -> Option<u64> {
-    table.split_whitespace().skip_while(|word| *word != name).nth(1)?.parse().ok()
 }
 
 #[cfg(test)]

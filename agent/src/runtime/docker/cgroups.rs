@@ -55,6 +55,7 @@ struct State {
     /// The cgroup of all containers, and when Docker last confirmed its location. It is `None` if it could not be created.
     ceiling: Option<(tokio::time::Instant, Option<ceiling::Ceiling>)>,
     kills: eviction::Kills,
+    reservations: std::sync::Arc<eviction::Reservations>,
 }
 
 /// The cgroup version: v1 has one hierarchy per controller, and v2 has a single unified hierarchy.

@@ -36,12 +36,13 @@ impl Docker {
             links::apply(&link_variables, &mut body);
             sysctls::apply(client.client_version().minor_version, &mut body);
             let created = client.create_container(Some(options.clone()), body.clone()).await;
-            match created {
+            let created = match created {
                 Err(error) if is_log_buffer_error(&error) && container::buffer_log(&mut body) => {
-                    client.create_container(Some(options.clone()), body).await
+                    client.create_container(Some(options.clone()), body.clone()).await
                 }
                 created => created,
-            }
+            };
+            created.inspect(|created| self.cgroups.note_reservation(&created.id, body.host_config.as_ref()))
         };
         let limits_disk = container_spec.disk_limit_mib.is_some() && self.can_limit_disk.load(Relaxed);
         let mut created = create(limits_disk).await;

@@ -3,16 +3,18 @@
 //! The kernel kills only after it has dropped the page cache, which holds the code of every program. By then the host
 //! has stalled. This module reads only the kernel's files, because Docker may be the first to stall.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use bollard::models::HostConfig;
 use tokio::time::Instant;
 
 use super::{CGROUP_ROOT, TaskCgroups, Version, blocking, cgroupfs};
+use crate::kernel_table::field;
 use crate::reserve::Eviction;
-use crate::usage::host::field;
 
 const MIB: u64 = 1 << 20;
 /// A container may exceed its reservation by this much and still count as within it. Pause containers reserve nothing.
@@ -22,6 +24,9 @@ const RELEASE_TIME: Duration = Duration::from_secs(3);
 /// How long Docker may take to report the exit of a container that the kernel has killed.
 const EXIT_REPORTED_WITHIN: Duration = Duration::from_secs(10);
 const REMEMBERED_EVICTIONS: usize = 32;
+
+/// The memory reservations of containers, by id. With cgroup v1, the kernel's files may not have them.
+pub(super) type Reservations = BTreeMap<String, u64>;
 
 /// Recent kills for lack of memory, from which exits get their reasons.
 #[derive(Default)]
@@ -55,9 +60,11 @@ impl TaskCgroups {
     async fn evict_once(&self) -> Result<Duration, String> {
         let Some(ceiling) = self.ceiling_directory() else { return Ok(Duration::from_secs(1)) };
         self.has_kernel_just_killed();
-        let (spare, victim) =
-            blocking(move || Ok(assess(&ceiling, &read_to_string("/proc/meminfo").unwrap_or_default())))
-                .await?;
+        let reservations = Arc::clone(&self.state.lock().reservations);
+        let (spare, victim) = blocking(move || {
+            Ok(assess(&ceiling, &reservations, &read_to_string("/proc/meminfo").unwrap_or_default()))
+        })
+        .await?;
         // This is often enough for a leak of 1 MiB per millisecond.
         let Some(victim) = victim else { return Ok(Duration::from_millis((spare / MIB).clamp(100, 2_000))) };
         let container = container_id(&victim.cgroup).unwrap_or_default().to_owned();
@@ -70,6 +77,20 @@ impl TaskCgroups {
         super::kill_processes(victim.cgroup).await?;
         tracing::warn!(container, eviction.used_mib, "killed a container, because memory is running out");
         Ok(RELEASE_TIME)
+    }
+
+    /// Records a container's settings, or that it has been removed.
+    pub(in crate::runtime::docker) fn note_reservation(
+        &self,
+        runtime_id: &str,
+        settings: Option<&HostConfig>,
+    ) {
+        let mut state = self.state.lock();
+        let reservations = Arc::make_mut(&mut state.reservations);
+        match settings.and_then(|it| it.memory_reservation).filter(|bytes| *bytes > 0) {
+            Some(bytes) => reservations.insert(runtime_id.to_owned(), bytes.unsigned_abs()),
+            None => reservations.remove(runtime_id),
+        };
     }
 
     pub(in crate::runtime::docker) fn eviction(&self, runtime_id: &str) -> Option<Eviction> {
@@ -99,7 +120,7 @@ impl TaskCgroups {
 }
 
 /// Returns how many more bytes tasks can take, and the container to kill if that is none.
-fn assess(ceiling: &Path, meminfo: &str) -> (u64, Option<Usage>) {
+fn assess(ceiling: &Path, reservations: &Reservations, meminfo: &str) -> (u64, Option<Usage>) {
     let Some(limit) = setting(ceiling, &["memory.max", "memory.limit_in_bytes"]) else {
         return (u64::MAX, None);
     };
@@ -112,7 +133,7 @@ fn assess(ceiling: &Path, meminfo: &str) -> (u64, Option<Usage>) {
     if spare > 0 {
         return (spare, None);
     }
-    let containers = containers(ceiling, 0);
+    let containers = containers(ceiling, reservations, 0);
     let all_held: u64 = containers.iter().map(|it| it.held).sum();
     let all_reserved: u64 = containers.iter().map(|it| it.reserved).sum();
     // If more is reserved than there is, each reservation is worth its share.
@@ -128,13 +149,14 @@ fn assess(ceiling: &Path, meminfo: &str) -> (u64, Option<Usage>) {
 }
 
 /// Lists the running containers below a cgroup. One without settings has the reservation `inherited` from its task.
-fn containers(parent: &Path, inherited: u64) -> Vec<Usage> {
-    let files = ["memory.low", "memory.soft_limit_in_bytes", "memory.max", "memory.limit_in_bytes"];
+fn containers(parent: &Path, reservations: &Reservations, inherited: u64) -> Vec<Usage> {
+    let files = ["memory.low", "memory.max", "memory.limit_in_bytes"];
     let mut found = Vec::new();
     for cgroup in cgroupfs::children(parent) {
-        let reserved = setting(&cgroup, &files).unwrap_or(inherited);
+        let known = container_id(&cgroup).and_then(|id| reservations.get(id)).copied();
+        let reserved = known.or_else(|| setting(&cgroup, &files)).unwrap_or(inherited);
         if container_id(&cgroup).is_none() {
-            found.extend(containers(&cgroup, reserved));
+            found.extend(containers(&cgroup, reservations, reserved));
         } else if cgroupfs::is_used(&cgroup) {
             found.push(Usage { held: held(&cgroup), cgroup, reserved });
         }
@@ -184,7 +206,9 @@ mod tests {
             );
         }
         let meminfo = format!("MemTotal:  1048576 kB\nMemAvailable:  {} kB\n", available * 1_024);
-        assess(ceiling.path(), &meminfo).1.map(|it| container_id(&it.cgroup).unwrap().to_owned())
+        assess(ceiling.path(), &Reservations::new(), &meminfo)
+            .1
+            .map(|it| container_id(&it.cgroup).unwrap().to_owned())
     }
 
     #[test]
