@@ -16,6 +16,9 @@ pub mod validate;
 pub mod view;
 
 pub const LEVEL: u32 = 20;
+/// How the error of a backup names a service's dump command, before it quotes the command's output.
+pub const DUMP_COMMAND: &str = "the dump command";
+
 /// The feature level of drills, of a plan's ancestors, and of restores of several volumes or with a fallback.
 pub const HISTORY_LEVEL: u32 = 24;
 /// The associated data of [`Plan::sealed`].

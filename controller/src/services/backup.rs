@@ -11,6 +11,7 @@ use berth_proto::backup::v1::backups_server::Backups;
 use tonic::{Request, Response, Status};
 
 use self::vault::Vault;
+use crate::api::authorization::probe::Probe;
 use crate::api::error::IntoStatus as _;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::store::backups::Patience;
@@ -69,7 +70,12 @@ impl Backups for Handlers {
         &self,
         request: Request<pb::DescribeBackupsRequest>,
     ) -> Reply<'_, pb::BackupsResponse> {
-        self.read(request, |_, whole| Ok(all(self, whole)))
+        let probe = request.extensions().get::<Probe>().cloned();
+        self.read(request, move |_, whole| {
+            let visible =
+                view::entries(whole).filter(|entry| probe.as_ref().is_some_and(|it| may_see(it, entry)));
+            Ok(describe::response(whole, visible, self.shared().now()))
+        })
     }
 
     async fn start_backup_jobs(
@@ -147,6 +153,17 @@ impl Backups for Handlers {
 
 fn all(handlers: &Handlers, whole: &View) -> pb::BackupsResponse {
     describe::response(whole, view::entries(whole), handlers.shared().now())
+}
+
+/// The status of a volume's backups can quote its dump command. Whoever may start a backup needs the status too.
+fn may_see(probe: &Probe, entry: &view::Entry<'_>) -> bool {
+    let Some((region, volume)) = entry.volume else { return true };
+    let (cluster, names) = (volume.cluster.to_string(), vec![volume.name.clone()]);
+    let start =
+        pb::StartBackupJobsRequest { cluster: cluster.clone(), volumes: names.clone(), ..Default::default() };
+    let describe = berth_proto::volume::v1::DescribeVolumesRequest { cluster, names };
+    probe.allows_in(region.region(), "/berth.volume.v1.Volumes/DescribeVolumes", &describe)
+        || probe.allows_in(region.region(), "/berth.backup.v1.Backups/StartBackupJobs", &start)
 }
 
 async fn points(handlers: &Handlers, subject: &Subject) -> Result<(Vault, Vec<repository::Point>), Status> {

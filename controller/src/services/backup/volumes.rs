@@ -135,7 +135,7 @@ impl Member {
     async fn save_dump(&self, shared: &Arc<Shared>, command: &agent::OpenConduit) -> Result<Point, Failure> {
         self.vault.prepare(Chunking::Content, None).await?;
         let (mut relay, at_ms) = (self.start(shared, &Job::Dump)?, shared.now().unix_ms());
-        let subject = ("the dump command".to_owned(), DUMP_TIMEOUT);
+        let subject = (berth_model::backup::DUMP_COMMAND.to_owned(), DUMP_TIMEOUT);
         let mut output =
             access::open_stream(shared, self.host, command.clone(), subject, stream::empty().boxed())
                 .ready_chunks(64);

@@ -28,7 +28,7 @@ pub(super) fn rules(
     }
     // The most specific name wins.
     domains.sort_by_key(|domain| (domain.name.starts_with('*'), Reverse(domain.name.len())));
-    let mut rules = Vec::new();
+    let mut rules: Vec<wire::Rule> = Vec::new();
     for domain in domains {
         // The test rule comes before the production rule.
         for arn in view.gateways().route_of(domain).into_iter().flat_map(|route| route.rules()).rev() {
@@ -39,6 +39,20 @@ pub(super) fn rules(
             rule.conditions.retain(|condition| condition.part() != wire::Part::Host);
             rule.conditions.insert(0, host_is(&[domain]));
             rules.push(rule);
+        }
+        // Otherwise the wildcard of another service would get the requests that no rule of the domain matches.
+        let conditions = vec![host_is(&[domain])];
+        if rules.last().is_none_or(|last| last.conditions != conditions) {
+            let reply = wire::Reply {
+                status: 503,
+                content_type: "text/plain".to_owned(),
+                body: "Service Unavailable\n".to_owned(),
+            };
+            rules.push(wire::Rule {
+                conditions,
+                action: Some(wire::rule::Action::Reply(reply)),
+                ..wire::Rule::default()
+            });
         }
     }
     rules

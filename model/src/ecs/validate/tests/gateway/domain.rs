@@ -87,6 +87,18 @@ fn a_domain_that_lost_its_route_says_so_and_can_be_added_again() {
 }
 
 #[test]
+fn a_wildcard_does_not_answer_for_a_domain_that_lost_its_route() {
+    let (mut world, [web, _]) = world();
+    add(&mut world, "blog", "*.example.test");
+    add(&mut world, "web", "a.example.test");
+    update(&mut world, json!({"gatewayConnectors": []}));
+    finish(&mut world, &web);
+    let first = table(&world.state).listeners.into_iter().find(|it| it.port == 443).unwrap().rules.remove(0);
+    assert_eq!(first.conditions[0].patterns, ["a.example.test"]);
+    assert!(matches!(first.action, Some(wire::rule::Action::Reply(wire::Reply { status: 503, .. }))));
+}
+
+#[test]
 fn a_concurrent_request_gets_neither_a_taken_name_nor_a_deleted_service() {
     let (mut world, [web, _]) = world();
     let [first, second] = ["web", "blog"].map(|name| decide(&mut world, name, "a.test").unwrap().unwrap());
