@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a program that tests need from the Go module proxy into a folder of the build, and prints that folder, which can
 # stand in PATH:
-#   go-program.sh session-manager-plugin | pebble | h2spec | oci-conformance | runsc [--if-there]
+#   go-program.sh session-manager-plugin | pebble | dex | h2spec | oci-conformance | runsc [--if-there]
 # Needs Go, which nothing else here does. Quick when it is there, and with --if-there when it is not: then it fails.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -17,6 +17,11 @@ session-manager-plugin)
 pebble)
     WANTED=tests/e2e/pebble
     PACKAGE=github.com/letsencrypt/pebble/v2/cmd/pebble
+    ;;
+dex)
+    WANTED=tests/e2e/dex
+    PACKAGE=github.com/dexidp/dex/cmd/dex
+    export CGO_ENABLED=0
     ;;
 h2spec)
     WANTED=tests/e2e/h2spec

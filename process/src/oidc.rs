@@ -16,6 +16,7 @@ use crate::jwt::seconds;
 pub const LEEWAY_S: i64 = 60;
 /// How much of a provider's error code is shown.
 const CODE_CHARS: usize = 64;
+const DESCRIPTION_CHARS: usize = 500;
 
 /// The claims of an ID token or of a UserInfo response.
 pub type Claims = Map<String, Value>;
@@ -89,6 +90,34 @@ pub fn response<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<
     }
 }
 
+/// Returns the `error_description` of a response for the log, without the secrets of its request.
+pub fn error_description(
+    request: &Request<String>,
+    client_secret: Option<&str>,
+    body: &[u8],
+) -> Option<String> {
+    let document: Value = serde_json::from_slice(body).ok()?;
+    let text =
+        document["error_description"].as_str().filter(|_| document["error"] != "authorization_pending")?;
+    let public = ["client_id", "grant_type", "redirect_uri", "scope", "code_challenge_method"];
+    let fields = form_urlencoded::parse(request.body().as_bytes())
+        .filter(|(name, _)| !public.contains(&name.as_ref()));
+    let credentials =
+        request.headers().get(header::AUTHORIZATION).and_then(|it| it.to_str().ok()?.split(' ').nth(1));
+    let secrets =
+        client_secret.into_iter().chain(credentials).map(Into::into).chain(fields.map(|(_, value)| value));
+    let mut secrets: Vec<String> = secrets
+        .filter(|secret: &std::borrow::Cow<'_, str>| !secret.is_empty())
+        .flat_map(|secret| {
+            [form_urlencoded::byte_serialize(secret.as_bytes()).collect(), secret.into_owned()]
+        })
+        .collect();
+    // The caller chooses the code. A short one must not break up a secret before that is masked.
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    let masked = secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "*"));
+    Some(masked.chars().filter(|it| !it.is_control()).take(DESCRIPTION_CHARS).collect())
+}
+
 /// Checks the claims of an ID token (OpenID Connect Core, section 3.1.3.7), and returns its subject.
 pub fn check_id_token<'c>(
     claims: &'c Claims,
@@ -125,7 +154,7 @@ impl Client<'_> {
         attempt: &Attempt,
         extra: &[(&str, &str)],
     ) -> String {
-        let challenge = URL_SAFE_NO_PAD.encode(digest(&SHA256, attempt.verifier.as_bytes()));
+        let challenge = attempt.challenge();
         let own = [
             ("response_type", "code"),
             ("client_id", self.id),
@@ -195,6 +224,11 @@ impl Attempt {
         };
         Self { state: random(), nonce: random(), verifier: random() }
     }
+
+    /// Returns the PKCE code challenge, for the method `S256`.
+    pub fn challenge(&self) -> String {
+        URL_SAFE_NO_PAD.encode(digest(&SHA256, self.verifier.as_bytes()))
+    }
 }
 
 // === impl Callback ===
@@ -246,6 +280,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_description_is_logged_without_the_secrets_that_it_quotes() {
+        let client = Client { id: "berth", secret: Some("x/y7"), posts_secret: false };
+        let request = client.refresh_request("https://id.example/token", "7").unwrap();
+        let body = br#"{"error": "invalid_grant", "error_description": "berth\n: x/y7, x%2Fy7, 7"}"#;
+        assert_eq!(error_description(&request, client.secret, body).unwrap(), "berth: *, *, *");
+    }
 
     const CLIENT: Client<'static> = Client { id: "c", secret: Some("a:b"), posts_secret: false };
 

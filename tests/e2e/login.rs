@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use anyhow::{Context as _, ensure};
+use berth_process::tls::CertificateAuthority;
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::identity_provider::IdentityProvider;
+use berth_tests::harness::requirement::require_dex;
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{binary, port, require_aws_clients, require_browser, require_identity_provider};
 use serde_json::json;
@@ -47,6 +49,38 @@ async fn people_log_in_until_their_provider_refuses_them() {
     rotation::prepare_and_start(&mut fleet, &["sealing-key"]).await;
     rotation::finish(&mut fleet).await;
     await_refresh(&fleet).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dex_admits_a_device_and_keeps_several_sessions_of_a_person() {
+    let Some(dex) = require_dex() else { return };
+    let (dir, authority) = (tempfile::tempdir().unwrap(), CertificateAuthority::generate("Dex").unwrap());
+    let issued = authority.issue(&["127.0.0.1".to_owned()]).unwrap();
+    for (name, text) in [
+        ("ca.pem", authority.certificate_pem.as_str()),
+        ("cert.pem", issued.certificate_pem.as_str()),
+        ("key.pem", issued.key_pem.as_str()),
+    ] {
+        std::fs::write(dir.path().join(name), text).unwrap();
+    }
+    let ca = format!("--webhook-ca {}/ca.pem", dir.path().display());
+    let fleet = Fleet::builder().controllers(1).agents(0).simulated().controller_flag(&ca).start().await;
+    until("the feature level is raised", SOON, async || fleet.join_token(&[]).await).await;
+    let settings = json!({
+        "berth": binary::path("berth").unwrap(),
+        "dex": dex,
+        "admin_home": fleet.scratch("identity"),
+        "endpoint": fleet.controller_address(0),
+        "ca": fleet.ca_file(),
+        "ports": [port::reserve().unwrap(), port::reserve().unwrap()],
+    });
+    let mut script = Command::new("python3");
+    script.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/dex/sessions.py")).arg(settings.to_string());
+    assert!(
+        script.current_dir(&dir).kill_on_drop(true).status().await.unwrap().success(),
+        "see the output above"
+    );
     fleet.finish().await;
 }
 

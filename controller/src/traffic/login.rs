@@ -142,7 +142,7 @@ fn provider_client(provider: &iam::login::Provider) -> pb::LoginClient {
         token_endpoint: provider.token_endpoint.clone(),
         user_info_endpoint: provider.user_info_endpoint.clone().unwrap_or_default(),
         client_id: provider.client_id.clone(),
-        scope: provider.scope.clone(),
+        scope: provider.application_scope(),
         extra_parameters: offline_access(provider)
             .iter()
             .map(|&(name, value)| (name.to_owned(), value.to_owned()))

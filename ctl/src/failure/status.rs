@@ -96,6 +96,11 @@ fn hint_for(code: Code, reason: &str, message: &str) -> Option<&'static str> {
 const HINTS: &[(&str, &str, &str)] = &[
     ("ExpiredTokenException", "security token", SESSION_ENDED),
     ("UnrecognizedClientException", "access key BKT", SESSION_ENDED),
+    (
+        "AccessDeniedException",
+        "has no role",
+        "an administrator maps groups to roles with `berth sso configure`: see docs/login.md",
+    ),
     ("MissingAuthenticationTokenException", "", "the profile has no credentials: run `berth login`"),
     ("IDPCommunicationErrorException", "certificate", "the controllers trust a private CA with --webhook-ca"),
     (
@@ -103,6 +108,7 @@ const HINTS: &[(&str, &str, &str)] = &[
         "invalid_client",
         "the client ID or secret of `berth sso configure` is wrong",
     ),
+    ("IDPRejectedClaimException", "", "the controller's log has the provider's explanation"),
     (
         "ClusterNotFoundException",
         "",

@@ -143,6 +143,19 @@ impl Provider {
         matching.map(Mapping::label).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
+    /// Returns the scopes for the login of an application. Dex, which is recognised by its endpoints, keeps one refresh
+    /// token for each person. If an application got one, that would end the person's other sessions.
+    pub fn application_scope(&self) -> String {
+        let below = |path: &str| format!("{}/{path}", self.issuer.trim_end_matches('/'));
+        let is_dex = self.authorization_endpoint == below("auth")
+            && self.device_endpoint == Some(below("device/code"));
+        self.scope
+            .split(' ')
+            .filter(|scope| !is_dex || *scope != "offline_access")
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
+
     /// Returns when a session is due for its next refresh.
     pub fn refresh_at(&self, session: &Session) -> Timestamp {
         session.refreshed_at.plus(Duration::from_secs(self.refresh_s.into()))

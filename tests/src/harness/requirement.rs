@@ -230,6 +230,15 @@ pub fn require_runsc() -> Option<PathBuf> {
     Some(dir?.join("runsc"))
 }
 
+/// Returns the path of Dex, an OpenID Connect provider. Like `runsc`, it takes minutes to build.
+pub fn require_dex() -> Option<PathBuf> {
+    let dir = script("go-program.sh", &["dex"]);
+    if dir.is_none() {
+        record(&format!("skipped: {} needs Dex, which `deploy/go-program.sh dex` cannot build", test()));
+    }
+    Some(dir?.join("dex"))
+}
+
 /// Runs an installer script in `deploy/`, and returns the path that it prints, or `None` if it fails.
 pub(super) fn script(name: &str, arguments: &[&str]) -> Option<PathBuf> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name);

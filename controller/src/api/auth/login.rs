@@ -64,8 +64,16 @@ struct Ticket {
 
 #[derive(Serialize, Deserialize)]
 enum Flow {
-    Browser { redirect_uri: String, attempt: Attempt },
-    Device { code: String },
+    Browser {
+        redirect_uri: String,
+        attempt: Attempt,
+    },
+    Device {
+        code: String,
+        /// The PKCE code verifier, and how the provider took the client secret. Older controllers set neither.
+        verifier: Option<String>,
+        posts_secret: Option<bool>,
+    },
 }
 
 /// Starts a login in a browser, or with a device code if `redirect_uri` is empty.
@@ -79,7 +87,7 @@ pub(crate) async fn start(
     let provider = validate::provider(&view)?;
     let remote = Remote::new(shared, provider)?;
     let (flow, response) = if redirect_uri.is_empty() {
-        start_device(&remote, provider).await?
+        start_device(&remote, provider, Attempt::new(entropy)).await?
     } else {
         validate::check_redirect(redirect_uri, provider)?;
         let (attempt, endpoint) = (Attempt::new(entropy), &provider.authorization_endpoint);
@@ -172,11 +180,22 @@ pub(crate) fn offline_access(provider: &Provider) -> &'static [(&'static str, &'
 async fn start_device(
     remote: &Remote<'_>,
     provider: &Provider,
+    attempt: Attempt,
 ) -> Result<(Flow, pb::StartLoginResponse), Failure> {
     let text = "The identity provider has no device flow. Use `berth login --browser`.";
     let endpoint = provider.device_endpoint.as_ref().ok_or_else(|| ApiError::invalid(text))?;
-    let request = remote.client().post(endpoint, &[("scope", provider.scope.as_str())])?;
-    let given: Value = remote.send(request).await?;
+    let challenge = attempt.challenge();
+    let fields = [
+        ("scope", provider.scope.as_str()),
+        ("code_challenge", &challenge),
+        ("code_challenge_method", "S256"),
+    ];
+    let request = |posts_secret| oidc::Client { posts_secret, ..remote.client() }.post(endpoint, &fields);
+    // Dex reads the client only from the form, and reports that it is missing only in the browser.
+    let (given, posts_secret): (Value, _) = match remote.send(request(true)?).await {
+        Err(Failure::Protocol(_)) if !provider.posts_secret => (remote.send(request(false)?).await?, false),
+        given => (given?, true),
+    };
     let text =
         |name: &str| given[name].as_str().filter(|text| !text.contains(char::is_control)).map(str::to_owned);
     let seconds = |name: &str| {
@@ -192,7 +211,8 @@ async fn start_device(
         expires_in_seconds: seconds("expires_in").unwrap_or(TICKET_S),
         ..Default::default()
     };
-    Ok((Flow::Device { code: text("device_code").ok_or(oidc::Error::Malformed)? }, response))
+    let code = text("device_code").ok_or(oidc::Error::Malformed)?;
+    Ok((Flow::Device { code, verifier: Some(attempt.verifier), posts_secret: Some(posts_secret) }, response))
 }
 
 /// Returns the provider's tokens, and the nonce that the ID token must have.
@@ -209,8 +229,11 @@ async fn exchange<'f>(
             let code = callback.code(attempt, &provider.issuer, provider.announces_issuer)?;
             (client.code_request(endpoint, code, redirect_uri, attempt)?, Some(attempt.nonce.as_str()))
         }
-        Flow::Device { code } => {
-            (client.post(endpoint, &[("grant_type", DEVICE_GRANT), ("device_code", code.as_str())])?, None)
+        Flow::Device { code, verifier, posts_secret } => {
+            let mut fields = vec![("grant_type", DEVICE_GRANT), ("device_code", code.as_str())];
+            fields.extend(verifier.as_deref().map(|verifier| ("code_verifier", verifier)));
+            let client = oidc::Client { posts_secret: posts_secret.unwrap_or(client.posts_secret), ..client };
+            (client.post(endpoint, &fields)?, None)
         }
     };
     Ok((remote.send(request).await?, nonce))

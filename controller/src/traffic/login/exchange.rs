@@ -230,8 +230,19 @@ impl Exchange {
     }
 
     async fn send<T: DeserializeOwned>(&self, request: Request<String>) -> Result<T, Error> {
-        let response =
-            self.proxies.logins.web.send(request.map(Bytes::from), Body::Read, PROVIDER_TIMEOUT).await?;
+        let response = match self
+            .proxies
+            .logins
+            .web
+            .send(request.clone().map(Bytes::from), Body::Read, PROVIDER_TIMEOUT)
+            .await
+        {
+            Err(crate::web::Error::TooLarge) => return Err(Error::TooLarge),
+            response => response?,
+        };
+        if let Some(description) = oidc::error_description(&request, Some(&self.secret), response.body()) {
+            tracing::info!(description, "the identity provider refused a request");
+        }
         if response.status() == StatusCode::TOO_MANY_REQUESTS {
             return Err(oidc::Error::Status(response.status()).into());
         }

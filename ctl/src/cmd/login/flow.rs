@@ -89,7 +89,14 @@ pub(super) async fn device(
     client: &Client,
     role: String,
 ) -> Result<CompleteLoginResponse, Failure> {
-    let started = client.call(StartLoginRequest::default()).await?;
+    let started = client.call(StartLoginRequest::default()).await.map_err(|failure| {
+        if !failure.is("IDPRejectedClaimException") {
+            return failure;
+        }
+        failure.hint(format!(
+            "the client may have no device flow: run `ssh -L {PORT}:127.0.0.1:{PORT}`, and add --browser"
+        ))
+    })?;
     context.output.prompt(&format!(
         "Open this address on any device, and confirm the code {}:\n  {}",
         started.user_code, started.url

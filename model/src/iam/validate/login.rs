@@ -167,6 +167,9 @@ fn discover(provider: &mut Provider, issuer: &str, document: &Value) -> Result<(
     if named != provider.issuer {
         let listed =
             SCOPES.into_iter().filter(|scope| lists("scopes_supported", scope).unwrap_or(*scope != "groups"));
+        // Keycloak issues refresh tokens anyway, and with `offline_access` it keeps no session for the next login.
+        let is_keycloak = required("token_endpoint")?.ends_with("/protocol/openid-connect/token");
+        let listed = listed.filter(|scope| !is_keycloak || *scope != "offline_access");
         provider.scope = ["openid"].into_iter().chain(listed).collect::<Vec<_>>().join(" ");
     }
     required("jwks_uri")?;

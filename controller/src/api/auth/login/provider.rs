@@ -108,6 +108,17 @@ impl<'a> Remote<'a> {
         Ok(())
     }
 
+    pub(crate) fn copy_refresh_token(&self, from: &Session, to: &mut Session) -> Result<(), Failure> {
+        let token = unseal(self.shared, &from.id, &from.sealed_refresh_token)?;
+        to.sealed_refresh_token = self.shared.authenticator.seal(&to.id, &token, &self.shared.parts.entropy);
+        Ok(())
+    }
+
+    pub(crate) fn have_one_refresh_token(&self, one: &Session, other: &Session) -> bool {
+        let token = |it: &Session| self.shared.authenticator.unseal(&it.id, &it.sealed_refresh_token);
+        token(one).is_some_and(|first| Some(first) == token(other))
+    }
+
     /// Verifies the tokens, and updates the session's groups. A new session also gets its subject and name.
     pub(super) async fn identify(
         &self,
@@ -139,6 +150,13 @@ impl<'a> Remote<'a> {
         if is_new {
             session.name = name(&claims).unwrap_or(&session.subject).replace(char::is_control, "_");
         }
+        if is_new && claim(&claims, &provider.groups_claim).is_none() {
+            let names: Vec<&String> = claims.keys().take(50).collect();
+            let (person, wanted) = (&session.name, &provider.groups_claim);
+            let text =
+                format!("{person} has no role: the provider sent no claim `{wanted}`, only {names:?}.");
+            return Err(ApiError::new(Exception::AccessDenied, text).into());
+        }
         if !claims.is_empty() {
             let groups = claim(&claims, &provider.groups_claim).map(texts).unwrap_or_default();
             session.groups = groups
@@ -152,13 +170,22 @@ impl<'a> Remote<'a> {
 
     pub(super) async fn send<T: DeserializeOwned>(&self, request: Request<String>) -> Result<T, Failure> {
         let response =
-            self.shared.parts.web.send(request.map(Bytes::from), Body::Read, PROVIDER_TIMEOUT).await;
+            self.shared.parts.web.send(request.clone().map(Bytes::from), Body::Read, PROVIDER_TIMEOUT).await;
         let response = response.map_err(|error| {
+            let problem = if matches!(error, crate::web::Error::TooLarge) {
+                "sent too much"
+            } else {
+                "cannot be reached"
+            };
             ApiError::new(
                 Exception::IdpCommunication,
-                format!("The identity provider cannot be reached: {}", chain(&error)),
+                format!("The identity provider {problem}: {}", chain(&error)),
             )
         })?;
+        if let Some(description) = oidc::error_description(&request, self.secret.as_deref(), response.body())
+        {
+            tracing::info!(description, "the identity provider refused a request");
+        }
         match oidc::response(response.status(), response.body()) {
             // A rate limit says nothing about the person, whatever error code comes with it.
             Err(_) if response.status() == StatusCode::TOO_MANY_REQUESTS => {
