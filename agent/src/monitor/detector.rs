@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use berth_model::guardduty::finding::SCRIPT_VOLUME;
 use berth_process::clock::Clock;
 use berth_proto::agent::v1::detection::Origin;
 use berth_proto::agent::v1::{DetectedProcess, Detection};
@@ -153,6 +154,9 @@ impl Detector {
             self.parts.clock.unix_ms() - milliseconds(since_boot_ns()),
         );
         found.process.get_or_insert_default().executable_sha256 = sha256;
+        let volume =
+            found.context.get(tally::SCRIPT_PATH).and_then(|script| volume_of(&self.profile, script));
+        found.context.extend(volume.map(|volume| (SCRIPT_VOLUME.to_owned(), volume)));
         let (origin, Caller { principal, session_id }) = self.origins.get(event.entry);
         Some(Detection {
             origin: origin.into(),
@@ -213,6 +217,13 @@ impl Detector {
         let is_new = reported.insert(tally::subject(&detection));
         self.parts.outbox.record(detection, is_new);
     }
+}
+
+/// Returns where the writable volume that holds a script is mounted. A path with `..` may lead out of it.
+fn volume_of(profile: &Profile, script: &str) -> Option<String> {
+    let mounts = profile.mounts.iter().filter(|it| Path::new(script).starts_with(&it.container_path));
+    let mount = mounts.max_by_key(|it| it.container_path.len())?;
+    (!mount.read_only && !script.contains("/../")).then(|| mount.container_path.clone())
 }
 
 fn context(event: &Event, signal: Signal) -> BTreeMap<String, String> {

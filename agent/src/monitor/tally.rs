@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use berth_model::guardduty::finding::SCRIPT_VOLUME;
 use berth_proto::agent::v1::Detection;
 
 use crate::limits;
@@ -27,7 +28,8 @@ struct Waiting {
 }
 
 pub(super) fn subject(detection: &Detection) -> Subject {
-    let file = [SCRIPT_PATH, LIBRARY_PATH].into_iter().find_map(|name| detection.context.get(name));
+    let file =
+        [SCRIPT_VOLUME, SCRIPT_PATH, LIBRARY_PATH].into_iter().find_map(|name| detection.context.get(name));
     (
         detection.process.as_ref().map(|process| process.executable_path.clone()),
         file.cloned(),

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use berth_model::core::id::{Ids, InstanceId, Region};
+use berth_model::guardduty::finding::{SCRIPT_VOLUME, SCRIPT_VOLUME_LEVEL};
 use berth_model::guardduty::limits::REPORT_INTERVAL;
 use berth_model::guardduty::validate::report;
 use berth_model::guardduty::{SensorStatus, view};
@@ -103,12 +104,18 @@ impl Monitoring {
             return;
         }
         let due = self.written_at + REPORT_INTERVAL;
-        let (sessions, region, batch) = (sessions.clone(), region.cloned(), self.batch.take());
+        let (sessions, region, mut batch) = (sessions.clone(), region.cloned(), self.batch.take());
         let write = async move {
             tokio::time::sleep_until(due).await;
             let ack = batch.as_ref().map(|it| pb::DetectionsAck { stream: it.stream, sequence: it.sequence });
             // A stale replica could lack the detector, the tag or a filter, and discarding is final.
-            let state = sessions.consensus.linearize().await.ok()?.in_region(region.as_ref());
+            let whole = sessions.consensus.linearize().await.ok()?;
+            for detection in batch.iter_mut().flat_map(|it| &mut it.detections) {
+                detection
+                    .context
+                    .retain(|key, _| key != SCRIPT_VOLUME || whole.level() >= SCRIPT_VOLUME_LEVEL);
+            }
+            let state = whole.in_region(region.as_ref());
             let (now, mut ids) = (sessions.proposer.now(), Ids::from_seed(sessions.entropy.u128()));
             let command = crate::threads::compute::run_for_request(move || {
                 report::command(instance, status, batch.as_ref(), &state, (now, &mut ids))

@@ -12,6 +12,8 @@ use crate::failure::{Exit, Failure};
 use crate::json::to_value;
 use crate::view::finding as view;
 
+mod allow;
+
 /// The most ids of one request. Source: GuardDuty API.
 const BATCH: usize = 50;
 
@@ -31,6 +33,14 @@ pub(crate) enum Finding {
     Describe {
         /// The finding's ID or a prefix of it
         id: String,
+    },
+    /// Archive a finding, and suppress its repeats in that service
+    Allow {
+        /// The finding's ID or a prefix of it
+        id: String,
+        /// Report its repeats again
+        #[arg(long)]
+        undo: bool,
     },
     /// Hide findings from the list
     Archive {
@@ -86,6 +96,16 @@ impl Finding {
                 };
                 let text = view::details(&found).lines("Quarantine", tasks).render(output.render_options());
                 output.document(&found, || ids, || text)?;
+            }
+            Self::Allow { id, undo } => {
+                let ids = vec![resolve(&findings.ids(None).await?, &id)?];
+                let found = findings.get(&ids).await?.pop().ok_or_else(|| missing(&id))?;
+                let name = Box::pin(allow::run(client, findings.detector_id, &found, undo)).await?;
+                let text = format!(
+                    "{} the filter {name}.",
+                    if undo { "Deleted" } else { "Repeats are archived by" }
+                );
+                output.document(&json!({"name": name}), || vec![name.clone()], || text)?;
             }
             Self::Archive { ids, undo } => {
                 let all = findings.ids(None).await?;

@@ -41,7 +41,12 @@ pub(crate) fn table(findings: &[Value], now_unix_ms: i64) -> Table {
             text(&cluster["taskDetails"]["group"]).into(),
             text(&service["count"]).into(),
             time::age(seen.as_ref(), now_unix_ms).into(),
-            text(&service["runtimeDetails"]["process"]["executablePath"]).into(),
+            text(
+                service
+                    .pointer("/runtimeDetails/context/scriptPath")
+                    .unwrap_or_else(|| &service["runtimeDetails"]["process"]["executablePath"]),
+            )
+            .into(),
         ]);
     }
     table

@@ -8,6 +8,12 @@ use crate::core::id::{ClusterName, Family, InstanceId, ServiceName, TaskDefiniti
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
+/// The key in a detection's context for the mount point of its script. The scripts of a volume count as one program,
+/// because an application may write any number of them, as a Git server does with hooks.
+pub const SCRIPT_VOLUME: &str = "scriptVolume";
+/// Below this feature level the key must stay out of the log, because older controllers would count the scripts apart.
+pub const SCRIPT_VOLUME_LEVEL: u32 = 26;
+
 /// The occurrences of one behaviour in one workload, with the details of the latest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
@@ -121,7 +127,12 @@ impl Finding {
     pub(super) fn actor(&self) -> [Option<&String>; 4] {
         let Detection { process, context, principal, .. } = &*self.detection;
         let program = process.as_ref().map(|process| &process.executable_path);
-        [program, context.get("scriptPath"), context.get("libraryPath"), Some(principal)]
+        [
+            program,
+            context.get(SCRIPT_VOLUME).or_else(|| context.get("scriptPath")),
+            context.get("libraryPath"),
+            Some(principal),
+        ]
     }
 
     /// Returns this finding after a further occurrence.

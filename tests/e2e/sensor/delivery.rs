@@ -133,3 +133,50 @@ async fn findings_outlast_an_outage_of_the_controllers_and_a_restart_of_the_agen
     fleet.finish().await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scripts_of_a_volume_are_one_finding_that_can_be_allowed() -> Result<()> {
+    if !require_sensor() {
+        return Ok(());
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).start().await;
+    fleet.enable_monitoring().await;
+    let script = r"for i in $(seq 12); do f=/data/$RANDOM$i; printf '#!/bin/sh\n' >$f; chmod +x $f; $f; done
+        cp /bin/busybox /tmp; /tmp/busybox true; exec sleep 3600";
+    let container = json!({
+        "name": "forge", "image": "berth-shell:1", "memory": 64, "command": ["sh", "-c", script], "stopTimeout": 2,
+        "mountPoints": [{"sourceVolume": "data", "containerPath": "/data"}],
+    });
+    let file = fleet.scratch("forge.json");
+    std::fs::write(
+        &file,
+        json!({"family": "forge", "volumes": [{"name": "data"}], "containerDefinitions": [container]})
+            .to_string(),
+    )?;
+    fleet.berth(&["task-definition", "register", "-f", file.to_str().unwrap()]).await?;
+    // Returns the ID of the finding with the highest count.
+    let counts = async |flags: &[&str], expected: &[u64]| {
+        until("the findings have these counts", LATER, async || {
+            let listed = fleet.berth_json(&[&["finding", "list"], flags].concat()).await?;
+            let all = listed["findings"].as_array().unwrap().iter();
+            let mut found = Vec::from_iter(
+                all.map(|it| (it["service"]["count"].as_f64().unwrap() as u64, it["id"].as_str())),
+            );
+            found.sort_unstable();
+            ensure!(found.iter().map(|it| &it.0).eq(expected), "{listed}");
+            Ok(found.pop().unwrap().1.unwrap().to_owned())
+        })
+        .await
+    };
+    run(&fleet, "forge", 0).await;
+    let scripts = counts(&[], &[1, 12]).await;
+    fleet.berth(&["finding", "allow", &scripts]).await?;
+    run(&fleet, "forge", 0).await;
+    counts(&["--archived"], &[12, 12]).await;
+    counts(&[], &[2]).await;
+    fleet.berth(&["finding", "allow", "--undo", &scripts]).await?;
+    run(&fleet, "forge", 0).await;
+    counts(&[], &[3, 24]).await;
+    fleet.finish().await;
+    Ok(())
+}

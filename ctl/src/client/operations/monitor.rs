@@ -27,6 +27,8 @@ operations! { guardduty, GuardDutyClient:
     GetFindingsRequest => GetFindingsResponse by get_findings, safe;
     ArchiveFindingsRequest => EmptyResponse by archive_findings, safe;
     UnarchiveFindingsRequest => EmptyResponse by unarchive_findings, safe;
+    CreateFilterRequest => FilterNameResponse by create_filter, never;
+    DeleteFilterRequest => EmptyResponse by delete_filter, never;
     ListCoverageRequest => ListCoverageResponse by list_coverage, safe;
 }
 
@@ -34,5 +36,5 @@ described! { "berth.guardduty.v1", guardduty:
     CreateDetectorRequest, CreateDetectorResponse, ListDetectorsRequest, ListDetectorsResponse, GetDetectorRequest,
     GetDetectorResponse, UpdateDetectorRequest, EmptyResponse, ListFindingsRequest, ListFindingsResponse,
     GetFindingsRequest, GetFindingsResponse, ArchiveFindingsRequest, UnarchiveFindingsRequest, ListCoverageRequest,
-    ListCoverageResponse,
+    ListCoverageResponse, CreateFilterRequest, FilterNameResponse, DeleteFilterRequest,
 }

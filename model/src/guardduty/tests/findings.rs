@@ -77,6 +77,24 @@ fn a_filter_suppresses_only_the_occurrences_that_it_matches() {
 }
 
 #[test]
+fn the_scripts_of_a_volume_are_one_finding_and_hide_no_program() {
+    let mut machine = monitored();
+    for number in 0..20 {
+        let context =
+            [("scriptPath".into(), format!("/data/{number}")), ("scriptVolume".into(), "/data".into())]
+                .into();
+        detect(&mut machine, Detection { context, ..ran(1, "/bin/sh") });
+    }
+    detect(&mut machine, ran(1, "/tmp/x"));
+    let found = serde_json::to_string(&rendered(&machine)).unwrap();
+    assert_eq!(ids(&machine).len(), 2);
+    assert!(
+        ["/data/19", "/tmp/x", r#""mountTarget":"/data""#].iter().all(|it| found.contains(it)),
+        "{found}"
+    );
+}
+
+#[test]
 fn many_programs_share_one_finding_until_one_is_archived() {
     let mut machine = monitored();
     (0..100).for_each(|number| detect(&mut machine, ran(1, &format!("/{number}"))));

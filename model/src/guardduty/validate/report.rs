@@ -21,7 +21,7 @@ use crate::state::State;
 
 /// The text members of `runtimeDetails.context`. Any other could have a type that the SDKs cannot read.
 const CONTEXT: &str = "scriptPath libraryPath socketPath mountSource mountTarget fileSystemType releaseAgentPath \
-    runcBinaryPath moduleName filePath";
+    runcBinaryPath moduleName filePath scriptVolume";
 
 /// Returns the status to store, or `None` if the sensor is off or starting.
 pub fn status(reported: &pb::SensorStatus) -> Option<SensorStatus> {

@@ -153,6 +153,11 @@ fn runtime_details(finding: &Finding) -> Value {
     process["lineage"] =
         lineage.iter().enumerate().map(|(index, it)| render(it, lineage.get(index + 1))).collect();
     let mut context = json!(detection.context);
+    if let Some(volume) =
+        context.as_object_mut().and_then(|it| it.remove(crate::guardduty::finding::SCRIPT_VOLUME))
+    {
+        context["mountTarget"] = volume;
+    }
     context["modifiedAt"] = time(detection.modified_at_ms).into();
     // The sensor knows only the number that the system call named.
     context["targetProcess"] = detection
