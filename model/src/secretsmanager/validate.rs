@@ -386,7 +386,7 @@ fn suffix(mut number: u128) -> String {
 }
 
 fn check_name(name: &str) -> Result<(), ApiError> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/_+=.@-".contains(&byte);
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/_+=.@-!".contains(&byte);
     if (1..=NAME_LENGTH).contains(&name.len()) && name.bytes().all(allowed) {
         return Ok(());
     }

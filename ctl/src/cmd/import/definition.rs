@@ -46,6 +46,9 @@ pub(super) fn note_constraints(draft: &mut Draft, subject: &str, properties: &Va
     {
         draft.note(subject, format!("needs hosts that match `{expression}`"));
     }
+    if properties["RuntimePlatform"]["CpuArchitecture"] == "ARM64" {
+        draft.note(subject, "needs ARM64 hosts");
+    }
 }
 
 pub(super) async fn read_log_groups(aws: &Aws, draft: &mut Draft) -> Result<(), Failure> {

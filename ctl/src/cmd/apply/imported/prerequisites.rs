@@ -57,19 +57,25 @@ pub(super) async fn plan(session: &Session, index: Index, dir: &Path) -> Result<
 impl Plan {
     pub(super) async fn create(self, session: &Session) -> Result<(), Failure> {
         for (step, value) in self.new {
-            let (name, value) = (Some(step.name), Some(value));
+            let (name, value) = (Some(step.name.clone()), Some(value));
+            let named = |failure: Failure| Failure {
+                message: format!("{}: {}", step.text(), failure.message),
+                ..failure
+            };
             if step.resource == Resource::Secret {
                 session
                     .client
                     .call(CreateSecretRequest { name, secret_string: value, ..Default::default() })
-                    .await?;
+                    .await
+                    .map_err(named)?;
             } else {
                 let (r#type, tier) =
                     (Some("SecureString".to_owned()), Some("Intelligent-Tiering".to_owned()));
                 session
                     .client
                     .call(PutParameterRequest { name, value, r#type, tier, ..Default::default() })
-                    .await?;
+                    .await
+                    .map_err(named)?;
             }
         }
         for (name, retention_in_days) in self.log_groups {
