@@ -37,6 +37,15 @@ impl Aliases {
                 .get(&own)
                 .and_then(|domain| name.strip_suffix(domain.as_str())?.strip_suffix('.'));
             let matches = |alias: &String| alias == name || Some(alias.as_str()) == short;
+            // As in Swarm, `tasks.NAME` lists the replicas.
+            let listed = short.unwrap_or(name).strip_prefix("tasks.");
+            for service in network
+                .services
+                .iter()
+                .filter(|it| it.names.iter().any(|alias| Some(alias.as_str()) == listed))
+            {
+                found.extend(service.tasks.iter().filter_map(|address| address.parse::<Ipv4Addr>().ok()));
+            }
             for service in network.services.iter().filter(|service| service.names.iter().any(matches)) {
                 found.extend(if service.tasks.contains(&own) {
                     Some(client)
@@ -71,6 +80,8 @@ mod tests {
             ("db.shop", "100.64.1.2", Some("169.254.176.1")),
             ("db", "100.64.2.2", Some("169.254.176.2")),
             ("db", "100.64.1.1", Some("100.64.1.1")),
+            ("tasks.db", "100.64.1.2", Some("100.64.1.1")),
+            ("tasks.db.blog", "100.64.2.2", Some("100.64.2.1")),
             ("db.shop", "100.64.2.2", None),
             ("db", "100.64.3.1", None),
         ] {

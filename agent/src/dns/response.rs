@@ -97,7 +97,12 @@ pub(super) fn respond(
 }
 
 /// Returns the response if the query is for a network alias that this client can see.
-pub(super) fn for_client(question: &[u8], table: &Table, client: Ipv4Addr) -> Option<Vec<u8>> {
+pub(super) fn for_client(
+    question: &[u8],
+    table: &Table,
+    client: Ipv4Addr,
+    limit: Option<usize>,
+) -> Option<Vec<u8>> {
     let message = Message::from_octets(question).ok()?;
     let is_query = !message.header().qr() && message.header().opcode() == Opcode::QUERY;
     let requested =
@@ -108,9 +113,12 @@ pub(super) fn for_client(question: &[u8], table: &Table, client: Ipv4Addr) -> Op
         return negative_response(&message, Rcode::NOERROR, (&name, STANDALONE_ZONE)).ok();
     }
     let mut builder = begin(&message, Rcode::NOERROR).ok()?;
-    for address in addresses.into_iter().take(MAX_INSTANCES) {
-        builder.push((requested.qname(), Ttl::from_secs(STANDALONE_ZONE.ttl_s), A::new(address))).ok()?;
-    }
+    builder.set_push_limit(limit.unwrap_or_else(|| datagram_bytes(&message)).saturating_sub(OPT_BYTES));
+    let ttl = Ttl::from_secs(STANDALONE_ZONE.ttl_s);
+    let is_cut =
+        addresses.into_iter().any(|address| builder.push((requested.qname(), ttl, A::new(address))).is_err());
+    builder.header_mut().set_tc(is_cut);
+    builder.clear_push_limit();
     Some(finish(&message, builder.additional()))
 }
 

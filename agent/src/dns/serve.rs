@@ -168,7 +168,7 @@ impl Resolver {
     /// Looks up a query locally. The aliases of the client's networks take precedence over all other names.
     fn look_up_for(&self, client: SocketAddr, question: &[u8], limit: Option<usize>) -> Reply {
         let aliased = match client {
-            SocketAddr::V4(client) => response::for_client(question, &self.table.read(), *client.ip()),
+            SocketAddr::V4(client) => response::for_client(question, &self.table.read(), *client.ip(), limit),
             SocketAddr::V6(_) => None,
         };
         aliased.map_or_else(|| self.look_up(client, question, limit), Reply::Response)
