@@ -47,6 +47,7 @@ mod metrics;
 mod reflection;
 mod region;
 pub(crate) mod scope;
+pub(crate) mod scratch;
 mod state_budget;
 pub(crate) mod tagging;
 pub(crate) mod trace;
@@ -71,6 +72,7 @@ use crate::config::region::Regions;
 use crate::store::logs::LogArchive;
 
 /// The dependencies and settings of the [`Api`].
+#[derive(Clone)]
 pub struct Parts {
     /// Reads the replicated state and proposes commands.
     pub consensus: Arc<dyn Consensus>,

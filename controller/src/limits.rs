@@ -60,7 +60,7 @@ pub const DISCARD_DEADLINE: Duration = Duration::from_secs(2);
 pub const CONCURRENT_CALLS: usize = 1_024;
 
 // Manual section: API requests.
-/// The maximum number of open WatchEvents, ReadLogs and OpenConduit streams. Further ones get ThrottlingException.
+/// The maximum number of open WatchEvents, ReadLogs, DryRun and OpenConduit streams. Further ones get ThrottlingException.
 ///
 /// Streams are limited separately from calls, because the client decides when they end.
 pub const OPEN_STREAMS: usize = 512;

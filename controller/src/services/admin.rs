@@ -22,6 +22,7 @@ mod copies;
 pub(super) mod definition;
 mod disks;
 mod domains;
+mod dry_run;
 mod events;
 mod exec_stream;
 mod federation;

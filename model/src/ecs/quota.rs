@@ -132,8 +132,12 @@ impl Usage {
     }
 
     pub(crate) fn add_task(&mut self, needs: &Requirements) {
+        self.add_tasks(needs, 1);
+    }
+
+    pub(crate) fn add_tasks(&mut self, needs: &Requirements, count: u32) {
         for (used, resource) in self.0.iter_mut().zip(QuotaResource::ALL) {
-            *used += u64::from(resource.charge(needs));
+            *used += u64::from(resource.charge(needs)) * u64::from(count);
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! A key with a preset role belongs to an ordinary IAM user. If the key is limited to a cluster, the user's tags name
 //! the cluster and the policy refers to those tags. The policies are not stored, so an upgrade of Berth extends them to
-//! its new operations.
+//! its new operations. `docs/reference/roles.md` lists what each role may call. Berth's own actions are named in full,
+//! because a wildcard would also grant those that are added later.
 
 use serde_json::{Value, json};
 
@@ -64,20 +65,21 @@ const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListT
 /// Actions that change services and tasks.
 const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs:*ExpressGatewayService ecs:*TaskSet \
     ecs:*ServiceDeployment ecs:RunTask ecs:StartTask ecs:StopTask ecs:UpdateTaskProtection ecs:TagResource \
-    ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance berth:*Job berth:*Domains";
+    ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance berth:PutJob berth:UpdateJob \
+    berth:RunJob berth:DeleteJob berth:AddDomains berth:RemoveDomains berth:StartBackupJobs berth:StartRestoreJob";
 
 /// Actions that create shared resources, such as task definitions and log groups. A service needs these resources, but
 /// no cluster owns them.
 const CREATE_SHARED: &str =
-    "ecs:RegisterTaskDefinition logs:CreateLogGroup servicediscovery:CreateHttpNamespace";
+    "ecs:RegisterTaskDefinition logs:CreateLogGroup servicediscovery:CreateHttpNamespace berth:DryRun";
 
 /// Actions that create resources owned by a cluster. A resource's `berth:cluster` tag names its cluster.
 const CREATE_OWNED: &str = "ec2:CreateSecurityGroup elasticloadbalancing:CreateLoadBalancer \
     elasticloadbalancing:CreateTargetGroup secretsmanager:CreateSecret";
 
 /// Actions that change security groups and load balancers.
-const NETWORK: &str =
-    "ec2:*SecurityGroup* ec2:CreateTags ec2:DeleteTags elasticloadbalancing:* berth:*SecurityGroup";
+const NETWORK: &str = "ec2:*SecurityGroup* ec2:CreateTags ec2:DeleteTags elasticloadbalancing:* \
+    berth:CreateSecurityGroup berth:ChangeSecurityGroup berth:DeleteSecurityGroup";
 
 /// Actions that are allowed only for a deployer that is not limited to one cluster.
 const DEPLOY_GLOBAL: &str = "ecs:CreateCluster ecs:DeregisterTaskDefinition ecs:DeleteTaskDefinitions \
@@ -96,7 +98,8 @@ const SECRETS: &str = "secretsmanager:*Secret secretsmanager:*SecretValue secret
 /// Actions that a cluster's administrator may call in addition to a deployer's actions. They exclude registering hosts.
 const OPERATE: &str = "ecs:CreateCluster ecs:UpdateCluster* ecs:DeleteCluster ecs:ExecuteCommand \
     ecs:UpdateContainerInstancesState ecs:PutAttributes ecs:DeleteAttributes ssm:StartSession berth:OpenConduit \
-    berth:DrainInstances berth:*Volume berth:CancelVolumeOperation";
+    berth:DrainInstances berth:MoveVolume berth:ReleaseVolume berth:DeleteVolume berth:BackupVolume berth:RestoreVolume \
+    berth:CancelVolumeOperation";
 
 /// A preset role for an access key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

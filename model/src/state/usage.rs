@@ -58,7 +58,7 @@ impl State {
     }
 
     /// Tasks on a lost instance do not count, so that a cluster at its quota can replace them.
-    fn is_counted(&self, task: &Task) -> bool {
+    pub(crate) fn is_counted(&self, task: &Task) -> bool {
         task.is_placed() && !task.is_stopped() && self.is_reachable(task)
     }
 }

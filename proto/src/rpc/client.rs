@@ -88,7 +88,8 @@ impl<T: Transport, S> Client<T, S> {
         Ok(response.map(|_| message))
     }
 
-    async fn send_encoded(
+    /// Makes a unary call with a message that is already encoded.
+    pub async fn send_encoded(
         &mut self,
         request: Request<Vec<u8>>,
         path: &'static str,

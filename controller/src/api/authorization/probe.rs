@@ -18,6 +18,10 @@ impl Probe {
         Self(Arc::clone(guard))
     }
 
+    pub(crate) fn operations(&self) -> &'static super::Operations {
+        self.0.authorizer.operations
+    }
+
     /// Returns whether the caller may also send `request` to the method at `path`.
     pub(crate) fn allows(&self, path: &str, request: &dyn Any) -> bool {
         self.allows_in(self.0.region.as_ref(), path, request)

@@ -21,6 +21,7 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::reboots_server::RebootsServer,
         pb::conditions_server::ConditionsServer,
         pb::disks_server::DisksServer,
+        pb::dry_runs_server::DryRunsServer,
         pb::domains_server::DomainsServer
     ],
     permissions: super::permissions::declare,

@@ -53,6 +53,8 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.any_caller(&["ListConditions"]);
     operations.administrator(&["DescribeNotificationSettings", "UpdateNotificationSettings"]);
     operations.administrator(&["DescribeDiskUsage", "PruneDisks"]);
+    // Each call in a dry run needs its own permissions too.
+    operations.any_resource(&["DryRun"]);
     security_groups(operations);
     domains(operations);
 }

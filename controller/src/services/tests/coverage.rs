@@ -66,6 +66,7 @@ const NO_REJECTION_CASE: &[&str] = &[
 fn every_operation_has_a_success_and_a_rejection_case() {
     let covered: BTreeSet<(&str, Kind)> = [
         super::cluster::COVERED,
+        super::dry_run::COVERED,
         super::task_definition::COVERED,
         super::task::COVERED,
         super::task::LISTING,

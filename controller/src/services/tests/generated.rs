@@ -26,7 +26,7 @@ use tonic::{Code, Status};
 use tower::ServiceExt as _;
 
 use self::requests::Generator;
-use super::controller::Controller;
+use super::controller::{Controller, SignedChannel};
 use crate::api::client::Client;
 use crate::api::descriptors::POOL;
 use crate::protocol::internal::Internal;
@@ -102,11 +102,11 @@ async fn generated_requests_cause_no_panic_and_break_no_invariant() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// Creates the resources of `seeds.txt`. Returns the state, and the requests that made it by gRPC path.
-pub(super) async fn seeded() -> (berth_model::state::View, BTreeMap<String, Vec<DynamicMessage>>) {
+/// Creates the resources of `seeds.txt`. Returns their controller, and the requests that made them by gRPC path.
+pub(super) async fn seeded() -> (Controller, BTreeMap<String, Vec<DynamicMessage>>) {
     let mut run = Run::start(1, berth_model::level::SUPPORTED).await;
     run.create_resources(REGIONS[0]).await;
-    (run.controller.view(), std::mem::take(&mut run.corpus))
+    (run.controller, run.corpus)
 }
 
 pub(super) fn path(method: &MethodDescriptor) -> String {
@@ -205,7 +205,11 @@ impl Run {
         region: &str,
     ) -> Result<(), Status> {
         let path = path(method);
-        let sent = tokio::time::timeout(Duration::from_secs(60), self.send(method, &request, region)).await;
+        let sent = tokio::time::timeout(
+            Duration::from_secs(60),
+            send(self.controller.signed(), method, &request, region),
+        )
+        .await;
         match sent.unwrap_or_else(|_| Err(Status::unknown("no response"))) {
             Ok(response) => {
                 self.generator.learn(&request);
@@ -234,34 +238,6 @@ impl Run {
         }
     }
 
-    async fn send(
-        &self,
-        method: &MethodDescriptor,
-        request: &DynamicMessage,
-        region: &str,
-    ) -> Result<DynamicMessage, Status> {
-        let message = request.encode_to_vec();
-        let frame = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
-        let request = http::Request::post(path(method))
-            .header("content-type", "application/grpc")
-            .header(berth_process::region::METADATA, region)
-            .body(tonic::body::Body::new(Full::new(Bytes::from(frame))))
-            .unwrap();
-        let response = self.controller.signed().oneshot(request).await;
-        let response = response.map_err(|error| Status::unknown(format!("{error:?}")))?;
-        if let Some(status) = Status::from_header_map(response.headers()).filter(|it| it.code() != Code::Ok) {
-            return Err(status);
-        }
-        let body =
-            response.into_body().collect().await.map_err(|error| Status::unknown(format!("{error:?}")))?;
-        if let Some(status) =
-            body.trailers().and_then(Status::from_header_map).filter(|it| it.code() != Code::Ok)
-        {
-            return Err(status);
-        }
-        Ok(DynamicMessage::decode(method.output(), &body.to_bytes()[5..]).unwrap())
-    }
-
     fn check_snapshot_and_log(&self) {
         let (view, seed) = (self.controller.view(), self.seed);
         let read = Installation::decode_snapshot(&view.encode_snapshot());
@@ -279,4 +255,30 @@ impl Run {
             "seed {seed}: a replay of the log differs from the state"
         );
     }
+}
+
+pub(super) async fn send(
+    channel: SignedChannel,
+    method: &MethodDescriptor,
+    request: &DynamicMessage,
+    region: &str,
+) -> Result<DynamicMessage, Status> {
+    let message = request.encode_to_vec();
+    let frame = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
+    let request = http::Request::post(path(method))
+        .header("content-type", "application/grpc")
+        .header(berth_process::region::METADATA, region)
+        .body(tonic::body::Body::new(Full::new(Bytes::from(frame))))
+        .unwrap();
+    let response = channel.oneshot(request).await;
+    let response = response.map_err(|error| Status::unknown(format!("{error:?}")))?;
+    if let Some(status) = Status::from_header_map(response.headers()).filter(|it| it.code() != Code::Ok) {
+        return Err(status);
+    }
+    let body = response.into_body().collect().await.map_err(|error| Status::unknown(format!("{error:?}")))?;
+    if let Some(status) = body.trailers().and_then(Status::from_header_map).filter(|it| it.code() != Code::Ok)
+    {
+        return Err(status);
+    }
+    Ok(DynamicMessage::decode(method.output(), &body.to_bytes()[5..]).unwrap())
 }

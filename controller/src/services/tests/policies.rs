@@ -65,9 +65,8 @@ async fn managed_policies_and_condition_keys_cover_the_served_operations() {
     );
 }
 
-/// Returns each action that an operation requires, with the condition keys that it can have.
-async fn served_actions() -> Table {
-    let (view, mut seeds) = Box::pin(seeded()).await;
+/// Returns a value for each name of a text field, which names an existing resource if it can.
+pub(super) fn texts(seeds: &BTreeMap<String, Vec<DynamicMessage>>) -> BTreeMap<String, String> {
     let mut texts = BTreeMap::new();
     for (field, value) in seeds.values().flatten().flat_map(|request| request.fields()) {
         if let Some(text) = value.as_str() {
@@ -77,7 +76,13 @@ async fn served_actions() -> Table {
     texts.extend(
         table("fields.txt").into_iter().filter_map(|(name, mut values)| Some((name, values.pop_first()?))),
     );
-    let mut actions = Table::new();
+    texts
+}
+
+/// Returns each action that an operation requires, with the condition keys that it can have.
+async fn served_actions() -> Table {
+    let (controller, mut seeds) = Box::pin(seeded()).await;
+    let (view, texts, mut actions) = (controller.view(), texts(&seeds), Table::new());
     for method in POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>()) {
         let mut requests = seeds.remove(&path(&method)).unwrap_or_default();
         requests.push(DynamicMessage::new(method.input()));
@@ -96,7 +101,11 @@ async fn served_actions() -> Table {
 }
 
 /// Sets every field that is not set. Strings come from `texts`, by field name, so that they name existing resources.
-fn filled(mut message: DynamicMessage, texts: &BTreeMap<String, String>, depth: usize) -> DynamicMessage {
+pub(super) fn filled(
+    mut message: DynamicMessage,
+    texts: &BTreeMap<String, String>,
+    depth: usize,
+) -> DynamicMessage {
     let unset: Vec<_> = message.descriptor().fields().filter(|field| !message.has_field(field)).collect();
     for field in unset {
         let text =

@@ -41,7 +41,7 @@ use crate::state::State;
 
 mod alarms;
 mod backoff;
-mod causes;
+pub mod causes;
 mod daemon;
 mod events;
 mod exclusive;

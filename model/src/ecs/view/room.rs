@@ -1,4 +1,4 @@
-//! Tells a deployment that waits for memory or CPU from one that will never get any.
+//! Tells a deployment that waits for room from one that will never get any.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,7 +6,9 @@ use std::fmt;
 use berth_proto::ecs::v1::LaunchType;
 
 use crate::core::id::ClusterName;
+use crate::ecs::attribute::CPU_ARCHITECTURE;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::ecs::placement::rejection::PlacementFailure;
 use crate::ecs::service::Service;
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::state::State;
@@ -26,6 +28,17 @@ pub fn largest_host_mib(view: &State, cluster: &ClusterName) -> Option<u32> {
         .max()
 }
 
+/// Describes why the scheduler could not place a task that still waits.
+pub fn placement_failure(view: &State, service: &Service) -> Option<String> {
+    let groups = service.refused.as_ref()?.groups.as_slice();
+    let needs = view.task_definition(&service.primary()?.task_definition)?.facts.requirements();
+    Some(match (view.budget(&service.key.cluster).excess(&needs), groups) {
+        (Some(excess), _) => excess.summary(),
+        (None, []) => "no host is available".to_owned(),
+        (None, _) => format!("no host can take a task ({})", PlacementFailure::text(groups)),
+    })
+}
+
 /// Returns `None` unless the task would not even fit once all hosts are back, all standalone tasks have ended, and all
 /// deployments that have begun are complete.
 pub fn obstacle(view: &State, service: &Service) -> Option<Obstacle> {
@@ -34,7 +47,8 @@ pub fn obstacle(view: &State, service: &Service) -> Option<Obstacle> {
     if view.tasks_of(&service.key).any(|task| task.is_queued()) {
         return None;
     }
-    let needs = view.task_definition(&primary.task_definition)?.facts.requirements();
+    let facts = &view.task_definition(&primary.task_definition)?.facts;
+    let needs = facts.requirements();
     let moving =
         view.services().filter(|it| it.deployments.len() > 1).filter_map(|it| Some((it, it.primary()?.id)));
     let moving = moving.filter(|(it, id)| {
@@ -44,6 +58,22 @@ pub fn obstacle(view: &State, service: &Service) -> Option<Obstacle> {
     let stays = |task: &Task| {
         task.desired == DesiredStatus::Running && task.deployment().is_some_and(|id| !leaving.contains(&id))
     };
+    let mut budget = view.budget(&service.key.cluster);
+    if budget.excess(&needs).is_some() {
+        let neighbours = view.services().filter(|it| it.key.cluster == service.key.cluster);
+        let staying = neighbours
+            .flat_map(|it| view.tasks_of(&it.key))
+            .filter(|task| stays(task) && view.is_counted(task));
+        budget.used = Default::default();
+        staying.for_each(|task| budget.used.add_task(&task.needs));
+        if let Some(excess) = budget.excess(&needs) {
+            return Some(Obstacle {
+                cause: format!("With a new task, {}", excess.detail()),
+                cure: "stop other tasks, or ask an administrator to raise it with `berth cluster quota`"
+                    .to_owned(),
+            });
+        }
+    }
     let free = |host: &ContainerInstance, counts_own: bool| {
         let staying = view
             .tasks_on(host.id)
@@ -58,8 +88,17 @@ pub fn obstacle(view: &State, service: &Service) -> Option<Obstacle> {
     let hosts = view.instances().filter(|it| {
         it.status != InstanceStatus::Inactive && (may_borrow || it.cluster == service.key.cluster)
     });
+    let architecture = facts.cpu_architecture.as_deref();
+    let (hosts, foreign): (Vec<_>, Vec<_>) =
+        hosts.partition(|host| architecture.is_none() || host.attribute(CPU_ARCHITECTURE) == architecture);
+    if let Some(needed) = architecture.filter(|_| hosts.is_empty() && !foreign.is_empty()) {
+        return Some(Obstacle {
+            cause: format!("Its task definition is for {needed}, and no host has that architecture"),
+            cure: "build the image for the hosts and change `runtimePlatform`, or `platform` in Compose, or add a host".to_owned(),
+        });
+    }
     let (free, without_own): (Vec<_>, Vec<_>) =
-        hosts.map(|host| (free(host, true), free(host, false))).unzip();
+        hosts.into_iter().map(|host| (free(host, true), free(host, false))).unzip();
     let with_memory = free.iter().filter(|(memory, _)| *memory >= needs.memory_mib);
     let (needed, most, unit, settings) = match with_memory.map(|(_, cpu)| *cpu).max() {
         Some(cpu) if cpu >= needs.cpu_units => return None,

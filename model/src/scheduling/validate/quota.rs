@@ -5,7 +5,7 @@ use berth_proto::scheduler::v1 as pb;
 use crate::command::Command;
 use crate::core::error::ApiError;
 use crate::core::id::ClusterName;
-use crate::ecs::quota::{Budget, ClusterQuota, QuotaResource, UpdateQuota};
+use crate::ecs::quota::{Budget, ClusterQuota, QuotaResource, UpdateQuota, Usage};
 use crate::state::State;
 use crate::validate::Accepted;
 
@@ -47,10 +47,19 @@ pub fn describe(cluster: &ClusterName, view: &State) -> pb::ClusterQuota {
     let Budget { quota, used } = view.budget(cluster);
     let amounts =
         |[cpu_units, memory_mib, tasks]: [Option<u32>; 3]| pb::QuotaAmounts { cpu_units, memory_mib, tasks };
-    let used = QuotaResource::ALL.map(|it| Some(u32::try_from(used.of(it)).unwrap_or(u32::MAX)));
+    let of_usage = |usage: Usage| {
+        amounts(QuotaResource::ALL.map(|it| Some(u32::try_from(usage.of(it)).unwrap_or(u32::MAX))))
+    };
+    let mut desired = Usage::default();
+    for service in view.services().filter(|it| it.key.cluster == *cluster) {
+        if let Some(definition) = view.task_definition(&service.task_definition) {
+            desired.add_tasks(&definition.facts.requirements(), service.desired_count);
+        }
+    }
     pb::ClusterQuota {
         cluster: cluster.to_string(),
         limits: Some(amounts(QuotaResource::ALL.map(|it| quota.limit(it)))),
-        used: Some(amounts(used)),
+        used: Some(of_usage(used)),
+        desired: Some(of_usage(desired)),
     }
 }

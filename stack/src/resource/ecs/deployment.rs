@@ -145,10 +145,11 @@ fn deployment_progress(r: Step<'_>, service: &Value, record: &Value) -> Result<P
     if attempts > 0 {
         return Ok(Progress::Waiting("A task has failed. Waiting for its replacement.".to_owned()));
     }
-    let event = text(at(service, "events/0/message"));
-    if !event.contains("unable to place") {
-        return Ok(Progress::Waiting("Waiting for the tasks to become healthy.".to_owned()));
-    }
+    let Some(failure) = service["placementFailure"].as_str() else {
+        let check = service["failingCheck"].as_str().map(|check| format!(": {check}")).unwrap_or_default();
+        return Ok(Progress::Waiting(sentence(&format!("Waiting for the tasks to become healthy{check}"))));
+    };
+    let event = format!("The service was unable to place a task, because {failure}.");
     let has_tasks = number(&primary["runningCount"]) + number(&primary["pendingCount"]) > 0;
     if !has_tasks && r.context.elapsed >= limits::CAPACITY_TIMEOUT {
         Err(event)

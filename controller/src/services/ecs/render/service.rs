@@ -63,6 +63,8 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         events: service.events.iter().rev().map(event).collect(),
         created_at: Some(service.created_at.to_message()),
         capacity_obstacle: berth_model::ecs::view::room::obstacle(view, service).map(|it| it.to_string()),
+        placement_failure: berth_model::ecs::view::room::placement_failure(view, service),
+        failing_check: berth_model::ecs::plan::service::causes::failing_check(view, service),
         outage: service.availability.outage.as_ref().map(|outage| pb::ServiceOutage {
             cause: text(outage.cause.as_str()),
             reason: text(&outage.reason),

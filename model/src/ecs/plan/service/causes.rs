@@ -55,6 +55,15 @@ pub(super) fn unhealthy_events(view: &State, service: &Service, tasks: &[TaskId]
     tasks.iter().filter_map(event).take(EVENTS_PER_ROUND).chain(blocked).collect()
 }
 
+/// Describes the load balancer's check that keeps a task of the newest deployment from becoming healthy.
+pub fn failing_check(view: &State, service: &Service) -> Option<String> {
+    let newest = service.primary().filter(|_| !service.steady)?.id;
+    let mut tasks =
+        view.tasks_of(&service.key).filter(|task| task.is_running() && task.deployment() == Some(newest));
+    let (port, error) = tasks.find_map(|task| failed_check(view, service, task)?.detail)?;
+    Some(format!("the health check of port {port} fails: {error}"))
+}
+
 /// Returns an event that names the security groups which keep a task's load balancer out.
 pub(super) fn blocked_event(view: &State, service: &Service, task: &Task) -> Option<NewEvent> {
     let cause = admission::of_service_task(view, task)?;
