@@ -31,6 +31,7 @@ use tonic::{Code, Request, Status};
 use crate::failure::{Failure, from_status, was_not_sent};
 use crate::profile::Connection;
 
+mod dry_run;
 mod operations;
 mod warning;
 
@@ -78,6 +79,7 @@ pub(crate) struct Client {
     connect: Connect,
     for_waits: bool,
     call_timeout: Duration,
+    dry_run: Option<Arc<dry_run::DryRun>>,
 }
 
 type Connect = Arc<dyn Fn(&str) -> SignedChannel + Send + Sync>;
@@ -148,6 +150,7 @@ impl Client {
             connect,
             for_waits: false,
             call_timeout: CALL_TIMEOUT,
+            dry_run: None,
         }
     }
 
@@ -179,6 +182,12 @@ impl Client {
 
     /// Calls a unary operation, with retries and failover between controllers.
     pub(crate) async fn call<R: Operation>(&self, request: R) -> Result<R::Response, Failure> {
+        if let Some(dry_run) = &self.dry_run
+            && let Some(response) = Box::pin(dry_run.call(R::NAME, request.written())).await?
+        {
+            return berth_proto::rpc::Portable::read(&response)
+                .map_err(|error| dry_run.abandon(error.to_string()));
+        }
         self.call_with_failover(request.retry_safety(), |controller| {
             R::send(controller.channel.clone(), request.clone())
         })

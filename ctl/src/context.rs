@@ -10,6 +10,7 @@ use crate::output::Output;
 use crate::profile::{Overrides, Profiles};
 
 /// The environment of one CLI invocation.
+#[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) output: Output,
     pub(crate) clock: Clock,

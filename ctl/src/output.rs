@@ -246,7 +246,12 @@ impl Output {
         }
     }
 
-    /// Tells the user on standard error what the command is waiting for them to do, even with `--quiet`.
+    /// Returns these settings with `--quiet`.
+    pub(crate) fn quiet(&self) -> Self {
+        Self { quiet: true, ..self.clone() }
+    }
+
+    /// Prints a warning, or what the user has to do, on standard error, even with `--quiet`.
     pub(crate) fn prompt(&self, line: &str) {
         self.write_stderr(line);
     }

@@ -133,9 +133,12 @@ async fn apply_converges_after_drift_failures_and_removed_settings() {
     converge(&manifest("a", json!({"scaling": {"min": 3, "max": 5, "memory": 60}}))).await;
     converge(&manifest("a", exposed.clone())).await;
     assert!(fleet.berth(&["service", "scaling", "shop-web"]).await.is_err());
-    // This apply fails halfway: the revision is registered, but the service is not updated.
+    // The service is rejected, so its revision is not registered either.
     apply(&fleet, &manifest("b", json!({"expose": {"port": 81, "at": 8000}})), &[]).await.unwrap_err();
-    assert_eq!(converge(&manifest("b", exposed.clone())).await, ["~ service shop-web"]);
+    assert_eq!(
+        converge(&manifest("b", exposed.clone())).await,
+        ["~ task definition shop-web", "~ service shop-web"]
+    );
     for drift in [&["service", "scale", "shop-web", "0"][..], &["load-balancer", "delete", "shop-web-8000"]] {
         fleet.berth(drift).await.unwrap();
         assert_eq!(converge(&manifest("b", exposed.clone())).await, ["~ service shop-web"]);

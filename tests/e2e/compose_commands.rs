@@ -44,6 +44,27 @@ async fn commands_run_with_the_settings_of_their_service() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn what_would_be_rejected_or_never_start_fails_early_with_its_cause() {
+    let fleet = Fleet::builder().controllers(1).agents(1).simulated().limit(LIMIT).start().await;
+    run_script(&fleet, "dry_run.sh", &[]).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_team_deploys_backs_up_and_restores_with_its_own_keys() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
+    let store = fleet.scratch("store").display().to_string();
+    run_script(&fleet, "team.sh", &[&fleet.address(Member::Agent(0)), &store]).await;
+    drop(proxy);
+    fleet.allow("the dump command");
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_service_stays_on_its_own_data() {
     if !require_hosts() || !require_shell_image() {
         return;

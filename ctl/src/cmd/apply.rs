@@ -22,6 +22,7 @@ mod condition;
 mod copilot;
 mod deployed;
 mod domain;
+mod dry_run;
 mod execute;
 mod expose;
 mod fingerprint;
@@ -252,6 +253,7 @@ impl Apply {
             services: self.selection.services.clone(),
             env_files: self.env_file.clone(),
             stdin: piped.or(stdin),
+            dir: None,
         }
     }
 
@@ -288,6 +290,7 @@ impl Apply {
                 }
             }
         }
+        Box::pin(self.try_plan(context, session, wanted, &plan)).await?;
         if self.dry_run {
             return Ok(None);
         }

@@ -34,11 +34,11 @@ Examples:
   tar c . | berth cp - 3f2a91c0b7e4:/srv")]
 pub(crate) struct Cp {
     /// Source: a local path or TASK:PATH
-    from: String,
+    pub(super) from: String,
     /// Destination: a local path or TASK:PATH
-    to: String,
+    pub(super) to: String,
     #[command(flatten)]
-    of: ContainerArgs,
+    pub(super) of: ContainerArgs,
 }
 
 /// The source or the destination of a copy.

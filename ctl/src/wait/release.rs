@@ -106,9 +106,13 @@ impl Follower<'_> {
                 return Err(Failure::wait_failed(format!("the deployment of {name} ended early: {reason}")));
             }
             if is_missing && notice_at.take_if(|at| Instant::now() >= *at).is_some() {
-                context
-                    .output
-                    .note(&format!("It waits for a host with room; see `berth service explain {name}`."));
+                let services = api::services(&self.session, &[name.to_owned()]).await?.services;
+                let newest =
+                    services.first().and_then(|it| it.events.first()).map(ecs::ServiceEvent::message);
+                context.output.note(&match newest.filter(|event| event.contains("quota")) {
+                    Some(event) => format!("It waits: {event}"),
+                    None => format!("It waits for a host with room; see `berth service explain {name}`."),
+                });
             }
             if Instant::now() >= deadline {
                 return Err(Failure::timed_out(format!("the release command of {name} has not finished"))

@@ -30,7 +30,7 @@ const CLOCK_SKEW_MS: i64 = 1_000;
 const FAILED_ATTEMPTS: i32 = 7;
 
 /// The scheduler may be about to stop an old task, so a lack of room must last this long.
-const OBSTRUCTED_FOR: Duration = Duration::from_secs(3);
+pub(crate) const OBSTRUCTED_FOR: Duration = Duration::from_secs(3);
 
 /// The result of checking whether a service has become stable.
 #[derive(Debug, PartialEq, Eq)]
@@ -209,6 +209,9 @@ fn line(service: &Service) -> String {
         ));
     } else if service.running_count() == service.desired_count() && !is_stable(service) {
         line.push_str(", waiting for tasks to be healthy");
+    }
+    for cause in [&service.placement_failure, &service.failing_check].into_iter().flatten() {
+        line.push_str(&format!(", {cause}"));
     }
     if let Some(failing) = primary(service).filter(|one| one.failed_attempts() > 0 && !is_complete(one)) {
         line.push_str(&format!(", last failure: {}", failing.last_failure_reason()));

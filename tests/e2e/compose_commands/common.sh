@@ -24,3 +24,7 @@ says() {
     output=$("${@:3}" 2>&1) || code=$?
     if [ $code != "$1" ] || ! grep -Eq -- "$2" <<<"$output"; then fail "${*:3}: expected $1 and '$2', got $code: $output"; fi
 }
+
+# `key ROLE CLUSTER` creates a key, and `as KEY COMMAND...` runs a command with it.
+key() { berth key create --role "$1" --cluster "$2" -o json | jq -r '.accessKey.accessKeyId + " " + .secretAccessKey'; }
+as() { BERTH_ACCESS_KEY_ID=${1% *} BERTH_SECRET_ACCESS_KEY=${1#* } "${@:2}"; }

@@ -29,6 +29,8 @@ says 3 /dev/pts/ timeout 150 script -qec 'berth compose run tool sh' /dev/null <
 says 4 '^1 stored' berth run shop-db -- sh -c 'echo $(wget -qO- db:8080 | grep -c stored) $REVISION; exit 4'
 prints 'flag 7 /bin piped' compose exec -e B=flag -u 7 -w /bin db sh -c 'echo $B $(id -u) $PWD; cat' <<<piped
 ok berth exec shop-db -- sh -c 'echo kept >/data/file; echo logged >/proc/1/fd/1'
+ok compose cp db:/data/file copied
+prints kept cat copied
 says 0 '^db \| logged' compose logs
 says 0 logged berth logs shop-db
 

@@ -25,6 +25,15 @@ ok compose up -d --remove-orphans tool
 ok compose up -d
 prints 'agent db tool web.app web.app' running
 says 0 'front .*:8000' compose ps --all
+prints 'agent db front web.app' compose config --services
+prints '' compose config -q
+says 0 '^name: shop' env -C / berth compose --project-directory "$PWD" config
+says 0 '^shop +running\(5\)' compose ls
+says 0 '^[^ ]+:8000$' compose port front 80
+says 1 'no load balancer' compose port db 80
+says 0 '^[0-9.]+$' compose version --short
+says 2 'exec SERVICE ps' compose top
+says 2 'several tasks' compose cp compose.yaml web.app:/
 says 1 'no task number 3' compose exec --index 3 web.app true
 
 for command in restart 'up -d --force-recreate'; do
@@ -44,7 +53,9 @@ ok compose start
 prints 'agent db tool web.app web.app' running
 ! berth service scaling shop-web-app | grep Suspended || fail 'scaling stays suspended'
 says 0 'No changes' compose up -d
-ok compose stop web.app agent
+ok compose kill web.app
+ok compose rm -sf agent
+prints 'db tool' running
 ok compose up -d
 prints 'agent db tool web.app web.app' running
 says 0 'No changes' compose up -d

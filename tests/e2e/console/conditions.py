@@ -170,7 +170,7 @@ def waiting_task():
 
 
 def kept_copy():
-    (DATA_DIR / "set-aside").mkdir()
+    (DATA_DIR / "set-aside" / "raft").mkdir(parents=True)
     [disk] = yield "kept-copy:"
     subprocess.run(re.search("To delete it: (.*)", berth(disk))[1], shell=True, check=True)
 

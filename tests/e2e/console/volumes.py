@@ -6,7 +6,7 @@ from browser import Browser
 
 with Browser() as browser:
     browser.open(sys.argv[1])
-    browser.see("Backup of rows")
+    browser.see("the backup of us-east-1/default/rows failed")
     browser.script("location.hash = '#/volumes'")
     browser.see("Last operation")
     browser.until("the Backup column shows an age", "/^[0-9]/.test(document.querySelector('tr.row')?.cells[5].innerText)")

@@ -61,6 +61,9 @@ pub(super) async fn put(session: &Session, manifest: &Manifest) -> Result<(), Fa
         if stored.is_none() {
             create_key(session, name).await.map_err(|failure| explained(name, failure))?;
         }
+        if session.client.dry_run().is_some() {
+            continue;
+        }
         for (index, part) in
             bytes.chunks(PART_BYTES).enumerate().skip(stored.unwrap_or(0).div_ceil(PART_BYTES))
         {

@@ -48,7 +48,7 @@ pub(super) struct Step {
 }
 
 /// The changes that are needed to make the cluster match the file.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// The registered task definition revisions that match the file, keyed by family.

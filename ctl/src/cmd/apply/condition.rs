@@ -16,6 +16,7 @@ use crate::time::unix_ms;
 use crate::view::service::primary;
 use crate::wait::POLL;
 use crate::wait::machines::ScalingProgress;
+use crate::wait::service::OBSTRUCTED_FOR;
 
 /// If it is unclear whether a service is a one-off job or a server, it is assumed to be a server once it has run this
 /// long.
@@ -30,13 +31,15 @@ pub(super) struct Waiter<'a> {
     context: &'a Context,
     session: Session,
     deadline: Instant,
+    /// The project's services that will exit and so make room. If they are known, a task that can never fit ends a wait.
+    pub(super) one_shots: Option<Vec<String>>,
 }
 
 // === impl Waiter ===
 
 impl<'a> Waiter<'a> {
     pub(super) fn new(context: &'a Context, session: &Session, timeout: Duration) -> Self {
-        Self { context, session: session.for_waits(), deadline: Instant::now() + timeout }
+        Self { context, session: session.for_waits(), deadline: Instant::now() + timeout, one_shots: None }
     }
 
     pub(super) fn remaining(&self) -> Duration {
@@ -70,6 +73,7 @@ impl<'a> Waiter<'a> {
         let waiting = format!("waiting for {name} to {goal}");
         let mut progress = Progress::start(&self.context.output, &waiting);
         let (mut seen, mut machines) = (BTreeSet::new(), ScalingProgress::default());
+        let mut hopeful_at = Instant::now();
         loop {
             let service = deployed::service(&self.session, name).await?.unwrap_or_default();
             let is_current = service.status() == "ACTIVE" && service.task_definition == first.task_definition;
@@ -93,12 +97,32 @@ impl<'a> Waiter<'a> {
             if !is_limited && seen.len().saturating_sub(tasks.len()) >= ATTEMPTS * wanted {
                 return Err(failed(&format!("its tasks keep failing: {}", deployment.last_failure_reason())));
             }
+            if service.capacity_obstacle.is_none() || self.may_get_room().await? {
+                hopeful_at = Instant::now();
+            } else if hopeful_at.elapsed() >= OBSTRUCTED_FOR {
+                return Err(Failure::wait_failed(format!(
+                    "service {name} cannot {goal}. {}",
+                    service.capacity_obstacle()
+                )));
+            }
             progress.update(&(waiting.clone() + machines.of_service(&self.session, &service).await));
             self.pause(&service, goal).await?;
         }
     }
 
+    async fn may_get_room(&self) -> Result<bool, Failure> {
+        let Some(names) = &self.one_shots else { return Ok(true) };
+        Ok(api::services(&self.session, names)
+            .await?
+            .services
+            .iter()
+            .any(|it| it.running_count() + it.pending_count() > 0))
+    }
+
     async fn pause(&self, service: &ecs::Service, goal: &str) -> Result<(), Failure> {
+        if let Some(dry_run) = self.session.client.dry_run() {
+            return Err(dry_run.abandon(format!("{} has to {goal} first", service.service_name())));
+        }
         if Instant::now() >= self.deadline {
             let event = service.events.first().map_or("none", ecs::ServiceEvent::message);
             return Err(Failure::timed_out(format!(

@@ -123,6 +123,13 @@ pub(super) async fn target(
     let own = all.iter().filter(|one| tag(&one.tags, OWNER) == Some(&target.prefix));
     families.extend(own.map(|one| one.service_name().to_owned()));
     target.storage = storage(session, &all, families, &target.prefix).await?;
+    target.storage.lacks_host_access =
+        match session.client.call(berth_proto::admin::v1::WhoAmIRequest {}).await {
+            Err(failure) if is_unavailable(&failure) => false,
+            caller => caller?.policies.iter().any(|arn| {
+                arn.split_once(":aws:policy/berth/").is_some_and(|(_, preset)| !preset.ends_with("Viewer"))
+            }),
+        };
     target.bare_volumes = target.storage.definitions.values().flat_map(compose::bare_volumes).collect();
     let capable = api::instance_arns(session, Some(format!("attribute:{TASK_NETWORK} exists"))).await?;
     let has_networks = all

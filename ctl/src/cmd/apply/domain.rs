@@ -12,6 +12,8 @@ use crate::failure::Failure;
 
 /// The ports of the hosts that all domains share.
 pub(super) const PORTS: [i32; 2] = [80, 443];
+/// Source: `AddDomains`.
+const NAMES_PER_REQUEST: usize = 20;
 
 pub(super) async fn matches(session: &Session, wanted: &DesiredService) -> Result<bool, Failure> {
     let known = from_file(session, wanted).await?;
@@ -45,15 +47,15 @@ pub(super) async fn release(session: &Session, changed: &[&DesiredService]) -> R
 pub(super) async fn prepare(session: &Session, wanted: &DesiredService) -> Result<(), Failure> {
     let login = wanted.request.gateway_connectors.first().and_then(|connector| connector.login.as_ref());
     Box::pin(crate::cmd::application_login::check(session, login)).await?;
-    if !wanted.domains.is_empty() {
-        session.client.call(pb::AddDomainsRequest { prepare_only: true, ..request(session, wanted) }).await?;
+    for request in requests(session, wanted) {
+        session.client.call(pb::AddDomainsRequest { prepare_only: true, ..request }).await?;
     }
     Ok(())
 }
 
 pub(super) async fn put(session: &Session, wanted: &DesiredService) -> Result<(), Failure> {
-    if !wanted.domains.is_empty() {
-        session.client.call(request(session, wanted)).await?;
+    for request in requests(session, wanted) {
+        session.client.call(request).await?;
     }
     remove(session, wanted, |_| true).await
 }
@@ -98,13 +100,14 @@ async fn from_file(session: &Session, wanted: &DesiredService) -> Result<Vec<pb:
     }
 }
 
-fn request(session: &Session, wanted: &DesiredService) -> pb::AddDomainsRequest {
-    pb::AddDomainsRequest {
+fn requests(session: &Session, wanted: &DesiredService) -> Vec<pb::AddDomainsRequest> {
+    let request = |names: &[String]| pb::AddDomainsRequest {
         cluster: session.cluster.clone(),
         service: wanted.request.service_name().to_owned(),
-        names: wanted.domains.clone(),
+        names: names.to_vec(),
         dns_validation: wanted.has_dns_validation,
         from_file: true,
         ..pb::AddDomainsRequest::default()
-    }
+    };
+    wanted.domains.chunks(NAMES_PER_REQUEST).map(request).collect()
 }

@@ -47,12 +47,16 @@ pub(super) async fn run(
         volumes,
         waiter: Waiter::new(context, session, wait.timeout),
     };
+    let one_shots = manifest.services.iter().filter(|it| it.is_one_shot);
+    run.waiter.one_shots = Some(one_shots.filter_map(|it| it.request.service_name.clone()).collect());
+    // No task starts in a dry run, so there is nothing to wait for.
+    let is_real = session.client.dry_run().is_none();
     run.prepare().await?;
     run.renew_expiry().await?;
     run.release().await?;
     let (mut met, mut deployments) = (BTreeSet::new(), BTreeMap::new());
     for wanted in run.changed() {
-        for needed in &wanted.depends_on {
+        for needed in wanted.depends_on.iter().filter(|_| is_real) {
             if !met.insert((&needed.service, needed.condition, needed.is_required)) {
                 continue;
             }
@@ -71,6 +75,9 @@ pub(super) async fn run(
         let name = wanted.request.service_name();
         deployments
             .insert(name, Box::pin(run.put(wanted)).await.map_err(|failure| with_context(name, failure))?);
+    }
+    if !is_real {
+        return Ok(None);
     }
     let mut servers = Vec::new();
     for wanted in &manifest.services {
@@ -305,7 +312,7 @@ impl Run<'_> {
                 .set(self.context, session)
                 .await?;
         }
-        if let Some(service) = &result {
+        if let Some(service) = result.as_ref().filter(|_| session.client.dry_run().is_none()) {
             until_released(self.context, session, service, primary(service), self.waiter.remaining()).await?;
         }
         Ok(result.as_ref().and_then(primary).cloned())

@@ -19,6 +19,7 @@ pub(super) async fn add(
     manifest: &mut Manifest,
     storage: &Storage,
 ) -> Result<(), Failure> {
+    route_domains(manifest, storage).await;
     for service in manifest.services.iter().filter(|it| it.may_be_called && !it.is_one_shot && !it.is_one_off)
     {
         let own = manifest.definitions.iter_mut().find(|it| it.family == service.request.task_definition);
@@ -54,6 +55,44 @@ pub(super) async fn add(
     Ok(())
 }
 
+/// Sends the requests of domains to the image's only port instead of to port 80, if the file names none.
+async fn route_domains(manifest: &mut Manifest, storage: &Storage) {
+    for request in manifest.services.iter_mut().filter(|it| it.guesses_port).map(|it| &mut it.request) {
+        let own = manifest.definitions.iter_mut().find(|it| it.family == request.task_definition);
+        let Some(container) = own.and_then(|it| it.container_definitions.last_mut()) else { continue };
+        let before = storage.definitions.get(request.task_definition());
+        // An application may serve on port 80 whatever its image declares. Only variables that name an address count,
+        // because a password or a commit ID may contain 80 too.
+        let is_address = |it: &&ecs::KeyValuePair| {
+            ["PORT", "ADDR", "BIND", "LISTEN", "URLS"].iter().any(|part| it.name().contains(part))
+        };
+        let values = container.environment.iter().filter(is_address).filter_map(|it| it.value.as_ref());
+        let mut settings = values.chain(&container.command).chain(&container.entry_point);
+        let mut earlier =
+            before.iter().flat_map(|it| &it.container_definitions).flat_map(|it| &it.port_mappings);
+        if settings.any(|text| names_port(text, 80)) || earlier.any(|it| it.container_port() == 80) {
+            continue;
+        }
+        let ports = match manifest.built_ports.get(container.image()) {
+            Some(ports) => ports.clone(),
+            None => {
+                image::ports::declared(container.image()).await.unwrap_or_else(|| kept(before, container))
+            }
+        };
+        if let ([port], [mapping], [connector]) =
+            (&ports[..], &mut container.port_mappings[..], &mut request.gateway_connectors[..])
+            && *port != 80
+        {
+            (mapping.container_port, mapping.name) = (Some((*port).into()), Some(NAME.to_owned()));
+            connector.port_name.clone_from(&mapping.name);
+        }
+    }
+}
+
+fn names_port(text: &str, port: u16) -> bool {
+    text.split(|it: char| !it.is_ascii_digit()).any(|it| it.parse() == Ok(port))
+}
+
 /// Returns the port that an earlier apply read from any tag of the container's image.
 fn kept(before: Option<&ecs::TaskDefinition>, container: &ecs::ContainerDefinition) -> Vec<u16> {
     let name = |it: &ecs::ContainerDefinition| {
@@ -69,9 +108,7 @@ fn awaited(container: &ecs::ContainerDefinition, ports: &[u16]) -> Option<u16> {
     let [port] = ports else { return None };
     // A worker often runs the server's image with another command, and never listens.
     let words = [&container.entry_point[..], &container.command[..]].concat().join(" ");
-    let listens =
-        words.is_empty() || words.split(|it: char| !it.is_ascii_digit()).any(|it| it.parse() == Ok(*port));
-    listens.then_some(*port)
+    (words.is_empty() || names_port(&words, *port)).then_some(*port)
 }
 
 #[cfg(test)]

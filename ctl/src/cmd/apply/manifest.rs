@@ -70,6 +70,8 @@ pub(super) struct DesiredService {
     /// The names at which it is served over HTTPS, in lower case.
     pub(super) domains: Vec<String>,
     pub(super) has_dns_validation: bool,
+    /// Whether its domains go to port 80 only because the file names no port.
+    pub(super) guesses_port: bool,
     pub(super) scaling: Option<Scaling>,
     pub(super) depends_on: Vec<Dependency>,
     /// Whether the service is expected to exit, and is not run again once it has completed.

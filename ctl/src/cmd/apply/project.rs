@@ -15,16 +15,20 @@ use crate::time::parse_duration;
 
 mod command;
 mod down;
+mod inspect;
 mod lifecycle;
 mod logs;
 mod members;
 mod ps;
 mod up;
 
+const COUNTERPARTS: &str = "for top, use `exec SERVICE ps`; for stats, `berth top`; for events, `berth events`; for images, \
+    `config --images`; for push, `build`; for scale, `up --scale`; for wait, `run`";
+
 /// Run Docker Compose's commands on a project
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Services have the names that the file gives them. With -p, only up, run and pull need the file. See docs/compose-commands.md.
+Services have the names that the file gives them. With -p, only up, run, pull, build and config need the file. See docs/compose-commands.md.
 
 Examples:
   berth compose up -d
@@ -53,6 +57,9 @@ struct Files {
     /// Read variables from this file instead of .env
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
+    /// The folder of .env and of relative paths [default: that of the first file]
+    #[arg(long, value_name = "DIR")]
+    project_directory: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -72,11 +79,40 @@ enum Verb {
     /// Replace the tasks of services, without applying changes to the file
     Restart(lifecycle::Stop),
     /// Stop the tasks of services until `start` or `up`
+    #[command(visible_alias = "kill")]
     Stop(lifecycle::Stop),
     /// Start stopped services
     Start(lifecycle::Start),
     /// Look for newer images, which the next `up` deploys
     Pull(up::Pull),
+    /// Build the images and push them, without deploying
+    Build(up::Build),
+    /// Print the merged files; with -q, only check them
+    Config(inspect::Config),
+    /// Copy files to or from a task of a service
+    Cp(command::Cp),
+    /// List the projects of the cluster
+    Ls(inspect::Ls),
+    /// Print the address at which a port is published
+    Port(inspect::Port),
+    /// With --stop, stop the services; hosts remove stopped containers by themselves
+    Rm {
+        /// Stop the services
+        #[arg(short, long)]
+        stop: bool,
+        /// Ask nothing, which is the default
+        #[arg(short = 'f', long = "force")]
+        _force: bool,
+        #[command(flatten)]
+        selected: lifecycle::Stop,
+    },
+    /// Print Berth's version
+    Version(inspect::Version),
+    #[command(hide = true, aliases = ["stats", "events", "images", "push", "scale", "wait"])]
+    Top {
+        #[arg(allow_hyphen_values = true)]
+        _words: Vec<String>,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -102,6 +138,22 @@ impl Compose {
             Verb::Stop(stop) => Box::pin(stop.run(context, files)).await,
             Verb::Start(start) => Box::pin(start.run(context, files)).await,
             Verb::Pull(pull) => Box::pin(pull.run(context, files)).await,
+            Verb::Build(build) => Box::pin(build.run(context, files)).await,
+            Verb::Config(config) => config.run(context, files),
+            Verb::Cp(cp) => return Box::pin(cp.run(context, files)).await,
+            Verb::Ls(ls) => Box::pin(ls.run(context)).await,
+            Verb::Port(port) => Box::pin(port.run(context, files)).await,
+            Verb::Rm { stop: true, selected, .. } => Box::pin(selected.run(context, files)).await,
+            Verb::Rm { .. } => {
+                context
+                    .output
+                    .note("Hosts remove stopped containers by themselves. `down` deletes services.");
+                Ok(())
+            }
+            Verb::Version(version) => version.run(context),
+            Verb::Top { .. } => {
+                Err(Failure::usage("`berth compose` does not have this command").hint(COUNTERPARTS))
+            }
         }?;
         Ok(Exit::Success)
     }
@@ -128,6 +180,10 @@ impl Files {
             [file] if file != "-" && !Path::new(file).is_file() => Some(input::read_text(file)?),
             _ => None,
         };
-        load::load(&self.apply(services).options(piped, stdin)).map_err(|errors| invalid(&errors))
+        load::load(&load::Options {
+            dir: self.project_directory.clone(),
+            ..self.apply(services).options(piped, stdin)
+        })
+        .map_err(|errors| invalid(&errors))
     }
 }

@@ -21,9 +21,14 @@ pub(super) struct Storage {
     pub(super) running: BTreeSet<String>,
     /// The services with a desired count above 1.
     pub(super) replicated: BTreeSet<String>,
+    /// Whether the caller's role may not mount host paths.
+    pub(super) lacks_host_access: bool,
     /// The volumes of `--replace-volume`.
     pub(super) replaced: BTreeSet<String>,
 }
+
+/// The label of a Docker volume that stands in for a data folder. Its value is the folder's path in the project.
+pub(super) const FOLDER_LABEL: &str = "berth-compose.folder";
 
 /// A mount point of a task definition.
 #[derive(Clone, Copy, Debug)]

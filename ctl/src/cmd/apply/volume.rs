@@ -123,7 +123,7 @@ pub(super) async fn adopt(
         requests.get_mut(name).ok_or_else(unknown)?.container_instance =
             api::expand_instance_ids(session, std::slice::from_ref(host)).await?.pop().unwrap_or_default();
     }
-    for request in requests.into_values() {
+    for request in requests.into_values().filter(|_| session.client.dry_run().is_none()) {
         adopt_one(context, session, request).await?;
     }
     Ok(())

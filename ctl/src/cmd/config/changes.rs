@@ -13,6 +13,11 @@ use crate::release::{DEFAULT_MINUTES, Release};
 /// With the value `none`, this label lets a container have secrets without an execution role.
 const ROLE_LABEL: &str = "berth.execution-role";
 
+/// Source: ECS quotas, "Task definition size".
+const DEFINITION_BYTES: usize = 64 * 1024;
+/// The least that the ARN of a secret's version adds to the secret's name.
+const REFERENCE_BYTES: usize = 90;
+
 #[derive(Default, PartialEq)]
 pub(crate) struct Changes {
     pub(super) variables: BTreeMap<String, Setting>,
@@ -84,6 +89,23 @@ impl Changes {
         Ok((after != before).then_some(after))
     }
 
+    /// Refuses variables that cannot fit into a task definition, before their secrets are stored.
+    fn check_size(&self, session: &Session, service: &str) -> Result<(), Failure> {
+        let size = |(name, setting): (&String, &Setting)| match setting {
+            Setting::Unset => 0,
+            Setting::Plain(text) | Setting::From(text) => name.len() + text.len(),
+            Setting::Secret(_) => {
+                name.len() + secret::own_name(session, service, name).len() + REFERENCE_BYTES
+            }
+        };
+        match self.variables.iter().map(size).sum() {
+            0..=DEFINITION_BYTES => Ok(()),
+            bytes => Err(Failure::rejected(format!(
+                "the variables need over {bytes} bytes, and the task definition of {service} can have {DEFINITION_BYTES}"
+            ))),
+        }
+    }
+
     /// Changes the container at index `at`, and stores the values of its secrets. Running tasks do not see these values.
     pub(crate) async fn apply(
         &self,
@@ -93,6 +115,7 @@ impl Changes {
         definition: &mut ecs::RegisterTaskDefinitionRequest,
         at: usize,
     ) -> Result<(), Failure> {
+        self.check_size(session, service)?;
         for name in &self.detach {
             context.output.note(&volume::detach(definition, at, service, name));
         }

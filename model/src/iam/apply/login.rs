@@ -116,6 +116,20 @@ mod tests {
     }
 
     #[test]
+    fn applications_get_no_refresh_token_from_dex() {
+        for (device, expected) in [("a/device/code", "openid"), ("a/device/auth", "openid offline_access")] {
+            let provider = Provider {
+                issuer: "a".into(),
+                authorization_endpoint: "a/auth".into(),
+                device_endpoint: Some(device.into()),
+                scope: "openid offline_access".into(),
+                ..Provider::default()
+            };
+            assert_eq!(provider.application_scope(), expected);
+        }
+    }
+
+    #[test]
     fn a_session_is_suspended_when_its_refresh_is_long_overdue() {
         let provider = Provider { refresh_s: 300, ..Provider::default() };
         let session = Session { expires_at: Timestamp::from_unix_ms(86_400_000), ..Session::default() };

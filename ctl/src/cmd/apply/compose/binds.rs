@@ -10,9 +10,9 @@ use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
 use super::super::manifest::checksum;
-use super::super::storage::{Mounted, PERSISTENT_LABEL_PREFIX};
+use super::super::storage::{FOLDER_LABEL, Mounted, PERSISTENT_LABEL_PREFIX};
 use super::load::Project;
-use super::volumes::{docker_name, plain};
+use super::volumes::{docker_name, plain, shared};
 use super::{Scope, entries, items, service_name, text};
 
 mod content;
@@ -54,6 +54,8 @@ struct Bind {
     is_write_protected: bool,
     /// The name of the persistent volume, if a service writes to the path.
     name: Option<String>,
+    /// Whether a Docker volume stands in for the folder, because its first deployer could not mount host paths.
+    is_docker_volume: bool,
     /// The path on the hosts, if an earlier apply has fixed it.
     host_path: Option<PathBuf>,
     /// The container instance of the volume, if it has one.
@@ -88,6 +90,17 @@ impl Binds {
             }
         }
         for (path, bind) in &binds {
+            let overlaps =
+                |other: &Path| other != path && (other.starts_with(path) || path.starts_with(other));
+            for (_, other) in binds
+                .iter()
+                .filter(|(at, it)| bind.is_docker_volume && it.kind != Kind::Files && overlaps(at))
+            {
+                scope.error(format!(
+                    "{} is a Docker volume, so it cannot share files with {}",
+                    bind.shown, other.shown
+                ));
+            }
             for outer in
                 path.ancestors().filter(|outer| binds.get(*outer).is_some_and(|it| it.is_apart_from(bind)))
             {
@@ -112,6 +125,9 @@ impl Binds {
         let path = bind.and_then(|bind| bind.host_path.as_deref()).unwrap_or_else(|| Path::new(source));
         let persistent = bind.and_then(|bind| bind.name.clone());
         let name = persistent.as_deref().map_or_else(|| name_of(path), docker_name);
+        if let Some(bind) = bind.filter(|bind| bind.is_docker_volume) {
+            return (shared(name, &serde_json::json!({"labels": {(FOLDER_LABEL): bind.shown}})), persistent);
+        }
         let host = Some(ecs::HostVolumeProperties { source_path: Some(path.to_string_lossy().into_owned()) });
         (ecs::Volume { name: Some(name), host, ..Default::default() }, persistent)
     }
@@ -189,6 +205,19 @@ fn persistent(scope: &mut Scope<'_>, path: &Path, private: Option<&str>) -> Bind
             .map(|it| (it.name.as_str(), it.source.as_str()))
     };
     let found = by_name().or_else(by_mount);
+    let is_docker_volume = match found {
+        Some((_, source)) => !source.starts_with('/'),
+        // A folder outside the project may be shared with others.
+        None => {
+            storage.lacks_host_access
+                && private.is_some()
+                && path.starts_with(&scope.project.dir)
+                && by_path().is_none_or(|(name, _)| !ownership::is_own(scope, &storage.volumes[name]))
+        }
+    };
+    if is_docker_volume {
+        return Bind { name: Some(own), is_docker_volume, ..Bind::default() };
+    }
     if let Some(there) =
         private.filter(|_| found.is_none()).and_then(|it| ownership::separate_path(scope, path, it))
     {

@@ -38,6 +38,7 @@ pub(super) fn map(
     check_conflicts(scope, wanted, others);
     let login = login(scope, wanted);
     if !wanted.domains.is_empty() {
+        wanted.guesses_port = settings["domain_port"].is_null() && container.port_mappings.is_empty();
         match port_name(&text(&settings["domain_port"]), container) {
             Ok(name) => {
                 wanted.request.gateway_connectors = vec![ecs::GatewayConnector { login, ..connector(name) }]

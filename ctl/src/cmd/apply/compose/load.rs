@@ -46,6 +46,8 @@ pub(crate) struct Options {
     /// The environment files to read instead of `.env`.
     pub(crate) env_files: Vec<PathBuf>,
     pub(crate) stdin: Option<String>,
+    /// The project's folder, if it is not that of the first file.
+    pub(crate) dir: Option<PathBuf>,
 }
 
 /// A loaded Compose project.

@@ -180,7 +180,7 @@ fn named(scope: &Scope<'_>, key: &str) -> (ecs::Volume, Option<String>) {
     )
 }
 
-fn shared(name: String, given: &Value) -> ecs::Volume {
+pub(super) fn shared(name: String, given: &Value) -> ecs::Volume {
     let map = |key: &str| entries(&given[key]).map(|(name, value)| (name.to_owned(), text(value))).collect();
     let docker = ecs::DockerVolumeConfiguration {
         scope: Some(ecs::Scope::Shared.into()),

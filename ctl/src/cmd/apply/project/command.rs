@@ -1,4 +1,4 @@
-//! `berth compose exec` and `run`.
+//! `berth compose exec`, `run` and `cp`.
 
 use std::io::IsTerminal as _;
 use std::os::unix::fs::FileTypeExt as _;
@@ -54,6 +54,17 @@ pub(super) struct Run {
     limit: WaitLimit,
     #[command(flatten)]
     line: CommandLine,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Cp {
+    /// Source: a local path or SERVICE:PATH
+    from: String,
+    /// Destination: a local path or SERVICE:PATH
+    to: String,
+    /// Which of the service's tasks, counted from 1
+    #[arg(long, value_name = "N")]
+    index: Option<usize>,
 }
 
 #[derive(Debug, Args)]
@@ -239,4 +250,32 @@ async fn has_exited(session: &Session, task: &ecs::Task) -> Result<bool, Failure
 
 async fn refresh(session: &Session, task: &ecs::Task) -> Result<ecs::Task, Failure> {
     Ok(api::tasks(session, task.task_arn.as_slice()).await?.tasks.pop().unwrap_or_default())
+}
+
+// === impl Cp ===
+
+impl Cp {
+    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<Exit, Failure> {
+        let (mut ends, mut force) = ([self.from, self.to], false);
+        for end in &mut ends {
+            let Some((key, path)) = end.split_once(':').filter(|(key, _)| !key.contains('/')) else {
+                continue;
+            };
+            let members = Members::find(context, files, &[key.to_owned()]).await?;
+            let service = members.require_deployed()?;
+            // Compose would copy to all replicas.
+            if service.running_count() > 1 && self.index.is_none() {
+                return Err(
+                    Failure::usage(format!("{key} has several tasks")).hint("choose one with --index")
+                );
+            }
+            let task =
+                service_tasks::running(&members.session, service.service_name(), self.index.unwrap_or(1))
+                    .await?;
+            (*end, force) = (format!("{}:{path}", short(task.task_arn())), !task.enable_execute_command());
+        }
+        let [from, to] = ends;
+        Box::pin(crate::cmd::cp::Cp { from, to, of: ContainerArgs { container: None, force } }.run(context))
+            .await
+    }
 }

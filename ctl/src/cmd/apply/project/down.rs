@@ -53,6 +53,9 @@ impl Down {
         if let Err(absent) = members.require_deployed() {
             context.output.note(&absent.message);
         }
+        if self.volumes {
+            Box::pin(self.check_permission(&members)).await?;
+        }
         Box::pin(self.delete_services(context, &members)).await?;
         if self.stop.services.is_empty() && orphans.is_empty() {
             delete_networks(context, &members).await?;
@@ -91,6 +94,27 @@ impl Down {
             waiter.until_not_draining(name).await?;
         }
         members.until_stopped(context, one_off, deadline).await
+    }
+
+    /// Fails if the caller may not delete the volumes, so that the services stay too.
+    async fn check_permission(&self, members: &Members) -> Result<(), Failure> {
+        let Ok(client) = members.session.client.begin_dry_run().await else { return Ok(()) };
+        let (own, existing) = (self.own_volumes(members).await?, deployed::volumes(&members.session).await?);
+        let is_freed = |name: &String| {
+            existing.get(name).is_some_and(|it| {
+                it.services.iter().all(|user| members.services.iter().any(|it| it.service_name() == user))
+            })
+        };
+        for name in own.into_iter().filter(is_freed) {
+            let result =
+                client.call(DeleteVolumeRequest { cluster: members.session.cluster.clone(), name }).await;
+            if let Some(denial) = result.err().filter(|it| it.is("AccessDeniedException")) {
+                return Err(denial.hint(
+                    "nothing was deleted. Leave out --volumes, or use a key of the cluster's administrator",
+                ));
+            }
+        }
+        Ok(())
     }
 
     async fn delete_volumes(&self, context: &Context, members: &Members) -> Result<(), Failure> {
@@ -147,7 +171,8 @@ impl Down {
                 let is_certain = service.is_some()
                     || name.starts_with(&format!("{}_", members.project.name))
                     || declared().any(|it| it["name"] == name);
-                if !docker.autoprovision() {
+                // Compose keeps a data folder, also if a Docker volume stands in for it.
+                if !docker.autoprovision() || docker.labels.contains_key(storage::FOLDER_LABEL) {
                     external.insert(name.to_owned());
                 } else if is_certain {
                     own.insert(name.to_owned());

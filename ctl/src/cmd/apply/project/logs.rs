@@ -63,9 +63,7 @@ impl Logs {
         };
         let plain = self.no_color.then(|| Context {
             output: Output::new(context.output.format, ColorChoice::Never, context.output.is_quiet()),
-            clock: context.clock.clone(),
-            home: context.home.clone(),
-            overrides: context.overrides.clone(),
+            ..context.clone()
         });
         let start = Start { tail: self.tail.0, since: self.since };
         let logs = crate::cmd::logs::Logs::of_services(&names, self.follow, start, self.timestamps, prefix);

@@ -1,16 +1,17 @@
-//! `berth compose up` and `pull`.
+//! `berth compose up`, `pull` and `build`.
 
 use clap::Args;
 
 use super::super::compose::load::text;
 use super::super::selection::Selection;
 use super::super::volume::VolumeArgs;
-use super::super::{Apply, pull};
+use super::super::{Apply, build, compose, deployed, invalid, pull, show};
 use super::logs::Logs;
 use super::members::Members;
 use super::{Files, WaitLimit};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::image::Mode;
 use crate::wait::WaitArgs;
 
 #[derive(Debug, Args)]
@@ -37,8 +38,26 @@ pub(super) struct Up {
     /// Show what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Show no progress of pulls, which is the default
+    #[arg(long = "quiet-pull")]
+    _quiet_pull: bool,
+    #[arg(long, hide = true)]
+    exit_code_from: Option<String>,
     #[command(flatten)]
     volumes: VolumeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Build {
+    /// The services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Use no cached layers
+    #[arg(long)]
+    no_cache: bool,
+    /// Pull newer base images
+    #[arg(long)]
+    pull: bool,
 }
 
 #[derive(Debug, Args)]
@@ -58,6 +77,11 @@ pub(super) struct Pull {
 
 impl Up {
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
+        if let Some(key) = &self.exit_code_from {
+            return Err(Failure::usage("--exit-code-from is not supported").hint(format!(
+                "`berth compose run {key}` deploys its dependencies, and exits with its code"
+            )));
+        }
         let project = files.load(&self.selection.services)?;
         for warning in &project.warnings {
             context.output.note(warning);
@@ -120,5 +144,31 @@ impl Pull {
             }
         }
         Ok(())
+    }
+}
+
+// === impl Build ===
+
+impl Build {
+    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
+        let mut project = files.load(&self.services)?;
+        let selection = Selection { services: self.services, no_deps: true, ..Selection::default() };
+        selection.prepare(&mut project)?;
+        let services = project.model["services"].as_object_mut().into_iter().flatten();
+        for settings in services.filter_map(|(_, service)| service.get_mut("build")) {
+            for (key, _) in
+                [("no_cache", self.no_cache), ("pull", self.pull)].into_iter().filter(|(_, is_set)| *is_set)
+            {
+                settings[key] = true.into();
+            }
+        }
+        let session = context.connect()?;
+        let target =
+            deployed::target(&session, &project, &files.apply(&[]).plain_name(Some(&project.model))).await?;
+        let target = compose::Target { may_build: true, ..target };
+        let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
+        selection.narrow(&mut wanted);
+        build::check(&wanted)?;
+        show(context, &Box::pin(build::run(context, &session, &mut wanted, Mode::Push)).await?, &[], &[])
     }
 }

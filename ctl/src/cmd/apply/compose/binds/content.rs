@@ -50,6 +50,7 @@ impl Binds {
         };
         match bind.kind {
             Kind::Host => return None,
+            Kind::Data if bind.is_docker_volume => return None,
             Kind::Files => {
                 let inner = self.0.iter().filter(|(other, it)| it.name.is_some() && other.starts_with(path));
                 tree.mount_points = inner.map(|(other, _)| other.clone()).collect();

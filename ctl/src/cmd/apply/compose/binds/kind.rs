@@ -77,10 +77,19 @@ pub(super) fn decide(scope: &mut Scope<'_>, path: &Path, earlier: &BTreeMap<Path
     };
     let (kind, why) =
         chosen.map_or_else(|| guess(scope, &facts, &shown), |kind| (kind, describe(kind).to_owned()));
-    scope.note(format!("{shown}: {why}"));
     let is_volume = all.iter().any(|(key, given, _)| {
         !is_global(&services[*key]) && (kind == Kind::Data || given["read_only"] != true)
     });
+    if kind == Kind::Files || !is_volume || !facts.volume.is_docker_volume {
+        scope.note(format!("{shown}: {why}"));
+    } else if !facts.has_volume && (has_content(path) || path.is_file()) {
+        scope.error(format!(
+            "{shown} has local content, which only a key with host access can copy into a volume. To deploy its files, \
+             mount it with `:ro`. To start without them, move it away"
+        ));
+    } else {
+        scope.note(format!("{shown}: data, kept in a Docker volume that gets no local files"));
+    }
     let bind = match kind {
         Kind::Files => Bind { is_write_protected: chosen.is_none(), ..Bind::default() },
         _ if is_volume => facts.volume,

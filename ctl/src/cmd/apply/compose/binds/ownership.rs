@@ -37,7 +37,7 @@ pub(super) fn separate_path(scope: &mut Scope<'_>, path: &Path, shown: &str) -> 
 }
 
 /// A volume of a relative path is named by its project. Earlier releases named it by the absolute path alone.
-fn is_own(scope: &Scope<'_>, volume: &Volume) -> bool {
+pub(super) fn is_own(scope: &Scope<'_>, volume: &Volume) -> bool {
     match volume.name.split_once("_bind-") {
         Some((project, _)) => project == scope.project.name,
         None => volume.services.iter().all(|service| scope.target.storage.definitions.contains_key(service)),

@@ -43,7 +43,8 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Proj
     let env_files: Vec<PathBuf> = env_files.iter().map(|path| absolute(path)).collect();
     let mut files: Vec<PathBuf> = options.files.iter().map(|path| absolute(path)).collect();
     // `.env` may name the Compose files, and the directory of those files may have a second `.env`.
-    let start = folder_of(&files);
+    let given = options.dir.as_ref().map(|dir| clean(&current.join(dir)));
+    let start = given.clone().unwrap_or_else(|| folder_of(&files));
     add_variables(&env_files, &start, &mut variables, reader)?;
     if files.is_empty() {
         let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|text| !text.is_empty());
@@ -51,9 +52,9 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Proj
         files = named.map(|path| absolute(Path::new(path))).collect();
     }
     if files.is_empty() {
-        files = search(current, reader)?;
+        files = search(&start, reader)?;
     }
-    let dir = folder_of(&files);
+    let dir = given.unwrap_or_else(|| folder_of(&files));
     if dir != start && env_files.is_empty() {
         add_variables(&[], &dir, &mut variables, reader)?;
     }
