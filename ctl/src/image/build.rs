@@ -2,8 +2,10 @@
 
 use std::io::{Seek as _, Write as _};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use berth_process::entropy::Entropy;
+use tokio::time::Instant;
 
 use super::docker::{self, Sink};
 use super::limits::BUILD_TIMEOUT;
@@ -14,6 +16,9 @@ use super::source::Source;
 use crate::context::{Context, Session};
 use crate::failure::{Failure, OrUsage as _};
 use crate::output::Output;
+
+/// About how long an agent takes to delete its unused images.
+const CLEANUP_TIME: Duration = Duration::from_secs(5);
 
 /// The tag of the newest build. Services refer to the image by digest, not by this tag.
 const TAG: &str = "latest";
@@ -124,23 +129,34 @@ impl Build {
         let lasting = format!("berth-build/{name}:{architecture}");
         let unique = format!("{lasting}-{:032x}", Entropy::system().u128());
         let platform = format!("--platform=linux/{architecture}");
-        let mut command = docker::command(&["build", &platform, "--tag", &lasting, "--tag", &unique]);
-        command.args(&self.flags).envs(self.variables.iter().cloned()).arg("--file");
-        match &self.dockerfile {
-            Dockerfile::Path(path) => command.arg(path),
-            Dockerfile::Inline(text) => {
-                let mut file = docker::temporary_file()?;
-                let written = file.write_all(text.as_bytes()).and_then(|()| file.rewind());
-                written.or_usage(|| "writing the inline Dockerfile".to_owned())?;
-                command.arg("-").stdin(file)
-            }
+        let build = async || {
+            let mut command = docker::command(&["build", &platform, "--tag", &lasting, "--tag", &unique]);
+            command.args(&self.flags).envs(self.variables.iter().cloned()).arg("--file");
+            match &self.dockerfile {
+                Dockerfile::Path(path) => command.arg(path),
+                Dockerfile::Inline(text) => {
+                    let mut file = docker::temporary_file()?;
+                    let written = file.write_all(text.as_bytes()).and_then(|()| file.rewind());
+                    written.or_usage(|| "writing the inline Dockerfile".to_owned())?;
+                    command.arg("-").stdin(file)
+                }
+            };
+            command.arg("--").arg(&self.context);
+            let sink = if output.is_quiet() { Sink::Hidden } else { Sink::Shown };
+            docker::run("docker build", command, sink, BUILD_TIMEOUT).await
         };
-        command.arg("--").arg(&self.context);
-        let sink = if output.is_quiet() { Sink::Hidden } else { Sink::Shown };
         // The previous build would stay for ever without a name. Docker deletes it when its last tag is removed.
         let previous = format!("{lasting}-previous");
         docker::tag(&lasting, &previous).await;
-        let built = docker::run("docker build", command, sink, BUILD_TIMEOUT).await;
+        let began = Instant::now();
+        let mut built = build().await;
+        // Docker's legacy builder fails if an image is deleted while it searches its cache. An agent on this machine
+        // deletes unused images.
+        if built.is_err() && docker::has_deleted_an_image(began.elapsed().min(CLEANUP_TIME)).await {
+            output.note("Building again, because an image was deleted during the build.");
+            tokio::time::sleep(CLEANUP_TIME).await;
+            built = build().await;
+        }
         docker::untag(&previous).await;
         built?;
         let sources = Source::of_docker(output, &unique).await;

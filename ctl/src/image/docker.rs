@@ -58,6 +58,13 @@ pub(super) async fn untag(tag: &str) {
     let _ = query("docker image rm", &["image", "rm", tag]).await;
 }
 
+pub(super) async fn has_deleted_an_image(within: Duration) -> bool {
+    // Docker rounds both times down to whole seconds, so the end must lie in the next second.
+    let since = format!("--since={}s", within.as_secs() + 1);
+    let arguments = ["events", &since, "--until=-1s", "--filter=type=image", "--filter=event=delete"];
+    query("docker events", &arguments).await.is_ok_and(|events| !events.is_empty())
+}
+
 /// Runs a command to completion. `name` identifies the command in error messages.
 pub(super) async fn run(
     name: &str,

@@ -12,6 +12,11 @@ for dir in docker private berth-agent; do install -d -m 700 /small/$dir /var/lib
 fallocate -l 2G /small/system
 systemctl start docker
 """
+# The first build fails as Docker's does when the agent deletes an image at the wrong moment.
+DISTURBED_DOCKER = """#!/bin/sh
+[ "$1" = build ] && mkdir /opt/disturbed || exec /usr/bin/docker "$@"
+docker image rm "$(tar -c Dockerfile | docker import -)"; exit 1
+"""
 COMMON = {"init": True, "restart": "always"}
 PROJECT = {
     "name": "site",
@@ -49,6 +54,9 @@ assert all(text in said.split("Not set up yet:")[1] for text in ("backup enable"
 run("client", "tar -c ~/.config/berth | ssh -F ~/ssh_config m1 sudo tar -C / -x --no-same-owner")
 on_host("cat >compose.yaml", text=json.dumps(PROJECT))
 on_host("cat >Dockerfile", text="FROM berth-shell:1\nCOPY content /\n")
+
+on_host("mkdir /opt/bin && cat >/opt/bin/docker && chmod +x /opt/bin/docker", text=DISTURBED_DOCKER)
+assert "Building again" in on_host("touch content && PATH=/opt/bin:$PATH berth apply -f compose.yaml 2>&1")
 
 fullest, slowest = 0, 0.0
 for number in range(201):
