@@ -56,6 +56,7 @@ const provider = new Provider(`https://${ip}:${port}`, {
   renderError: (ctx, out) => { ctx.body = out; },
   features: {
     devInteractions: { enabled: false },
+    revocation: { enabled: true },
     rpInitiatedLogout: { enabled: false },
     deviceFlow: {
       enabled: true,
@@ -68,6 +69,7 @@ const provider = new Provider(`https://${ip}:${port}`, {
     },
   },
 });
+provider.on('grant.revoked', () => { settings.grants.revoked = (settings.grants.revoked ?? 0) + 1; });
 provider.Client.prototype.redirectUriAllowed = (uri) => settings.redirectUris.includes(uri);
 
 /** Logs a user in, and consents to every scope. @param {import('koa').Context} ctx @returns {Promise<void>} */

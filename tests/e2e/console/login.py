@@ -237,7 +237,9 @@ def sessions() -> None:
     # The second refresh needs the rotated token of the first.
     times: set[str] = set()
     browser.retry("the session is refreshed twice", lambda: times.add(alice()["refreshedAt"]) or len(times) > 2)
+    revoked = provider()["grants"].get("revoked", 0)
     berth("alice", "logout", "Logged out alice@example.com")
+    assert provider()["grants"].get("revoked") == revoked + 1
     assert "alice" not in berth("key", "sso sessions")
     berth("carol", "logout", "Logged out")
 

@@ -161,7 +161,18 @@ pub(crate) async fn complete(
 /// Ends the session of a person. It does nothing for other principals.
 pub(crate) async fn end(shared: &Shared, principal: &Principal) -> Result<(), Error> {
     if let Some(login) = principal.login() {
+        let view = shared.parts.consensus.view();
         shared.commit(validate::command(Command::EndSessions(vec![login.id.clone()]))).await?;
+        // Providers may end all of a person's tokens with one, so only the last session revokes its token.
+        let sessions = view.login_sessions();
+        let last = sessions
+            .get(&login.id)
+            .filter(|own| sessions.values().filter(|it| it.subject == own.subject).count() == 1);
+        if let Some((provider, session)) = view.login_provider().zip(last)
+            && let Err(error) = Box::pin(async { Remote::new(shared, provider)?.revoke(session).await }).await
+        {
+            tracing::info!(person = session.name, %error, "the provider did not revoke the token of an ended session");
+        }
     }
     Ok(())
 }

@@ -93,6 +93,25 @@ impl<'a> Remote<'a> {
         self.identify(session, &tokens, None).await
     }
 
+    /// Revokes a session's refresh token, if the provider offers that. Source: RFC 7009.
+    pub(super) async fn revoke(&self, session: &Session) -> Result<(), Failure> {
+        if session.sealed_refresh_token.is_empty() {
+            return Ok(());
+        }
+        let token = unseal(self.shared, &session.id, &session.sealed_refresh_token)?;
+        let url = format!("{}/.well-known/openid-configuration", self.provider.issuer.trim_end_matches('/'));
+        let document: Value =
+            self.send(Request::get(url).body(String::new()).map_err(|_| oidc::Error::Malformed)?).await?;
+        let Some(endpoint) =
+            document["revocation_endpoint"].as_str().filter(|url| url.starts_with("https://"))
+        else {
+            return Ok(());
+        };
+        let request =
+            self.client().post(endpoint, &[("token", &token), ("token_type_hint", "refresh_token")])?;
+        self.send::<Value>(request).await.map(drop)
+    }
+
     pub(super) fn keep_refresh_token(&self, session: &mut Session, tokens: &Tokens) -> Result<(), Failure> {
         let Some(token) = tokens.refresh_token.as_ref().filter(|token| !token.is_empty()) else {
             return Ok(());
