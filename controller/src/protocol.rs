@@ -182,7 +182,10 @@ impl Endpoint {
         let principal = held.principal.with_origin(&request.extensions).with_headers(&request.headers);
         let body = body::decompress(&request.headers, sent.bytes.clone())?;
         let found = codec.operation(&request, &body);
-        let (service, operation) = found.ok_or_else(|| codec.not_served(&request, &body))?;
+        let (service, operation) = found.ok_or_else(|| {
+            unsupported::beyond_placeholders(authorization.service)
+                .unwrap_or_else(|| codec.not_served(&request, &body))
+        })?;
         let region = self.region(&authorization, service)?;
         let message = codec.read(operation, &request, &body)?;
         let caller = (Some(principal), region, id.clone(), self.websocket_base_url(&request.headers));

@@ -36,7 +36,9 @@ mod guardduty;
 pub(crate) mod host;
 mod iam;
 pub(crate) mod jobs;
+mod kms;
 pub(crate) mod logs;
+mod rds;
 mod route53;
 pub(crate) mod s3;
 mod schedules;
@@ -73,7 +75,9 @@ pub(crate) static ALL: &[&Definition] = &[
     &host::definition::SERVICE,
     &iam::definition::SERVICE,
     &jobs::definition::SERVICE,
+    &kms::definition::SERVICE,
     &logs::definition::SERVICE,
+    &rds::definition::SERVICE,
     &route53::definition::SERVICE,
     &s3::definition::SERVICE,
     &schedules::definition::SERVICE,

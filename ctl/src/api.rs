@@ -173,7 +173,8 @@ pub(crate) async fn instances(
 
 /// Returns the status of all hosts, or of those with the name or instance id `host` unless that is empty.
 pub(crate) async fn host_status(client: &Client, host: &str) -> Result<ListHostStatusResponse, Failure> {
-    let request = |next_token| ListHostStatusRequest { host: host.to_owned(), next_token, max_results: 0 };
+    let request =
+        |next_token| ListHostStatusRequest { host: host.to_owned(), next_token, ..Default::default() };
     let mut all = client.call(request(String::new())).await?;
     while !all.next_token.is_empty() {
         let page = client.call(request(all.next_token)).await?;

@@ -31,6 +31,9 @@ pub struct Tables {
     /// a task definition or a task refers to the role.
     #[serde(default, skip_serializing_if = "NameMap::is_empty")]
     pub(crate) restricted: NameMap<Restriction>,
+    /// Whether KMS keys, encryption settings and bucket versioning are stored without effect, instead of being rejected.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) ignores_hardening: bool,
 }
 
 /// Why a role without a policy gives tasks no default rights.
@@ -53,6 +56,7 @@ pub enum Command {
     Audit(Vec<String>),
     /// Switches strict mode on or off. Switching it on ends audit mode for all roles.
     SetStrict(bool),
+    IgnoreHardening(bool),
     /// Records that a service role passes these roles to tasks. See [`Restriction::Passed`].
     Restrict(Vec<String>),
 }

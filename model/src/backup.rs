@@ -19,6 +19,18 @@ pub const LEVEL: u32 = 20;
 /// How the error of a backup names a service's dump command, before it quotes the command's output.
 pub const DUMP_COMMAND: &str = "the dump command";
 
+/// The feature level from which events do not quote a dump command.
+pub(crate) const QUIET_DUMP_LEVEL: u32 = 27;
+
+/// Returns the error of a backup for readers outside the volume's cluster. What a dump command prints may hold a password.
+pub fn public_error(error: &str) -> &str {
+    if error.contains(DUMP_COMMAND) {
+        "the dump command did not succeed, and `berth backup list` shows why"
+    } else {
+        error
+    }
+}
+
 /// The feature level of drills, of a plan's ancestors, and of restores of several volumes or with a fallback.
 pub const HISTORY_LEVEL: u32 = 24;
 /// The associated data of [`Plan::sealed`].

@@ -273,6 +273,8 @@ pub enum Command {
     Sns(Box<crate::sns::Command>),
     /// Changes GuardDuty's detector, findings or filters.
     GuardDuty(Box<crate::guardduty::Command>),
+    /// Changes a KMS key, an alias or a DB subnet group.
+    Placeholder(Box<crate::placeholder::Command>),
 }
 
 /// A command addressed to a region.

@@ -149,6 +149,7 @@ impl Context<'_> {
             Command::Ecr(command) => crate::ecr::apply::apply(self, command),
             Command::Events(command) => crate::events::apply::apply(self, command),
             Command::Schedules(command) => crate::schedules::apply::apply(self, command),
+            Command::Placeholder(command) => crate::placeholder::apply::apply(self, command),
             Command::GuardDuty(command) => crate::guardduty::apply::apply(self, command),
             Command::Sns(command) => crate::sns::apply::apply(self, command),
             Command::Asg(command) => crate::autoscaling::apply::apply(self, command),

@@ -17,14 +17,14 @@ use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable, TaskSetChange};
 use crate::ecs::placement::Decision;
 use crate::ecs::service::event::ACTION_LEVEL;
-use crate::servicediscovery::view::access_log;
+use crate::servicediscovery::view::{access_log, alias};
 use crate::state::Installation;
 
 mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 26;
+pub const SUPPORTED: u32 = 27;
 
 // === impl Installation ===
 
@@ -54,8 +54,7 @@ fn is_stateful(spec: &pb::Service) -> bool {
 
 /// Whether a service has a restart policy or network aliases.
 fn has_compose_settings(spec: &pb::Service) -> bool {
-    spec.restart_policy.is_some()
-        || !crate::servicediscovery::view::alias::of(spec.service_connect_configuration.as_ref()).is_empty()
+    spec.restart_policy.is_some() || !alias::of(spec.service_connect_configuration.as_ref()).is_empty()
 }
 
 /// Whether any of a service's load balancers has an alternate target group.
@@ -147,6 +146,16 @@ impl Command {
     /// Returns the lowest feature level at which the command may be written to the log.
     pub fn level(&self) -> u32 {
         match self {
+            // The settings that `IgnoreHardening` admits can be stored only after it.
+            Self::Placeholder(_) | Self::Access(crate::access::Command::IgnoreHardening(_)) => {
+                crate::placeholder::LEVEL
+            }
+            Self::CreateService(service) if alias::has_round_robin(&service.spec) => alias::ROUND_ROBIN_LEVEL,
+            Self::UpdateService(update)
+                if update.spec.as_ref().is_some_and(|spec| alias::has_round_robin(spec)) =>
+            {
+                alias::ROUND_ROBIN_LEVEL
+            }
             Self::Condition(_) => crate::condition::LEVEL,
             Self::Ingress(_) | Self::Reboot(_) | Self::SetRebootWindow(_) | Self::RequireRunning(_) => {
                 boot::LEVEL
@@ -180,6 +189,7 @@ impl Command {
             }
             Self::Route53(_) => crate::route53::LEVEL,
             Self::Acm(command) if command.needs_settings_level() => acm::settings::LEVEL,
+            Self::Gateway(command) if command.has_routing() => crate::ecs::domain::ROUTING_LEVEL,
             Self::Gateway(command) if command.has_login() => crate::elbv2::login::LEVEL,
             Self::Gateway(command) if command.is_for_domain() => acm::settings::LEVEL,
             Self::Acm(command) if command.needs_private_ca_level() => crate::route53::LEVEL,

@@ -43,6 +43,7 @@ pub mod iam;
 pub mod ingress;
 pub mod level;
 pub mod logs;
+pub mod placeholder;
 pub mod plan;
 pub mod reboot;
 pub mod retention;

@@ -163,6 +163,8 @@ pub enum Setting {
     Tags(BTreeMap<String, String>),
     /// The `BucketKeyEnabled` encryption setting.
     BucketKey(bool),
+    /// Default encryption with KMS, which has no effect: the algorithm, the key and `BucketKeyEnabled`.
+    Kms(String, String, bool),
     /// The public access block. `None` deletes it.
     PublicAccessBlock(Option<Wire<pb::PublicAccessBlock>>),
     /// The `ObjectOwnership` setting. Empty deletes it.

@@ -156,6 +156,8 @@ pub struct State {
     pub(crate) sns: crate::sns::Tables,
     #[serde(default, skip_serializing_if = "crate::guardduty::Tables::is_empty")]
     pub(crate) guardduty: crate::guardduty::Tables,
+    #[serde(default, skip_serializing_if = "crate::placeholder::Tables::is_empty")]
+    pub(crate) placeholders: crate::placeholder::Tables,
     #[serde(default, skip_serializing_if = "crate::ingress::Tables::is_empty")]
     pub(crate) ingress: crate::ingress::Tables,
     /// When each cluster, service or container instance became INACTIVE, and when each task stopped. The reaper deletes
@@ -209,6 +211,7 @@ impl State {
             schedules,
             sns,
             guardduty,
+            placeholders,
             ingress,
             // The following tables need no check. Their entries either belong to a cluster or task definition family
             // (checked above), or only describe past resources.
@@ -256,6 +259,7 @@ impl State {
             && schedules.is_empty()
             && sns.is_empty()
             && guardduty.is_empty()
+            && placeholders.is_empty()
             && *ingress.settings == Default::default()
     }
 

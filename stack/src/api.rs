@@ -21,6 +21,11 @@ pub trait Api: Send + Sync {
     /// Returns the field names of an operation's request, or `None` if the operation is not served.
     fn request_fields(&self, service: &str, operation: &str) -> Option<Vec<String>>;
 
+    /// Returns whether the installation accepts KMS keys and bucket versioning without effect.
+    fn ignores_hardening(&self) -> bool {
+        false
+    }
+
     /// Returns the last lines that a container wrote, whatever its log driver. Empty if they are not available.
     async fn last_log_lines(&self, task_arn: &str, container: &str, count: u32) -> Vec<String>;
 }

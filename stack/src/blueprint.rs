@@ -53,6 +53,9 @@ pub struct Inputs {
     pub arguments: BTreeMap<String, Argument>,
     /// The values read from the account: exports, outputs of other stacks and availability zones.
     pub lookups: Vec<(Lookup, Value)>,
+    /// The result of [`Blueprint::private_outputs`], so that describing a stack need not evaluate its template.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub private_outputs: Vec<String>,
 }
 
 /// A value that a template needs from the account, such as a stack export. It is read before a stack operation begins.

@@ -180,6 +180,11 @@ impl Type for NestedStack {
             Some((format!("Outputs.{}", it["OutputKey"].as_str()?), it["OutputValue"].clone()))
         });
         physical_resource.attributes = named.collect();
+        if let Some((name, _)) = physical_resource.attributes.iter().find(|(_, value)| *value == "****") {
+            return Err(Failure::new(format!(
+                "{name} is masked. Allow cloudformation:GetTemplate on the nested stack."
+            )));
+        }
         Ok(Progress::Done)
     }
 

@@ -25,6 +25,7 @@ mod elb;
 mod elbv2;
 mod events;
 mod guardduty;
+mod hardening;
 mod iam;
 mod json;
 mod lifecycle;
@@ -63,6 +64,7 @@ const TYPES: &[&[spec::Spec]] = &[
     elbv2::TYPES,
     events::TYPES,
     guardduty::TYPES,
+    hardening::TYPES,
     iam::TYPES,
     logs::TYPES,
     no_effect::TYPES,

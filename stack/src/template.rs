@@ -142,18 +142,30 @@ impl Template {
         Ok(())
     }
 
-    /// Rejects mappings that do not have two levels of keys, as AWS does. Parsing accepts them, because stored templates
-    /// must stay readable.
-    pub fn check_mappings(&self) -> Result<(), String> {
+    /// Returns the delimiters with which the template can take a value apart.
+    pub fn delimiters(&self) -> BTreeSet<&str> {
+        let (mut found, mut values) = (BTreeSet::from([","]), Vec::from_iter(self.sections.values()));
+        while let Some(value) = values.pop() {
+            found.extend(value["Fn::Split"][0].as_str().filter(|delimiter| !delimiter.is_empty()));
+            values.extend(
+                value
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .chain(value.as_object().into_iter().flat_map(Map::values)),
+            );
+        }
+        found
+    }
+
+    /// Returns why CloudFormation would reject the mappings, which Berth accepts.
+    pub fn objection_of_aws(&self) -> Option<&'static str> {
         let has_values =
             |entry: &Value| entry.as_object().is_some_and(|it| !it.values().any(Value::is_object));
         let is_valid = |mapping: &Value| mapping.as_object().is_some_and(|it| it.values().all(has_values));
-        match self.section("Mappings").find(|(_, mapping)| !is_valid(mapping)) {
-            Some((name, _)) => Err(format!(
-                "Template format error: The mapping {name} must have two levels of keys, and strings or lists as values."
-            )),
-            None => Ok(()),
-        }
+        let has_others = !self.section("Mappings").all(|(_, mapping)| is_valid(mapping));
+        has_others
+            .then_some("On AWS, a mapping must have two levels of keys, and strings or lists as values.")
     }
 
     /// Returns the entries of a template section, with their names.

@@ -54,8 +54,10 @@ async fn fleet() -> Fleet {
 /// Runs one script of `clients/` against a new fleet.
 async fn run(program: &str) {
     let Some(python) = require_aws_clients() else { return };
-    let fleet = fleet().await;
-    Clients::new(&python, &fleet).run(program).await;
+    let mut fleet = fleet().await;
+    let berth = berth_tests::harness::binary::path("berth").expect("berth is built").display().to_string();
+    Clients::new(&python, &fleet).with("BERTH", &berth).run(program).await;
+    fleet.allow("a request would fail on AWS");
     fleet.finish().await;
 }
 

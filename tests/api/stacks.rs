@@ -37,6 +37,16 @@ async fn change_sets_show_causes_and_values_and_await_exports() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn hardened_stacks_deploy_after_one_setting() {
+    run("stack_hardening.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_viewer_reads_no_value_through_a_stack() {
+    run("stack_viewer.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_idioms_of_public_templates_deploy() {
     run("stack_idioms.py").await;
 }

@@ -30,6 +30,7 @@ failed=()
 for stack in "${@##*/}"; do
     "$BERTH" dev --detach --quiet
     eval "$("$BERTH" env)"
+    [ "$stack" != hardened ] || "$BERTH" stack hardening ignore
     images="berth-app:1 berth-app:2"
     # New machines have no images.
     [ "$stack" != stack-ec2 ] || images="$("$BERTH" image push --quiet berth-app:1) $("$BERTH" image push --quiet berth-app:2)"

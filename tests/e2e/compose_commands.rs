@@ -51,12 +51,28 @@ async fn what_would_be_rejected_or_never_start_fails_early_with_its_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_team_deploys_backs_up_and_restores_with_its_own_keys() {
+async fn paths_redirects_and_timeouts_follow_the_file_and_the_flags() {
     if !require_hosts() || !require_shell_image() {
         return;
     }
-    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
     let proxy = fleet.start_proxy_on_host(0).await.unwrap();
+    run_script(&fleet, "routing.sh", &[&fleet.address(Member::Agent(0))]).await;
+    drop(proxy);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_teams_deploy_back_up_and_restore_with_their_own_keys() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let builder =
+        Fleet::builder().controllers(1).agents(1).spare_agents(1).spare_agent_flag("--cluster other");
+    let mut fleet = builder.on_hosts().limit(LIMIT).start().await;
+    fleet.berth(&["cluster", "create", "other"]).await.unwrap();
+    fleet.start(Member::Agent(1)).await;
+    let proxy = [fleet.start_proxy_on_host(0).await.unwrap(), fleet.start_proxy_on_host(1).await.unwrap()];
     let store = fleet.scratch("store").display().to_string();
     run_script(&fleet, "team.sh", &[&fleet.address(Member::Agent(0)), &store]).await;
     drop(proxy);

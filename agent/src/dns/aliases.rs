@@ -46,21 +46,75 @@ impl Aliases {
             {
                 found.extend(service.tasks.iter().filter_map(|address| address.parse::<Ipv4Addr>().ok()));
             }
-            for service in network.services.iter().filter(|service| service.names.iter().any(matches)) {
-                found.extend(if service.tasks.contains(&own) {
-                    Some(client)
-                } else {
-                    service.address.parse().ok()
-                });
+            for service in &network.services {
+                let addresses = match replica(service, short.unwrap_or(name)) {
+                    Some(address) => std::slice::from_ref(address),
+                    None if !service.names.iter().any(matches) => continue,
+                    None if service.is_round_robin => &service.targets,
+                    None if service.tasks.contains(&own) => std::slice::from_ref(&own),
+                    None => std::slice::from_ref(&service.address),
+                };
+                found.extend(addresses.iter().filter_map(|address| address.parse::<Ipv4Addr>().ok()));
             }
         }
         Some(found).filter(|found| !found.is_empty())
     }
 }
 
+/// Returns the address of the replica that Compose calls `PROJECT-SERVICE-NUMBER`. The aliases have `SERVICE` and the
+/// name of the first replica.
+fn replica<'a>(service: &'a wire::AliasedService, name: &str) -> Option<&'a String> {
+    let (stem, number) = name.rsplit_once('-')?;
+    let address = service.replicas.get(number.parse::<usize>().ok()?.checked_sub(1)?)?;
+    let has_first = service.names.iter().any(|alias| alias.strip_suffix("-1") == Some(stem));
+    let has_service = service
+        .names
+        .iter()
+        .any(|alias| stem.strip_suffix(alias.as_str()).is_some_and(|project| project.ends_with('-')));
+    (has_first && has_service).then_some(address)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn replicas_have_names_and_can_all_be_listed() {
+        let resolve = |name: &str, is_round_robin| {
+            let replicas = vec!["100.64.1.7".to_owned(), "100.64.1.3".to_owned()];
+            let service = wire::AliasedService {
+                names: ["api", "shop-api-1", "zone-1"].map(str::to_owned).into(),
+                address: "169.254.176.9".to_owned(),
+                targets: replicas.clone(),
+                tasks: replicas.clone(),
+                replicas,
+                is_round_robin,
+            };
+            let members = [("100.64.1.2".to_owned(), "shop".to_owned())].into();
+            let aliases = Aliases::new(&[wire::AliasNetwork {
+                members,
+                services: vec![service],
+                ..Default::default()
+            }]);
+            Vec::from_iter(
+                aliases
+                    .resolve(name, Ipv4Addr::new(100, 64, 1, 2))
+                    .into_iter()
+                    .flatten()
+                    .map(|it| it.octets()[3]),
+            )
+        };
+        for (name, expected) in [
+            ("shop-api-1", &[7][..]),
+            ("shop-api-2.shop", &[3]),
+            ("shop-api-3", &[]),
+            ("api", &[9]),
+            ("zone-1", &[9]),
+        ] {
+            assert_eq!(resolve(name, false), expected, "{name}");
+        }
+        assert_eq!(resolve("api", true), [3, 7]);
+    }
 
     #[test]
     fn an_alias_resolves_to_the_service_on_the_clients_network() {
@@ -70,7 +124,7 @@ mod tests {
                 names: vec!["db".to_owned()],
                 address: format!("169.254.176.{number}"),
                 tasks: vec![format!("100.64.{number}.1")],
-                targets: Vec::new(),
+                ..Default::default()
             }],
             ..Default::default()
         };

@@ -82,6 +82,10 @@ impl Caller {
 // === impl Client ===
 
 impl Client {
+    pub(crate) fn view(&self) -> berth_model::state::View {
+        self.shared.parts.consensus.view()
+    }
+
     /// Creates the controller's client. Handlers can get it with [`Self::of`] for as long as a clone of it exists.
     pub(crate) fn new(transport: Arc<dyn Transport>, handlers: &Handlers) -> Self {
         let shared = Arc::clone(handlers.shared());

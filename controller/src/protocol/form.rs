@@ -102,7 +102,9 @@ impl Node {
             // any other type mismatch.
             (_, Some(text)) => Value::String(text.clone()),
             (_, None) => {
-                let list = self.parts.get(&Part::Name("member".to_owned())).unwrap_or(self);
+                let mut names = ["member"].into_iter().chain(field_schema.xml_item);
+                let list =
+                    names.find_map(|name| self.parts.get(&Part::Name(name.to_owned()))).unwrap_or(self);
                 Value::Array(
                     list.parts.values().map(|node| node.value(&field_schema.shape, unknown)).collect(),
                 )

@@ -49,7 +49,10 @@ impl Dialect {
             (Self::Common, "ExpiredTokenException") => "ExpiredToken",
             (Self::Common, "InvalidParameterException") => "ValidationError",
             (Self::Common, "ServerException") => "InternalFailure",
-            (Self::Common, "AlreadyExistsException" | "InsufficientCapabilitiesException") => name,
+            (
+                Self::Common,
+                "AlreadyExistsException" | "DBSubnetGroupNotFoundFault" | "InsufficientCapabilitiesException",
+            ) => name,
             (
                 Self::Common,
                 "JWTPayloadSizeExceededException"

@@ -40,6 +40,12 @@ pub(super) async fn intercept(
     respond(&service, &request.headers, &RequestId::new(endpoint.entropy.u128()))
 }
 
+/// Returns the fault for an unknown operation of a service of which Berth has only placeholders.
+pub(super) fn beyond_placeholders(service: &str) -> Option<Fault> {
+    matches!(service, "kms" | "rds")
+        .then(|| Fault::new(CODE, format!("Berth does not offer the AWS service {service}.")))
+}
+
 /// Returns the signing name of the request's service if Berth does not implement that service.
 fn service(headers: &HeaderMap) -> Option<String> {
     let name = Authorization::of(headers).ok()?.service;

@@ -1,7 +1,7 @@
 //! The handlers of the admin API: operations that the CLI needs and that have no equivalent in ECS.
 
 use berth_model::core::error::ApiError;
-use berth_model::servicediscovery::validate::describe::describe as describe_names;
+use berth_model::servicediscovery::validate::describe::{conceal, describe as describe_names};
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::admin_server::Admin;
 use berth_proto::agent::v1::{ConduitOutput, LogChunk};
@@ -211,7 +211,20 @@ impl Admin for Handlers {
         request: Request<pb::DescribeNamesRequest>,
     ) -> RpcResult<pb::DescribeNamesResponse> {
         let domain = &self.shared().parts.traffic_domain;
-        self.read(request, |request, view| describe_names(request, view, domain)).await
+        let probe = request.extensions().get::<crate::api::authorization::probe::Probe>().cloned();
+        let is_hidden = |cluster: &&str| {
+            let request = pb::DescribeNamesRequest { cluster: (*cluster).to_owned(), ..Default::default() };
+            probe.as_ref().is_none_or(|probe| !probe.allows("/berth.admin.v1.Admin/DescribeNames", &request))
+        };
+        self.read(request, |request, view| {
+            let mut response = describe_names(request, view, domain)?;
+            conceal(
+                &mut response,
+                &view.clusters().map(|cluster| cluster.name.as_str()).filter(is_hidden).collect(),
+            );
+            Ok(response)
+        })
+        .await
     }
 
     async fn read_usage(&self, request: Request<pb::ReadUsageRequest>) -> RpcResult<pb::ReadUsageResponse> {

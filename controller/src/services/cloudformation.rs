@@ -15,8 +15,8 @@ use berth_stack::template::Template;
 use tonic::{Request, Response};
 
 use self::data_key::compute;
+use self::reader::Reader;
 use self::session::Session;
-use crate::api::authorization::probe::Probe;
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::api::scope::ScopedRequest;
@@ -32,6 +32,7 @@ mod operation;
 mod permissions;
 mod preview;
 mod proposal;
+mod reader;
 mod render;
 mod secrets;
 mod session;
@@ -65,16 +66,6 @@ fn format_problems(problems: &[String], limit: usize) -> String {
 
 async fn parse(text: String) -> Result<Template, ApiError> {
     compute(move || Template::parse(&text)).await?.map_err(invalid)
-}
-
-/// Whether the caller may read the template of a stack or change set, and therefore the values that come from it.
-fn may_read_template<Q>(request: &Request<Q>, stack: &str, change_set: &str) -> bool {
-    let wanted = pb::GetTemplateRequest {
-        stack_name: Some(stack.to_owned()),
-        change_set_name: Some(change_set.to_owned()),
-    };
-    let probe = request.extensions().get::<Probe>();
-    probe.is_some_and(|probe| probe.allows("/berth.cloudformation.v1.Stacks/GetTemplate", &wanted))
 }
 
 // === impl Handlers ===
@@ -181,7 +172,8 @@ impl Stacks for Handlers {
         &self,
         request: Request<pb::DescribeStacksRequest>,
     ) -> Reply<'_, pb::DescribeStacksResponse> {
-        self.read(request, |request, view| describe::stacks(request, view, self.shared()))
+        let reader = Reader::of(&request);
+        self.read(request, move |request, view| describe::stacks(request, &reader, view, self.shared()))
     }
 
     fn list_stacks(&self, request: Request<pb::ListStacksRequest>) -> Reply<'_, pb::ListStacksResponse> {
@@ -199,7 +191,7 @@ impl Stacks for Handlers {
         &self,
         request: Request<pb::DescribeStackResourceRequest>,
     ) -> RpcResult<pb::DescribeStackResourceResponse> {
-        let has_metadata = may_read_template(&request, request.get_ref().stack_name(), "");
+        let has_metadata = Reader::of(&request).may_read_template(request.get_ref().stack_name(), "");
         let (request, view) =
             self.read(request, |request, view| Ok((request.clone(), Arc::clone(view)))).await?.into_inner();
         let response = describe::resource(&request, has_metadata, &view, self.shared()).await;
@@ -233,11 +225,31 @@ impl Stacks for Handlers {
         &self,
         request: Request<pb::DescribeChangeSetRequest>,
     ) -> RpcResult<pb::DescribeChangeSetResponse> {
-        let given = request.get_ref();
+        let (given, reader) = (request.get_ref(), Reader::of(&request));
         let has_values = given.include_property_values()
-            && may_read_template(&request, given.stack_name(), given.change_set_name());
-        self.read(request, |request, view| describe::change_set(request, has_values, view, self.shared()))
-            .await
+            && reader.may_read_template(given.stack_name(), given.change_set_name());
+        let mut response = self
+            .read(request, |request, view| describe::change_set(request, has_values, view, self.shared()))
+            .await?;
+        reader.mask_parameters(&mut response.get_mut().parameters);
+        Ok(response)
+    }
+
+    fn describe_events(
+        &self,
+        request: Request<pb::DescribeEventsRequest>,
+    ) -> Reply<'_, pb::DescribeEventsResponse> {
+        self.read(request, |request, view| describe::operation_events(request, view))
+    }
+
+    fn list_hook_results(
+        &self,
+        request: Request<pb::ListHookResultsRequest>,
+    ) -> Reply<'_, pb::ListHookResultsResponse> {
+        self.read(request, |request, _| {
+            let pb::ListHookResultsRequest { target_type, target_id } = request.clone();
+            Ok(pb::ListHookResultsResponse { target_type, target_id, hook_results: Vec::new() })
+        })
     }
 
     async fn execute_change_set(
@@ -307,12 +319,13 @@ impl Stacks for Handlers {
             source::text(self.shared(), request.get_ref().template_body(), request.get_ref().template_url())
                 .await?;
         let template = parse(text).await.map_err(Error::from)?;
-        template.check_mappings().map_err(|problem| Error::from(invalid(problem)))?;
+        template.objection_of_aws().into_iter().for_each(crate::store::warning::stricter_on_aws);
         Ok(Response::new(render::validation(&template)))
     }
 
     fn list_exports(&self, request: Request<pb::ListExportsRequest>) -> Reply<'_, pb::ListExportsResponse> {
-        self.read(request, |request, view| describe::exports(request, view))
+        let reader = Reader::of(&request);
+        self.read(request, move |request, view| describe::exports(request, &reader, view, self.shared()))
     }
 
     fn list_imports(&self, request: Request<pb::ListImportsRequest>) -> Reply<'_, pb::ListImportsResponse> {

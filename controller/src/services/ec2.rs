@@ -17,6 +17,7 @@ mod endpoint;
 mod key_pair;
 mod launch_template;
 mod permissions;
+mod prefix_list;
 mod render;
 mod route;
 mod security_group;

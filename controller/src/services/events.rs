@@ -68,6 +68,9 @@ impl EventBridge for Handlers {
     }
 
     fn put_rule(&self, request: Request<pb::PutRuleRequest>) -> Reply<'_, pb::PutRuleResponse> {
+        rule::objection_of_aws(request.get_ref())
+            .into_iter()
+            .for_each(crate::store::warning::stricter_on_aws);
         self.change(request, rule::put, |response, _| Ok(response))
     }
 

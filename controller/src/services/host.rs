@@ -94,10 +94,19 @@ impl Hosts for Handlers {
         let shared = self.shared();
         // Without the leader's samples, the rest of the response is still of use.
         let samples = shared.parts.usage.hosts().await.unwrap_or_default();
+        let region = crate::config::region::SelectedRegion::of(request.extensions()).cloned();
         self.read(request, |request, view| {
             let identity = shared.authenticator.keyring().identity();
             let authority = &identity.active(view.hosts().key_generation).authority;
-            let listed = status::list(request, view, &shared.parts.addressing.resolve(view), &samples)?;
+            let listed = status::list(
+                request,
+                view,
+                region
+                    .as_ref()
+                    .map_or_else(|| view.scope().region.as_str(), berth_model::core::id::Region::as_str),
+                &shared.parts.addressing.resolve(view),
+                &samples,
+            )?;
             Ok(pb::ListHostStatusResponse { ca_expires_at: not_after(&authority.certificate_pem), ..listed })
         })
         .await

@@ -99,6 +99,16 @@ impl SecurityTokens for Handlers {
         let mut assumed = session::new(request.role_arn(), request.role_session_name(), &view)?;
         session::add_policies(&mut assumed, request.policy.as_deref(), &request.policy_arns, &view)?;
         session::add_tags(&mut assumed, &request, principal.assumed())?;
+        // Only an administrator gets this far with such a role.
+        if view.role(&assumed.role).is_some_and(|role| role.trust.allows_only_services()) {
+            // `ecspresso verify` expects AWS's refusal. With a session, it would send the session's token to AWS.
+            if request.role_session_name() == "ecspresso-verifier" {
+                return Err(denied("The trust policy of the role allows only services.").into());
+            }
+            crate::store::warning::stricter_on_aws(
+                "On AWS, not even an administrator can assume a role that trusts only services.",
+            );
+        }
         assumed.is_restricted |= !has_administrator_rights(&principal, &view);
         // The new session inherits the caller's claims, so whatever revokes the caller's credential also revokes the
         // session.

@@ -1,5 +1,5 @@
-//! Warns a client that a successful response may be incomplete. AWS's response types have no field for that, so the
-//! warning is a header.
+//! Warns a client that a successful response may be incomplete, or that AWS would have rejected the request. AWS's
+//! response types have no field for that, so the warning is a header.
 
 use std::cell::Cell;
 
@@ -18,6 +18,12 @@ tokio::task_local! {
 /// Adds an ASCII warning to the response that the current task is producing. Does nothing outside a request.
 pub(crate) fn add(text: &'static str) {
     let _ = WARNING.try_with(|warning| warning.set(Some(text)));
+}
+
+/// Warns of a request that Berth accepts only because an earlier version did. AWS's clients show no headers, so it is logged too.
+pub(crate) fn stricter_on_aws(text: &'static str) {
+    tracing::warn!(warning = text, "a request would fail on AWS");
+    add(text);
 }
 
 /// Adds the layer that puts warnings into the responses of `routes`.

@@ -40,6 +40,9 @@ pub(crate) struct Check {
     /// Check this alias although it has its own credentials or endpoints
     #[arg(long, value_name = "NAME")]
     include_provider: Vec<String>,
+    /// Judge for an installation after `berth stack hardening ignore`
+    #[arg(long)]
+    ignore_hardening: bool,
 }
 
 /// Reads JSON that Terraform printed. `hint` says how to get it.
@@ -63,13 +66,19 @@ impl Check {
         let document = read_json(&self.file, HINT)?;
         let skipped = Skipped::of(&document, &self.skip_provider, &self.include_provider)
             .map_err(|problem| Failure::usage(format!("{name}: {problem}")))?;
-        let findings = plan::review(&document, &skipped).map_err(invalid)?;
+        let findings = plan::review(&document, &skipped, self.ignore_hardening).map_err(invalid)?;
         let failing = || findings.iter().filter(|finding| finding.support >= Support::Rejected);
         context.output.document(
             &findings,
             || failing().map(|finding| finding.address.clone()).collect(),
             || context.output.table(&table(&findings), "There are no resources."),
         )?;
+        for address in plan::registry_logins(&document) {
+            context.output.note(&format!(
+                "warning: a provisioner of {address} may log in at ACCOUNT.dkr.ecr.REGION.amazonaws.com, which sends Berth's token \
+                 to AWS. Use the host of `repository_url`."
+            ));
+        }
         let counts: Vec<String> = findings
             .chunk_by(|one, next| one.support == next.support)
             .map(|same| format!("{} {}", same.len(), same[0].support.text()))

@@ -70,6 +70,9 @@ struct Up {
     /// Do not configure the machine driver `local`, which adds a network interface and firewall rules
     #[arg(long)]
     no_driver: bool,
+    /// The account in ARNs, for a project that names its own [default: 000000000000]
+    #[arg(long, value_name = "DIGITS")]
+    account: Option<String>,
     /// Run in the background once the cluster is ready
     #[arg(short, long)]
     detach: bool,
@@ -133,6 +136,7 @@ impl Up {
             runtime: self.runtime,
             docker_host: self.docker_host.filter(|host| !host.is_empty()),
             no_driver: self.no_driver,
+            account: self.account,
         };
         let mut begun = Vec::new();
         let started = tokio::select! {

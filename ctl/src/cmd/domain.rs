@@ -11,7 +11,10 @@ use crate::failure::{Exit, Failure};
 use crate::time::parse_duration;
 use crate::wait::service::until_deployed;
 
+pub(super) mod routing;
 mod view;
+
+use routing::RoutingArgs;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -22,6 +25,8 @@ Run `berth acme enable` once for certificates that browsers trust. See docs/doma
 
 Examples:
   berth domain add web shop.example.com
+  berth domain add web www.example.com --redirect-to shop.example.com
+  berth domain route web --path /api=api --request-timeout 5m
   berth domain list
   berth domain remove web shop.example.com")]
 pub(crate) enum Domain {
@@ -33,6 +38,19 @@ pub(crate) enum Domain {
     },
     /// Add domains to a service, or retry their certificates
     Add(Add),
+    /// Change the paths and the timeout of a service's domains
+    Route {
+        /// The service
+        service: String,
+        #[command(flatten)]
+        routing: RoutingArgs,
+        /// Do not wait for the deployments of the paths' services
+        #[arg(short, long)]
+        detach: bool,
+        /// Maximum time to wait; exits with 4 on timeout
+        #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
+        timeout: Duration,
+    },
     /// Remove domains from a service
     #[command(visible_alias = "rm")]
     Remove {
@@ -57,6 +75,9 @@ pub(crate) struct Add {
     /// Validate with DNS-01, for hosts that the CA cannot reach
     #[arg(long)]
     dns_validation: bool,
+    /// Redirect the names to this one; '' serves them again
+    #[arg(long, value_name = "NAME")]
+    redirect_to: Option<String>,
     /// Do not wait for the certificates
     #[arg(short, long)]
     detach: bool,
@@ -74,12 +95,35 @@ pub(crate) struct DomainArgs {
     /// Validate the domains with DNS-01, for hosts that the CA cannot reach
     #[arg(long, requires = "domain_names")]
     dns_validation: bool,
+    /// Redirect this name to the first --domain
+    #[arg(long, requires = "domain_names", value_name = "NAME")]
+    redirect: Vec<String>,
+    #[command(flatten)]
+    routing: RoutingArgs,
+}
+
+/// Adds domains, and fails if older controllers have ignored their redirect.
+pub(crate) async fn add(session: &Session, request: pb::AddDomainsRequest) -> Result<(), Failure> {
+    let redirects = !request.redirect_to().is_empty();
+    let added = session.client.call(request).await?.domains;
+    if redirects && added.iter().all(|domain| domain.redirect_to.is_empty()) {
+        return Err(Failure::rejected(
+            "the controllers are too old for redirects, so they serve the name instead",
+        )
+        .hint("run `berth upgrade`"));
+    }
+    Ok(())
 }
 
 /// Returns the URLs of a service's domains, or none if they cannot be read, as from older controllers.
 pub(crate) async fn urls(session: &Session, service: &str) -> Vec<String> {
     let found = session.client.call(list(session, service)).await.unwrap_or_default();
-    found.domains.into_iter().map(|domain| domain.url).collect()
+    found
+        .domains
+        .into_iter()
+        .filter(|domain| domain.redirect_to.is_empty())
+        .map(|domain| domain.url)
+        .collect()
 }
 
 pub(crate) fn list(session: &Session, service: &str) -> pb::ListDomainsRequest {
@@ -137,12 +181,20 @@ impl Domain {
                 let text = || {
                     let empty = "No domains found. Add one with `berth domain add SERVICE NAME`.";
                     let table = output.table(&view::table(&found.domains, context.now_unix_ms()), empty);
-                    let advice = view::advice(&found.domains).join("\n");
+                    let advice = [view::routing(&found), view::advice(&found.domains)].concat().join("\n");
                     if advice.is_empty() { table } else { format!("{table}\n{advice}\n") }
                 };
                 output.result(&found, || found.domains.iter().map(|it| it.name.clone()).collect(), text)?;
             }
             Self::Add(add) => Box::pin(add.run(context, &session)).await?,
+            Self::Route { service, routing, detach, timeout } => {
+                let found =
+                    Box::pin(routing.apply(context, &session, &service, (!detach).then_some(timeout)))
+                        .await?;
+                output.result(&found, Vec::new, || {
+                    view::routing(&found).into_iter().map(|line| line + "\n").collect()
+                })?;
+            }
             Self::Remove { service, names } => {
                 let request = pb::RemoveDomainsRequest {
                     cluster: session.cluster.clone(),
@@ -161,8 +213,9 @@ impl Domain {
 
 impl Add {
     async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
-        let Self { service, names, port, dns_validation, detach, timeout } = self;
-        let request = DomainArgs { domain_names: names.clone(), dns_validation }.request(session, &service);
+        let Self { service, names, port, dns_validation, redirect_to, detach, timeout } = self;
+        let request = DomainArgs { domain_names: names.clone(), dns_validation, ..DomainArgs::default() }
+            .request(session, &service);
         let deployment = async || {
             let found = crate::api::services(session, std::slice::from_ref(&service)).await?.services;
             Ok::<_, Failure>(
@@ -170,7 +223,8 @@ impl Add {
             )
         };
         let (began, before) = (Instant::now(), deployment().await?);
-        session.client.call(pb::AddDomainsRequest { port: port.map_or(0, u32::from), ..request }).await?;
+        add(session, pb::AddDomainsRequest { port: port.map_or(0, u32::from), redirect_to, ..request })
+            .await?;
         let after = deployment().await?;
         if after.id != before.id {
             context.output.note(&format!("Deploying {service} behind the gateway."));
@@ -190,23 +244,21 @@ impl Add {
 impl DomainArgs {
     /// Rejects names that cannot be added, before anything is built or deployed.
     pub(crate) async fn prepare(&self, session: &Session, service: &str) -> Result<(), Failure> {
-        if !self.domain_names.is_empty() {
-            session
-                .client
-                .call(pb::AddDomainsRequest { prepare_only: true, ..self.request(session, service) })
-                .await?;
+        for request in self.requests(session, service) {
+            session.client.call(pb::AddDomainsRequest { prepare_only: true, ..request }).await?;
         }
         Ok(())
     }
 
     pub(crate) async fn add(&self, session: &Session, service: &str) -> Result<(), Failure> {
-        if !self.domain_names.is_empty() {
-            session.client.call(self.request(session, service)).await?;
+        for request in self.requests(session, service) {
+            add(session, request).await?;
         }
         Ok(())
     }
 
-    /// Waits for the certificates if there is a timeout, and returns the URLs of all domains of the service.
+    /// Changes the routing, waits for the certificates if there is a timeout, and returns the URLs of all domains of the
+    /// service. Routing comes after the service's own deployment, because a new port starts another.
     pub(crate) async fn finish(
         &self,
         context: &Context,
@@ -214,10 +266,23 @@ impl DomainArgs {
         service: &str,
         timeout: Option<Duration>,
     ) -> Result<Vec<String>, Failure> {
+        if self.routing != RoutingArgs::default() {
+            Box::pin(self.routing.apply(context, session, service, timeout)).await?;
+        }
         if !self.domain_names.is_empty() {
-            Box::pin(settle(context, session, service, &self.domain_names, timeout)).await?;
+            let names = [&self.domain_names[..], &self.redirect[..]].concat();
+            Box::pin(settle(context, session, service, &names, timeout)).await?;
         }
         Ok(urls(session, service).await)
+    }
+
+    fn requests(&self, session: &Session, service: &str) -> Vec<pb::AddDomainsRequest> {
+        let served =
+            pb::AddDomainsRequest { redirect_to: Some(String::new()), ..self.request(session, service) };
+        let redirect_to = self.domain_names.first().cloned();
+        let redirected =
+            pb::AddDomainsRequest { names: self.redirect.clone(), redirect_to, ..served.clone() };
+        [served, redirected].into_iter().filter(|request| !request.names.is_empty()).collect()
     }
 
     fn request(&self, session: &Session, service: &str) -> pb::AddDomainsRequest {

@@ -47,7 +47,7 @@ pub(crate) struct Exec {
 }
 
 /// The user, working directory and variables of a command
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Settings {
     /// Run as this user [default: the container's]
     #[arg(short, long, value_name = "USER[:GROUP]")]

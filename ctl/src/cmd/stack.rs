@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use berth_proto::admin::v1::{AccessModeChange, DescribeAccessModeRequest, UpdateAccessModeRequest};
 use berth_proto::cloudformation::v1 as pb;
 use clap::Subcommand;
 
@@ -43,6 +44,28 @@ pub(crate) enum Stack {
         #[arg(short, long)]
         follow: bool,
     },
+    /// Show or set what happens to KMS keys, encryption and bucket versioning, which Berth does not provide
+    Hardening {
+        /// With ignore, the whole installation stores them without effect, also from Terraform
+        #[arg(value_parser = ["ignore", "reject"])]
+        setting: Option<String>,
+    },
+}
+
+async fn hardening(context: &Context, session: &Session, setting: Option<&str>) -> Result<(), Failure> {
+    if let Some(setting) = setting {
+        let change = if setting == "ignore" {
+            AccessModeChange::IgnoreHardening
+        } else {
+            AccessModeChange::RejectHardening
+        };
+        session.client.call(UpdateAccessModeRequest { change: change.into(), roles: Vec::new() }).await?;
+    }
+    let is_ignored = session.client.call(DescribeAccessModeRequest {}).await?.ignores_hardening;
+    let (setting, result) =
+        if is_ignored { ("ignore", "stored without effect") } else { ("reject", "rejected") };
+    let text = || format!("KMS keys, encryption with them and bucket versioning are {result}.\n");
+    context.output.document(&serde_json::json!({"hardening": setting}), || vec![setting.to_owned()], text)
 }
 
 // === impl Stack ===
@@ -51,6 +74,7 @@ impl Stack {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let (session, output) = (&context.connect()?, &context.output);
         match self {
+            Self::Hardening { setting } => hardening(context, session, setting.as_deref()).await?,
             Self::List => {
                 let found = stacks(session, None).await?;
                 let names = || found.stacks.iter().map(|stack| stack.stack_name().to_owned()).collect();

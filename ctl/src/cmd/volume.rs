@@ -223,7 +223,9 @@ impl Volume {
                 released
             }
             Self::Delete { name } => {
-                let deleting = client.call(pb::DeleteVolumeRequest { cluster, name: name.clone() }).await?;
+                let deleting = client
+                    .call(pb::DeleteVolumeRequest { cluster, name: name.clone(), data_folder: true })
+                    .await?;
                 wait(context, session, &names(&deleting), DELETE_TIMEOUT).await?;
                 output.note(&format!("Deleted volume {name}."));
                 return Ok(Exit::Success);

@@ -19,6 +19,7 @@ pub(crate) struct DevOptions {
     pub(crate) runtime: Option<String>,
     pub(crate) docker_host: Option<String>,
     pub(crate) no_driver: bool,
+    pub(crate) account: Option<String>,
 }
 
 /// The CPU and memory of the local machine.

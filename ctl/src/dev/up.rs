@@ -69,21 +69,7 @@ pub(crate) async fn up(
             state
         }
     };
-    let region = context.overrides.region.as_deref().filter(|region| !region.is_empty());
-    if let Some(region) = region.filter(|region| !berth_process::region::is_well_formed(region)) {
-        return Err(Failure::usage(format!("`{region}` is not a valid region")));
-    }
-    let identity =
-        ClusterIdentity::generate(&Entropy::system(), region.unwrap_or("us-east-1"), "000000000000", "aws")
-            .or_usage(|| "generating the keys".to_owned())?;
-    let identity = identity.write_all(dir).or_usage(|| format!("writing the keys into {}", dir.display()))?;
-    if let Some(region) = region.filter(|region| *region != identity.region) {
-        return Err(Failure::usage(format!(
-            "a dev cluster already exists, and its region is {}, not {region}",
-            identity.region
-        ))
-        .hint("`berth dev` starts it as it is, `berth dev down` removes it"));
-    }
+    write_identity(context, dir, dev_options)?;
     state.store(dir)?;
     if let Some(subnet) = state.machine_subnet {
         machines::prepare(subnet, dir).await?;
@@ -112,6 +98,37 @@ pub(crate) async fn up(
             .note("The agents share one machine, so only one of them runs awsvpc and Fargate tasks.");
     }
     Ok(state)
+}
+
+/// Writes the keys of a new cluster, or checks that those of an existing one have the requested region and account.
+fn write_identity(context: &Context, dir: &Path, dev_options: &DevOptions) -> Result<(), Failure> {
+    let region = context.overrides.region.as_deref().filter(|region| !region.is_empty());
+    if let Some(region) = region.filter(|region| !berth_process::region::is_well_formed(region)) {
+        return Err(Failure::usage(format!("`{region}` is not a valid region")));
+    }
+    let account = dev_options.account.as_deref();
+    if account.is_some_and(|digits| digits.len() != 12 || !digits.bytes().all(|byte| byte.is_ascii_digit())) {
+        return Err(Failure::usage("--account must have 12 digits"));
+    }
+    let identity = ClusterIdentity::generate(
+        &Entropy::system(),
+        region.unwrap_or("us-east-1"),
+        account.unwrap_or("000000000000"),
+        "aws",
+    )
+    .or_usage(|| "generating the keys".to_owned())?;
+    let identity = identity.write_all(dir).or_usage(|| format!("writing the keys into {}", dir.display()))?;
+    for (what, wanted, known) in
+        [("region", region, &identity.region), ("account", account, &identity.account)]
+    {
+        if let Some(wanted) = wanted.filter(|wanted| wanted != known) {
+            return Err(Failure::usage(format!(
+                "a dev cluster already exists, and its {what} is {known}, not {wanted}"
+            ))
+            .hint("`berth dev` starts it as it is, `berth dev down` removes it"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns a session with the dev cluster, regardless of the configured profiles.

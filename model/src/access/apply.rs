@@ -17,6 +17,7 @@ pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) 
             }
         }
         Command::EnforceAll => access.audited.clear(),
+        Command::IgnoreHardening(is_ignored) => access.ignores_hardening = *is_ignored,
         Command::Audit(_) if access.is_strict => {
             return Err(ApiError::client("Audit mode is not available in strict mode.").into());
         }

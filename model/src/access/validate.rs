@@ -13,7 +13,13 @@ use crate::validate::Accepted;
 pub fn summary(view: &Installation) -> pb::AccessMode {
     let audited_role_count = u32::try_from(view.audited_roles().len()).unwrap_or(u32::MAX);
     let grace_period = matches!(view.grace(), Grace::Since(_));
-    pb::AccessMode { strict: view.is_strict(), audited_role_count, grace_period, ..pb::AccessMode::default() }
+    pb::AccessMode {
+        strict: view.is_strict(),
+        audited_role_count,
+        grace_period,
+        ignores_hardening: view.ignores_hardening(),
+        ..pb::AccessMode::default()
+    }
 }
 
 /// Returns the access mode, including the lists of role names.
@@ -43,6 +49,8 @@ pub fn update(request: &pb::UpdateAccessModeRequest, view: &Installation) -> Acc
         (pb::AccessModeChange::Strict | pb::AccessModeChange::NotStrict, false) => {
             return Err(ApiError::invalid("Strict mode applies to all roles. Do not name any."));
         }
+        (pb::AccessModeChange::IgnoreHardening, _) => access::Command::IgnoreHardening(true),
+        (pb::AccessModeChange::RejectHardening, _) => access::Command::IgnoreHardening(false),
         (pb::AccessModeChange::Unspecified, _) => return Err(ApiError::invalid("change is required.")),
     };
     Ok(((), Command::Access(change)))

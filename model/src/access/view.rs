@@ -47,6 +47,20 @@ impl State {
 // === impl Installation ===
 
 impl Installation {
+    /// Returns whether hardening that Berth does not provide is stored without effect.
+    pub fn ignores_hardening(&self) -> bool {
+        self.access.ignores_hardening
+    }
+
+    /// Fails with `rejection` unless hardening that Berth does not provide is stored without effect.
+    pub(crate) fn allow_hardening(
+        &self,
+        mut rejection: crate::core::error::ApiError,
+    ) -> Result<(), crate::core::error::ApiError> {
+        rejection.message.push_str(" After `berth stack hardening ignore`, it is stored without effect.");
+        if self.access.ignores_hardening { Ok(()) } else { Err(rejection) }
+    }
+
     /// Returns whether strict mode is on, in which a role without a policy has no permissions.
     pub fn is_strict(&self) -> bool {
         self.access.is_strict

@@ -125,6 +125,8 @@ fn record_attempt(context: &mut Whole<'_>, subject: &Subject, work: Work, served
     let is_first_failure = attempts.failures == 1;
     status.repairs &= status.verify.is_pending();
     if is_first_failure {
+        let error: &str =
+            if context.state.level() < super::QUIET_DUMP_LEVEL { error } else { super::public_error(error) };
         announce(context, subject, name, &format!("The {noun} {subject} failed: {error}"));
     }
 }

@@ -10,6 +10,7 @@ mod ecr;
 mod elb;
 mod federation;
 mod kind;
+mod placeholder;
 mod route53;
 mod s3;
 mod sns;
@@ -22,6 +23,7 @@ pub use ecr::EcrError;
 pub use elb::ElbError;
 pub use federation::FederationError;
 pub use kind::Kind;
+pub use placeholder::PlaceholderError;
 pub use route53::Route53Error;
 pub use s3::S3Error;
 pub use sns::SnsError;
@@ -278,6 +280,7 @@ pub enum Exception {
     Stack(StackError),
     /// An error code of SNS.
     Sns(SnsError),
+    Placeholder(PlaceholderError),
     /// An error code of outbound identity federation.
     Federation(FederationError),
 }
@@ -313,6 +316,7 @@ impl Exception {
             Self::CodeDeploy(error) => error.name_and_kind(),
             Self::Elb(error) => error.name_and_kind(),
             Self::Stack(error) => error.name_and_kind(),
+            Self::Placeholder(error) => error.name_and_kind(),
             Self::Sns(error) => error.name_and_kind(),
             Self::Federation(error) => error.name_and_kind(),
             Self::Ecr(error) => error.name_and_kind(),

@@ -47,6 +47,9 @@ pub const REGIONS: usize = 100;
 /// [`crate::elbv2::limits::BALANCERS`].
 pub const RULES_PER_BALANCER: usize = 100;
 
+/// The maximum number of KMS keys, their aliases and DB subnet groups in a region; more are rejected.
+pub const PLACEHOLDERS: usize = 1_000;
+
 // Manual section: API requests.
 /// The maximum nesting depth of groups and repetitions in a regular expression; a deeper expression is rejected.
 ///

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use crate::apply::{APPLIED, Context, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
-use crate::ec2::security_group::SecurityGroup;
+use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
+use crate::ec2::vpc::PrefixList;
+use crate::state::State;
 
 pub(crate) mod launch_template;
 pub(crate) mod vpc;
@@ -24,7 +26,10 @@ pub(crate) fn put(context: &mut Context<'_>, group: &SecurityGroup) -> Reply {
             return Err(Rejection::Stale { seen: 0, current: 1 });
         }
     }
-    if let Some(old) = context.state.security_groups.insert(group.id.clone(), Arc::new(group.clone())) {
+    let (listed_ingress, listed_egress) =
+        (listed(&group.ingress, context.state), listed(&group.egress, context.state));
+    let stored = SecurityGroup { listed_ingress, listed_egress, ..group.clone() };
+    if let Some(old) = context.state.security_groups.insert(group.id.clone(), Arc::new(stored)) {
         context.state.index.remove_group(&old);
     }
     context.state.index.add_group(group);
@@ -37,4 +42,25 @@ pub(crate) fn delete(context: &mut Context<'_>, id: &str) -> Reply {
     context.state.index.remove_group(&group);
     context.changed(Change::SecurityGroup(id.to_owned()));
     APPLIED
+}
+
+/// Returns a rule for each entry of the prefix lists that `rules` name.
+fn listed(rules: &[Rule], state: &State) -> Vec<Rule> {
+    let mut all = Vec::new();
+    for rule in rules {
+        let Peer::PrefixList(id) = &rule.peer else { continue };
+        let Some(list) = state.vpcs.get::<PrefixList>(id) else { continue };
+        let peer = |block: &String| match (list.is_ipv6, rule.protocol) {
+            (true, Protocol::Icmp) | (false, Protocol::Icmpv6) => None,
+            (true, _) => block.parse().ok().map(Peer::Ipv6),
+            (false, _) => block.parse().ok().map(Peer::Addresses),
+        };
+        all.extend(
+            list.entries
+                .keys()
+                .filter_map(peer)
+                .map(|peer| Rule { icmp: rule.icmp, ..Rule::new(rule.protocol, rule.ports, peer) }),
+        );
+    }
+    all
 }

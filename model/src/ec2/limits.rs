@@ -5,6 +5,9 @@
 /// The maximum number of rules in each direction of a security group; more are rejected. Source: VPC quotas.
 pub const RULES_PER_GROUP: usize = 60;
 
+/// The maximum number of entries of a prefix list; more are rejected.
+pub const PREFIX_LIST_ENTRIES: usize = 100;
+
 /// The maximum number of VPCs in a region; more are rejected.
 pub const VPCS: usize = 500;
 /// The maximum number of subnets in a region, and likewise of route tables, gateways, endpoints and network ACLs; more

@@ -39,6 +39,12 @@ pub struct SecurityGroup {
     /// The group's VPC. `None` for the default VPC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vpc_id: Option<String>,
+    /// An inbound rule for each entry of the prefix lists that `ingress` names. `apply` keeps them up to date.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub listed_ingress: Vec<Rule>,
+    /// Likewise, for `egress`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub listed_egress: Vec<Rule>,
 }
 
 /// A security group rule, which describes traffic to allow.
@@ -98,7 +104,7 @@ pub enum Peer {
     Group(String),
     /// An IPv6 CIDR block.
     Ipv6(Ipv6Block),
-    /// The id of a gateway endpoint's prefix list. The list contains no addresses.
+    /// The id of a prefix list. Such a rule matches nothing itself: [`SecurityGroup::inbound`] adds rules for the list's entries.
     PrefixList(String),
 }
 
@@ -112,6 +118,20 @@ pub struct Ipv6Block {
 // === impl SecurityGroup ===
 
 impl SecurityGroup {
+    /// Returns the inbound rules to enforce.
+    pub fn inbound(&self) -> impl Iterator<Item = &Rule> {
+        self.ingress.iter().chain(&self.listed_ingress)
+    }
+
+    /// Returns the outbound rules to enforce.
+    pub fn outbound(&self) -> impl Iterator<Item = &Rule> {
+        self.egress.iter().chain(&self.listed_egress)
+    }
+
+    pub(crate) fn uses_prefix_list(&self, id: &str) -> bool {
+        self.rules().any(|(_, rule)| matches!(&rule.peer, Peer::PrefixList(named) if named == id))
+    }
+
     /// Returns the default VPC's default security group as it is before its first change. It allows all traffic.
     pub fn initial_default() -> Self {
         Self {

@@ -23,6 +23,7 @@ pub use kind::{Kind, Spec};
 
 /// The feature level that VPCs require.
 pub const LEVEL: u32 = 16;
+const PREFIX_LIST_LEVEL: u32 = 27;
 
 /// A block of IPv4 addresses.
 pub type Cidr = Block;
@@ -102,6 +103,18 @@ pub struct KeyPair {
     pub name: String,
     /// The public key, in OpenSSH format.
     pub public_key: String,
+}
+
+/// A named list of CIDR blocks, for the rules of security groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrefixList {
+    pub name: String,
+    pub is_ipv6: bool,
+    pub max_entries: i32,
+    /// Incremented when the entries change.
+    pub version: i64,
+    /// The description of each block, by the block in its normal form.
+    pub entries: BTreeMap<String, String>,
 }
 
 /// The link from a subnet or a VPC to a route table or a network ACL.
@@ -292,6 +305,9 @@ impl Command {
                 || Subnet::of(spec).is_some_and(|subnet| !subnet.ipv6.is_empty())
                 || EgressOnlyGateway::of(spec).is_some()
         };
+        if self.put.iter().any(|resource| PrefixList::of(&resource.spec).is_some()) {
+            return PREFIX_LIST_LEVEL;
+        }
         if self.put.iter().any(has_ipv6) { super::ipv6::LEVEL } else { LEVEL }
     }
 }

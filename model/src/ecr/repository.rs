@@ -27,6 +27,9 @@ pub struct Repository {
     /// ECR's `scanOnPush`. It is stored and returned, but nothing is scanned: images report that no scanner is
     /// configured.
     pub scan_on_push: bool,
+    /// The type and the key of the requested KMS encryption, which has no effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kms: Option<(String, Option<String>)>,
     /// The repository policy.
     pub policy: Option<Document>,
     /// The text of the lifecycle policy, as given in the request.

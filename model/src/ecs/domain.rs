@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::core::error::ApiError;
 use crate::core::id::ServiceKey;
 
+/// The feature level of redirects and routing settings.
+pub const ROUTING_LEVEL: u32 = 27;
+
 pub(crate) const HTTPS_PORT: u16 = 443;
 pub(crate) const HTTP_PORT: u16 = 80;
 /// The tag of a listener that was created for domains, and is deleted with the last of them.
@@ -27,6 +30,9 @@ pub struct Domain {
     pub is_from_file: bool,
     /// Whether DNS-01 was requested.
     pub has_dns_validation: bool,
+    /// The name to which its requests are redirected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redirect_to: Option<String>,
 }
 
 // === impl Domain ===

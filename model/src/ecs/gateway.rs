@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use berth_proto::admin::v1::{DomainRouting, PathTarget};
 use berth_proto::ecs::v1 as pb;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -26,7 +27,7 @@ pub struct Tables {
     /// The gateways (automatically managed load balancers), by name.
     #[serde(default)]
     pub(crate) gateways: NameMap<Arc<Gateway>>,
-    /// The routes, by service and gateway name.
+    /// The routes, by service and [`Route::key`].
     #[serde(default)]
     pub(crate) routes: OrdMap<(ServiceKey, String), Arc<Route>>,
     /// The services that were created as Express services.
@@ -35,6 +36,9 @@ pub struct Tables {
     /// The custom domains of services, by name.
     #[serde(default, skip_serializing_if = "NameMap::is_empty")]
     pub(crate) domains: NameMap<Arc<Domain>>,
+    /// The routing settings of services' domains.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) routing: OrdMap<ServiceKey, Wire<DomainRouting>>,
 }
 
 /// A gateway: an automatically managed load balancer that services share.
@@ -110,6 +114,21 @@ pub enum Command {
     PutDomain(Box<Domain>),
     /// Removes the named domain from a service.
     DeleteDomain(ServiceKey, String),
+    /// Replaces or removes the routing settings of a service's domains.
+    PutRouting(ServiceKey, Option<Wire<DomainRouting>>),
+}
+
+/// Returns the service to which a path of `owner`'s domains goes.
+pub(crate) fn path_service(owner: &ServiceKey, target: &PathTarget) -> ServiceKey {
+    match target.service.as_str() {
+        "" => owner.clone(),
+        name => ServiceKey { cluster: owner.cluster.clone(), name: name.into() },
+    }
+}
+
+/// Returns what tells the route of `connector` from the other routes of its service.
+pub(crate) fn route_key(gateway: &str, connector: &pb::GatewayConnector) -> String {
+    if connector.paths_only() { format!("{gateway}/{}", connector.port_name()) } else { gateway.to_owned() }
 }
 
 // === impl Command ===
@@ -117,6 +136,12 @@ pub enum Command {
 impl Command {
     pub(crate) fn has_login(&self) -> bool {
         matches!(self, Self::PutRoute(_, route) if route.connector.login.is_some())
+    }
+
+    pub(crate) fn has_routing(&self) -> bool {
+        matches!(self, Self::PutRouting(..))
+            || matches!(self, Self::PutRoute(_, route) if route.connector.paths_only.is_some())
+            || matches!(self, Self::PutDomain(domain) if domain.redirect_to.is_some())
     }
 
     pub(crate) fn is_for_domain(&self) -> bool {
@@ -133,6 +158,7 @@ impl Tables {
             && self.routes.is_empty()
             && self.express.is_empty()
             && self.domains.is_empty()
+            && self.routing.is_empty()
     }
 
     /// Returns all ECS gateways (managed load balancers), ordered by name.
@@ -169,6 +195,35 @@ impl Tables {
         self.routes.get(&(domain.service.clone(), domain.gateway.clone())).map(AsRef::as_ref)
     }
 
+    /// Returns the route that the requests for a path of `owner`'s domains take through `gateway`.
+    pub(crate) fn route_of_path(
+        &self,
+        owner: &ServiceKey,
+        gateway: &str,
+        target: &PathTarget,
+    ) -> Option<&Route> {
+        let service = path_service(owner, target);
+        let routes = self.routes.range((service.clone(), gateway.to_owned())..);
+        let mut routes = routes.take_while(|((of, _), _)| *of == service).map(|(_, route)| route.as_ref());
+        routes.find(|route| route.gateway == gateway && route.serves(target))
+    }
+
+    /// Reconstructs the `gatewayConnectors` of the request that produced the service's `balancers`.
+    pub fn connectors(
+        &self,
+        service: &ServiceKey,
+        balancers: &[pb::LoadBalancer],
+    ) -> Vec<pb::GatewayConnector> {
+        // Every gateway of the cluster has a route for each connector.
+        let mut distinct = BTreeMap::new();
+        for route in self.routes_of(service).filter(|route| route.is_used_by(balancers)) {
+            distinct
+                .entry(route_key("", &route.connector))
+                .or_insert_with(|| route.connector.to_owned_message());
+        }
+        distinct.into_values().collect()
+    }
+
     /// Returns a service's Express state, or `None` if it is not an Express service.
     pub fn express(&self, service: &ServiceKey) -> Option<&Express> {
         self.express.get(service)
@@ -197,6 +252,18 @@ impl Gateway {
 // === impl Route ===
 
 impl Route {
+    pub(crate) fn key(&self) -> String {
+        route_key(&self.gateway, &self.connector)
+    }
+
+    /// Returns whether this route of a path's service goes to the path's port.
+    pub(crate) fn serves(&self, target: &PathTarget) -> bool {
+        match target.port {
+            0 => !self.connector.paths_only(),
+            port => u32::try_from(self.balancer.container_port()) == Ok(port),
+        }
+    }
+
     pub fn arn(&self, scope: &Scope) -> String {
         scope.gateway(format_args!("gateway-route/{}/{:016x}", self.gateway, self.id))
     }

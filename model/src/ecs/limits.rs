@@ -114,6 +114,15 @@ pub const DOMAINS: usize = 500;
 /// The maximum number of domains that one request adds or removes; more are rejected.
 pub const DOMAINS_PER_REQUEST: usize = 20;
 
+/// The maximum number of routed paths of a service's domains, and of their paths without a login; more are rejected.
+pub const DOMAIN_PATHS: usize = 20;
+
+/// The maximum number of services behind one gateway; more are rejected. A further port of a service counts as one.
+pub const SERVICES_PER_GATEWAY: usize = 250;
+
+/// The maximum number of one cluster's services behind a gateway, so that one team cannot fill it; more are rejected.
+pub const GATEWAY_SERVICES_PER_CLUSTER: usize = 100;
+
 /// The maximum number of gateways associated with one cluster. Source: ECS API, `AssociateGatewayWithCluster`.
 pub const GATEWAYS_PER_CLUSTER: usize = 5;
 

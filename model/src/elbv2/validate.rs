@@ -404,7 +404,7 @@ fn put_checked(balancer: LoadBalancer, view: &State) -> Result<Command, ApiError
         login::check_protocol(listener.spec.protocol())?;
     }
     let groups: std::collections::BTreeSet<&str> = balancer.groups().collect();
-    if groups.len() > GROUPS_PER_BALANCER {
+    if groups.len() > GROUPS_PER_BALANCER + gateway_allowance(&balancer, view) {
         let text = format!(
             "You have reached the maximum number of unique target groups that you can associate with a load balancer of \
              type 'application': [{GROUPS_PER_BALANCER}]"
@@ -412,6 +412,16 @@ fn put_checked(balancer: LoadBalancer, view: &State) -> Result<Command, ApiError
         return Err(ApiError::new(Exception::TooManyUniqueTargetGroups, text));
     }
     Ok(put(balancer))
+}
+
+/// Returns how many rules, and how many target groups, the routes of a gateway have on its load balancer. They count against
+/// the gateway's limit instead of the load balancer's.
+fn gateway_allowance(balancer: &LoadBalancer, view: &State) -> usize {
+    let arn = Some(balancer.arn(view.scope()));
+    let gateway = view.gateways().gateways().find(|gateway| gateway.balancer == arn);
+    gateway.map_or(0, |gateway| {
+        2 * view.gateways().routes().filter(|(_, route)| route.gateway == gateway.name).count()
+    })
 }
 
 fn too_many(exception: Exception, what: &str, most: usize) -> ApiError {

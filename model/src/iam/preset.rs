@@ -50,7 +50,8 @@ const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListT
     codedeploy:BatchGet* logs:TestMetricFilter \
     codedeploy:List* ec2:DescribeAvailabilityZones ec2:DescribeImages ec2:DescribeInstance* ec2:DescribeLaunchTemplates \
     ec2:DescribeNetworkInterfaces ec2:DescribeRouteTables ec2:DescribeSecurityGroup* ec2:DescribeSubnets \
-    ec2:DescribeAddresses* ec2:DescribeDhcpOptions ec2:Describe*Gateways ec2:DescribeNetworkAcls ec2:DescribePrefixLists \
+    ec2:DescribeAddresses* ec2:DescribeDhcpOptions ec2:Describe*Gateways ec2:DescribeNetworkAcls ec2:Describe*PrefixLists \
+    ec2:GetManagedPrefixListEntries \
     ec2:DescribeTags ec2:DescribeVpc* ecr:Describe* ecr:List* ecr:Get*Policy* \
     events:DescribeEventBus events:DescribeRule events:ListEventBuses events:ListRule* events:ListTa* \
     events:TestEventPattern \
@@ -66,7 +67,8 @@ const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListT
 const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs:*ExpressGatewayService ecs:*TaskSet \
     ecs:*ServiceDeployment ecs:RunTask ecs:StartTask ecs:StopTask ecs:UpdateTaskProtection ecs:TagResource \
     ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance berth:PutJob berth:UpdateJob \
-    berth:RunJob berth:DeleteJob berth:AddDomains berth:RemoveDomains berth:StartBackupJobs berth:StartRestoreJob";
+    berth:RunJob berth:DeleteJob berth:AddDomains berth:RemoveDomains berth:UpdateDomainRouting \
+    berth:StartBackupJobs berth:StartRestoreJob";
 
 /// Actions that create shared resources, such as task definitions and log groups. A service needs these resources, but
 /// no cluster owns them.

@@ -82,7 +82,14 @@ fn configure(bucket: &mut Bucket, setting: &Setting) {
     match setting {
         Setting::Policy(policy) => bucket.policy.clone_from(policy),
         Setting::Tags(tags) => settings.tags.clone_from(tags),
-        Setting::BucketKey(is_enabled) => settings.bucket_key_enabled = *is_enabled,
+        Setting::BucketKey(is_enabled) => {
+            (settings.kms_algorithm, settings.kms_key_id) = Default::default();
+            settings.bucket_key_enabled = *is_enabled;
+        }
+        Setting::Kms(algorithm, key, has_bucket_key) => {
+            (settings.kms_algorithm, settings.kms_key_id) = (algorithm.clone(), key.clone());
+            settings.bucket_key_enabled = *has_bucket_key;
+        }
         Setting::PublicAccessBlock(block) => {
             settings.public_access_block = block.as_ref().map(Wire::to_owned_message);
         }

@@ -49,6 +49,7 @@ pub fn create(
         return if is_retry { Ok((arn, None)) } else { Err(already_exists(name)) };
     }
     target::require_role(request.target.as_ref())?;
+    check_key(request, admission)?;
     let schedule = build(request.clone(), None, FirstRun::Now, view, admission.now)?;
     Ok((arn, Some(command(Change::PutSchedule(schedule)))))
 }
@@ -77,6 +78,7 @@ pub fn update(
         client_token: known.spec.client_token.clone(),
         action_after_completion: request.action_after_completion,
     };
+    check_key(&spec, admission)?;
     let schedule = build(spec, Some(known), FirstRun::Now, view, admission.now)?;
     Ok((known.key().arn(view.scope()), command(Change::PutSchedule(schedule))))
 }
@@ -97,7 +99,7 @@ pub fn get(request: &pb::GetScheduleRequest, view: &State) -> Result<pb::GetSche
         state: spec.state,
         creation_date: Some(schedule.created_at.to_message()),
         last_modification_date: Some(schedule.updated_at.to_message()),
-        kms_key_arn: None,
+        kms_key_arn: spec.kms_key_arn.filter(|arn| !arn.is_empty()),
         target: spec.target,
         flexible_time_window: spec.flexible_time_window,
         action_after_completion: spec.action_after_completion,
@@ -194,12 +196,18 @@ fn build(
     })
 }
 
+fn check_key(spec: &pb::CreateScheduleRequest, admission: &Admission) -> Result<(), ApiError> {
+    if spec.kms_key_arn().is_empty() {
+        return Ok(());
+    }
+    admission.installation.allow_hardening(invalid(
+        "KmsKeyArn is not supported: Berth has no KMS, and does not encrypt schedules.",
+    ))
+}
+
 fn check_settings(spec: &pb::CreateScheduleRequest) -> Result<(), ApiError> {
     one_of("State", spec.state(), &["ENABLED", "DISABLED"])?;
     one_of("ActionAfterCompletion", spec.action_after_completion(), &["NONE", "DELETE"])?;
-    if !spec.kms_key_arn().is_empty() {
-        return Err(invalid("KmsKeyArn is not supported: Berth has no KMS, and does not encrypt schedules."));
-    }
     if spec.description().chars().count() > DESCRIPTION_LENGTH
         || spec.schedule_expression().len() > EXPRESSION_LENGTH
     {

@@ -27,7 +27,11 @@ const NO_FIFO: &str = "FIFO topics are not supported.";
 
 /// Validates `CreateTopic` and returns the topic's ARN. Succeeds without a change if the topic exists with the same
 /// settings.
-pub fn create(request: &pb::CreateTopicRequest, view: &State, _: &mut Admission) -> MaybeAccepted<String> {
+pub fn create(
+    request: &pb::CreateTopicRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> MaybeAccepted<String> {
     let name = request.name();
     if name.ends_with(".fifo") {
         return Err(invalid(NO_FIFO));
@@ -49,7 +53,7 @@ pub fn create(request: &pb::CreateTopicRequest, view: &State, _: &mut Admission)
     };
     let mut topic = known.map_or_else(new, |known| Topic::clone(known));
     for (name, value) in &request.attributes {
-        set(&mut topic, name, value, view.scope())?;
+        set(&mut topic, name, value, view.scope(), admission)?;
     }
     if !request.tags.is_empty() {
         topic.tags = pairs(&request.tags)?;
@@ -109,10 +113,10 @@ pub fn attributes(
 pub fn set_attribute(
     request: &pb::SetTopicAttributesRequest,
     view: &State,
-    _: &mut Admission,
+    admission: &mut Admission,
 ) -> Accepted<()> {
     let mut topic = find(request.topic_arn(), view)?.clone();
-    set(&mut topic, request.attribute_name(), request.attribute_value(), view.scope())?;
+    set(&mut topic, request.attribute_name(), request.attribute_value(), view.scope(), admission)?;
     Ok(((), replace(topic)))
 }
 
@@ -137,7 +141,13 @@ pub fn invalid(message: impl Into<String>) -> ApiError {
 }
 
 /// Sets one topic attribute. An empty value restores the default.
-fn set(topic: &mut Topic, name: &str, value: &str, scope: &Scope) -> Result<(), ApiError> {
+fn set(
+    topic: &mut Topic,
+    name: &str,
+    value: &str,
+    scope: &Scope,
+    admission: &Admission,
+) -> Result<(), ApiError> {
     let is_valid = match (name, value) {
         ("Policy", "") => {
             topic.policy = default_policy(&topic.name, scope);
@@ -150,15 +160,17 @@ fn set(topic: &mut Topic, name: &str, value: &str, scope: &Scope) -> Result<(), 
         }
         ("Policy", _) => return Err(invalid(format!("A policy can have at most {POLICY_BYTES} bytes."))),
         ("FifoTopic" | "ContentBasedDeduplication", "" | "false")
-        | ("FifoThroughputScope" | "KmsMasterKeyId", "")
+        | ("FifoThroughputScope", "")
         | ("ArchivePolicy", "" | "{}") => return Ok(()),
         ("FifoTopic" | "ContentBasedDeduplication" | "FifoThroughputScope" | "ArchivePolicy", _) => {
             return Err(invalid(NO_FIFO));
         }
+        ("KmsMasterKeyId", "") => true,
         ("KmsMasterKeyId", _) => {
-            return Err(invalid(
-                "KmsMasterKeyId is not supported: Berth has no KMS, and does not encrypt pending messages.",
-            ));
+            let text =
+                "KmsMasterKeyId is not supported: Berth has no KMS, and does not encrypt pending messages.";
+            admission.installation.allow_hardening(invalid(text))?;
+            value.len() <= POLICY_BYTES && value.bytes().all(|byte| byte.is_ascii_graphic())
         }
         ("DisplayName", _) => is_line(value),
         ("DeliveryPolicy", _) => value.is_empty() || is_object(value),

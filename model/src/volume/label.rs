@@ -58,6 +58,14 @@ pub(crate) fn interval(definition: &pb::TaskDefinition, name: &str, source: &Sou
     parse_interval(own.or_else(|| writers(definition, source).find_map(|it| it.docker_labels.get(EVERY)))?)
 }
 
+/// Returns whether a task definition declares a Docker volume as the data folder of a Compose project.
+pub(crate) fn is_data_folder(definition: &pb::TaskDefinition, source: &Source) -> bool {
+    let own =
+        definition.volumes.iter().filter(|it| matches!(source, Source::Docker(name) if name == it.name()));
+    own.filter_map(|it| it.docker_volume_configuration.as_ref())
+        .any(|it| it.labels.contains_key("berth-compose.folder"))
+}
+
 /// Returns the container that has a dump command for a volume, and that command.
 pub fn dump_command<'a>(
     definition: &'a pb::TaskDefinition,

@@ -150,6 +150,15 @@ pub fn delete(
     {
         return Err(ApiError::client(format!("Volume {} is in use by {user}.", volume.name)));
     }
+    // `compose down -v` must keep a data folder, but an older CLI takes this one for a named volume.
+    if !request.data_folder
+        && view.task_definitions().any(|it| volume::label::is_data_folder(&it.definition, &volume.source))
+    {
+        let name = &volume.name;
+        return Err(ApiError::client(format!(
+            "Volume {name} is a data folder. Only `berth volume delete` of an up-to-date CLI deletes it."
+        )));
+    }
     if volume.host.is_none() {
         return accept(command(volume, Action::Forget));
     }

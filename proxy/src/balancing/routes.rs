@@ -253,7 +253,14 @@ impl Routes {
             // Controllers of older Berth versions send only weighted target groups, without listener rules.
             let forward = Forward { shares: self.shares(&told.shares, &mut inputs), sticky_s: 0 };
             let action = Action::Forward(forward);
-            rules.push(Rule { matcher: Arc::default(), action, priority: 0, jwt: None, login: None });
+            rules.push(Rule {
+                matcher: Arc::default(),
+                action,
+                priority: 0,
+                jwt: None,
+                login: None,
+                idle_timeout_s: 0,
+            });
         }
         let blocks = |all: &[String]| all.iter().filter_map(|text| CidrBlock::parse(text)).collect();
         Arc::new(Listener {
@@ -317,6 +324,7 @@ impl Routes {
             matcher,
             action,
             priority: reported.priority,
+            idle_timeout_s: reported.idle_timeout_s,
             jwt,
             login: reported.login.clone().map(Box::new),
         }

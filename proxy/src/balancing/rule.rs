@@ -27,6 +27,8 @@ pub(crate) struct Rule {
     pub(crate) jwt: Option<JwtValidator>,
     /// The login that a request must pass before the action runs.
     pub(crate) login: Option<Box<wire::Login>>,
+    /// The idle timeout of the rule's requests. 0 means the listener's.
+    pub(crate) idle_timeout_s: u32,
 }
 
 /// The compiled conditions and rewrites of a rule. Compiling is expensive, so a matcher is reused across versions of

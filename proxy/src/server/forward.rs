@@ -152,7 +152,7 @@ async fn forward(
     origin: Origin,
     (head, spelling, sender): (&mut Parts, &HeaderCase, Sender),
     (mut body, client, interim): (TrackedBody, Option<OnUpgrade>, Option<&Arc<Interim>>),
-    (pace, record, user): (IdleTimeout, &mut Option<Record>, &mut Option<Box<login::User>>),
+    (mut pace, record, user): (IdleTimeout, &mut Option<Record>, &mut Option<Box<login::User>>),
 ) -> Result<Response<ResponseBody>, ProxyError> {
     match head.method {
         Method::TRACE => return Err(ProxyError::Trace),
@@ -196,6 +196,9 @@ async fn forward(
             Action::FixedResponse(own) => return Ok(response::fixed_response(own)),
             Action::Forward(forward) => forward,
         };
+        if rule.idle_timeout_s > 0 {
+            pace = body.set_idle_timeout(rule.idle_timeout_s);
+        }
         let group = forward.group(&head.headers, traffic.entropy()).ok_or(ProxyError::NoTarget)?;
         check_protocol(head, group.protocol)?;
         if group.must_hold() {

@@ -87,3 +87,26 @@ async fn requests_are_activity_until_they_end_and_health_checks_are_not() {
     let _open = traffic.routes().groups[GROUP].targets()[0].begin_request();
     assert_eq!(idle_ms(), Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_request_waits_for_the_other_port_of_its_task() {
+    let (own, starting, ready) = (Server::start(ok), Server::raw(|_, _| ()), Server::start(ok));
+    let table = |port: u16, other: &Server| {
+        let mut table = holding(port, &[&own]);
+        table.target_groups[0].wakes_with = vec!["other".into()];
+        table.target_groups.push(wire::TargetGroup {
+            arn: "other".into(),
+            ..holding(port, &[other]).target_groups.remove(0)
+        });
+        table
+    };
+    let (traffic, port, _shutdown) = start_with(|port| holding(port, &[])).await;
+    let waking = async {
+        traffic.serve(&table(port, &starting));
+        until(|| starting.closed.load(Ordering::SeqCst) > 2).await;
+        assert_eq!(own.count(), 0);
+        traffic.serve(&table(port, &ready));
+    };
+    let (responses, ()) = tokio::join!(send_all(port, &[POST]), waking);
+    assert!(responses[0].ends_with("buy!"), "{responses:?}");
+}

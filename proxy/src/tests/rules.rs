@@ -90,3 +90,19 @@ async fn hosts_and_queries_are_normalised_too() {
     let urls = ["http://admin.test.:80/", "http://user@admin.test/", "/?mode=%64ebug"];
     check(&rules, &urls.map(|url| (url, "403"))).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_overrides_the_idle_timeout_of_its_listener() {
+    let server = Server::start(|_| {
+        std::thread::park_timeout(std::time::Duration::from_secs(3));
+        ok("report")
+    });
+    let (_traffic, port, _shutdown) = start_with(|port| {
+        let mut table = table(port, &[&server]);
+        table.listeners[0].http = Some(wire::HttpSettings { idle_timeout_s: 1, ..Default::default() });
+        table.listeners[0].rules = vec![wire::Rule { idle_timeout_s: 60, ..forward(Part::Path, "/report") }];
+        table
+    })
+    .await;
+    assert!(send(port, "GET /report HTTP/1.1\r\nHost: shop\r\n\r\n").ends_with("report"));
+}

@@ -22,6 +22,9 @@ const MIN_PAUSE: Duration = Duration::from_millis(5);
 /// The connect timeout of the first check. A new task may not be routed yet, and TCP would retry only after a second.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_millis(25);
 
+/// How long requests wait for the other ports of a task whose own port is ready. An application may never open one.
+const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The held requests of a proxy.
 #[derive(Debug, Default)]
 pub(super) struct Held {
@@ -83,12 +86,42 @@ impl Traffic {
                 checks += 1;
                 let check = check::passes(target, MIN_CONNECT_TIMEOUT * checks);
                 if target.scope.token().run_until_cancelled(check).await == Some(true) {
+                    self.until_other_ports_ready(arn).await;
                     return target.set_ready_early();
                 }
             }
-            sleep((began.elapsed() / 50).clamp(MIN_PAUSE, INITIAL_CHECK_INTERVAL)).await;
+            pause(began).await;
+        }
+        // The regular health checks were first.
+        if checks > 0 {
+            self.until_other_ports_ready(arn).await;
         }
     }
+
+    /// Waits for the service's other target groups, because one port may need another: Gitea's SSH server calls its
+    /// HTTP server.
+    async fn until_other_ports_ready(&self, arn: &str) {
+        let began = Instant::now();
+        let Some(config) = self.routes().groups.get(arn).map(|group| group.config()) else { return };
+        let waiting = async {
+            for other in &config.wakes_with {
+                let unready = || {
+                    self.routes().groups.get(other).filter(|it| it.must_hold())?.targets().first().cloned()
+                };
+                while let Some(target) = unready() {
+                    if check::passes(&target, INITIAL_CHECK_INTERVAL).await {
+                        break;
+                    }
+                    pause(began).await;
+                }
+            }
+        };
+        let _ = timeout_at(began + OTHER_PORTS_TIMEOUT, waiting).await;
+    }
+}
+
+async fn pause(began: Instant) {
+    sleep((began.elapsed() / 50).clamp(MIN_PAUSE, INITIAL_CHECK_INTERVAL)).await;
 }
 
 // === impl Place ===

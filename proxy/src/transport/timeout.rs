@@ -127,6 +127,12 @@ impl TrackedBody {
         whole
     }
 
+    /// Changes the idle timeout, and returns the timeout for the rest of the exchange.
+    pub(crate) fn set_idle_timeout(&mut self, seconds: u32) -> IdleTimeout {
+        self.timeout.idle_timeout = Duration::from_secs(seconds.into());
+        self.timeout.clone()
+    }
+
     pub(crate) fn timeout(&self) -> &IdleTimeout {
         &self.timeout
     }

@@ -44,6 +44,24 @@ impl Blueprint {
         expression.masked.or(value).unwrap_or_else(|| node.metadata.clone())
     }
 
+    /// Returns the names of the outputs that are made from a secret or from a value of Parameter Store.
+    pub fn private_outputs(&self) -> Vec<String> {
+        let is_private = |entry: &Value| {
+            let (expression, value) = self.explain(&entry["Value"], &|_, _| Ok(None));
+            expression.masked.is_some()
+                || expression
+                    .parameters
+                    .iter()
+                    .filter_map(|name| self.inputs.arguments.get(name))
+                    .any(|it| it.resolved.is_some())
+                || value
+                    .iter()
+                    .chain([expression.source])
+                    .any(|it| crate::dynamic::has_plain(&it.to_string()))
+        };
+        self.outputs.iter().filter(|(_, entry)| is_private(entry)).map(|(name, _)| name.clone()).collect()
+    }
+
     fn explain<'a>(&self, source: &'a Value, resolve: Resolve<'_>) -> (Expression<'a>, Option<Value>) {
         let mut evaluator = self.evaluator(&self.inputs, resolve);
         let value = evaluator.value(source).ok();

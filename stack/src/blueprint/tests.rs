@@ -28,7 +28,7 @@ fn blueprint(text: &str) -> Blueprint {
     });
     let lookups =
         vec![(Lookup::Zones, json!(["a", "b"])), (Lookup::Export("prod-net".into()), json!("vpc-1"))];
-    let inputs = Inputs { arguments: defaults.collect(), lookups };
+    let inputs = Inputs { arguments: defaults.collect(), lookups, private_outputs: Vec::new() };
     let scope = Scope { region: "here".into(), account: "012".into(), ..Scope::default() };
     Blueprint::new(Arc::new(template), inputs, scope)
 }

@@ -24,6 +24,7 @@ pub(super) const TYPES: &[Spec] = &[
     INTERNET_GATEWAY,
     launch_template::LAUNCH_TEMPLATE,
     NAT_GATEWAY,
+    PREFIX_LIST,
     route::NETWORK_ACL,
     route::NETWORK_ACL_ENTRY,
     route::ROUTE,
@@ -135,6 +136,25 @@ const SUBNET: Spec = Spec {
         ),
     ],
     delete: Delete::Once(Call("DeleteSubnet", |r| json!({"SubnetId": r.id()}))),
+    ..EC2
+};
+
+const PREFIX_LIST: Spec = Spec {
+    name: "AWS::EC2::PrefixList",
+    mutable: "Entries MaxEntries PrefixListName Tags",
+    immutable: "AddressFamily",
+    required: "AddressFamily MaxEntries PrefixListName",
+    find: Find::ByToken(Read::At(Call("DescribeManagedPrefixLists", by_token), "prefixListSet/0")),
+    create: Some(Read::At(
+        Call("CreateManagedPrefixList", |r| {
+            r.only("AddressFamily MaxEntries PrefixListName", tagged(r, "prefix-list"))
+        }),
+        "prefixList",
+    )),
+    id: Path("prefixListId"),
+    attributes: &[("Arn", Path("prefixListArn")), ("OwnerId", Path("ownerId")), ("PrefixListId", Id)],
+    parts: &[When("Entries MaxEntries PrefixListName", |r, _| Box::pin(replace_entries(r)))],
+    delete: Delete::Once(Call("DeleteManagedPrefixList", |r| json!({"PrefixListId": r.id()}))),
     ..EC2
 };
 
@@ -302,4 +322,12 @@ fn modify_endpoint(r: Step<'_>) -> Value {
         request[format!("Remove{kind}")] = old.iter().filter(|id| !new.contains(id)).cloned().collect();
     }
     request
+}
+
+/// Replaces all entries of a prefix list in one call, so that no address is shut out in between.
+async fn replace_entries(r: Step<'_>) -> Result<Progress, Failure> {
+    let known = r.call("GetManagedPrefixListEntries", json!({"PrefixListId": r.id()})).await?;
+    let entries = json!({"PrefixListId": r.id(), "RemoveEntry": known["entrySet"], "AddEntry": r["Entries"]});
+    r.call("ModifyManagedPrefixList", r.only("MaxEntries PrefixListName", entries)).await?;
+    Ok(Progress::Done)
 }

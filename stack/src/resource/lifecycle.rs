@@ -67,7 +67,8 @@ impl Type for Spec {
 
     fn note(&self, properties: &Properties) -> Option<String> {
         let unused = properties.iter().filter(|(name, it)| has(self.no_effect, name) && !json::is_blank(it));
-        let unused: Vec<&str> = unused.map(|(name, _)| name.as_str()).collect();
+        let unused: Vec<&str> =
+            unused.map(|(name, _)| name.as_str()).chain(super::hardening::requested(properties)).collect();
         let unused = (!unused.is_empty()).then(|| format!("Without effect in Berth: {}.", unused.join(", ")));
         let notes: Vec<String> =
             (self.note)(properties).map(str::to_owned).into_iter().chain(unused).collect();

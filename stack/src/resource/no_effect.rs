@@ -8,12 +8,14 @@ use super::spec::{BASE, Spec, reusable_name};
 
 pub(super) const TYPES: &[Spec] = &[
     CAPACITY_RESERVATION,
+    DB_SUBNET_GROUP,
     DHCP_OPTIONS,
     DHCP_ASSOCIATION,
     FLOW_LOG,
     KEY_PAIR,
     PLACEMENT_GROUP,
     QUERY_DEFINITION,
+    SSM_DOCUMENT,
     WAIT_CONDITION,
     WAIT_HANDLE,
     WARM_POOL,
@@ -27,6 +29,13 @@ const CAPACITY_RESERVATION: Spec = Spec {
     name: "AWS::EC2::CapacityReservation",
     note: |_| Some("Not created: machine drivers reserve no capacity."),
     attributes: &[("Id", Id)],
+    ..ABSENT
+};
+
+const DB_SUBNET_GROUP: Spec = Spec {
+    name: "AWS::RDS::DBSubnetGroup",
+    naming: reusable_name("DBSubnetGroupName", 255),
+    note: |_| Some("Not created: Berth runs no RDS databases."),
     ..ABSENT
 };
 
@@ -78,6 +87,13 @@ const QUERY_DEFINITION: Spec = Spec {
     name: "AWS::Logs::QueryDefinition",
     note: |_| Some("Not created: Berth has no saved queries."),
     attributes: &[("QueryDefinitionId", Id)],
+    ..ABSENT
+};
+
+const SSM_DOCUMENT: Spec = Spec {
+    name: "AWS::SSM::Document",
+    naming: reusable_name("Name", 128),
+    note: |_| Some("Not created: Berth runs no documents on its hosts."),
     ..ABSENT
 };
 

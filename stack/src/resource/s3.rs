@@ -1,6 +1,6 @@
 //! S3 buckets and their policies, through the calls of `berth.s3.v1`.
 //!
-//! Berth has no object versioning and no KMS, and rejects a template that relies on either. The bootstrap buckets of CDK
+//! Berth has no object versioning and no KMS, so by default it rejects a template that relies on either. The bootstrap buckets of CDK
 //! and SAM are accepted, because their objects are named by their hashes and they specify no KMS key.
 
 use serde_json::{Value, json};
@@ -137,10 +137,16 @@ fn check(r: Step<'_>) -> Option<String> {
     let is_bootstrap = r.context.logical_id == "SamCliSourceBucket"
         || (r.context.logical_id == "StagingBucket" && !find(rules, "Id", "CleanupOldVersions").is_null());
     let mut members = list(rules).iter().filter_map(Value::as_object).flatten();
-    if is_versioned(r.properties) && !is_bootstrap {
-        Some("Versioning is not supported: an object that is overwritten or deleted can be restored only from a backup.".to_owned())
-    } else if !is_blank(&default_encryption(&r["BucketEncryption"])["KMSMasterKeyID"]) {
-        Some("KMS keys are not supported. Every object is encrypted with Berth's own key.".to_owned())
+    let hardening = if is_versioned(r.properties) && !is_bootstrap {
+        Some(
+            "Versioning is not supported: an object that is overwritten or deleted can be restored only from a backup.",
+        )
+    } else {
+        let has_key = !is_blank(&default_encryption(&r["BucketEncryption"])["KMSMasterKeyID"]);
+        has_key.then_some("KMS keys are not supported. Every object is encrypted with Berth's own key.")
+    };
+    if let Some(problem) = hardening.and_then(|problem| super::hardening::rejection(r, problem)) {
+        Some(problem)
     } else if !matches!(
         text(&r["AccessControl"]).as_str(),
         "" | "Private" | "BucketOwnerFullControl" | "BucketOwnerRead" | "LogDeliveryWrite"

@@ -22,6 +22,8 @@ const TEXT_COST: usize = 64;
 #[derive(Debug, Default)]
 pub struct PatternBudget {
     spent: usize,
+    /// Whether a pattern was skipped because it is no regular expression.
+    pub has_invalid: bool,
 }
 
 /// The declaration of a parameter.
@@ -49,6 +51,9 @@ pub struct Argument {
     /// The text with dynamic references that the parent stack resolved to this value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unresolved: Option<String>,
+    /// The parts into which the template can split a hidden value. They are masked too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<String>,
 }
 
 // === impl Parameter ===
@@ -136,7 +141,7 @@ impl Parameter {
 // === impl PatternBudget ===
 
 impl PatternBudget {
-    /// Compiles an `AllowedPattern`, which has Java's syntax. Returns `None` if it is too large, or uses lookaround or
+    /// Compiles an `AllowedPattern`, which has Java's syntax. Returns `None` if it is invalid or too large, or uses lookaround or
     /// backreferences, which can take exponential time.
     fn compile(&mut self, pattern: &str, value: &str) -> Result<Option<Regex>, String> {
         // Unicode mode makes no difference on ASCII text, and classes such as `.` compile to a fraction of the size
@@ -160,10 +165,9 @@ impl PatternBudget {
                 Err(error) => {
                     let error = error.to_string();
                     let cause = error.rsplit("error: ").next().unwrap_or_default();
-                    if cause.starts_with("look-around") || cause.starts_with("backreferences") {
-                        break;
-                    }
-                    return Err(format!("cannot be checked against the pattern {pattern}: {cause}"));
+                    self.has_invalid |=
+                        !cause.starts_with("look-around") && !cause.starts_with("backreferences");
+                    break;
                 }
             }
         }

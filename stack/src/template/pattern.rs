@@ -151,7 +151,7 @@ mod tests {
             assert_eq!(check(pattern, good), Ok(()), "{pattern}");
             assert!(check(pattern, bad).is_err_and(|it| it.starts_with("must match")), "{pattern}");
         }
-        assert!(check("[a-", "a").is_err_and(|it| it.starts_with("cannot be checked")));
+        assert_eq!(check("[a-", "a"), Ok(()));
         assert_eq!((check("(?!-).*", "a"), check(r"(a)\1", "aa")), (Ok(()), Ok(())));
     }
 

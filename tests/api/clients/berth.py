@@ -112,6 +112,11 @@ def refused(code, call, message=None, **parameters):
     raise AssertionError(f"not refused: {reply}")
 
 
+def warns(text, response):
+    """That a response has the warning for a request which only AWS rejects."""
+    assert text in response["ResponseMetadata"]["HTTPHeaders"].get("berth-warning", ""), response
+
+
 def until(claim, holds, seconds=60):
     """Waits until something holds."""
     deadline = time.monotonic() + seconds

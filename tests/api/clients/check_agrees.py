@@ -173,7 +173,7 @@ CASES: dict[str, list[tuple[str, str, Call]]] = {
 table = (Path(__file__).parents[3] / "ctl/src/cmd/check/arguments.txt").read_text()
 resources = [{"address": "forecast", "type": "aws_appautoscaling_policy", "values": {"policy_type": "PredictiveScaling"}}]
 problems, used = [], 0
-for line in (line for line in table.splitlines() if line.startswith("rejected")):
+for line in (line for line in table.splitlines() if line.startswith(("rejected", "hardening"))):
     rule, _, condition = line.partition(" if ")
     _, kinds, path, *test = rule.split()
     kind = kinds.split(",")[0]
@@ -194,3 +194,14 @@ state = json.dumps({"format_version": "1.0", "values": {"root_module": {"resourc
 checked = subprocess.run([os.environ["BERTH"], "check", "-", "-o", "json"], input=state, capture_output=True, text=True, check=False)
 others = {one["address"]: one["support"] for one in json.loads(checked.stdout) if one["support"] != "rejected"}
 assert checked.returncode == 1 and others == {"forecast": "no-effect"}, others
+
+subprocess.run([os.environ["BERTH"], "stack", "hardening", "ignore"], check=True)
+checked = subprocess.run([os.environ["BERTH"], "check", "-", "--ignore-hardening", "-o", "json"], input=state, capture_output=True, text=True, check=False)
+for one in (one for one in json.loads(checked.stdout) if one["address"].startswith("hardening")):
+    assert one["support"] == "supported" and "has no effect" in one["reason"], one
+    [call] = [call for part, _, call in CASES[one["type"]] if part in one["address"].split(" ", 2)[2]]
+    try:
+        call()
+    except botocore.exceptions.ClientError as error:
+        # The requests were written to fail, so some lack what a later check needs.
+        assert "hardening" not in str(error) and "not supported" not in str(error), (one, error)

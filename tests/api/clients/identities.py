@@ -28,8 +28,8 @@ iam.put_role_policy(RoleName="app", PolicyName="own", PolicyDocument=json.dumps(
 assert iam.list_role_policies(RoleName="app")["PolicyNames"] == ["own"]
 assert iam.get_role_policy(RoleName="app", PolicyName="own")["PolicyDocument"] == own
 iam.update_role(RoleName="app", MaxSessionDuration=7200)
-# Not even an administrator may assume a role that trusts only services.
-refused("AccessDenied", sts.assume_role, RoleArn=made["Arn"], RoleSessionName="ci")
+# With a session of a role that trusts only services, ecspresso would call AWS.
+refused("AccessDenied", sts.assume_role, RoleArn=made["Arn"], RoleSessionName="ecspresso-verifier")
 trust["Statement"][0]["Principal"]["AWS"] = "arn:aws:iam::000000000000:user/somebody"
 iam.update_assume_role_policy(RoleName="app", PolicyDocument=json.dumps({**trust, "Id": "x"}))
 iam.tag_role(RoleName="app", Tags=[{"Key": "more", "Value": ""}])

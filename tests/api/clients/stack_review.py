@@ -4,6 +4,7 @@ import json
 from typing import Any
 
 from access import allow, user
+from berth import warns
 from stack import cfn, create, delete, describe, ends, group, invalid, parameter, template, values
 
 
@@ -34,8 +35,13 @@ def body(name: str, **more: Any) -> str:
 invalid("DependsOn names Typo", propose, stack="shop", body=template({"Logs": group(DependsOn="Typo")}), ChangeSetType="CREATE")
 invalid("does not exist", cfn.describe_stacks, StackName="shop")
 for mapping in ({"a": "b"}, {"a": {"b": {"c": "d"}}}):
-    invalid("two levels", cfn.create_stack, StackName="shop", TemplateBody=template({"Logs": group()}, Mappings={"M": mapping}))
-propose("shop", template({"Queue": {"Type": "AWS::SQS::Queue"}}), ChangeSetType="CREATE")
+    warns("two levels", cfn.validate_template(TemplateBody=template({"Logs": group()}, Mappings={"M": mapping})))
+unchecked = template({"Logs": group()}, Parameters={"P": {"Type": "String", "Default": "a", "AllowedPattern": "[a-"}})
+warns("AllowedPattern", cfn.create_change_set(StackName="shop", ChangeSetName="loose", TemplateBody=unchecked, ChangeSetType="CREATE"))
+arn = propose("shop", template({"Queue": {"Type": "AWS::SQS::Queue"}}), ChangeSetType="CREATE")
+[problem] = cfn.describe_events(StackName="shop", ChangeSetName=arn, Filters={"FailedEvents": True})["OperationEvents"]
+assert "AWS::SQS::Queue" in problem["ValidationStatusReason"]
+assert cfn.list_hook_results(TargetType="CHANGE_SET", TargetId=arn)["HookResults"] == []
 assert "ChangeSetId" not in create("shop", body("one", Gone=group("gone")))
 
 given = [{"ParameterKey": "Days", "ParameterValue": "14"}, {"ParameterKey": "Key", "ParameterValue": "b:hunter22"}]

@@ -186,8 +186,8 @@ for key, body in files.items():
     read("s3", "put_object", Bucket="pki", Key=key, Body=body)
 empty, bare = inventory(), template(False)
 untested = set(ATTRIBUTES) - {it["Type"] for it in bare["Resources"].values()}
-# stack_idioms.py has these.
-untested -= {"AWS::IAM::AccessKey", "Custom::CDKECRDeployment"}
+# stack_idioms.py and stack_hardening.py have these.
+untested -= {"AWS::IAM::AccessKey", "AWS::KMS::Alias", "AWS::KMS::Key", "Custom::CDKECRDeployment"}
 assert untested == {"AWS::AutoScaling::LifecycleHook", "AWS::Lambda::Permission", "Custom::CloudwatchLogResourcePolicy"}, untested
 first = {it["Type"]: name for name, it in reversed(bare["Resources"].items())}
 lists = "CidrBlockAssociations DnsEntries Ipv6CidrBlocks LoadBalancerArns NameServers NetworkInterfaceIds SecurityGroups TrustStoreRevocations".split()

@@ -325,6 +325,10 @@ def services() -> None:
 
     apply({"login": True}, "bypass", "ports")
     apply({"login": ""}, "true, false or a list")
+    apply({"login": True, "public_paths": ["/healthz"]})
+    User().awaits(f"{DOCS}/healthz", 200)
+    for path in ("/", "/healthz2", "/healthz/../", "/healthz/..%2f"):
+        User().expect(DOCS + path, 302)
     for settings, status in [({"login": True}, 302), ({}, 200), ({"login": ["*"]}, 302)]:
         apply(settings)
         User().awaits(DOCS, status)

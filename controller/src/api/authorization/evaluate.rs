@@ -80,7 +80,7 @@ pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<ActionCheck>
     let in_grace = grace::covers(principal, &list, deployment);
     let is_assumed = |need: &Need| matches!(need.rule, Rule::Assume(_));
     if principal.role == Role::Admin && !(deployment.is_strict() && list.iter().any(is_assumed)) {
-        return list.into_iter().map(|need| check_administrator(need, in_grace, deployment)).collect();
+        return list.into_iter().map(|need| checked(need, Verdict::Allowed, String::new())).collect();
     }
     let inline = principal.assumed().and_then(|assumed| assumed.policy.as_deref()).map(Document::stored);
     let mut identity = Identity::of(principal, inline.as_ref(), deployment, now);
@@ -142,23 +142,6 @@ pub(crate) fn trusts_service(
 pub(super) fn denial(caller: &str, check: &ActionCheck) -> String {
     let ActionCheck { action, resource, reason, .. } = check;
     format!("User: {caller} is not authorized to perform: {action} on resource: {resource} {reason}")
-}
-
-/// An administrator may do everything but assume a role that is meant for services. Tools such as ecspresso try that,
-/// and rely on AWS's refusal.
-fn check_administrator(need: Need, in_grace: bool, deployment: &Installation) -> ActionCheck {
-    if let Rule::Assume(name) = &need.rule
-        && deployment.role(name).is_some_and(|role| role.trust.allows_only_services())
-    {
-        let is_excused = in_grace || deployment.role_mode(name) == Mode::Audit;
-        let verdict = if is_excused { Verdict::WouldDeny } else { Verdict::Denied };
-        return checked(
-            need,
-            verdict,
-            "because the trust policy of the role allows only services".to_owned(),
-        );
-    }
-    checked(need, Verdict::Allowed, String::new())
 }
 
 fn checked(need: Need, verdict: Verdict, reason: String) -> ActionCheck {

@@ -29,13 +29,15 @@ pub(super) async fn get_bucket_encryption(
     request_context: &RequestContext,
     input: dto::GetBucketEncryptionInput,
 ) -> S3Result<dto::GetBucketEncryptionOutput> {
-    let default =
-        dto::ServerSideEncryptionByDefault { sse_algorithm: convert::encryption(), kms_master_key_id: None };
+    let stored = request_context.setting(input.bucket, "encryption").await?;
+    let given = |text: String| Some(text).filter(|text| !text.is_empty());
+    let default = dto::ServerSideEncryptionByDefault {
+        sse_algorithm: given(stored.kms_algorithm).map_or_else(convert::encryption, Into::into),
+        kms_master_key_id: given(stored.kms_key_id),
+    };
     let rule = dto::ServerSideEncryptionRule {
         apply_server_side_encryption_by_default: Some(default),
-        bucket_key_enabled: Some(
-            request_context.setting(input.bucket, "encryption").await?.bucket_key_enabled,
-        ),
+        bucket_key_enabled: Some(stored.bucket_key_enabled),
     };
     let configuration = dto::ServerSideEncryptionConfiguration { rules: vec![rule] };
     Ok(dto::GetBucketEncryptionOutput { server_side_encryption_configuration: Some(configuration) })
@@ -50,11 +52,14 @@ pub(super) async fn put_bucket_encryption(
         default.sse_algorithm == convert::encryption()
             && default.kms_master_key_id.as_ref().is_none_or(String::is_empty)
     };
-    if !rules.iter().filter_map(|rule| rule.apply_server_side_encryption_by_default.as_ref()).all(is_own) {
-        return Err(error::not_implemented("KMS is not supported. Every object is encrypted with AES256."));
-    }
-    let bucket_key_enabled = rules.iter().any(|rule| rule.bucket_key_enabled == Some(true));
-    let settings = pb::BucketSettings { bucket_key_enabled, ..Default::default() };
+    let mut defaults = rules.iter().filter_map(|rule| rule.apply_server_side_encryption_by_default.as_ref());
+    let kms = defaults.find(|default| !is_own(default));
+    let settings = pb::BucketSettings {
+        bucket_key_enabled: rules.iter().any(|rule| rule.bucket_key_enabled == Some(true)),
+        kms_algorithm: kms.map_or("", |it| it.sse_algorithm.as_str()).to_owned(),
+        kms_key_id: kms.and_then(|it| it.kms_master_key_id.clone()).unwrap_or_default(),
+        ..Default::default()
+    };
     request_context.configure("PutBucketEncryption", input.bucket, settings).await
 }
 

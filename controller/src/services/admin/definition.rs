@@ -85,6 +85,7 @@ request_scope! {
     cluster(|request| Some(&request.cluster)):
     AddDomainsRequest,
     RemoveDomainsRequest,
+    UpdateDomainRoutingRequest,
     ListDomainsRequest,
     ReadLogsRequest,
     DescribeLoadRequest,

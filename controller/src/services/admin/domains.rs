@@ -32,15 +32,22 @@ impl Domains for Handlers {
         self.decide(request, validate::remove, |done| of_service(self.shared(), &done))
     }
 
+    fn update_domain_routing(
+        &self,
+        request: Request<pb::UpdateDomainRoutingRequest>,
+    ) -> Reply<'_, pb::DomainsResponse> {
+        self.decide(request, validate::update_routing, |done| of_service(self.shared(), &done))
+    }
+
     async fn list_domains(&self, request: Request<pb::ListDomainsRequest>) -> RpcResult<pb::DomainsResponse> {
         let (shared, checks_dns) = (self.shared(), request.get_ref().check_dns);
         let listed = self.read(request, |request, view| list(shared, request, view)).await?;
-        let (mut domains, addresses) = listed.into_inner();
+        let (mut response, addresses) = listed.into_inner();
         if checks_dns {
             let settings = shared.parts.consensus.view().acme(flag(shared));
             let resolver = Resolver::new(&settings, &shared.parts).await;
             let deadline = Instant::now() + DNS_CHECK_TIMEOUT;
-            for some in domains.chunks_mut(DNS_CHECK_CONCURRENCY) {
+            for some in response.domains.chunks_mut(DNS_CHECK_CONCURRENCY) {
                 let mut checks = Vec::new();
                 for domain in some {
                     checks.push(check(domain, &resolver, &addresses, deadline));
@@ -48,7 +55,7 @@ impl Domains for Handlers {
                 join_all(checks).await;
             }
         }
-        Ok(Response::new(pb::DomainsResponse { domains }))
+        Ok(Response::new(response))
     }
 
     fn describe_acme_settings(
@@ -80,9 +87,11 @@ fn list(
     shared: &Shared,
     request: &pb::ListDomainsRequest,
     view: &State,
-) -> Result<(Vec<pb::Domain>, BTreeSet<String>), ApiError> {
+) -> Result<(pb::DomainsResponse, BTreeSet<String>), ApiError> {
     let whole = shared.parts.consensus.view();
-    validate::list(request, (&*whole, view), &whole.acme(flag(shared)), shared.now())
+    let (domains, addresses) =
+        validate::list(request, (&*whole, view), &whole.acme(flag(shared)), shared.now())?;
+    Ok((pb::DomainsResponse { domains, routing: validate::list_routing(request, view)? }, addresses))
 }
 
 fn of_service(shared: &Shared, done: &WriteResult<ServiceKey>) -> Result<pb::DomainsResponse, Error> {
@@ -91,9 +100,7 @@ fn of_service(shared: &Shared, done: &WriteResult<ServiceKey>) -> Result<pb::Dom
         return Ok(pb::DomainsResponse::default());
     }
     let (cluster, service) = (key.cluster.to_string(), key.name.to_string());
-    let (domains, _) =
-        list(shared, &pb::ListDomainsRequest { cluster, service, check_dns: false }, &done.view)?;
-    Ok(pb::DomainsResponse { domains })
+    Ok(list(shared, &pb::ListDomainsRequest { cluster, service, check_dns: false }, &done.view)?.0)
 }
 
 async fn check(

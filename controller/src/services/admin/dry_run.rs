@@ -34,7 +34,7 @@ const DRY_RUN_TIME: Duration = Duration::from_secs(300);
 static OPERATIONS: [(&Definition, &str); 9] = [
     (
         &super::definition::SERVICE,
-        "AddDomains RemoveDomains ListDomains ChangeSecurityGroup DescribeSecurityGroups",
+        "AddDomains RemoveDomains UpdateDomainRouting ListDomains ChangeSecurityGroup DescribeSecurityGroups",
     ),
     (
         &application_autoscaling::definition::SERVICE,

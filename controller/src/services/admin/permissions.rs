@@ -69,6 +69,20 @@ fn domains(operations: &mut Operations) {
         let service = resources::service(&request.cluster, &request.service, needs.view);
         with_equivalent("ecs:UpdateService", service, needs);
     });
+    declare!(operations, UpdateDomainRoutingRequest, |request, needs| {
+        needs.in_cluster(&request.cluster);
+        // A path makes its target reachable, so the caller must be allowed to change the target too.
+        let targets =
+            request.routing.iter().flat_map(|routing| routing.paths.values()).map(|target| &target.service);
+        for name in targets.filter(|name| !name.is_empty()).chain([&request.service]) {
+            needs.enter_service(resources::service_key(&request.cluster, name, needs.view).as_ref());
+            with_equivalent(
+                "ecs:UpdateService",
+                resources::service(&request.cluster, name, needs.view),
+                needs,
+            );
+        }
+    });
     declare!(operations, ListDomainsRequest, |request, needs| {
         needs.in_cluster(&request.cluster);
         needs.on(match request.service.as_str() {

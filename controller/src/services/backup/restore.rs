@@ -128,9 +128,7 @@ async fn restore(job: &operation::Job) -> Result<String, Failure> {
         job.record_for(std::slice::from_ref(volume), Step::Verify(point.id.clone())).await?;
     }
     let oldest = Timestamp::from_unix_ms(chosen.iter().map(|point| point.at_ms).min().unwrap_or_default());
-    let age = job.shared.now().since(oldest).as_secs();
-    notes
-        .insert(0, format!("The data is from {}, {} min {} s ago.", oldest.to_message(), age / 60, age % 60));
+    notes.insert(0, format!("The data is from {}.", oldest.to_message()));
     notes.insert(1, choice.warning());
     let is_back =
         job.operation.from.is_some_and(|host| job.view().instance(host).is_some_and(|it| it.connected));

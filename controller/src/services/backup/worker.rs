@@ -111,7 +111,7 @@ impl Worker for Backups {
         };
         for ((subject, status), (made, error)) in begun.into_iter().zip(results) {
             if !error.is_empty() {
-                tracing::warn!(%subject, ?work, error, "a backup job failed");
+                tracing::warn!(%subject, ?work, error = berth_model::backup::public_error(&error), "a backup job failed");
             }
             let (served, point) = (status.attempts(work).requested, made.as_ref().map(point));
             let report = Command::Report { subject, work, url: url.clone(), served, point, error };

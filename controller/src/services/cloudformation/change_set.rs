@@ -20,7 +20,7 @@ use super::{ERROR_BYTES, find, format_problems};
 use crate::api::error::Error;
 
 /// The status reason by which clients recognise an empty change set.
-const NO_CHANGES: &str =
+pub(super) const NO_CHANGES: &str =
     "The submitted information didn't contain changes. Submit different information to create a change set.";
 /// The maximum size of the problem list in a change set's status reason.
 const REASON_BYTES: usize = 64 << 10;

@@ -34,6 +34,8 @@ request_scope! {
     DescribeStacksRequest,
     ListStacksRequest,
     DescribeStackEventsRequest,
+    DescribeEventsRequest,
+    ListHookResultsRequest,
     DescribeStackResourceRequest,
     DescribeStackResourcesRequest,
     ListStackResourcesRequest,

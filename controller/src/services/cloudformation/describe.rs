@@ -11,6 +11,7 @@ use berth_model::state::State;
 use berth_proto::cloudformation::v1 as pb;
 
 use super::data_key::{DataKey, compute, scope};
+use super::reader::Reader;
 use super::{explain, find, render, secrets};
 use crate::api::handlers::Shared;
 
@@ -36,6 +37,7 @@ fn resources(stack: &Stack) -> impl Iterator<Item = &Resource> {
 
 pub(super) fn stacks(
     request: &pb::DescribeStacksRequest,
+    reader: &Reader,
     view: &State,
     shared: &Shared,
 ) -> Result<pb::DescribeStacksResponse, ApiError> {
@@ -44,8 +46,12 @@ pub(super) fn stacks(
         name => vec![find::stack(name, view)?],
     };
     let page = page_of(request.next_token.as_deref(), found, |stack| stack.name.clone())?;
-    let stacks =
-        page.items.into_iter().map(|stack| render::stack(stack, DataKey::of(stack, shared).ok().as_ref()));
+    let stacks = page.items.into_iter().map(|stack| {
+        let key = DataKey::of(stack, shared).ok();
+        let mut shown = render::stack(stack, &reader.outputs(stack, key.as_ref()), key.as_ref());
+        reader.mask_parameters(&mut shown.parameters);
+        shown
+    });
     Ok(pb::DescribeStacksResponse { stacks: stacks.collect(), next_token: page.next_token })
 }
 
@@ -74,6 +80,51 @@ pub(super) fn events(
         .take(stack.events.iter().rev().filter(|it| it.number < before), |event| event.number.to_string());
     let stack_events = page.items.into_iter().map(|event| render::event(stack, event)).collect();
     Ok(pb::DescribeStackEventsResponse { stack_events, next_token: page.next_token })
+}
+
+/// Serves DescribeEvents. A failed change set has one event, with all its problems.
+pub(super) fn operation_events(
+    request: &pb::DescribeEventsRequest,
+    view: &State,
+) -> Result<pb::DescribeEventsResponse, ApiError> {
+    let text = |text: &str| Some(text.to_owned());
+    if !request.change_set_name().is_empty() {
+        let (stack, set) = find::change_set(request.stack_name(), request.change_set_name(), view)?;
+        let failure = set.failure.iter().filter(|it| *it != super::change_set::NO_CHANGES).map(|problems| {
+            pb::OperationEvent {
+                event_id: text(&set.id),
+                stack_id: text(&stack.id),
+                event_type: text("VALIDATION_ERROR"),
+                timestamp: Some(set.created_at.to_message()),
+                validation_status: text("FAILED"),
+                validation_status_reason: text(problems),
+                validation_failure_mode: text("FAIL"),
+                ..Default::default()
+            }
+        });
+        return Ok(pb::DescribeEventsResponse { operation_events: failure.collect(), next_token: None });
+    }
+    let (stack_name, next_token) = (request.stack_name.clone(), request.next_token.clone());
+    let mut page = events(&pb::DescribeStackEventsRequest { stack_name, next_token }, view)?;
+    let is_failure = |event: &pb::StackEvent| event.resource_status().ends_with("FAILED");
+    page.stack_events.retain(|event| {
+        (request.operation_id.is_none() || request.operation_id == event.operation_id)
+            && (is_failure(event) || !request.filters.is_some_and(|it| it.failed_events()))
+    });
+    let converted = page.stack_events.into_iter().map(|event| pb::OperationEvent {
+        event_type: text(if is_failure(&event) { "PROVISIONING_ERROR" } else { "PROGRESS_EVENT" }),
+        event_id: event.event_id,
+        stack_id: event.stack_id,
+        operation_id: event.operation_id,
+        logical_resource_id: event.logical_resource_id,
+        physical_resource_id: event.physical_resource_id,
+        resource_type: event.resource_type,
+        timestamp: event.timestamp,
+        resource_status: event.resource_status,
+        resource_status_reason: event.resource_status_reason,
+        ..Default::default()
+    });
+    Ok(pb::DescribeEventsResponse { operation_events: converted.collect(), next_token: page.next_token })
 }
 
 /// Returns the `Metadata` of a resource as JSON, if it has any.
@@ -169,15 +220,22 @@ pub(super) fn template(
 
 pub(super) fn exports(
     request: &pb::ListExportsRequest,
+    reader: &Reader,
     view: &State,
+    shared: &Shared,
 ) -> Result<pb::ListExportsResponse, ApiError> {
-    let exports = view.stacks().exports().map(|(stack, output)| pb::Export {
-        exporting_stack_id: Some(stack.id.clone()),
-        name: output.export.clone(),
-        value: Some(output.value.clone()),
+    let page = page_of(request.next_token.as_deref(), view.stacks().exports(), |(_, output)| {
+        output.export.clone().unwrap_or_default()
+    })?;
+    let mut shown = BTreeMap::new();
+    let exports = page.items.into_iter().map(|(stack, output)| {
+        let outputs = shown
+            .entry(&stack.id)
+            .or_insert_with(|| reader.outputs(stack, DataKey::of(stack, shared).ok().as_ref()));
+        let value = outputs.iter().find(|it| it.key == output.key).map(|it| it.value.clone());
+        pb::Export { exporting_stack_id: Some(stack.id.clone()), name: output.export.clone(), value }
     });
-    let page = page_of(request.next_token.as_deref(), exports, |export| export.name().to_owned())?;
-    Ok(pb::ListExportsResponse { exports: page.items, next_token: page.next_token })
+    Ok(pb::ListExportsResponse { exports: exports.collect(), next_token: page.next_token })
 }
 
 pub(super) fn imports(

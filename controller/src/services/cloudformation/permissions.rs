@@ -11,7 +11,7 @@ use crate::api::authorization::{Needs, Operations, Resource, declare, resources}
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("cloudformation");
-    operations.any_resource(&["ListStacks", "ListExports", "ListImports"]);
+    operations.any_resource(&["ListStacks", "ListExports", "ListImports", "ListHookResults"]);
     changes(operations);
     declare!(
         operations,
@@ -30,7 +30,11 @@ pub(super) fn declare(operations: &mut Operations) {
     });
     declare!(
         operations,
-        DescribeChangeSetRequest | ExecuteChangeSetRequest | DeleteChangeSetRequest | GetTemplateRequest,
+        DescribeChangeSetRequest
+            | ExecuteChangeSetRequest
+            | DeleteChangeSetRequest
+            | GetTemplateRequest
+            | DescribeEventsRequest,
         |request, needs| {
             let found = find::change_set(request.stack_name(), request.change_set_name(), needs.view).ok();
             let name = found.map_or_else(|| request.change_set_name(), |(_, set)| &set.name);

@@ -20,6 +20,7 @@ use super::data_key::{DataKey, compute};
 use super::preview::{Detail, preview};
 use super::secrets;
 use super::stack_client::StackClient;
+use crate::store::warning::stricter_on_aws;
 
 /// The maximum number of passes that resolve a template's lookups. The result of one lookup can require another.
 const ROUNDS: usize = 4;
@@ -73,7 +74,7 @@ pub(super) async fn propose(
     target_stack: &TargetStack,
 ) -> Result<Proposal, ApiError> {
     let current = target_stack.stack.as_ref().and_then(|stack| stack.definition.as_ref());
-    let previous: Inputs =
+    let mut previous: Inputs =
         current.map(|it| target_stack.key.open(&it.inputs)).transpose()?.unwrap_or_default();
     let tags = match stack_input.tags {
         Some(tags) => tags_of(tags)?,
@@ -83,16 +84,17 @@ pub(super) async fn propose(
     let template = Arc::new(compute(move || Template::parse(&text)).await?.map_err(invalid)?);
     let old_text = current.and_then(|it| target_stack.key.open_text(&it.template).ok());
     let has_same_text = old_text.as_ref() == Some(&stack_input.template);
-    if !has_same_text {
-        template.check_mappings().map_err(invalid)?;
-    }
+    template.objection_of_aws().into_iter().for_each(stricter_on_aws);
     let (declared, given) = (Arc::clone(&template), stack_input.parameters.to_vec());
     let known = previous.arguments.clone();
-    let mut arguments = compute(move || arguments(&declared, &given, &known, old_text.as_deref())).await??;
+    let (mut arguments, objection) =
+        compute(move || arguments(&declared, &given, &known, old_text.as_deref())).await??;
+    objection.into_iter().for_each(stricter_on_aws);
     secrets::inherit(&mut arguments, &previous.arguments);
     resolve_stored(&template, &mut arguments, &target_stack.account).await?;
+    secrets::split(arguments.values_mut().chain(previous.arguments.values_mut()), &template);
     let (blueprint, mut problems) =
-        evaluate(template, Inputs { arguments, lookups: Vec::new() }, purpose, target_stack).await?;
+        evaluate(template, Inputs { arguments, ..Inputs::default() }, purpose, target_stack).await?;
     check_capabilities(blueprint.capability(), stack_input.capabilities)?;
     problems.extend(nested_problems(&blueprint, &target_stack.account).await?);
 
@@ -111,8 +113,9 @@ pub(super) async fn propose(
         }
     };
     let evaluated = Arc::clone(&blueprint);
-    let (found, preview) = compute(move || {
+    let (private_outputs, found, preview) = compute(move || {
         (
+            evaluated.private_outputs(),
             evaluated.check(&account),
             preview(&evaluated, &detail, &checked, stack.as_deref(), &key, view.stacks()),
         )
@@ -122,14 +125,14 @@ pub(super) async fn propose(
     // Ignore the preview's problems if the template itself has problems, because they would be duplicates.
     problems.extend(preview.problems.into_iter().filter(|_| blueprint.problems().is_empty()));
 
-    let inputs = blueprint.inputs();
+    let inputs = &Inputs { private_outputs, ..blueprint.inputs().clone() };
     let mask = secrets::of(inputs.arguments.values().chain(previous.arguments.values())).mask;
     let problems =
         compute(move || Vec::from_iter(problems.iter().map(|problem| mask.apply(problem)))).await?;
     let is_malformed = !problems.is_empty() && problems.len() == blueprint.problems().len();
     let awaits_exports = purpose == Purpose::Review && !blueprint.missing().is_empty();
     let is_current = preview.changes.is_empty()
-        && previous == *inputs
+        && (&previous.arguments, &previous.lookups) == (&inputs.arguments, &inputs.lookups)
         && target_stack.stack.as_ref().is_some_and(|stack| stack.stable.is_none())
         && current.is_some_and(|it| it.tags == tags && has_same_text);
     let definition = Definition {
@@ -201,12 +204,13 @@ fn check_capabilities(needed: Option<&str>, given: &[String]) -> Result<(), ApiE
     }
 }
 
+/// Returns the checked values of the parameters, and why CloudFormation would reject their declarations.
 fn arguments(
     template: &Template,
     given: &[pb::Parameter],
     previous: &BTreeMap<String, Argument>,
     old_text: Option<&str>,
-) -> Result<BTreeMap<String, Argument>, ApiError> {
+) -> Result<(BTreeMap<String, Argument>, Option<&'static str>), ApiError> {
     let given: BTreeMap<_, _> =
         given.iter().map(|parameter| (parameter.parameter_key(), parameter)).collect();
     let unknown: Vec<_> =
@@ -250,7 +254,12 @@ fn arguments(
         arguments.insert(name.clone(), Argument { value, is_hidden, ..Argument::default() });
     }
     if missing.is_empty() {
-        Ok(arguments)
+        Ok((
+            arguments,
+            budget
+                .has_invalid
+                .then_some("On AWS, an AllowedPattern must be valid. Berth does not check an invalid one."),
+        ))
     } else {
         Err(invalid(format!("Parameters: [{}] must have values", missing.join(", "))))
     }
@@ -338,7 +347,10 @@ async fn look_up(lookup: &Lookup, target_stack: &TargetStack) -> Result<Value, F
                 .find(|it| it["OutputKey"] == *key);
             output
                 .map(|it| it["OutputValue"].clone())
-                .ok_or_else(|| Failure::new(format!("The stack {stack} has no output {key}.")))
+                .filter(|value| value != berth_model::core::mask::MASKED)
+                .ok_or_else(|| {
+                    Failure::new(format!("The stack {stack} has no output {key} that the caller may read."))
+                })
         }
         Lookup::Zones => {
             let response = target_stack.account.call("ec2", "DescribeAvailabilityZones", json!({})).await?;
@@ -385,7 +397,7 @@ mod tests {
     #[test]
     fn a_stored_value_stays_valid_until_it_or_its_declaration_changes() {
         let text =
-            "Parameters: {P: {Type: String, Default: a, AllowedPattern: '[a-'}}\nResources: {A: {Type: T}}";
+            "Parameters: {P: {Type: String, Default: a, AllowedPattern: 'x+'}}\nResources: {A: {Type: T}}";
         let is_accepted = |value: &str, old_text: &str| {
             let previous = BTreeMap::from([(
                 "P".to_owned(),
@@ -395,6 +407,6 @@ mod tests {
         };
         assert!(is_accepted("a", text));
         assert!(!is_accepted("b", text));
-        assert!(!is_accepted("a", &text.replace("[a-", "a")));
+        assert!(!is_accepted("a", &text.replace("x+", "a")));
     }
 }

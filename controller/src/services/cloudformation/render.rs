@@ -37,9 +37,13 @@ fn tags(definition: &Definition) -> Vec<pb::Tag> {
         .collect()
 }
 
-pub(super) fn stack(stack: &Stack, key: Option<&DataKey>) -> pb::Stack {
+pub(super) fn stack(
+    stack: &Stack,
+    outputs: &[berth_model::cloudformation::Output],
+    key: Option<&DataKey>,
+) -> pb::Stack {
     let (definition, operation) = (stack.definition.as_deref(), stack.operation.as_deref());
-    let outputs = stack.outputs.iter().map(|output| pb::Output {
+    let outputs = outputs.iter().map(|output| pb::Output {
         output_key: Some(output.key.clone()),
         output_value: Some(output.value.clone()),
         description: output.description.clone(),

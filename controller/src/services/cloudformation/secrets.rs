@@ -5,18 +5,38 @@ use std::collections::BTreeMap;
 use berth_model::cloudformation::Stack;
 use berth_stack::blueprint::Blueprint;
 use berth_stack::resource::Properties;
-use berth_stack::template::Argument;
+use berth_stack::template::{Argument, Template};
 use serde_json::Value;
 
 use super::data_key::DataKey;
 use crate::api::audit::secrets::CallerSecrets;
 
+/// These bound the cost of a template with many delimiters, and of a value with many parts.
+const DELIMITERS: usize = 16;
+const PARTS: usize = 64;
+
 pub(super) fn of<'a>(arguments: impl Iterator<Item = &'a Argument>) -> CallerSecrets {
     let mut secrets = CallerSecrets::default();
     for argument in arguments.filter(|it| it.is_hidden) {
         secrets.add(argument.resolved.as_ref().unwrap_or(&argument.value), argument.unresolved.clone());
+        argument.parts.iter().for_each(|part| secrets.add(part, None));
     }
     secrets
+}
+
+/// Notes the parts that the template's `Fn::Split` can make of hidden values, also by splitting parts again.
+pub(super) fn split<'a>(arguments: impl Iterator<Item = &'a mut Argument>, template: &Template) {
+    let delimiters = template.delimiters();
+    for argument in arguments.filter(|it| it.is_hidden) {
+        let whole = argument.resolved.as_ref().unwrap_or(&argument.value);
+        let mut parts = vec![whole.as_str()];
+        for delimiter in delimiters.iter().filter(|it| whole.contains(**it)).take(DELIMITERS) {
+            let further =
+                parts.iter().filter(|part| part.contains(delimiter)).flat_map(|part| part.split(delimiter));
+            parts.extend(Vec::from_iter(further.map(str::trim).take(PARTS - parts.len())));
+        }
+        argument.parts = parts.into_iter().skip(1).map(str::to_owned).collect();
+    }
 }
 
 /// Adds the secrets of the access keys that a stack has created.

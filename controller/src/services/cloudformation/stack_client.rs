@@ -61,6 +61,10 @@ impl Api for StackClient {
         self.client.schema().field_names(service, operation)
     }
 
+    fn ignores_hardening(&self) -> bool {
+        self.client.view().ignores_hardening()
+    }
+
     async fn last_log_lines(&self, task_arn: &str, container: &str, count: u32) -> Vec<String> {
         let cluster = task_arn.split('/').nth(1).unwrap_or_default();
         // The lines go into a stack event, and only the agent could mask the container's secrets in them.

@@ -12,7 +12,13 @@ pub(crate) static SERVICE: Definition = Definition {
     is_throttled: true,
     routes: routes![pb::hosts_server::HostsServer, pb::host_credentials_server::HostCredentialsServer],
     permissions: |operations| {
-        operations.any_resource(&["ListJoinTokens", "ListHosts", "ListHostStatus", "DescribeKeyRotation"]);
+        operations.any_resource(&["ListJoinTokens", "ListHosts", "DescribeKeyRotation"]);
+        operations.add::<pb::ListHostStatusRequest>("ListHostStatus", |request, needs| {
+            match request.cluster.as_str() {
+                "" => needs.on(crate::api::authorization::Resource::any()),
+                cluster => needs.in_cluster(cluster),
+            }
+        });
         // Only administrators may call these operations, because a newly joined host can read the secrets of the tasks
         // that are placed on it.
         operations.administrator(&[

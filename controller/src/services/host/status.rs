@@ -22,6 +22,7 @@ const LIVE_RESTORE: &str = "berth.docker.live-restore";
 pub(super) fn list(
     request: &pb::ListHostStatusRequest,
     view: &Installation,
+    own_region: &str,
     addressing: &Addressing,
     samples: &[HostSample],
 ) -> Result<pb::ListHostStatusResponse, ApiError> {
@@ -34,7 +35,9 @@ pub(super) fn list(
             let is_named = request.host.is_empty()
                 || instance.spec.ec2_instance_id() == request.host
                 || request.host.parse::<InstanceId>().is_ok_and(|id| id == instance.id);
-            if is_named && instance.status != InstanceStatus::Inactive {
+            let is_in_cluster = request.cluster.is_empty()
+                || (instance.cluster.as_str() == request.cluster && region.scope().region == own_region);
+            if is_named && is_in_cluster && instance.status != InstanceStatus::Inactive {
                 wanted.push((region.scope().region.as_str(), instance.as_ref()));
             }
         }

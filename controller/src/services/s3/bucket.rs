@@ -68,7 +68,7 @@ impl Buckets for Handlers {
     }
 
     async fn put_bucket_encryption(&self, request: Put) -> RpcResult<pb::Changed> {
-        self.put_setting(request, |given| Ok(Setting::BucketKey(given.bucket_key_enabled))).await
+        self.put_setting(request, bucket::encryption).await
     }
 
     async fn put_bucket_lifecycle(&self, request: Put) -> RpcResult<pb::Changed> {

@@ -107,11 +107,10 @@ pub(super) fn add_tags(
         role_session.tags.insert(given.key, given.value);
     }
     let is_tag = |key: &str| role_session.tags.keys().any(|tag| tag.eq_ignore_ascii_case(key));
-    if let Some(key) = request.transitive_tag_keys.iter().find(|key| !is_tag(key)) {
-        return Err(ApiError::invalid(format!(
-            "The transitive tag key {key} must be one of the session tags."
-        ))
-        .into());
+    if !request.transitive_tag_keys.iter().all(|key| is_tag(key)) {
+        crate::store::warning::stricter_on_aws(
+            "On AWS, a transitive tag key must be one of the session tags.",
+        );
     }
     if role_session.tags.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > PACKED_BYTES {
         return Err(ApiError::invalid(format!("A session can have {PACKED_BYTES} bytes of tags.")).into());

@@ -31,6 +31,12 @@ async fn add(controller: &Controller) -> pb::Domain {
     client(controller).add_domains(addition("web")).await.unwrap().into_inner().domains.remove(0)
 }
 
+fn routing(target: &str) -> pb::UpdateDomainRoutingRequest {
+    let paths = [("/api".to_owned(), pb::PathTarget { service: target.into(), port: 0 })].into();
+    let routing = Some(pb::DomainRouting { paths, ..Default::default() });
+    pb::UpdateDomainRoutingRequest { service: "web".into(), routing, ..Default::default() }
+}
+
 fn dns(secret: &str) -> pb::UpdateAcmeSettingsRequest {
     pb::UpdateAcmeSettingsRequest {
         dns_zone: Some("example.test".into()),
@@ -61,6 +67,21 @@ cases!(
         add(&controller).await;
         let answer = client(&controller).remove_domains(removal("other")).await;
         assert_eq!(exception(answer), "ResourceNotFoundException");
+    }),
+    (UpdateDomainRouting, Succeeded, a_path_gets_the_only_port_of_its_service, async |controller| {
+        add(&controller).await;
+        let found = client(&controller).update_domain_routing(routing("other")).await.unwrap().into_inner();
+        assert!(
+            found.routing["web"].paths["/api"].port > 0 && found.domains[0].status_reason.is_empty(),
+            "{found:?}"
+        );
+    }),
+    (UpdateDomainRouting, Rejected, a_path_needs_an_existing_service, async |controller| {
+        add(&controller).await;
+        assert_eq!(
+            exception(client(&controller).update_domain_routing(routing("typo")).await),
+            "InvalidParameterException"
+        );
     }),
     (ListDomains, Succeeded, a_record_that_cannot_be_looked_up_is_not_missing, async |controller| {
         add(&controller).await;

@@ -9,6 +9,7 @@ use crate::json::HasDescriptor;
 operations! { admin, DomainsClient:
     AddDomainsRequest => DomainsResponse by add_domains, safe;
     RemoveDomainsRequest => DomainsResponse by remove_domains, never;
+    UpdateDomainRoutingRequest => DomainsResponse by update_domain_routing, safe;
     ListDomainsRequest => DomainsResponse by list_domains, safe;
     DescribeAcmeSettingsRequest => AcmeSettings by describe_acme_settings, safe;
     UpdateAcmeSettingsRequest => AcmeSettings by update_acme_settings, safe;
@@ -16,5 +17,5 @@ operations! { admin, DomainsClient:
 
 described! { "berth.admin.v1", admin:
     AddDomainsRequest, RemoveDomainsRequest, ListDomainsRequest, DomainsResponse, DescribeAcmeSettingsRequest,
-    UpdateAcmeSettingsRequest, AcmeSettings,
+    UpdateAcmeSettingsRequest, AcmeSettings, UpdateDomainRoutingRequest,
 }

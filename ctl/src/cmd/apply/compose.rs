@@ -25,6 +25,7 @@ pub(super) mod load;
 mod networks;
 mod ports;
 mod release;
+mod routing;
 mod sleep;
 mod volumes;
 
@@ -150,6 +151,7 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
     (container.port_mappings, wanted.exposed, wanted.host_ports) =
         ports::map(scope, mode, &manifest.services);
     domain::map(scope, &mut container, &mut wanted, &manifest.services);
+    routing::map(scope, &mut container, &mut wanted);
     host_ports::map(scope, &mut container, &mut wanted);
     definition.volumes.extend(volumes::mount(scope, binds, &mut container));
     extension::service(scope, &mut container, &mut wanted.request);

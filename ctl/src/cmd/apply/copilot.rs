@@ -81,7 +81,10 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
         return super::print(context, &all);
     }
     let (session, builds) = (context.connect()?, builds(workspace, &loaded)?);
-    if let Some(note) = Box::pin(references::replace_foreign_vpc(&session, &mut loaded)).await {
+    let replaced = Box::pin(references::replace_foreign_certificates(&session, &mut loaded)).await;
+    for note in
+        Box::pin(references::replace_foreign_vpc(&session, &mut loaded)).await.into_iter().chain(replaced)
+    {
         context.output.note(&note);
     }
     Box::pin(check(options, context, &session, &loaded)).await?;

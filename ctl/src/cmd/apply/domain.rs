@@ -6,7 +6,7 @@ use berth_proto::admin::v1 as pb;
 
 use super::deployed::is_unavailable;
 use super::manifest::{DesiredService, Manifest};
-use crate::cmd::domain::{list, settle};
+use crate::cmd::domain::{add, list, settle};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 
@@ -16,13 +16,14 @@ pub(super) const PORTS: [i32; 2] = [80, 443];
 const NAMES_PER_REQUEST: usize = 20;
 
 pub(super) async fn matches(session: &Session, wanted: &DesiredService) -> Result<bool, Failure> {
-    let known = from_file(session, wanted).await?;
+    let (known, routing) = from_file(session, wanted).await?;
     let is_right = |it: &pb::Domain| {
         wanted.domains.contains(&it.name)
             && it.dns_validation == wanted.has_dns_validation
+            && it.redirect_to == wanted.redirects.get(&it.name).map_or("", String::as_str)
             && ["ACTIVE", "PENDING"].contains(&it.status.as_str())
     };
-    Ok(known.len() == wanted.domains.len() && known.iter().all(is_right))
+    Ok(known.len() == wanted.domains.len() && known.iter().all(is_right) && routing == wanted.routing)
 }
 
 /// Frees the names that move to another service of the file, and checks all names before a port is closed for them.
@@ -45,6 +46,14 @@ pub(super) async fn release(session: &Session, changed: &[&DesiredService]) -> R
 
 /// Gives the cluster the gateway that the service's connector needs.
 pub(super) async fn prepare(session: &Session, wanted: &DesiredService) -> Result<(), Failure> {
+    if wanted.domains.is_empty() && wanted.request.gateway_connectors.iter().any(|it| it.paths_only()) {
+        // Older controllers reject a request without names. They would ignore `pathsOnly`, and serve all paths.
+        let (cluster, service) = (session.cluster.clone(), wanted.request.service_name().to_owned());
+        session
+            .client
+            .call(pb::AddDomainsRequest { cluster, service, prepare_only: true, ..Default::default() })
+            .await?;
+    }
     let login = wanted.request.gateway_connectors.first().and_then(|connector| connector.login.as_ref());
     Box::pin(crate::cmd::application_login::check(session, login)).await?;
     for request in requests(session, wanted) {
@@ -55,7 +64,13 @@ pub(super) async fn prepare(session: &Session, wanted: &DesiredService) -> Resul
 
 pub(super) async fn put(session: &Session, wanted: &DesiredService) -> Result<(), Failure> {
     for request in requests(session, wanted) {
-        session.client.call(request).await?;
+        add(session, request).await?;
+    }
+    if from_file(session, wanted).await?.1 != wanted.routing {
+        let (cluster, service) = (session.cluster.clone(), wanted.request.service_name().to_owned());
+        let routing =
+            Some(pb::DomainRouting { from_file: true, ..wanted.routing.clone().unwrap_or_default() });
+        session.client.call(pb::UpdateDomainRoutingRequest { cluster, service, routing }).await?;
     }
     remove(session, wanted, |_| true).await
 }
@@ -70,7 +85,10 @@ pub(super) async fn finish(
     for wanted in manifest.services.iter().filter(|wanted| !wanted.is_one_off && !wanted.domains.is_empty()) {
         let name = wanted.request.service_name();
         for domain in settle(context, session, name, &wanted.domains, timeout).await?.domains {
-            context.output.note(&format!("{name} is published at {}", domain.url));
+            context.output.note(&match domain.redirect_to.as_str() {
+                "" => format!("{name} is published at {}", domain.url),
+                other => format!("{} redirects to {other}", domain.url),
+            });
         }
     }
     Ok(())
@@ -82,7 +100,7 @@ async fn remove(
     wanted: &DesiredService,
     is_due: impl Fn(&pb::Domain) -> bool,
 ) -> Result<(), Failure> {
-    for known in from_file(session, wanted).await? {
+    for known in from_file(session, wanted).await?.0 {
         if !wanted.domains.contains(&known.name) && is_due(&known) {
             let pb::Domain { cluster, service, name, .. } = known;
             session.client.call(pb::RemoveDomainsRequest { cluster, service, names: vec![name] }).await?;
@@ -91,11 +109,18 @@ async fn remove(
     Ok(())
 }
 
-async fn from_file(session: &Session, wanted: &DesiredService) -> Result<Vec<pb::Domain>, Failure> {
+/// Returns the domains and the routing settings that a file has given the service.
+async fn from_file(
+    session: &Session,
+    wanted: &DesiredService,
+) -> Result<(Vec<pb::Domain>, Option<pb::DomainRouting>), Failure> {
     match session.client.call(list(session, wanted.request.service_name())).await {
-        Ok(found) => Ok(found.domains.into_iter().filter(|domain| domain.from_file).collect()),
-        Err(failure) if failure.is("ServiceNotFoundException") => Ok(Vec::new()),
-        Err(failure) if wanted.domains.is_empty() && is_unavailable(&failure) => Ok(Vec::new()),
+        Ok(found) => Ok((
+            found.domains.into_iter().filter(|domain| domain.from_file).collect(),
+            found.routing.into_values().find(|routing| routing.from_file),
+        )),
+        Err(failure) if failure.is("ServiceNotFoundException") => Ok(Default::default()),
+        Err(failure) if wanted.domains.is_empty() && is_unavailable(&failure) => Ok(Default::default()),
         Err(failure) => Err(failure),
     }
 }
@@ -105,9 +130,12 @@ fn requests(session: &Session, wanted: &DesiredService) -> Vec<pb::AddDomainsReq
         cluster: session.cluster.clone(),
         service: wanted.request.service_name().to_owned(),
         names: names.to_vec(),
+        redirect_to: names.first().and_then(|name| wanted.redirects.get(name)).cloned(),
         dns_validation: wanted.has_dns_validation,
         from_file: true,
         ..pb::AddDomainsRequest::default()
     };
-    wanted.domains.chunks(NAMES_PER_REQUEST).map(request).collect()
+    let (redirected, served): (Vec<_>, Vec<_>) =
+        wanted.domains.iter().cloned().partition(|name| wanted.redirects.contains_key(name));
+    served.chunks(NAMES_PER_REQUEST).chain(redirected.chunks(NAMES_PER_REQUEST)).map(request).collect()
 }

@@ -79,9 +79,10 @@ async fn route_domains(manifest: &mut Manifest, storage: &Storage) {
                 image::ports::declared(container.image()).await.unwrap_or_else(|| kept(before, container))
             }
         };
-        if let ([port], [mapping], [connector]) =
+        if let ([port], [mapping, further @ ..], [connector, ..]) =
             (&ports[..], &mut container.port_mappings[..], &mut request.gateway_connectors[..])
             && *port != 80
+            && further.iter().all(|it| it.container_port() != i32::from(*port))
         {
             (mapping.container_port, mapping.name) = (Some((*port).into()), Some(NAME.to_owned()));
             connector.port_name.clone_from(&mapping.name);

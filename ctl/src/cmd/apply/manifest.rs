@@ -70,6 +70,9 @@ pub(super) struct DesiredService {
     /// The names at which it is served over HTTPS, in lower case.
     pub(super) domains: Vec<String>,
     pub(super) has_dns_validation: bool,
+    /// Those of the `domains` that redirect, each with the name that it redirects to.
+    pub(super) redirects: BTreeMap<String, String>,
+    pub(super) routing: Option<berth_proto::admin::v1::DomainRouting>,
     /// Whether its domains go to port 80 only because the file names no port.
     pub(super) guesses_port: bool,
     pub(super) scaling: Option<Scaling>,

@@ -115,7 +115,7 @@ enum Verb {
     },
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Copy, Debug, Args)]
 struct WaitLimit {
     /// Maximum time to wait for services; exits with 4 on timeout
     #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
@@ -130,7 +130,7 @@ impl Compose {
         match self.verb {
             Verb::Exec(exec) => return Box::pin(exec.run(context, files)).await,
             Verb::Run(run) => return Box::pin(run.run(context, files)).await,
-            Verb::Up(up) => Box::pin(up.run(context, files)).await,
+            Verb::Up(up) => return Box::pin(up.run(context, files)).await,
             Verb::Down(down) => Box::pin(down.run(context, files)).await,
             Verb::Ps(ps) => Box::pin(ps.run(context, files)).await,
             Verb::Logs(logs) => Box::pin(logs.run(context, files)).await,

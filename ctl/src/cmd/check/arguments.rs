@@ -12,6 +12,8 @@ pub(super) struct Verdict {
     /// Why the whole resource has no effect.
     pub(super) no_effect: Option<&'static str>,
     pub(super) notes: Vec<String>,
+    /// The arguments that are rejected unless the installation ignores hardening.
+    pub(super) hardening: Vec<&'static str>,
 }
 
 pub(super) fn judge(kind: &str, values: &Value) -> Verdict {
@@ -36,6 +38,7 @@ pub(super) fn judge(kind: &str, values: &Value) -> Verdict {
             ("rejected", [path, test @ ..]) if holds(values, path, test) => {
                 verdict.rejected.push(rejection(path, test))
             }
+            ("hardening", [path, test @ ..]) if holds(values, path, test) => verdict.hardening.push(path),
             ("no-effect", [path, test @ ..]) if holds(values, path, test) => verdict.no_effect = Some(reason),
             ("note", [path, test @ ..]) if holds(values, path, test) => {
                 verdict.notes.push(format!("{path} has no effect."))

@@ -38,7 +38,11 @@ pub(super) struct Finding {
 
 /// Returns a finding for each resource, sorted by support level and address. Resources that the plan only deletes are
 /// left out.
-pub(super) fn review(document: &Value, skipped: &Skipped) -> Result<Vec<Finding>, &'static str> {
+pub(super) fn review(
+    document: &Value,
+    skipped: &Skipped,
+    ignores_hardening: bool,
+) -> Result<Vec<Finding>, &'static str> {
     if !document["format_version"].as_str().is_some_and(|version| version.starts_with(['0', '1'])) {
         return Err("it is not the output of `tofu show -json` or `terraform show -json`");
     }
@@ -47,7 +51,7 @@ pub(super) fn review(document: &Value, skipped: &Skipped) -> Result<Vec<Finding>
     }
     let mut found = BTreeMap::new();
     let mut add = |resource: &Value, values: &Value| {
-        let mut finding = classify(resource, values);
+        let mut finding = classify(resource, values, ignores_hardening);
         if let Some(block) = skipped.block_of(&finding.address) {
             finding.support = Support::OtherProvider;
             finding.reason = format!("It uses the provider block {block}.");
@@ -70,6 +74,24 @@ pub(super) fn review(document: &Value, skipped: &Skipped) -> Result<Vec<Finding>
     let mut all: Vec<Finding> = found.into_values().collect();
     all.sort_by_key(|finding| finding.support);
     Ok(all)
+}
+
+/// Returns the addresses of the resources whose provisioners name the registry of AWS. A plan has the text of a command only
+/// if the command is constant, and otherwise what it refers to.
+pub(super) fn registry_logins(document: &Value) -> Vec<String> {
+    let (mut found, mut modules) =
+        (Vec::new(), vec![(String::new(), &document["configuration"]["root_module"])]);
+    while let Some((prefix, module)) = modules.pop() {
+        for resource in items(&module["resources"]) {
+            let text = resource["provisioners"].to_string();
+            if text.contains(".dkr.ecr.") || (text.contains("repository_url") && text.contains("account")) {
+                found.push(format!("{prefix}{}", resource["address"].as_str().unwrap_or_default()));
+            }
+        }
+        let calls = module["module_calls"].as_object().into_iter().flatten();
+        modules.extend(calls.map(|(name, call)| (format!("{prefix}module.{name}."), &call["module"])));
+    }
+    found
 }
 
 // === impl Support ===
@@ -100,7 +122,7 @@ fn resources(values: &Value) -> Vec<&Value> {
     all
 }
 
-fn classify(resource: &Value, values: &Value) -> Finding {
+fn classify(resource: &Value, values: &Value, ignores_hardening: bool) -> Finding {
     let (name, mode) = (
         resource["type"].as_str().unwrap_or_default(),
         if resource["mode"] == "data" { "data." } else { "" },
@@ -110,17 +132,29 @@ fn classify(resource: &Value, values: &Value) -> Finding {
         None => format!("{mode}{name}"),
     };
     let is_aws = name.starts_with("aws_") || name.starts_with("awscc_");
-    let (support, reason) =
-        if is_aws { look_up(&listed, values) } else { (Support::OtherProvider, String::new()) };
+    let (support, reason) = if is_aws {
+        look_up(&listed, values, ignores_hardening)
+    } else {
+        (Support::OtherProvider, String::new())
+    };
     let address = resource["address"].as_str().unwrap_or(name).to_owned();
     Finding { address, kind: format!("{mode}{name}"), support, reason }
 }
 
-fn look_up(kind: &str, values: &Value) -> (Support, String) {
+fn look_up(kind: &str, values: &Value, ignores_hardening: bool) -> (Support, String) {
     let Some(line) = TYPES.lines().find(|line| line.split(' ').any(|word| word == kind)) else {
         return (Support::NotOffered, String::new());
     };
-    let verdict = arguments::judge(kind, values);
+    let mut verdict = arguments::judge(kind, values);
+    for name in verdict.hardening.into_iter().chain(line.starts_with("hardening").then_some("It")) {
+        if ignores_hardening {
+            verdict.notes.push(format!("{name} has no effect."));
+        } else {
+            verdict
+                .rejected
+                .push(format!("{name} needs `berth stack hardening ignore`, and then has no effect."));
+        }
+    }
     if !verdict.rejected.is_empty() {
         return (Support::Rejected, verdict.rejected.join(" "));
     }
@@ -155,7 +189,7 @@ mod tests {
                 change("random_id", "create", json!({})),
             ],
         });
-        let found: Vec<String> = review(&plan, &Skipped::default())
+        let found: Vec<String> = review(&plan, &Skipped::default(), false)
             .unwrap()
             .iter()
             .map(|one| format!("{} {}", one.kind, one.support.text()))
@@ -170,7 +204,7 @@ mod tests {
             "data.aws_kms_key not offered",
         ];
         assert_eq!(found, expected);
-        assert!(review(&json!({"version": 4, "resources": []}), &Skipped::default()).is_err());
+        assert!(review(&json!({"version": 4, "resources": []}), &Skipped::default(), false).is_err());
     }
 
     #[test]

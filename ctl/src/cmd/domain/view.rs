@@ -1,6 +1,6 @@
 //! Shows domains, and what remains to be done for them.
 
-use berth_proto::admin::v1::{Domain, DomainRecord};
+use berth_proto::admin::v1::{Domain, DomainRecord, DomainsResponse};
 
 use crate::table::Visibility::{Always, IfRoom, Wide};
 use crate::table::{Cell, Table};
@@ -33,6 +33,27 @@ pub(super) fn table(domains: &[Domain], now_unix_ms: i64) -> Table {
         ]);
     }
     table
+}
+
+/// Describes the redirects and the routing settings.
+pub(super) fn routing(found: &DomainsResponse) -> Vec<String> {
+    let redirects = found.domains.iter().filter(|domain| !domain.redirect_to.is_empty());
+    let mut lines =
+        Vec::from_iter(redirects.map(|it| format!("{} redirects to {}.", it.name, it.redirect_to)));
+    for (service, routing) in &found.routing {
+        for (path, target) in &routing.paths {
+            let name = if target.service.is_empty() { service } else { &target.service };
+            let port = if target.port == 0 { String::new() } else { format!(":{}", target.port) };
+            lines.push(format!("{service}: {path} goes to {name}{port}."));
+        }
+        lines.extend(routing.public_paths.iter().map(|path| format!("{service}: {path} needs no login.")));
+        let seconds = routing.timeout_seconds;
+        lines.extend(
+            (seconds > 0).then(|| format!("{service}: requests time out after {seconds}s of silence.")),
+        );
+        lines.extend(routing.allow_http.then(|| format!("{service}: plain HTTP is allowed.")));
+    }
+    lines
 }
 
 pub(super) fn advice(domains: &[Domain]) -> Vec<String> {

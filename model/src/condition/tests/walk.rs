@@ -245,6 +245,7 @@ fn refuse_renewal(site: &mut Site) {
 
 fn add_domain(site: &mut Site) {
     let domain = ecs::domain::Domain {
+        redirect_to: None,
         name: "shop.example".into(),
         service: service_key("web"),
         gateway: "gone".into(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{DAY, Judge, id};
-use crate::backup::DUMP_COMMAND;
+use crate::backup::public_error;
 use crate::backup::validate::describe;
 use crate::backup::view::{self, Entry};
 use crate::condition::plan::RECOVERY;
@@ -61,12 +61,7 @@ impl Judge<'_> {
             "OVERDUE" => format!("{name} has {has}, and the next is overdue"),
             _ => format!("{name} has {has}"),
         };
-        // What a dump command prints may hold a password, and everybody in the chat would read it.
-        let error = if status.error.contains(DUMP_COMMAND) {
-            format!("{DUMP_COMMAND} did not succeed, and `berth backup list` shows why")
-        } else {
-            status.error.clone()
-        };
+        let error = public_error(&status.error).to_owned();
         let errors = [
             ("the backup of", "failed", &error),
             ("the verification of", "failed", &status.verify_error),

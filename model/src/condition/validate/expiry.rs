@@ -7,7 +7,7 @@ use crate::acm::{self, Certificate};
 use crate::condition::view::span;
 use crate::condition::{Kind, Resource};
 use crate::core::time::Timestamp;
-use crate::ecs::validate::domain::render::is_routed;
+use crate::ecs::validate::domain::render::{is_routed, unrouted_path};
 use crate::iam::access_key::KeyStatus;
 use crate::state::State;
 
@@ -30,9 +30,15 @@ impl Judge<'_> {
                     (all, good) = (all + 1, good + usize::from(self.certificate(region, certificate)));
                 }
             }
-            for domain in region.gateways().domains().filter(|domain| !is_routed(domain, region)) {
-                let cause =
-                    format!("domain {} does not reach its service, which has left its gateway", domain.name);
+            for domain in region.gateways().domains() {
+                let cause = match unrouted_path(domain, region) {
+                    _ if !is_routed(domain, region) => format!(
+                        "domain {} does not reach its service, which has left its gateway",
+                        domain.name
+                    ),
+                    Some(problem) => format!("domain {}: {problem}", domain.name),
+                    None => continue,
+                };
                 self.warn(
                     Kind::DomainUnrouted,
                     region,

@@ -31,6 +31,9 @@ pub enum Ec2Error {
     DhcpOptionsNotFound,
     VpnGatewayNotFound,
     PrefixListNotFound,
+    PrefixListVersionMismatch,
+    /// AWS spells this code differently from that of an endpoint's prefix list.
+    ManagedPrefixListNotFound,
     InvalidServiceName,
     AclEntryExists,
     RouteExists,
@@ -86,6 +89,8 @@ impl Ec2Error {
             Self::RouteNotFound => ("InvalidRoute.NotFound", Kind::NotFound),
             Self::DhcpOptionsNotFound => ("InvalidDhcpOptionID.NotFound", Kind::NotFound),
             Self::VpnGatewayNotFound => ("InvalidVpnGatewayID.NotFound", Kind::NotFound),
+            Self::PrefixListVersionMismatch => ("PrefixListVersionMismatch", Kind::InvalidArgument),
+            Self::ManagedPrefixListNotFound => ("InvalidPrefixListID.NotFound", Kind::NotFound),
             Self::PrefixListNotFound => ("InvalidPrefixListId.NotFound", Kind::NotFound),
             Self::InvalidServiceName => ("InvalidServiceName", Kind::NotFound),
             Self::AclEntryExists => ("NetworkAclEntryAlreadyExists", Kind::AlreadyExists),

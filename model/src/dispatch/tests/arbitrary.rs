@@ -356,6 +356,8 @@ fn security_group(state: &State, seeded_rng: &mut SeededRng) -> Command {
     let current = state.security_group(&id).map_or(0, |group| group.generation);
     let generation = if seeded_rng.percent(80) { current + 1 } else { seeded_rng.below(4) };
     let group = SecurityGroup {
+        listed_ingress: Vec::new(),
+        listed_egress: Vec::new(),
         name: id.clone(),
         id,
         description: String::new(),

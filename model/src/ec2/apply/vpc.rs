@@ -9,9 +9,10 @@ use std::sync::Arc;
 use crate::apply::{APPLIED, Context};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
+use crate::ec2::security_group::SecurityGroup;
 use crate::ec2::view::vpc::{dependent, ipv6_user, subnet};
 use crate::ec2::view::zone::Zones;
-use crate::ec2::vpc::{Command, Resource, Spec, Subnet, Vpc};
+use crate::ec2::vpc::{Command, Kind as _, PrefixList, Resource, Spec, Subnet, Vpc};
 use crate::state::State;
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
@@ -35,6 +36,22 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     next.vpcs.letters.assign(&command.zones, &next.scope.region);
     context.state.vpcs = next.vpcs;
     context.changed(Change::Vpc);
+    let changed = command.put.iter().map(|resource| &resource.id).chain(&command.delete);
+    for id in changed.filter(|id| Spec::type_of(id) == Some(PrefixList::TYPE)) {
+        let users: Vec<_> = context
+            .state
+            .security_groups
+            .values()
+            .filter(|group| group.uses_prefix_list(id))
+            .cloned()
+            .collect();
+        for group in users {
+            super::put(
+                context,
+                &SecurityGroup { generation: group.generation + 1, ..SecurityGroup::clone(&group) },
+            )?;
+        }
+    }
     APPLIED
 }
 

@@ -309,7 +309,9 @@ fn other_group(
 }
 
 fn prefix_list(id: &str, view: &State) -> Result<Peer, ApiError> {
-    if GATEWAY_SERVICES.iter().any(|service| prefix_list_id(&service_name(service, view)) == id) {
+    if view.vpcs().get::<crate::ec2::vpc::PrefixList>(id).is_some()
+        || GATEWAY_SERVICES.iter().any(|service| prefix_list_id(&service_name(service, view)) == id)
+    {
         return Ok(Peer::PrefixList(id.to_owned()));
     }
     Err(error(Ec2Error::PrefixListNotFound, format!("The prefix list ID '{id:.64}' does not exist")))

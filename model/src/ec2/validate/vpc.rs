@@ -19,6 +19,7 @@ pub mod endpoint;
 pub mod gateway;
 pub mod ipv6;
 pub mod key_pair;
+pub mod prefix_list;
 pub mod route;
 pub mod subnet;
 pub mod usage;

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Acl, Address, EgressOnlyGateway, Endpoint, InternetGateway, KeyPair, NatGateway, Resource, RouteTable,
-    Subnet, Vpc,
+    Acl, Address, EgressOnlyGateway, Endpoint, InternetGateway, KeyPair, NatGateway, PrefixList, Resource,
+    RouteTable, Subnet, Vpc,
 };
 use crate::core::error::{ApiError, Ec2Error, Exception};
 use crate::ec2::limits;
@@ -92,6 +92,7 @@ kinds! {
     Acl "acl" "network-acl" Exception::Ec2(Ec2Error::AclNotFound), limits::VPC_RESOURCES;
     KeyPair "key" "key-pair" Exception::Ec2(Ec2Error::KeyPairNotFound), limits::VPC_RESOURCES;
     EgressOnlyGateway "eigw" "egress-only-internet-gateway" Exception::Ec2(Ec2Error::GatewayNotFound), limits::VPC_RESOURCES;
+    PrefixList "pl" "prefix-list" Exception::Ec2(Ec2Error::ManagedPrefixListNotFound), limits::VPC_RESOURCES;
 }
 
 // === impl Spec ===
@@ -109,7 +110,7 @@ impl Spec {
             Self::EgressOnlyGateway(gateway) => vec![&gateway.vpc_id],
             Self::InternetGateway(gateway) => gateway.vpc_id.iter().collect(),
             Self::NatGateway(gateway) => gateway.allocation_id.iter().chain([&gateway.subnet_id]).collect(),
-            Self::Address(_) | Self::KeyPair(_) => Vec::new(),
+            Self::Address(_) | Self::KeyPair(_) | Self::PrefixList(_) => Vec::new(),
             // An endpoint's route tables are not listed: as on AWS, they can be deleted while the endpoint uses them.
             Self::Endpoint(endpoint) => endpoint.subnets.iter().chain([&endpoint.vpc_id]).collect(),
         };

@@ -27,14 +27,21 @@ pub fn create(
 ) -> Accepted<pb::CreateRepositoryResponse> {
     check_registry(request.registry_id(), region)?;
     check_repository(request.repository_name())?;
-    if let Some(encryption) = &request.encryption_configuration
-        && (!matches!(encryption.encryption_type(), "" | AES256) || !encryption.kms_key().is_empty())
-    {
-        return Err(ApiError::invalid(
-            "KMS encryption is not supported. Encrypt the disks or the bucket of the blob store.",
-        ));
+    let kms = request
+        .encryption_configuration
+        .as_ref()
+        .filter(|it| !matches!(it.encryption_type(), "" | AES256) || !it.kms_key().is_empty());
+    if let Some(encryption) = kms {
+        let text = "KMS encryption is not supported. Encrypt the disks or the bucket of the blob store.";
+        admission.installation.allow_hardening(ApiError::invalid(text))?;
+        if !matches!(encryption.encryption_type(), "KMS" | "KMS_DSSE") {
+            return Err(ApiError::invalid(
+                "encryptionType must be KMS or KMS_DSSE, or AES256 without a key.",
+            ));
+        }
     }
     let repository = Repository {
+        kms: kms.map(|it| (it.encryption_type().to_owned(), it.kms_key.clone())),
         mutability: mutability(
             request.image_tag_mutability(),
             &request.image_tag_mutability_exclusion_filters,
@@ -265,8 +272,8 @@ fn render(repository: &Repository, host: &str, region: &State) -> pb::Repository
             scan_on_push: Some(repository.scan_on_push),
         }),
         encryption_configuration: Some(pb::EncryptionConfiguration {
-            encryption_type: Some(AES256.to_owned()),
-            kms_key: None,
+            encryption_type: Some(repository.kms.as_ref().map_or(AES256, |(kind, _)| kind).to_owned()),
+            kms_key: repository.kms.as_ref().and_then(|(_, key)| key.clone()),
         }),
         berth_uri: Some(format!("{}/{name}", view::aws_host(region))),
         image_count: signed(repository.visible().count()),

@@ -19,8 +19,11 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Command::Delete(name) => delete(context, name),
         Command::PutDomain(new) => domain::put(context.state, new),
         Command::DeleteDomain(service, name) => domain::delete(context.state, service, name),
+        Command::PutRouting(service, routing) => {
+            domain::put_routing(context.state, service, routing.as_ref())
+        }
         Command::PutRoute(service, route) => {
-            let key = (service.clone(), route.gateway.clone());
+            let key = (service.clone(), route.key());
             context.state.gateways.routes.insert(key, Arc::new(Route::clone(route)));
             APPLIED
         }
@@ -95,7 +98,7 @@ fn groups(service: &Service) -> BTreeSet<&str> {
 
 fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
     let state = &mut *context.state;
-    state.gateways.routes.remove(&(key.clone(), route.gateway.clone()));
+    state.gateways.routes.remove(&(key.clone(), route.key()));
     let is_used = state.gateways.routes().any(|(_, other)| other.gateway == route.gateway);
     let balancer = state.gateways.gateway(&route.gateway).and_then(|gateway| gateway.balancer.clone());
     let balancer = balancer.and_then(|arn| state.elb.balancer(&arn, &state.scope)).cloned();

@@ -36,7 +36,7 @@ pub fn create(
         default_capacity_provider_strategy,
         capacity_providers,
         settings: settings_of_new(&request.settings, view, admission)?,
-        configuration: configuration(request.configuration.as_ref())?,
+        configuration: configuration(request.configuration.as_ref(), admission)?,
         service_connect_defaults: defaults,
         ..pb::Cluster::default()
     };
@@ -65,7 +65,7 @@ pub fn update(
         spec.settings = settings(&request.settings)?;
     }
     if request.configuration.is_some() {
-        spec.configuration = configuration(request.configuration.as_ref())?;
+        spec.configuration = configuration(request.configuration.as_ref(), admission)?;
     }
     let given = request.service_connect_defaults.as_ref();
     let (defaults, made) = default_namespace(given, view, admission)?;
@@ -190,13 +190,14 @@ fn settings(settings: &[pb::ClusterSetting]) -> Result<Vec<pb::ClusterSetting>, 
 
 fn configuration(
     configuration: Option<&pb::ClusterConfiguration>,
+    admission: &Admission,
 ) -> Result<Option<pb::ClusterConfiguration>, ApiError> {
     let Some(given) = configuration else { return Ok(None) };
     let storage = given.managed_storage_configuration.as_ref();
     if storage.is_some_and(|it| {
         !it.kms_key_id().is_empty() || !it.fargate_ephemeral_storage_kms_key_id().is_empty()
     }) {
-        return Err(unsupported("managedStorageConfiguration"));
+        admission.installation.allow_hardening(unsupported("managedStorageConfiguration"))?;
     }
     let Some(execute) = &given.execute_command_configuration else { return Ok(Some(given.clone())) };
     let logging = enums::member::<pb::ExecuteCommandLogging>("logging", execute.logging)?;
@@ -209,39 +210,38 @@ fn configuration(
              configuration.",
         )),
         Some(pb::ExecuteCommandLogging::Override) => {
-            check_exec_options_supported(execute).map(|()| Some(given.clone()))
+            check_exec_options_supported(execute, admission).map(|()| Some(given.clone()))
         }
         _ if log.is_some() => {
             Err(ApiError::invalid("You must set logging to 'OVERRIDE' when you supply a log configuration."))
         }
-        _ => check_exec_options_supported(execute).map(|()| Some(given.clone())),
+        _ => check_exec_options_supported(execute, admission).map(|()| Some(given.clone())),
     }
 }
 
 /// Rejects the KMS and S3 options of an exec configuration. Session output can only be stored in log groups.
-fn check_exec_options_supported(execute: &pb::ExecuteCommandConfiguration) -> Result<(), ApiError> {
+fn check_exec_options_supported(
+    execute: &pb::ExecuteCommandConfiguration,
+    admission: &Admission,
+) -> Result<(), ApiError> {
     let log = execute.log_configuration.as_ref();
-    let refused = [
-        (
-            !execute.kms_key_id().is_empty(),
-            "kmsKeyId: AWS KMS is not supported; sessions are encrypted with TLS",
-        ),
-        (
-            log.is_some_and(|log| !log.s3_bucket_name().is_empty()),
-            "logConfiguration.s3BucketName: Amazon S3 is not supported; use cloudWatchLogGroupName",
-        ),
-        (
-            log.is_some_and(pb::ExecuteCommandLogConfiguration::cloud_watch_encryption_enabled),
-            "logConfiguration.cloudWatchEncryptionEnabled: encrypting log groups with AWS KMS is not supported",
-        ),
-    ];
-    match refused.into_iter().find(|(is_given, _)| *is_given) {
-        None => Ok(()),
-        Some((_, why)) => {
-            let text = format!("executeCommandConfiguration.{why}.");
-            Err(ApiError::new(Exception::UnsupportedFeature, text))
-        }
+    let rejection = |why: &str| {
+        ApiError::new(Exception::UnsupportedFeature, format!("executeCommandConfiguration.{why}."))
+    };
+    if !execute.kms_key_id().is_empty() {
+        let why = "kmsKeyId: AWS KMS is not supported; sessions are encrypted with TLS";
+        admission.installation.allow_hardening(rejection(why))?;
     }
+    if log.is_some_and(|log| !log.s3_bucket_name().is_empty()) {
+        return Err(rejection(
+            "logConfiguration.s3BucketName: Amazon S3 is not supported; use cloudWatchLogGroupName",
+        ));
+    }
+    if log.is_some_and(pb::ExecuteCommandLogConfiguration::cloud_watch_encryption_enabled) {
+        let why = "logConfiguration.cloudWatchEncryptionEnabled: encrypting log groups with AWS KMS is not supported";
+        admission.installation.allow_hardening(rejection(why))?;
+    }
+    Ok(())
 }
 
 /// Resolves the cluster's default Service Connect namespace, for services that do not specify one. Also returns a

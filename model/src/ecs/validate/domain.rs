@@ -21,8 +21,10 @@ use crate::validate::{Admission, MaybeAccepted, check_names};
 
 pub(crate) mod render;
 mod route;
+mod routing;
 
 pub use render::{is_relevant, judge, list};
+pub use routing::{list_routing, update_routing};
 
 /// The infrastructure role of a gateway that is created for a domain. It is only displayed.
 const ROLE: &str = "role/ecsInfrastructureRole";
@@ -35,8 +37,14 @@ pub fn add(
 ) -> MaybeAccepted<ServiceKey> {
     let cluster = &name::active_cluster(Some(&request.cluster), view)?.name;
     let key = name::service(&request.service, cluster, view)?;
-    let names = names(&request.names)?;
+    // A service that serves only paths of another one's domains needs the gateway too.
+    let names = if request.prepare_only && request.names.is_empty() {
+        BTreeSet::new()
+    } else {
+        names(&request.names)?
+    };
     check_available(&names, &key, view)?;
+    let redirect_to = redirect_target(request, &names, view)?;
     for name in names.iter().filter(|_| request.prepare_only) {
         certificates::ensure(name, request.dns_validation, view, admission)?;
     }
@@ -63,7 +71,12 @@ pub fn add(
         route::listen(&gateway, &certificate, &mut draft, admission)?;
         let is_from_file = request.from_file || kept.is_some_and(|it| it.is_from_file);
         let (service, gateway) = (key.clone(), gateway.clone());
-        let domain = Domain { name, service, gateway, certificate, is_from_file, has_dns_validation };
+        let redirect_to = match kept.filter(|_| request.redirect_to.is_none()) {
+            Some(kept) => kept.redirect_to.clone(),
+            None => redirect_to.clone(),
+        };
+        let domain =
+            Domain { name, service, gateway, certificate, is_from_file, has_dns_validation, redirect_to };
         if known != Some(&domain) {
             draft.add(Command::Gateway(Change::PutDomain(Box::new(domain))))?;
         }
@@ -99,6 +112,27 @@ fn names(given: &[String]) -> Result<BTreeSet<String>, ApiError> {
         Ok(name)
     };
     given.iter().map(parse).collect()
+}
+
+/// Returns the name to redirect to. It must not redirect too, which rules out loops.
+fn redirect_target(
+    request: &pb::AddDomainsRequest,
+    from: &BTreeSet<String>,
+    view: &State,
+) -> Result<Option<String>, ApiError> {
+    if request.redirect_to().is_empty() {
+        return Ok(None);
+    }
+    let name = domain_name(request.redirect_to()).map_err(|error| ApiError::invalid(error.message))?;
+    if name.starts_with('*') {
+        return Err(ApiError::invalid(format!("A redirect cannot go to the wildcard {name}.")));
+    }
+    // The same deployment may be about to end the target's redirect.
+    let known = view.gateways().domain(&name).filter(|_| !request.prepare_only);
+    if from.contains(&name) || known.is_some_and(|it| it.redirect_to.is_some()) {
+        return Err(ApiError::invalid(format!("A redirect cannot go to {name}, which redirects too.")));
+    }
+    Ok(Some(name))
 }
 
 fn check_available(names: &BTreeSet<String>, key: &ServiceKey, view: &State) -> Result<(), ApiError> {

@@ -1,6 +1,8 @@
 //! Validates requests for Express services. The user supplies an image and a port, and gets an ordinary service with
 //! auto scaling, behind a gateway (an automatically managed load balancer).
 
+use std::collections::BTreeSet;
+
 use berth_proto::ecs::v1 as pb;
 
 use super::{gateway, service};
@@ -23,6 +25,7 @@ mod definition;
 mod scaling;
 
 use definition::TaskSettings;
+pub(super) use definition::with_path_ports;
 pub use definition::{CPU, MEMORY_MIB};
 
 /// The default health check path. Source: ECS API, `CreateExpressGatewayService.healthCheckPath`.
@@ -56,6 +59,7 @@ pub fn create(
         architecture: request.cpu_architecture,
         storage: request.storage.clone(),
         definition: request.task_definition_arn.clone(),
+        path_ports: BTreeSet::new(),
     };
     let definition = tasks.register(&key, &mut draft, admission)?;
     let found = draft.view().task_definition(&definition).cloned();
@@ -205,6 +209,7 @@ pub fn update(
         architecture: request.cpu_architecture,
         storage: request.storage.clone(),
         definition: request.task_definition_arn.clone(),
+        path_ports: BTreeSet::new(),
     };
     let definition = if requested.is_empty() {
         current.key.clone()
@@ -221,12 +226,15 @@ pub fn update(
     let known = view.gateways().routes_of(&key).next().map(health_check_path);
     let connector =
         connector(&found, path(request.health_check_path.as_deref(), known), request.login.clone())?;
+    let mut connectors = view.gateways().connectors(&key, &service.spec.load_balancers);
+    connectors.retain(|it| it.paths_only() && service::connect::tcp_port(&found, it.port_name()).is_ok());
+    connectors.insert(0, connector);
     let update = pb::UpdateServiceRequest {
         cluster: Some(key.cluster.to_string()),
         service: Some(key.name.to_string()),
         task_definition: Some(definition.to_string()),
         network_configuration: request.network_configuration.as_ref().map(|given| network(Some(given), view)),
-        gateway_connectors: Some(pb::GatewayConnectorList { items: vec![connector] }),
+        gateway_connectors: Some(pb::GatewayConnectorList { items: connectors }),
         health_check_grace_period_seconds: request.health_check_grace_period_seconds,
         idle_seconds: request.idle_seconds,
         expires_in_seconds: request.expires_in_seconds,
@@ -360,7 +368,7 @@ fn configuration(
     let routes = || {
         view.gateways()
             .routes_of(&service.key)
-            .filter(|route| route.is_used_by(&revision.spec.load_balancers))
+            .filter(|route| route.is_used_by(&revision.spec.load_balancers) && !route.connector.paths_only())
     };
     let ingress = |route: &Route| pb::IngressPathSummary {
         access_type: view

@@ -25,7 +25,7 @@ pub(super) mod login;
 mod render;
 pub(super) mod route;
 
-pub use render::{connections, connectors, describe, describe_resources, describe_route};
+pub use render::{connections, describe, describe_resources, describe_route};
 
 /// The maximum number of names in a ListGateways request. Source: ECS API, `ListGateways.names`.
 const NAMES: usize = 10;

@@ -33,7 +33,9 @@ pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Adm
     if listener.rules.contains_key(&priority) {
         return Err(in_use(priority));
     }
-    if balancer.listeners.iter().map(|listener| listener.rules.len()).sum::<usize>() >= RULES_PER_BALANCER {
+    if balancer.listeners.iter().map(|listener| listener.rules.len()).sum::<usize>()
+        >= RULES_PER_BALANCER + super::gateway_allowance(balancer, view)
+    {
         return Err(too_many(Exception::TooManyRules, "rules per load balancer", RULES_PER_BALANCER));
     }
     let settings = Settings::tagged(tag::parse(&request.tags)?);

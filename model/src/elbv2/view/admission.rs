@@ -98,7 +98,7 @@ fn of_target(
         } else {
             connect::security_group(*port)
         };
-        !implicit.contains(&port_group) && !groups.iter().flat_map(|group| &group.ingress).any(admits)
+        !implicit.contains(&port_group) && !groups.iter().flat_map(|group| group.inbound()).any(admits)
     })?;
     let arn = target_group.arn(view.scope());
     let source = view.elb().balancers_using(&arn).find_map(|balancer| {

@@ -51,6 +51,24 @@ pub(super) fn of_actions(actions: &[pb::Action]) -> Option<wire::Login> {
     })
 }
 
+/// Returns the login of a path that goes from the domains of `own` to `target`. The target's own login comes first.
+pub(super) fn of_path(view: &State, own: &Route, target: Option<&Route>) -> Option<wire::Login> {
+    match target.filter(|it| it.connector.login.is_some() && it.connector.login != own.connector.login) {
+        // Two logins under one host name would overwrite each other's cookie.
+        Some(target) => Some(wire::Login {
+            cookie_name: format!("{SERVICE_COOKIE}{:x}", target.id),
+            ..of_route(view, target)
+        }),
+        None => own.connector.login.is_some().then(|| of_route(view, own)),
+    }
+}
+
+/// Returns the condition that matches these paths and all below them.
+pub(super) fn path_is_below<'a>(paths: impl IntoIterator<Item = &'a String>) -> wire::Condition {
+    let patterns = paths.into_iter().flat_map(|path| [path.clone(), format!("{path}/*")]).collect();
+    wire::Condition { part: wire::Part::Path.into(), patterns, ..wire::Condition::default() }
+}
+
 /// Adds the logins of services to a load balancer's listeners, and makes every rule with a login fail closed.
 pub(super) fn protect(view: &State, balancer: &LoadBalancer, listeners: &mut [wire::Listener]) {
     let protected: BTreeMap<&str, &Route> =
@@ -58,11 +76,17 @@ pub(super) fn protect(view: &State, balancer: &LoadBalancer, listeners: &mut [wi
     if balancer.logins().next().is_none() && !balancer.groups().any(|group| protected.contains_key(group)) {
         return;
     }
+    let mut public_paths = BTreeMap::new();
+    for (key, routing) in view.gateways.routing.iter().filter(|(_, it)| !it.public_paths.is_empty()) {
+        public_paths.extend(
+            view.gateways.routes_of(key).map(|route| (route.arn(view.scope()), &routing.public_paths)),
+        );
+    }
     for listener in listeners {
         // Rules without a login may share targets with those that have one.
         listener.http.get_or_insert_default().reserved_headers.extend(HEADERS.map(str::to_owned));
         listener.shares.clear();
-        for rule in &mut listener.rules {
+        for mut rule in std::mem::take(&mut listener.rules) {
             let services: Vec<&Route> = match &rule.action {
                 Some(Action::Forward(to)) => to
                     .shares
@@ -71,8 +95,12 @@ pub(super) fn protect(view: &State, balancer: &LoadBalancer, listeners: &mut [wi
                     .collect(),
                 _ => Vec::new(),
             };
-            let own = rule.login.take();
-            let Some(login) = services.first().map(|route| of_route(view, route)).or(own) else { continue };
+            let (own, of_target) = (rule.login.take(), services.first().map(|route| of_route(view, route)));
+            let is_of_path = own.as_ref().is_some_and(|login| !login.route.is_empty());
+            let Some(login) = of_target.filter(|_| !is_of_path).or(own) else {
+                listener.rules.push(rule);
+                continue;
+            };
             if listener.tls.is_none() {
                 rule.action =
                     Some(reply(403, "This service requires a login, so it is served only over HTTPS."));
@@ -80,8 +108,13 @@ pub(super) fn protect(view: &State, balancer: &LoadBalancer, listeners: &mut [wi
                 rule.action =
                     Some(reply(503, "This rule forwards to several services that each have a login."));
             } else {
-                require(rule, wire::Login { load_balancer: listener.load_balancer.clone(), ..login });
+                if let Some(paths) = public_paths.get(&login.route) {
+                    let conditions = rule.conditions.iter().cloned().chain([path_is_below(*paths)]).collect();
+                    listener.rules.push(wire::Rule { conditions, ..rule.clone() });
+                }
+                require(&mut rule, wire::Login { load_balancer: listener.load_balancer.clone(), ..login });
             }
+            listener.rules.push(rule);
         }
     }
 }
@@ -111,7 +144,7 @@ fn require(rule: &mut wire::Rule, login: wire::Login) {
     (rule.login, rule.after_login) = (Some(login), Some(after));
 }
 
-fn reply(status: u32, text: &str) -> Action {
+pub(super) fn reply(status: u32, text: &str) -> Action {
     Action::Reply(wire::Reply { status, content_type: "text/plain".to_owned(), body: format!("{text}\n") })
 }
 

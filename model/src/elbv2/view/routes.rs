@@ -149,10 +149,14 @@ impl Routes {
 
     /// Adds to `dirty_set` the load balancers and services whose listeners depend on another resource that changed.
     fn add_dependents(&self, old: &State, view: &State, has_everything: bool, dirty_set: &mut DirtySet) {
-        let has_logins = changes(&old.gateways.routes, &view.gateways.routes)
-            .any(|(_, before, now)| before.into_iter().chain(now).any(|it| it.connector.login.is_some()));
+        // Logins and the paths of domains depend on routes.
+        let has_routes = changes(&old.gateways.routes, &view.gateways.routes).any(|(_, before, now)| {
+            !view.gateways.routing.is_empty()
+                || before.into_iter().chain(now).any(|it| it.connector.login.is_some())
+        });
         if has_everything
-            || has_logins
+            || has_routes
+            || changes(&old.gateways.routing, &view.gateways.routing).next().is_some()
             || changes(&old.gateways.domains, &view.gateways.domains).next().is_some()
         {
             dirty_set.balancers.extend(view.elb.balancers.keys().cloned());
@@ -203,6 +207,7 @@ impl Routes {
         let addresses = targets.keys().map(ToString::to_string).collect();
         let mut rendered = table::target_group(group, arn.to_owned(), addresses, is_published);
         rendered.holds_requests = self.holding.contains(arn);
+        rendered.wakes_with = self.holding.companions(view, arn);
         let health = view.elb.health(&group.name);
         if let Some(health) = health {
             let others = targets
@@ -302,7 +307,9 @@ impl Routes {
 fn may_admit_tasks(view: &State, balancer: &LoadBalancer) -> bool {
     let groups = balancer.spec.security_groups.iter().filter_map(|id| view.security_group(id));
     view.vpcs.has_resources()
-        || groups.flat_map(|group| &group.ingress).any(|rule| matches!(rule.peer, Peer::Group(_)))
+        || groups
+            .flat_map(crate::ec2::security_group::SecurityGroup::inbound)
+            .any(|rule| matches!(rule.peer, Peer::Group(_)))
 }
 
 // === impl RouteChanges ===

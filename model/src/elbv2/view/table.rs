@@ -39,6 +39,7 @@ pub(super) fn listeners(view: &State, balancer: &LoadBalancer) -> Vec<wire::List
             );
         }
     }
+    super::domains::adjust_generated_names(view, &mut all);
     login::protect(view, balancer, &mut all);
     all
 }
@@ -92,7 +93,9 @@ impl<'a> AllowedSources<'a> {
         // A security group that does not exist restricts nothing.
         let made: Option<Vec<_>> = groups.collect::<Option<_>>().filter(|made: &Vec<_>| !made.is_empty());
         let vpc_id = made.iter().flatten().find_map(|group| group.vpc_id.clone()).unwrap_or_default();
-        let ingress = made.map(|made| made.into_iter().flat_map(|group| &group.ingress).collect());
+        let ingress = made.map(|made| {
+            made.into_iter().flat_map(crate::ec2::security_group::SecurityGroup::inbound).collect()
+        });
         Self { is_internal: false, ingress, vpc_id, view }
     }
 
@@ -183,7 +186,7 @@ fn listener(
     let default = pb::Rule { actions: listener.spec.default_actions.clone(), ..pb::Rule::default() };
     let rules = listener.rules.iter().map(|(priority, one)| rule(*priority, &one.spec));
     let render = |priority, one: &crate::elbv2::Rule| rule(priority, &one.spec);
-    let rules = rules.chain(super::domains::rules(allowed_sources.view, balancer, listener, render));
+    let rules = rules.chain(super::domains::rules(allowed_sources.view, balancer, listener, &render));
     let rules = rules.chain([rule(0, &default)]);
     let default_shares = match listener.spec.default_actions.last() {
         Some(action) if !is_sticky(action) => {
@@ -353,7 +356,7 @@ fn rule(priority: u32, rule: &pb::Rule) -> wire::Rule {
             .find_map(|action| action.jwt_validation_config.as_ref())
             .map(jwt_validation),
         login: login::of_actions(&rule.actions),
-        after_login: None,
+        ..wire::Rule::default()
     }
 }
 

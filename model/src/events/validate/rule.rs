@@ -4,7 +4,7 @@ use berth_proto::events::v1 as pb;
 
 use super::event::parse_pattern;
 use super::{check_name, invalid, non_empty, page_of, tags};
-use crate::core::error::{ApiError, Exception};
+use crate::core::error::ApiError;
 use crate::core::schedule::Schedule;
 use crate::events::{Command, DEFAULT_BUS, Rule, RuleKey, RuleSpec, view};
 use crate::state::State;
@@ -32,7 +32,6 @@ pub fn put(request: &pb::PutRuleRequest, region: &State, _: &mut Admission) -> A
         description: request.description.clone(),
         role_arn: non_empty(request.role_arn()),
     };
-    check_as_aws(&spec, view::rule(&key, region).ok().map(|rule| &rule.spec))?;
     let response = pb::PutRuleResponse { rule_arn: Some(key.arn(region.scope())) };
     Ok((response, Command::PutRule { key, spec, tags: tags(&request.tags)? }.into()))
 }
@@ -120,30 +119,22 @@ fn check_schedule(text: &str, key: &RuleKey) -> Result<(), ApiError> {
     parsed.map(drop).map_err(|error| invalid(format!("Parameter ScheduleExpression is not valid: {error}")))
 }
 
-/// Rejects what Berth could run but EventBridge rejects, so that it does not fail only on AWS. A rule may keep the
-/// schedule and the pattern that it has.
-fn check_as_aws(spec: &RuleSpec, known: Option<&RuleSpec>) -> Result<(), ApiError> {
-    let schedule = spec.schedule.as_deref().filter(|_| known.is_none_or(|it| it.schedule != spec.schedule));
-    if let Some((kind, fields)) = schedule.and_then(|text| text.trim().strip_suffix(')')?.split_once('(')) {
-        let wrong =
-            |cause: &str| Err(invalid(format!("Parameter ScheduleExpression is not valid: {cause}.")));
-        match (kind, fields.split_whitespace().collect::<Vec<_>>().as_slice()) {
-            ("rate", [number, unit]) if (number.parse() == Ok(1_u32)) == unit.ends_with('s') => {
-                return wrong("the unit of a rate must be singular for 1, and plural otherwise");
-            }
-            ("cron", [_, _, day, _, weekday, _]) if *day != "?" && *weekday != "?" => {
-                return wrong("either the day of the month or the day of the week must be ?");
-            }
-            _ => {}
+/// Returns why EventBridge would reject a rule that Berth can run.
+pub fn objection_of_aws(request: &pb::PutRuleRequest) -> Option<&'static str> {
+    let schedule = request.schedule_expression().trim().strip_suffix(')');
+    let (kind, fields) = schedule.and_then(|text| text.split_once('(')).unwrap_or_default();
+    match (kind, fields.split_whitespace().collect::<Vec<_>>().as_slice()) {
+        ("rate", [number, unit]) if (number.parse() == Ok(1_u32)) == unit.ends_with('s') => {
+            Some("On AWS, the unit of a rate must be singular for 1, and plural otherwise.")
         }
+        ("cron", [_, _, day, _, weekday, _]) if *day != "?" && *weekday != "?" => {
+            Some("On AWS, either the day of the month or the day of the week must be ?.")
+        }
+        _ => parse_pattern(request.event_pattern())
+            .ok()?
+            .excludes_every_string()
+            .then_some("On AWS, the prefix or suffix of anything-but cannot be empty."),
     }
-    let pattern = spec.pattern.as_deref().filter(|_| known.is_none_or(|it| it.pattern != spec.pattern));
-    if pattern.map(parse_pattern).transpose()?.is_some_and(|pattern| pattern.excludes_every_string()) {
-        let text =
-            "Event pattern is not valid. Reason: the prefix or suffix of anything-but cannot be empty.";
-        return Err(ApiError::new(Exception::InvalidEventPattern, text));
-    }
-    Ok(())
 }
 
 fn render(rule: &Rule, region: &State) -> pb::Rule {

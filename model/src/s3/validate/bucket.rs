@@ -97,7 +97,10 @@ pub fn setting(
     let bucket = view.s3().bucket(&request.bucket_name)?;
     let (stored, mut one) = (&bucket.settings, pb::BucketSettings::default());
     match request.setting.as_str() {
-        "encryption" => one.bucket_key_enabled = stored.bucket_key_enabled,
+        "encryption" => {
+            (one.kms_algorithm, one.kms_key_id) = (stored.kms_algorithm.clone(), stored.kms_key_id.clone());
+            one.bucket_key_enabled = stored.bucket_key_enabled;
+        }
         "lifecycle" => one.lifecycle_rules.clone_from(&stored.lifecycle_rules),
         "location" => one.region.clone_from(&bucket.region),
         "ownershipControls" => one.object_ownership.clone_from(&stored.object_ownership),
@@ -113,6 +116,15 @@ pub fn setting(
 
 /// Validates a request that changes or deletes one bucket setting.
 pub fn configure(bucket: &str, setting: Setting, view: &Installation) -> Accepted<()> {
+    if matches!(&setting, Setting::Versioning(status) if status == "Enabled") {
+        let text = "Versioning is not supported: an object that is overwritten or deleted can be restored only from a backup.";
+        view.allow_hardening(not_implemented(text))?;
+    }
+    if matches!(setting, Setting::Kms(..)) {
+        view.allow_hardening(not_implemented(
+            "KMS is not supported. Every object is encrypted with AES256.",
+        ))?;
+    }
     Ok(((), command(bucket, Action::Configure(setting), view)?))
 }
 
@@ -146,13 +158,24 @@ pub fn ownership(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
         .map(|()| Setting::Ownership(settings.object_ownership.clone()))
 }
 
+/// Parses the setting in a `PutBucketEncryption` request.
+pub fn encryption(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
+    let (algorithm, key) = (&settings.kms_algorithm, &settings.kms_key_id);
+    match (algorithm.as_str(), key.len()) {
+        ("" | "AES256", 0) => Ok(Setting::BucketKey(settings.bucket_key_enabled)),
+        ("aws:kms" | "aws:kms:dsse", ..=2_048) => {
+            Ok(Setting::Kms(algorithm.clone(), key.clone(), settings.bucket_key_enabled))
+        }
+        _ => Err(ApiError::invalid(
+            "SSEAlgorithm must be AES256 without a key, or aws:kms with a key ID of at most 2,048 bytes.",
+        )),
+    }
+}
+
 /// Parses the setting in a `PutBucketVersioning` request.
 pub fn versioning(settings: &pb::BucketSettings) -> Result<Setting, ApiError> {
     match settings.versioning.as_str() {
-        "Suspended" => Ok(Setting::Versioning(settings.versioning.clone())),
-        "Enabled" => Err(not_implemented(
-            "Versioning is not supported: an object that is overwritten or deleted can be restored only from a backup.",
-        )),
+        "Enabled" | "Suspended" => Ok(Setting::Versioning(settings.versioning.clone())),
         _ => Err(ApiError::invalid("The versioning status must be Enabled or Suspended.")),
     }
 }

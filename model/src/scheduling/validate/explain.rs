@@ -123,6 +123,10 @@ fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> 
         (None, false, Some(instance)) => {
             format!("No task is waiting for placement; the next would go to {instance}.")
         }
+        // A release command may be waiting for the quota, although no task of the service is.
+        (None, false, None) if response.instance_results.quota().is_some() => {
+            format!("No further task can start: {}.", response.text())
+        }
         (None, false, None) => {
             format!("No task is waiting for placement; the next could not be placed: {}.", response.text())
         }

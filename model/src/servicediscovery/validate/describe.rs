@@ -7,8 +7,8 @@ use berth_proto::admin::v1 as pb;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::ServiceKey;
 use crate::ecs::view::name as ecs_name;
-use crate::servicediscovery::view::connect;
 use crate::servicediscovery::view::dns::{Names, canonical, full_name, names_of, names_of_balancers};
+use crate::servicediscovery::view::{alias, connect};
 use crate::state::State;
 
 /// The details of a DNS name that are not in its DNS records: its namespace, ECS services, clients and port.
@@ -53,6 +53,17 @@ pub fn describe(
     Ok(pb::DescribeNamesResponse { names })
 }
 
+/// Leaves out the services of the `hidden` clusters, and the names that belong to no other service.
+pub fn conceal(response: &mut pb::DescribeNamesResponse, hidden: &BTreeSet<&str>) {
+    let is_visible =
+        |service: &String| service.split_once('/').is_none_or(|(cluster, _)| !hidden.contains(cluster));
+    response.names.retain_mut(|name| {
+        name.services.retain(is_visible);
+        name.clients.retain(is_visible);
+        hidden.is_empty() || !name.services.is_empty()
+    });
+}
+
 /// Returns the ECS services behind each load balancer DNS name. For the host name of a gateway route, only that route's
 /// service is listed.
 fn balancer_details(view: &State, domain: &str) -> BTreeMap<String, NameDetails> {
@@ -80,6 +91,11 @@ fn name_details(view: &State) -> BTreeMap<String, NameDetails> {
         let meets = meets.filter(|service| service.key != *but);
         meets.map(|service| service.key.to_string()).collect::<BTreeSet<_>>()
     };
+    for (service, reservation) in alias::services(view) {
+        for name in alias::qualified_names(view, service, reservation) {
+            all.entry(name.name).or_default().services.insert(service.key.to_string());
+        }
+    }
     for endpoint in connect::endpoints(view) {
         let Some(namespace) = tables.namespace(&endpoint.name.namespace) else { continue };
         let Some((names, port)) = names_of(view, &endpoint) else { continue };

@@ -18,6 +18,13 @@ use crate::elbv2::TaskTargetStatus;
 use crate::servicediscovery::CloudMapService;
 use crate::state::State;
 
+/// The feature level of `roundRobin`, which an older controller would drop.
+pub(crate) const ROUND_ROBIN_LEVEL: u32 = 27;
+
+pub(crate) fn has_round_robin(spec: &ecs::Service) -> bool {
+    of(spec.service_connect_configuration.as_ref()).iter().any(|aliases| aliases.round_robin.is_some())
+}
+
 /// Returns the network aliases in a Service Connect configuration, or an empty slice if it is disabled.
 pub fn of(connect: Option<&ecs::ServiceConnectConfiguration>) -> &[ecs::NetworkAliases] {
     connect.filter(|connect| connect.enabled()).map_or(&[], |connect| &connect.network_aliases)
@@ -54,8 +61,14 @@ pub(super) fn entries<'a>(
     cloud_map_service: &CloudMapService,
 ) -> Vec<(&'a SecurityGroup, wire::AliasedService)> {
     let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
+    let mut replicas = Vec::from_iter(view.tasks_of(&service.key).filter(|task| {
+        service.desired_count > 1 && task.desired == DesiredStatus::Running && !task.is_stopped()
+    }));
+    replicas.sort_by_key(|task| (task.created_at, task.id));
     let entry = wire::AliasedService {
         names: Vec::new(),
+        is_round_robin: false,
+        replicas: replicas.into_iter().map(|task| address(task).unwrap_or_default()).collect(),
         address: cloud_map_service.endpoint.map(|address| address.to_string()).unwrap_or_default(),
         targets: targets(view, service).into_iter().filter_map(address).collect(),
         tasks: tasks.filter_map(|task| address(task)).collect(),
@@ -64,7 +77,7 @@ pub(super) fn entries<'a>(
         let names = aliases.names.iter().map(|cloud_map_service| canonical(cloud_map_service)).collect();
         Some((
             view.security_group(aliases.security_group())?,
-            wire::AliasedService { names, ..entry.clone() },
+            wire::AliasedService { names, is_round_robin: aliases.round_robin(), ..entry.clone() },
         ))
     };
     service.aliases().iter().filter_map(in_group).collect()
@@ -72,7 +85,7 @@ pub(super) fn entries<'a>(
 
 /// Returns the DNS names `ALIAS.NAMESPACE`, which resolve to task addresses. They serve clients outside the alias
 /// networks, and agents that do not support virtual IPs.
-pub(super) fn qualified_names(
+pub(crate) fn qualified_names(
     view: &State,
     service: &Service,
     cloud_map_service: &CloudMapService,
@@ -118,7 +131,7 @@ impl Service {
     }
 }
 
-pub(super) fn services(view: &State) -> impl Iterator<Item = (&Service, &CloudMapService)> {
+pub(crate) fn services(view: &State) -> impl Iterator<Item = (&Service, &CloudMapService)> {
     view.discovery().services().filter_map(|name| Some((service_of(view, name)?, name)))
 }
 

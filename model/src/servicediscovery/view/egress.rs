@@ -33,7 +33,7 @@ pub(super) fn egress_restricting_groups<'a>(view: &'a State, task: &Task) -> Opt
 
 /// Returns whether a security group restricts egress, that is, has no rule that allows all outbound traffic.
 pub(super) fn restricts_egress(group: &SecurityGroup) -> bool {
-    !group.egress.iter().any(allows_all_traffic)
+    !group.outbound().any(allows_all_traffic)
 }
 
 fn allows_all_traffic(rule: &Rule) -> bool {
@@ -90,7 +90,7 @@ impl<'a> Destination<'a> {
 
     /// Returns whether the egress rules of `groups` allow a task to connect to this destination.
     pub(super) fn is_allowed_by(&self, groups: &[&SecurityGroup]) -> bool {
-        groups.iter().flat_map(|group| &group.egress).any(|rule| self.is_allowed_by_rule(rule))
+        groups.iter().flat_map(|group| group.outbound()).any(|rule| self.is_allowed_by_rule(rule))
     }
 
     fn is_allowed_by_rule(&self, rule: &Rule) -> bool {

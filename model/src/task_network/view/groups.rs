@@ -281,17 +281,22 @@ impl Groups {
     fn rules(&self, relevant_group: &RelevantGroup<'_>) -> pb::SecurityGroupRules {
         let RelevantGroup { group, members } = relevant_group;
         let members = members.as_ref().and_then(|key| self.members.get(key));
-        let rules = |all: &[Rule], is_ipv6: bool| {
-            all.iter().filter(|rule| !rule.is_inert() && rule.is_ipv6() == is_ipv6).map(render).collect()
+        let (inbound, outbound) = (Vec::from_iter(group.inbound()), Vec::from_iter(group.outbound()));
+        let rules = |all: &[&Rule], is_ipv6: bool| {
+            all.iter()
+                .copied()
+                .filter(|rule| !rule.is_inert() && rule.is_ipv6() == is_ipv6)
+                .map(render)
+                .collect()
         };
         pb::SecurityGroupRules {
             group_id: group.id.clone(),
             // Tasks can refer to a security group by name only in the default VPC.
             name: if group.vpc_id.is_none() { &group.name } else { &group.id }.clone(),
-            ingress: rules(&group.ingress, false),
-            egress: rules(&group.egress, false),
-            ipv6_ingress: rules(&group.ingress, true),
-            ipv6_egress: rules(&group.egress, true),
+            ingress: rules(&inbound, false),
+            egress: rules(&outbound, false),
+            ipv6_ingress: rules(&inbound, true),
+            ipv6_egress: rules(&outbound, true),
             members: address_strings(members.into_iter().flat_map(OrdMap::keys).copied()),
         }
     }

@@ -56,6 +56,8 @@ impl World {
             names => Peer::Group(format!("sg-{names}")),
         };
         let group = SecurityGroup {
+            listed_ingress: Vec::new(),
+            listed_egress: Vec::new(),
             tags: BTreeMap::new(),
             vpc_id: None,
             id: format!("sg-{number}"),

@@ -7,7 +7,18 @@ use berth_proto::ecs::v1 as pb;
 use crate::core::error::ApiError;
 use crate::ecs::service::settings::DeploymentSettings;
 use crate::ecs::task_definition::TaskDefinition;
-use crate::validate::unsupported;
+use crate::validate::{Admission, unsupported};
+
+/// Checks the `volumeConfigurations` of a request for a service.
+pub(crate) fn check_configurations(
+    volumes: &[pb::ServiceVolumeConfiguration],
+    admission: &Admission,
+) -> Result<(), ApiError> {
+    let mut all = volumes.iter().filter_map(|volume| volume.managed_ebs_volume.as_ref());
+    all.try_for_each(|ebs| {
+        check_ebs(ebs.encrypted() || !ebs.kms_key_id().is_empty(), ebs.snapshot_id(), admission)
+    })
+}
 
 /// Checks the volumes and the `atMostOne` option of a service.
 pub(crate) fn check_service(
@@ -16,9 +27,6 @@ pub(crate) fn check_service(
     desired_count: u32,
     definition: Option<&TaskDefinition>,
 ) -> Result<(), ApiError> {
-    for ebs in spec.volume_configurations.iter().filter_map(|volume| volume.managed_ebs_volume.as_ref()) {
-        check_ebs(ebs.encrypted() || !ebs.kms_key_id().is_empty(), ebs.snapshot_id())?;
-    }
     check_names(spec.volume_configurations.iter().map(|volume| volume.name()).collect(), definition)?;
     let claims = definition.map_or(&[][..], |definition| &definition.facts.volumes);
     if spec.scheduling_strategy() == pb::SchedulingStrategy::Daemon
@@ -42,11 +50,12 @@ pub(crate) fn check_service(
 pub(crate) fn check_task(
     volumes: &[pb::TaskVolumeConfiguration],
     definition: &TaskDefinition,
+    admission: &Admission,
 ) -> Result<Option<String>, ApiError> {
     let mut retained = None;
     for volume in volumes {
         let Some(ebs) = &volume.managed_ebs_volume else { continue };
-        check_ebs(ebs.encrypted() || !ebs.kms_key_id().is_empty(), ebs.snapshot_id())?;
+        check_ebs(ebs.encrypted() || !ebs.kms_key_id().is_empty(), ebs.snapshot_id(), admission)?;
         if ebs.termination_policy.is_some_and(|policy| policy.delete_on_termination == Some(false)) {
             retained = Some(volume.name().to_owned());
         }
@@ -55,9 +64,11 @@ pub(crate) fn check_task(
     Ok(retained)
 }
 
-fn check_ebs(is_encrypted: bool, snapshot_id: &str) -> Result<(), ApiError> {
+fn check_ebs(is_encrypted: bool, snapshot_id: &str, admission: &Admission) -> Result<(), ApiError> {
     if is_encrypted {
-        return Err(unsupported("A managedEBSVolume with encrypted or kmsKeyId"));
+        admission
+            .installation
+            .allow_hardening(unsupported("A managedEBSVolume with encrypted or kmsKeyId"))?;
     }
     if !snapshot_id.is_empty() {
         return Err(unsupported("A managedEBSVolume with a snapshotId"));

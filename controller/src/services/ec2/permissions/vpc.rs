@@ -2,8 +2,8 @@
 
 use berth_model::ec2::view::vpc::subnet;
 use berth_model::ec2::vpc::{
-    Acl, Address, EgressOnlyGateway, Endpoint, InternetGateway, KeyPair, Kind, NatGateway, RouteTable, Spec,
-    Subnet, Vpc,
+    Acl, Address, EgressOnlyGateway, Endpoint, InternetGateway, KeyPair, Kind, NatGateway, PrefixList,
+    RouteTable, Spec, Subnet, Vpc,
 };
 use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
@@ -24,6 +24,7 @@ pub(super) fn declare(operations: &mut Operations) {
         "DescribeAddresses",
         "DescribeAddressesAttribute",
         "DescribeKeyPairs",
+        "DescribeManagedPrefixLists",
         "DescribeVpcEndpoints",
         "DescribeVpcEndpointServices",
         "DescribePrefixLists",
@@ -54,7 +55,13 @@ pub(super) fn resource(kind: &str, id: &str, view: &State) -> Resource {
         Some(Spec::Address(address)) => (own.add_key("ec2:PublicIpAddress", Some(address.ip)), None),
         Some(Spec::KeyPair(pair)) => (own.add_key("ec2:KeyPairName", Some(&pair.name)), None),
         Some(Spec::Endpoint(it)) => (own.add_key("ec2:VpceServiceName", Some(&it.service_name)), None),
-        Some(Spec::Vpc(_) | Spec::InternetGateway(_) | Spec::NatGateway(_) | Spec::EgressOnlyGateway(_))
+        Some(
+            Spec::Vpc(_)
+            | Spec::InternetGateway(_)
+            | Spec::NatGateway(_)
+            | Spec::EgressOnlyGateway(_)
+            | Spec::PrefixList(_),
+        )
         | None => (own, None),
     };
     match kind {
@@ -165,6 +172,14 @@ fn gateways(operations: &mut Operations) {
     declare!(operations, DeleteNatGatewayRequest, |request, needs| {
         on::<NatGateway>(request.nat_gateway_id(), needs);
     });
+    declare!(operations, CreateManagedPrefixListRequest, |request, needs| {
+        new::<PrefixList>(&request.tag_specifications, needs);
+    });
+    declare!(
+        operations,
+        ModifyManagedPrefixListRequest | DeleteManagedPrefixListRequest | GetManagedPrefixListEntriesRequest,
+        |request, needs| on::<PrefixList>(request.prefix_list_id(), needs)
+    );
     declare!(operations, ImportKeyPairRequest, |request, needs| {
         new::<KeyPair>(&request.tag_specifications, needs);
     });

@@ -129,7 +129,7 @@ pub(crate) fn revision(
         platform_version: spec.platform_version,
         platform_family: spec.platform_family,
         load_balancers: view.user_balancers(key, &spec.load_balancers),
-        gateway_connectors: gateway::connectors(key, &spec.load_balancers, view),
+        gateway_connectors: view.gateways().connectors(key, &spec.load_balancers),
         ecs_managed_resources: (!made.is_empty())
             .then_some(pb::EcsManagedResources { gateway_connections: made }),
         service_registries: spec.service_registries,

@@ -26,8 +26,9 @@ pub(super) fn replicas(service: &Value) -> Option<i32> {
 
 pub(super) fn map(scope: &mut Scope<'_>, desired_service: &mut DesiredService) {
     let (service, request) = (scope.value, &mut desired_service.request);
-    let obeyed = ["mode", "replicas", "resources", "restart_policy", "placement", "update_config"];
-    scope.check_keys("deploy.", &service["deploy"], &obeyed, &["labels", "endpoint_mode", "rollback_config"]);
+    let obeyed =
+        ["mode", "endpoint_mode", "replicas", "resources", "restart_policy", "placement", "update_config"];
+    scope.check_keys("deploy.", &service["deploy"], &obeyed, &["labels", "rollback_config"]);
     match text(&service["deploy"]["mode"]).as_str() {
         "" | "replicated" | "replicated-job" => request.desired_count = replicas(service),
         "global" => request.scheduling_strategy = Some(ecs::SchedulingStrategy::Daemon.into()),

@@ -20,20 +20,23 @@ pub(super) fn map(
     others: &[DesiredService],
 ) {
     let settings = &scope.value["x-berth"];
-    let (given, validation) = (&settings["domain"], &settings["dns_validation"]);
-    let given = given.as_array().map_or_else(|| std::slice::from_ref(given), Vec::as_slice);
-    if given.iter().any(|name| !name.is_string() && !name.is_null()) {
-        scope.error("`x-berth.domain` must be a name or a list of names");
-    }
+    let (served, redirected) = (strings(scope, "domain", "name"), strings(scope, "redirect", "name"));
+    let validation = &settings["dns_validation"];
     if !validation.is_null() && flag(validation).is_none() {
         scope.error("`x-berth.dns_validation` must be true or false");
     }
     if settings["domain"].is_null() && !(validation.is_null() && settings["domain_port"].is_null()) {
         scope.error("`x-berth.domain_port` and `x-berth.dns_validation` need `x-berth.domain`");
     }
-    // An empty name, as from `${DOMAIN:-}`, stands for none.
-    let names: BTreeSet<String> = given.iter().map(|name| text(name).to_lowercase()).collect();
-    wanted.domains = names.into_iter().filter(|name| !name.is_empty()).collect();
+    if let Some(first) = served.first() {
+        wanted.redirects =
+            redirected.iter().map(|name| (name.to_lowercase(), first.to_lowercase())).collect();
+    }
+    let mut names: BTreeSet<String> = served.iter().map(|name| name.to_lowercase()).collect();
+    for name in wanted.redirects.keys().filter(|&name| !names.insert(name.clone())) {
+        scope.error(format!("{name} is in both `x-berth.domain` and `x-berth.redirect`"));
+    }
+    wanted.domains = names.into_iter().collect();
     wanted.has_dns_validation = flag(validation) == Some(true);
     check_conflicts(scope, wanted, others);
     let login = login(scope, wanted);
@@ -46,6 +49,16 @@ pub(super) fn map(
             Err(error) => scope.error(error),
         }
     }
+}
+
+/// Reads a key of `x-berth` that is one `what` or a list of them. An empty one, as from `${DOMAIN:-}`, stands for none.
+pub(super) fn strings(scope: &mut Scope<'_>, key: &str, what: &str) -> Vec<String> {
+    let given = &scope.value["x-berth"][key];
+    let given = given.as_array().map_or_else(|| std::slice::from_ref(given), Vec::as_slice);
+    if given.iter().any(|one| !one.is_string() && !one.is_null()) {
+        scope.error(format!("`x-berth.{key}` must be a {what} or a list of {what}s"));
+    }
+    given.iter().map(text).filter(|one| !one.is_empty()).collect()
 }
 
 fn login(scope: &mut Scope<'_>, wanted: &DesiredService) -> Option<ecs::GatewayConnectorLogin> {
@@ -82,7 +95,10 @@ fn check_conflicts(scope: &mut Scope<'_>, wanted: &DesiredService, others: &[Des
 }
 
 /// Returns the name of the port mapping that gets the requests, which is added if necessary.
-fn port_name(given: &str, container: &mut ecs::ContainerDefinition) -> Result<String, &'static str> {
+pub(super) fn port_name(
+    given: &str,
+    container: &mut ecs::ContainerDefinition,
+) -> Result<String, &'static str> {
     let tcp = container.port_mappings.iter().filter(|it| it.protocol() != ecs::TransportProtocol::Udp);
     let declared: Vec<i32> = tcp.map(ecs::PortMapping::container_port).collect();
     let port = match (given, declared.as_slice()) {
@@ -104,7 +120,7 @@ fn port_name(given: &str, container: &mut ecs::ContainerDefinition) -> Result<St
 }
 
 /// The health check is that of a published HTTP port.
-fn connector(port_name: String) -> ecs::GatewayConnector {
+pub(super) fn connector(port_name: String) -> ecs::GatewayConnector {
     let matcher =
         ecs::GatewayConnectorHealthCheckMatcher { http_code: Some("200-499".to_owned()), grpc_code: None };
     let health_check = ecs::GatewayConnectorHealthCheck {

@@ -30,6 +30,7 @@ pub(super) fn service(
         "",
         settings,
         &[
+            "allow_http",
             "backup",
             "domain",
             "domain_port",
@@ -38,8 +39,12 @@ pub(super) fn service(
             "idle",
             "image_volumes",
             "login",
+            "paths",
+            "public_paths",
+            "redirect",
             "release",
             "release_timeout",
+            "request_timeout",
         ],
         &["every", "command", "recover"],
     );

@@ -43,6 +43,7 @@ pub(super) fn attach(
 ) -> ecs::NetworkMode {
     request.service_connect_configuration =
         Some(ecs::ServiceConnectConfiguration { enabled: Some(false), ..Default::default() });
+    note_host_gateway(scope);
     let mut joined = Vec::new();
     match text(&scope.value["network_mode"]).as_str() {
         "" if super::host_ports::applies(scope) => return ecs::NetworkMode::Bridge,
@@ -90,6 +91,18 @@ pub(super) fn attach(
     ecs::NetworkMode::Awsvpc
 }
 
+/// Under Compose all services share a host, so one can reach another that uses the host's network.
+fn note_host_gateway(scope: &mut Scope<'_>) {
+    if !items(&scope.value["extra_hosts"]).iter().any(|entry| text(entry).ends_with("host-gateway")) {
+        return;
+    }
+    for (key, other) in entries(scope.services()) {
+        if key != scope.key && other["network_mode"] == "host" && !super::deploy::is_global(other) {
+            scope.note(format!("`host-gateway` is its own host, and {key} may run on another. To reach {key} there, give it `deploy.mode: global`"));
+        }
+    }
+}
+
 fn group(scope: &Scope<'_>, key: &str) -> String {
     format!("compose/{}/{}", scope.target.cluster, text(&scope.project.model["networks"][key]["name"]))
 }
@@ -127,5 +140,6 @@ fn aliases(scope: &mut Scope<'_>, group: String, given: &[serde_json::Value]) ->
     for name in invalid {
         scope.note(format!("{name:?} is not a valid DNS name and does not resolve"));
     }
-    ecs::NetworkAliases { security_group: Some(group), names }
+    let round_robin = (service["deploy"]["endpoint_mode"] == "dnsrr").then_some(true);
+    ecs::NetworkAliases { security_group: Some(group), names, round_robin }
 }

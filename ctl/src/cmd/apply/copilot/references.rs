@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use berth_proto::acm::v1::DescribeCertificateRequest;
-use berth_proto::admin::v1::{DescribeSecurityGroupsRequest, WhoAmIRequest};
+use berth_proto::acm::v1::{CertificateSummary, DescribeCertificateRequest, ListCertificatesRequest};
+use berth_proto::admin::v1::{DescribeAccessModeRequest, DescribeSecurityGroupsRequest, WhoAmIRequest};
 use berth_proto::ec2::v1::{DescribeSubnetsRequest, DescribeVpcsRequest};
 use berth_proto::secretsmanager::v1::DescribeSecretRequest;
 use berth_proto::ssm::v1::GetParameterRequest;
@@ -30,12 +30,15 @@ struct Findings {
     /// Whether the name of an export is known only during the deployment.
     has_unknown_export: bool,
     creates_secrets: bool,
+    ignores_hardening: bool,
     /// Values by their property, such as `CertificateArn`, with whether their stack starts tasks.
     references: BTreeMap<(String, String), (bool, String)>,
 }
 
 /// Lets resource types check their properties without a controller, which checks the nested ones later.
-struct Offline;
+struct Offline {
+    ignores_hardening: bool,
+}
 
 /// Returns notes for the user, or all errors.
 pub(super) async fn check(
@@ -47,7 +50,9 @@ pub(super) async fn check(
     let part = |index| caller.arn.split(':').nth(index).unwrap_or_default().to_owned();
     let scope =
         Scope { partition: part(1), account: part(4), region: caller.region.clone(), ..Scope::default() };
-    let mut found = Findings::default();
+    let ignores_hardening =
+        session.client.call(DescribeAccessModeRequest {}).await.is_ok_and(|mode| mode.ignores_hardening);
+    let mut found = Findings { ignores_hardening, ..Findings::default() };
     for stack in stacks {
         let scope = Scope { stack_name: stack.name.clone(), ..scope.clone() };
         found.add(&stack.template, &Value::Null, scope.clone());
@@ -104,6 +109,53 @@ pub(super) async fn replace_foreign_vpc(session: &Session, manifests: &mut Manif
     Some(format!("{name}: {id} and its subnets do not exist here, so the tasks run in the default VPC"))
 }
 
+/// Replaces the environment's certificates that exist only on AWS, if certificates here cover all aliases. Returns a note for each.
+pub(super) async fn replace_foreign_certificates(
+    session: &Session,
+    manifests: &mut Manifests,
+) -> Vec<String> {
+    let resources =
+        manifests.workloads.iter().filter_map(|it| it.template["Resources"].as_object()).flatten();
+    let rules = resources.filter(|(_, it)| it["Properties"]["ListenerArn"].to_string().contains("HTTPS"));
+    let conditions = rules.filter_map(|(_, it)| it["Properties"]["Conditions"].as_array()).flatten();
+    let aliases = conditions
+        .filter_map(|it| it["HostHeaderConfig"]["Values"].as_array())
+        .flatten()
+        .filter_map(Value::as_str);
+    let aliases: BTreeSet<String> = aliases.map(str::to_lowercase).collect();
+    if aliases.is_empty() {
+        return Vec::new();
+    }
+    let mut known =
+        crate::api::list_all(&session.client, ListCertificatesRequest::default()).await.unwrap_or_default();
+    known.retain(|it| ["ISSUED", "PENDING_VALIDATION"].contains(&it.status()));
+    known.sort_by_key(|it| it.status() != "ISSUED");
+    let covering =
+        aliases.iter().map(|alias| known.iter().find(|it| covers(it, alias))?.certificate_arn.clone());
+    let (Some(covering), mut notes) = (covering.collect::<Option<BTreeSet<String>>>(), Vec::new()) else {
+        return Vec::new();
+    };
+    for arns in manifests.environment.certificates_mut() {
+        for arn in arns.clone() {
+            if missing(session, "CertificateArn", &arn).await.is_some() {
+                arns.retain(|other| *other != arn && !covering.contains(other));
+                arns.extend(covering.iter().cloned());
+                notes.push(format!(
+                    "{}: {arn} does not exist here, so the certificates for the aliases replace it",
+                    manifests.environment_name
+                ));
+            }
+        }
+    }
+    notes
+}
+
+fn covers(certificate: &CertificateSummary, alias: &str) -> bool {
+    let wildcard = alias.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+    let mut names = certificate.subject_alternative_names.iter().chain(&certificate.domain_name);
+    names.any(|name| name == alias || Some(name) == wildcard.as_ref())
+}
+
 // === impl Findings ===
 
 impl Findings {
@@ -134,7 +186,11 @@ impl Findings {
         // Without the values of all parameters, only what is never supported is certain.
         let is_certain = |problem: &String| is_exact || problem.contains("not supported");
         self.errors.extend(
-            blueprint.check(&Offline).into_iter().filter(is_certain).map(|it| format!("{stack}: {it}")),
+            blueprint
+                .check(&Offline { ignores_hardening: self.ignores_hardening })
+                .into_iter()
+                .filter(is_certain)
+                .map(|it| format!("{stack}: {it}")),
         );
         for output in blueprint.outputs(&|_, _| Ok(None)).unwrap_or_default() {
             self.exports.extend(output.export);
@@ -189,6 +245,10 @@ impl berth_stack::Api for Offline {
         None
     }
 
+    fn ignores_hardening(&self) -> bool {
+        self.ignores_hardening
+    }
+
     async fn last_log_lines(&self, _: &str, _: &str, _: u32) -> Vec<String> {
         Vec::new()
     }
@@ -200,7 +260,10 @@ async fn missing(session: &Session, property: &str, value: &str) -> Option<(&'st
         "CertificateArn" => {
             is_missing(session, DescribeCertificateRequest { certificate_arn: Some(value.to_owned()) })
                 .await
-                .then_some(("certificate", "name one from Berth's `aws acm request-certificate`"))
+                .then_some((
+                    "certificate",
+                    "request one for each alias with Berth's `aws acm request-certificate`",
+                ))
         }
         "VpcId" => {
             is_missing(session, DescribeVpcsRequest { vpc_ids: vec![value.to_owned()], ..Default::default() })

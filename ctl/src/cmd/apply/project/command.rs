@@ -132,6 +132,18 @@ impl Exec {
 // === impl Run ===
 
 impl Run {
+    /// Runs a service's own command, without input.
+    pub(super) fn once(key: String, no_deps: bool, no_build: bool, limit: WaitLimit) -> Self {
+        let line = CommandLine {
+            settings: Settings::default(),
+            no_tty: true,
+            _tty: false,
+            interactive: false,
+            words: vec![key],
+        };
+        Self { detach: false, no_deps, entrypoint: None, _rm: true, _build: false, no_build, limit, line }
+    }
+
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<Exit, Failure> {
         let streams =
             if self.detach { Streams { tty: false, has_input: false } } else { self.line.streams() };

@@ -106,8 +106,13 @@ impl Down {
             })
         };
         for name in own.into_iter().filter(is_freed) {
-            let result =
-                client.call(DeleteVolumeRequest { cluster: members.session.cluster.clone(), name }).await;
+            let result = client
+                .call(DeleteVolumeRequest {
+                    cluster: members.session.cluster.clone(),
+                    name,
+                    data_folder: false,
+                })
+                .await;
             if let Some(denial) = result.err().filter(|it| it.is("AccessDeniedException")) {
                 return Err(denial.hint(
                     "nothing was deleted. Leave out --volumes, or use a key of the cluster's administrator",
@@ -132,7 +137,11 @@ impl Down {
             }
             session
                 .client
-                .call(DeleteVolumeRequest { cluster: session.cluster.clone(), name: name.clone() })
+                .call(DeleteVolumeRequest {
+                    cluster: session.cluster.clone(),
+                    name: name.clone(),
+                    data_folder: false,
+                })
                 .await?;
             crate::cmd::volume::wait(context, session, std::slice::from_ref(&name), self.stop.timeout())
                 .await?;

@@ -47,6 +47,10 @@ pub(super) struct Start {
 // === impl Stop ===
 
 impl Stop {
+    pub(super) fn of(services: Vec<String>, limit: WaitLimit) -> Self {
+        Self { services, timeout: None, discard_image_volumes: false, limit }
+    }
+
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
         let members = Members::find(context, files, &self.services).await?;
         let deadline = self.begin(context, &members).await?;

@@ -1,16 +1,20 @@
 //! `berth compose up`, `pull` and `build`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 
-use super::super::compose::load::text;
-use super::super::selection::Selection;
+use super::super::compose::load::{Project, text};
+use super::super::selection::{Selection, check_defined};
 use super::super::volume::VolumeArgs;
 use super::super::{Apply, build, compose, deployed, invalid, pull, show};
+use super::command::Run;
+use super::lifecycle::Stop;
 use super::logs::Logs;
 use super::members::Members;
 use super::{Files, WaitLimit};
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::image::Mode;
 use crate::wait::WaitArgs;
 
@@ -41,8 +45,12 @@ pub(super) struct Up {
     /// Show no progress of pulls, which is the default
     #[arg(long = "quiet-pull")]
     _quiet_pull: bool,
-    #[arg(long, hide = true)]
+    /// Run this service once, then stop the others, and exit with its code
+    #[arg(long, conflicts_with_all = ["detach", "dry_run"], value_name = "SERVICE")]
     exit_code_from: Option<String>,
+    /// Implied by --exit-code-from
+    #[arg(long = "abort-on-container-exit", requires = "exit_code_from")]
+    _abort: bool,
     #[command(flatten)]
     volumes: VolumeArgs,
 }
@@ -76,13 +84,54 @@ pub(super) struct Pull {
 // === impl Up ===
 
 impl Up {
-    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
-        if let Some(key) = &self.exit_code_from {
-            return Err(Failure::usage("--exit-code-from is not supported").hint(format!(
-                "`berth compose run {key}` deploys its dependencies, and exits with its code"
-            )));
+    pub(super) async fn run(mut self, context: &Context, files: &Files) -> Result<Exit, Failure> {
+        let Some(key) = self.exit_code_from.take() else {
+            let project = files.load(&self.selection.services)?;
+            return self.deploy(context, files, project).await.map(|()| Exit::Success);
+        };
+        let project = files.load(&[&self.selection.services[..], std::slice::from_ref(&key)].concat())?;
+        check_defined(&project, &key)?;
+        let others = self.services_beside(&project, &key)?;
+        let (once, stop) = (
+            Run::once(key, self.selection.no_deps, self.no_build, self.limit),
+            Stop::of(others.clone(), self.limit),
+        );
+        if !others.is_empty() {
+            (self.selection.services, self.detach) = (others, true);
+            self.deploy(context, files, project).await?;
         }
-        let project = files.load(&self.selection.services)?;
+        let exit = Box::pin(once.run(context, files)).await;
+        if !stop.services.is_empty()
+            && let Err(failure) = Box::pin(stop.run(context, files)).await
+        {
+            context.output.note(&format!("The other services were not all stopped: {failure}"));
+        }
+        exit
+    }
+
+    /// Returns the selected services and all their dependencies, without `key`.
+    fn services_beside(&self, project: &Project, key: &str) -> Result<Vec<String>, Failure> {
+        let (services, named, mut found) =
+            (&project.model["services"], &self.selection.services, BTreeSet::new());
+        let all = compose::entries(services).map(|(name, _)| name).filter(|_| named.is_empty());
+        let mut left: Vec<&str> = named.iter().map(String::as_str).chain(all).chain([key]).collect();
+        while let Some(name) = left.pop() {
+            let needs = &services[name]["depends_on"];
+            if needs.get(key).is_some() {
+                return Err(Failure::usage(format!(
+                    "--exit-code-from runs {key} last, but {name} depends on it"
+                )));
+            }
+            if found.insert(name) && !self.selection.no_deps {
+                left.extend(
+                    compose::entries(needs).map(|(name, _)| name).filter(|name| services.get(name).is_some()),
+                );
+            }
+        }
+        Ok(found.into_iter().filter(|name| *name != key).map(str::to_owned).collect())
+    }
+
+    async fn deploy(self, context: &Context, files: &Files, project: Project) -> Result<(), Failure> {
         for warning in &project.warnings {
             context.output.note(warning);
         }

@@ -162,3 +162,40 @@ fn rule_ids_match_those_of_earlier_releases() {
     let rule = Rule::new(Protocol::Tcp, Some((80, 80)), Peer::Addresses("10.0.0.0/8".parse().unwrap()));
     assert_eq!(group.rule_id(Direction::Ingress, &rule), "sgr-0885c526e81bc04d2");
 }
+
+#[test]
+fn a_security_group_follows_the_entries_of_its_prefix_list() {
+    let mut world = World::new();
+    let entries = |cidr: &str| vec![pb::PrefixListEntryInput { cidr: text(cidr), description: None }];
+    let request = pb::CreateManagedPrefixListRequest {
+        prefix_list_name: text("office"),
+        max_entries: Some(1),
+        entries: entries("198.51.100.1/28"),
+        ..Default::default()
+    };
+    let id = call(&mut world, prefix_list::create, &request).id;
+    let ingress = vec![Rule::new(Protocol::Tcp, Some((443, 443)), Peer::PrefixList(id.clone()))];
+    let group = SecurityGroup {
+        id: "sg-1".into(),
+        name: "office".into(),
+        ingress,
+        generation: 1,
+        ..Default::default()
+    };
+    world.apply(Command::PutSecurityGroup(Box::new(group)));
+    let admitted = |world: &World| {
+        crate::elbv2::view::table::AllowedSources::new(&world.state, &["sg-1".into()])
+            .sources(443, false)
+            .unwrap()
+    };
+    assert_eq!(admitted(&world), ["198.51.100.0/28"]);
+    let (add_entries, remove_entries) = (entries("203.0.113.0/24"), entries("198.51.100.0/28"));
+    let request = pb::ModifyManagedPrefixListRequest {
+        prefix_list_id: Some(id),
+        add_entries,
+        remove_entries,
+        ..Default::default()
+    };
+    call(&mut world, prefix_list::modify, &request);
+    assert_eq!(admitted(&world), ["203.0.113.0/24"]);
+}

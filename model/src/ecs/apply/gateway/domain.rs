@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use berth_proto::admin::v1::DomainRouting;
+
 use super::drop_certificate;
 use crate::apply::{APPLIED, UNCHANGED, gone};
 use crate::command::Reply;
 use crate::core::error::ApiError;
 use crate::core::id::ServiceKey;
+use crate::core::wire::Wire;
 use crate::ecs::domain::{Domain, HTTPS_PORT, LISTENER_TAG};
 use crate::ecs::service::ServiceStatus;
 use crate::state::State;
@@ -25,6 +28,21 @@ pub(super) fn put(state: &mut State, domain: &Domain) -> Reply {
     APPLIED
 }
 
+pub(super) fn put_routing(
+    state: &mut State,
+    key: &ServiceKey,
+    routing: Option<&Wire<DomainRouting>>,
+) -> Reply {
+    if state.service(key).is_none_or(|service| service.status != ServiceStatus::Active) {
+        return Err(ApiError::service_not_active().into());
+    }
+    match routing {
+        Some(routing) => state.gateways.routing.insert(key.clone(), routing.clone()),
+        None => state.gateways.routing.remove(key),
+    };
+    APPLIED
+}
+
 pub(super) fn delete(state: &mut State, service: &ServiceKey, name: &str) -> Reply {
     let Some(domain) = state.gateways.domain(name).filter(|known| known.service == *service).cloned() else {
         return UNCHANGED;
@@ -35,6 +53,7 @@ pub(super) fn delete(state: &mut State, service: &ServiceKey, name: &str) -> Rep
 
 /// Removes the domains of a deleted service at once, so that another can take them while it drains.
 pub(crate) fn release(state: &mut State, service: &ServiceKey) {
+    state.gateways.routing.remove(service);
     let own: Vec<Domain> =
         state.gateways.domains().filter(|domain| domain.service == *service).cloned().collect();
     for domain in &own {

@@ -11,6 +11,7 @@ use crate::core::error::ApiError;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::InstanceStatus;
 use crate::ecs::domain::{Domain, HTTPS_PORT};
+use crate::ecs::gateway::path_service;
 use crate::ecs::validate::service;
 use crate::ecs::view::name;
 use crate::elbv2::address::Audience;
@@ -68,6 +69,11 @@ pub fn list(
             records: address.into_iter().chain(validation).chain(ipv6).collect(),
             from_file: domain.is_from_file,
             dns_validation: domain.has_dns_validation,
+            redirect_to: domain.redirect_to.clone().unwrap_or_default(),
+            requires_login: view
+                .gateways()
+                .route_of(domain)
+                .is_some_and(|route| route.connector.login.is_some()),
         }
     };
     let domains = view.gateways().domains().filter(is_wanted).map(render).collect();
@@ -174,7 +180,21 @@ fn status(domain: &Domain, view: &State, acme: &pb::AcmeSettings, now: Timestamp
         false if certificate.has_expired(now) => "EXPIRED",
         false => "ACTIVE",
     };
-    (status, reason)
+    (status, if reason.is_empty() { unrouted_path(domain, view).unwrap_or_default() } else { reason })
+}
+
+/// Describes a path of the domain whose service or port is not behind the gateway.
+pub(crate) fn unrouted_path(domain: &Domain, view: &State) -> Option<String> {
+    let (tables, owner) = (view.gateways(), &domain.service);
+    let mut paths = tables.routing.get(owner).filter(|_| domain.redirect_to.is_none())?.paths.iter();
+    let (path, target) =
+        paths.find(|(_, target)| tables.route_of_path(owner, &domain.gateway, target).is_none())?;
+    Some(format!(
+        "Requests for {path} get 503, because {} is not deployed behind the gateway. Deploy its project again, or run \
+         `berth domain route {}`.",
+        path_service(owner, target).name,
+        owner.name
+    ))
 }
 
 pub(crate) fn is_routed(domain: &Domain, view: &State) -> bool {

@@ -3,6 +3,7 @@
 use berth_proto::ecs::v1 as pb;
 
 use crate::core::error::{ApiError, Exception};
+use crate::core::id::{ServiceKey, TaskDefinitionKey};
 use crate::ecs::domain::{HTTP_PORT, HTTPS_PORT, LISTENER_TAG};
 use crate::ecs::gateway::Route;
 use crate::ecs::service::{Service, ServiceStatus};
@@ -59,21 +60,28 @@ pub(super) fn connect(
         }
         Some(route) if is_intact(route, view) => return Ok(route.gateway.clone()),
         Some(route) => route.connector.to_owned_message(),
-        None => connector(port_name(service, port, view)?),
+        None => connector(mapping(key, &service.task_definition, port, view)?),
     };
-    let has_grace = service.spec.health_check_grace_period_seconds() > 0;
-    let request = pb::UpdateServiceRequest {
-        cluster: Some(key.cluster.to_string()),
-        service: Some(key.name.to_string()),
-        gateway_connectors: Some(pb::GatewayConnectorList { items: vec![connector] }),
-        health_check_grace_period_seconds: (!has_grace).then_some(GRACE_PERIOD_SECONDS),
-        ..pb::UpdateServiceRequest::default()
-    };
-    draft.accept(&request, admission, service::update)?;
+    let mut connectors = view.gateways().connectors(key, &service.spec.load_balancers);
+    connectors.retain(pb::GatewayConnector::paths_only);
+    connectors.insert(0, connector);
+    draft.accept(&reconnection(service, connectors), admission, service::update)?;
     let route = draft.view().service(key).and_then(|service| current(service, draft.view()));
     route
         .map(|route| route.gateway.clone())
         .ok_or_else(|| ApiError::invalid("The service has no gateway route."))
+}
+
+/// Returns the update that gives a service these connectors.
+pub(super) fn reconnection(service: &Service, items: Vec<pb::GatewayConnector>) -> pb::UpdateServiceRequest {
+    let needs_grace = service.spec.health_check_grace_period_seconds() == 0 && !items.is_empty();
+    pb::UpdateServiceRequest {
+        cluster: Some(service.key.cluster.to_string()),
+        service: Some(service.key.name.to_string()),
+        gateway_connectors: Some(pb::GatewayConnectorList { items }),
+        health_check_grace_period_seconds: needs_grace.then_some(GRACE_PERIOD_SECONDS),
+        ..pb::UpdateServiceRequest::default()
+    }
 }
 
 /// Ensures that a gateway listens on ports 80 and 443, and offers `certificate` there.
@@ -123,19 +131,29 @@ pub(super) fn listen(
 }
 
 /// Returns the route that a service uses. Of several, that through the gateway which has the ports of domains.
-fn current<'a>(service: &'a Service, view: &'a State) -> Option<&'a Route> {
-    view.gateways().routes_of(&service.key).filter(|route| route.is_in_use(service)).max_by_key(|route| {
-        view.gateway_balancer(&route.gateway).map(|it| [HTTPS_PORT, HTTP_PORT].map(|port| it.has_port(port)))
-    })
+pub(super) fn current<'a>(service: &'a Service, view: &'a State) -> Option<&'a Route> {
+    view.gateways()
+        .routes_of(&service.key)
+        .filter(|route| route.is_in_use(service) && !route.connector.paths_only())
+        .max_by_key(|route| {
+            view.gateway_balancer(&route.gateway)
+                .map(|it| [HTTPS_PORT, HTTP_PORT].map(|port| it.has_port(port)))
+        })
 }
 
 fn is_wanted(port: i32, requested: u32) -> bool {
     requested == 0 || u32::try_from(port) == Ok(requested)
 }
 
-fn port_name(service: &Service, port: u32, view: &State) -> Result<String, ApiError> {
-    let name = &service.key.name;
-    let definition = view.task_definition(&service.task_definition);
+/// Returns a service's mapping of `port`, or its only mapping if that is 0.
+pub(super) fn mapping<'a>(
+    service: &ServiceKey,
+    definition: &TaskDefinitionKey,
+    port: u32,
+    view: &'a State,
+) -> Result<&'a pb::PortMapping, ApiError> {
+    let name = &service.name;
+    let definition = view.task_definition(definition);
     let definition =
         definition.ok_or_else(|| ApiError::invalid(format!("{name} has no task definition.")))?;
     let all =
@@ -147,7 +165,7 @@ fn port_name(service: &Service, port: u32, view: &State) -> Result<String, ApiEr
     Err(ApiError::invalid(match found[..] {
         // An empty name refers to the first mapping that has none.
         [only] if tcp_port(definition, only.name()).is_ok_and(|(_, named)| named == only) => {
-            return Ok(only.name().to_owned());
+            return Ok(only);
         }
         [only] => format!("Port {} of {name} needs a name in its task definition.", only.container_port()),
         [] if port == 0 => {
@@ -159,7 +177,7 @@ fn port_name(service: &Service, port: u32, view: &State) -> Result<String, ApiEr
 }
 
 /// The application has named no health check path, so any response other than a server error counts as healthy.
-fn connector(port_name: String) -> pb::GatewayConnector {
+pub(super) fn connector(mapping: &pb::PortMapping) -> pb::GatewayConnector {
     let matcher =
         pb::GatewayConnectorHealthCheckMatcher { http_code: Some("200-499".to_owned()), grpc_code: None };
     let health_check = pb::GatewayConnectorHealthCheck {
@@ -169,7 +187,7 @@ fn connector(port_name: String) -> pb::GatewayConnector {
         ..pb::GatewayConnectorHealthCheck::default()
     };
     pb::GatewayConnector {
-        port_name: Some(port_name),
+        port_name: Some(mapping.name().to_owned()),
         health_check: Some(health_check),
         ..Default::default()
     }

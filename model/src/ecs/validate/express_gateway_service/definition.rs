@@ -1,5 +1,7 @@
 //! Converts between the task settings of an Express service and a task definition.
 
+use std::collections::BTreeSet;
+
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as pb;
 
@@ -19,6 +21,8 @@ use crate::validate::draft::Draft;
 const CONTAINER: &str = "Main";
 const PORT_NAME: &str = "main";
 const PORT: i32 = 80;
+/// The names of the further ports, to which paths of domains go, begin with this.
+const PATH_PORT_PREFIX: &str = "path-";
 /// The default CPU units of a task.
 pub const CPU: &str = "256";
 /// The default memory of a task.
@@ -36,6 +40,28 @@ pub(super) struct TaskSettings {
     pub(super) storage: Option<pb::ExpressGatewayStorage>,
     /// An existing task definition to use. It cannot be combined with the other fields.
     pub(super) definition: Option<String>,
+    /// The further ports to which paths of domains go.
+    pub(super) path_ports: BTreeSet<i32>,
+}
+
+/// Registers the generated task definition of an Express service with exactly these further ports.
+pub(crate) fn with_path_ports(
+    service: &ServiceKey,
+    path_ports: BTreeSet<i32>,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<TaskDefinitionKey, ApiError> {
+    let known = current(service, draft.view())
+        .cloned()
+        .ok_or_else(|| ApiError::client("TaskDefinition not found."))?;
+    let settings = TaskSettings::of(&known);
+    // Generating a user's own task definition again would lose the settings that Express services do not have.
+    let is_generated =
+        settings.clone().register(service, &mut Draft::new(draft.view(), admission), admission)? == known.key;
+    if !is_generated {
+        return Ok(known.key);
+    }
+    TaskSettings { path_ports, ..settings }.register(service, draft, admission)
 }
 
 // === impl TaskSettings ===
@@ -48,6 +74,11 @@ impl TaskSettings {
         let platform = own.runtime_platform.map(|platform| platform.cpu_architecture());
         Self {
             container: main.map(described),
+            path_ports: main
+                .iter()
+                .flat_map(|main| main.port_mappings.iter().skip(1))
+                .filter_map(|it| it.container_port)
+                .collect(),
             storage: main.map(|main| storage(own, main)),
             execution_role_arn: own.execution_role_arn.clone(),
             task_role_arn: own.task_role_arn.clone(),
@@ -71,6 +102,7 @@ impl TaskSettings {
     pub(super) fn merged_onto(self, before: Self) -> Self {
         Self {
             container: self.container.or(before.container),
+            path_ports: before.path_ports,
             execution_role_arn: self.execution_role_arn.or(before.execution_role_arn),
             task_role_arn: self.task_role_arn.or(before.task_role_arn),
             cpu: self.cpu.or(before.cpu),
@@ -130,7 +162,12 @@ impl TaskSettings {
         let mut family = format!("{}-{}", service.cluster, service.name);
         family.truncate(name::NAME_LENGTH);
         let storage = self.storage.unwrap_or_default();
-        let main = main(container, self.execution_role_arn.is_some(), (service, region));
+        let mut main = main(container, self.execution_role_arn.is_some(), (service, region));
+        let first = main.port_mappings[0].clone();
+        for port in self.path_ports.into_iter().filter(|port| *port != first.container_port()) {
+            let name = Some(format!("{PATH_PORT_PREFIX}{port}"));
+            main.port_mappings.push(pb::PortMapping { name, container_port: Some(port), ..first.clone() });
+        }
         Ok(pb::RegisterTaskDefinitionRequest {
             family: Some(family),
             container_definitions: vec![pb::ContainerDefinition {
@@ -243,7 +280,12 @@ pub(super) fn port_name(definition: &TaskDefinition) -> Result<&str, ApiError> {
     let is_main = |container: &&pb::ContainerDefinition| container.name() == CONTAINER;
     let main = own.container_definitions.iter().find(is_main);
     let port = main.and_then(|main| match main.port_mappings.as_slice() {
-        [mapping] if mapping.protocol() != pb::TransportProtocol::Udp => Some(mapping.name()),
+        [mapping, further @ ..]
+            if mapping.protocol() != pb::TransportProtocol::Udp
+                && further.iter().all(|it| it.name().starts_with(PATH_PORT_PREFIX)) =>
+        {
+            Some(mapping.name())
+        }
         _ => None,
     });
     let is_fargate = own.compatibilities().any(|one| one.aws_name() == "FARGATE");

@@ -100,16 +100,6 @@ pub fn connections(
     used.map(|route| connection(key, route, view, now)).collect()
 }
 
-/// Reconstructs the `gatewayConnectors` of the request that produced the service's `balancers`.
-pub fn connectors(
-    key: &ServiceKey,
-    balancers: &[pb::LoadBalancer],
-    view: &State,
-) -> Vec<pb::GatewayConnector> {
-    let used = view.gateways().routes_of(key).find(|route| route.is_used_by(balancers));
-    used.map(|route| route.connector.to_owned_message()).into_iter().collect()
-}
-
 fn connection(key: &ServiceKey, route: &Route, view: &State, now: Timestamp) -> pb::GatewayConnection {
     let gateway = view.gateways().gateway(&route.gateway);
     let ([rule, test_rule], [one, other]) =
@@ -118,7 +108,7 @@ fn connection(key: &ServiceKey, route: &Route, view: &State, now: Timestamp) -> 
         gateway_arn: gateway.map(|gateway| gateway.arn(view.scope())),
         gateway_route_arn: Some(route.arn(view.scope())),
         port_name: route.connector.port_name.clone(),
-        service_url: Some(route.url.clone()),
+        service_url: (!route.connector.paths_only()).then(|| route.url.clone()),
         access_type: gateway.and_then(|gateway| gateway.spec.access_type),
         status: Some(route::status(route, key, view, now).into()),
         resources: Some(pb::GatewayConnectionResources {

@@ -1,6 +1,8 @@
 //! Routes from a gateway to a service. Their target groups and listener rules are created with ordinary Elastic Load
 //! Balancing requests.
 
+use std::collections::BTreeSet;
+
 use berth_proto::ecs::v1 as pb;
 use berth_proto::elb::v2 as elb;
 
@@ -9,10 +11,10 @@ use crate::command::Command;
 use crate::core::enums;
 use crate::core::error::ApiError;
 use crate::core::id::ServiceKey;
-use crate::core::limits::RULES_PER_BALANCER;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::ecs::gateway::{self, Gateway, Route};
+use crate::ecs::gateway::{self, Gateway, Route, route_key};
+use crate::ecs::limits::{GATEWAY_SERVICES_PER_CLUSTER, SERVICES_PER_GATEWAY};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::validate::service::connect::tcp_port;
 use crate::elbv2::attribute::DEREGISTRATION_DELAY;
@@ -21,9 +23,8 @@ use crate::state::State;
 use crate::validate::Admission;
 use crate::validate::draft::Draft;
 
-/// The maximum number of services behind one gateway (a managed load balancer). Each service needs two listener rules
-/// on it.
-const MAX_SERVICES: usize = RULES_PER_BALANCER / 2;
+/// The maximum number of a service's connectors. Source: ECS quotas, "Target groups per service".
+const MAX_CONNECTORS: usize = 5;
 /// The allowed deregistration delay, in seconds. Source: ECS API, `GatewayConnectorDeregistrationDelay`.
 const DELAY_S: std::ops::RangeInclusive<i32> = 0..=3_600;
 /// The maximum number of characters of a service's name that appear in its host name.
@@ -40,13 +41,32 @@ pub(crate) fn connect(
     draft: &mut Draft,
     admission: &mut Admission,
 ) -> Result<Vec<pb::LoadBalancer>, ApiError> {
-    let connector = match given {
-        [] => return Ok(Vec::new()),
-        [connector] => connector,
-        _ => return Err(ApiError::invalid("gatewayConnectors can have at most 1 item.")),
-    };
-    let login = login::resolve(connector.login.as_ref(), routed_service, draft.view(), admission)?;
-    let connector = &pb::GatewayConnector { login, ..connector.clone() };
+    let Some((first, further)) = given.split_first() else { return Ok(Vec::new()) };
+    if !further.iter().all(pb::GatewayConnector::paths_only) {
+        return Err(ApiError::invalid("gatewayConnectors can have at most 1 item."));
+    }
+    let ports: BTreeSet<String> = given.iter().map(|connector| route_key("", connector)).collect();
+    if ports.len() < given.len() || given.len() > MAX_CONNECTORS {
+        let text = format!(
+            "Domains and their paths can go to at most {MAX_CONNECTORS} different ports of a service."
+        );
+        return Err(ApiError::invalid(text));
+    }
+    let login = login::resolve(first.login.as_ref(), routed_service, draft.view(), admission)?;
+    let mut balancers = Vec::new();
+    for connector in given {
+        let connector = pb::GatewayConnector { login: login.clone(), ..connector.clone() };
+        balancers.extend(connect_port(&connector, routed_service, draft, admission)?);
+    }
+    Ok(balancers)
+}
+
+fn connect_port(
+    connector: &pb::GatewayConnector,
+    routed_service: RoutedService<'_>,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<Vec<pb::LoadBalancer>, ApiError> {
     let delay = connector.deregistration_delay.and_then(|delay| delay.timeout_seconds);
     if delay.is_some_and(|delay| !DELAY_S.contains(&delay)) {
         let text = format!("timeoutSeconds of deregistrationDelay must be between 0 and {}.", DELAY_S.end());
@@ -69,7 +89,7 @@ pub(crate) fn connect(
         let route = route(gateway, connector, routed_service, draft, admission)?;
         balancers.push(route.balancer.to_owned_message());
         let known =
-            draft.view().gateways().routes_of(routed_service.0).find(|known| known.gateway == gateway.name);
+            draft.view().gateways().routes_of(routed_service.0).find(|known| known.key() == route.key());
         if known != Some(&route) {
             let put = gateway::Command::PutRoute(routed_service.0.clone(), Box::new(route));
             draft.add(Command::Gateway(put))?;
@@ -99,7 +119,12 @@ fn route(
     admission: &mut Admission,
 ) -> Result<Route, ApiError> {
     let (container, mapping) = tcp_port(definition, connector.port_name())?;
-    let known = draft.view().gateways().routes_of(key).find(|known| known.gateway == gateway.name).cloned();
+    let known = draft
+        .view()
+        .gateways()
+        .routes_of(key)
+        .find(|known| known.key() == route_key(&gateway.name, connector))
+        .cloned();
     let mut route = match known {
         Some(known) if is_intact(&known, draft.view()) => {
             if *known.connector != *connector {
@@ -142,13 +167,7 @@ fn create(
     draft: &mut Draft,
     admission: &mut Admission,
 ) -> Result<Route, ApiError> {
-    let others = draft.view().gateways().routes().filter(|(of, _)| *of != key);
-    if others.filter(|(_, route)| route.gateway == gateway.name).count() >= MAX_SERVICES {
-        return Err(ApiError::invalid(format!(
-            "The gateway {} has {MAX_SERVICES} services, which is the limit: associate another one with the cluster.",
-            gateway.name
-        )));
-    }
+    check_room(&gateway.name, key, draft.view())?;
     let label = label(key.name.as_str(), MAX_LABEL_LENGTH);
     let host = format!(
         "{label}-{:08x}.{}",
@@ -206,6 +225,24 @@ fn create(
     };
     set_delay(&route, connector, draft, admission)?;
     Ok(route)
+}
+
+fn check_room(gateway: &str, key: &ServiceKey, view: &State) -> Result<(), ApiError> {
+    let others = || view.gateways().routes().filter(|(of, route)| *of != key && route.gateway == gateway);
+    let full = if others().filter(|(of, _)| of.cluster == key.cluster).count() >= GATEWAY_SERVICES_PER_CLUSTER
+    {
+        format!(
+            "The cluster {} has {GATEWAY_SERVICES_PER_CLUSTER} services behind the gateway {gateway}",
+            key.cluster
+        )
+    } else if others().count() >= SERVICES_PER_GATEWAY {
+        format!("The gateway {gateway} has {SERVICES_PER_GATEWAY} services")
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::invalid(format!(
+        "{full}, which is the limit. Remove one with `berth service delete` or `berth compose down`."
+    )))
 }
 
 fn forward(groups: &[String]) -> elb::Action {

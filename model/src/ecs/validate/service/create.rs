@@ -79,6 +79,7 @@ pub fn create(
     let connected = connect::check(connected, (&key, definition), view, admission)?;
     let service =
         build(request, key.clone(), (definition, launched, connected.configuration), view, admission)?;
+    volume::validate::launch::check_configurations(&service.spec.volume_configurations, admission)?;
     volume::validate::launch::check_service(
         &service.spec,
         &service.settings,

@@ -88,6 +88,9 @@ pub(crate) fn deploy(
         daemon::check_strategy(&spec.capacity_provider_strategy)?;
     }
     let count = request.desired_count.map_or(Ok(service.desired_count), desired_count)?;
+    if spec.volume_configurations != service.spec.volume_configurations {
+        volume::validate::launch::check_configurations(&spec.volume_configurations, admission)?;
+    }
     volume::validate::launch::check_service(
         &spec,
         parsed.as_ref().map_or(&service.settings, |it| &it.settings),
@@ -177,7 +180,7 @@ fn updated_balancers(
         return Ok(own);
     }
     let connectors = given.or_else(|| {
-        is_deployed.then(|| known.iter().take(1).map(|route| route.connector.to_owned_message()).collect())
+        is_deployed.then(|| draft.view().gateways().connectors(key, &service.spec.load_balancers))
     });
     let Some(connectors) = connectors else {
         let made = known.iter().map(|route| route.balancer.to_owned_message());

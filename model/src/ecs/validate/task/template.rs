@@ -120,7 +120,7 @@ impl TaskParams<'_> {
             stored_rules: (rules != PlacementRules::default()).then(|| Arc::new(rules.clone())),
             rules,
             network: AwsvpcConfig::of(self.launch.network).map(Arc::new),
-            retained_volume: volume::validate::launch::check_task(self.volumes, definition)?,
+            retained_volume: volume::validate::launch::check_task(self.volumes, definition, admission)?,
             now: admission.now,
         })
     }

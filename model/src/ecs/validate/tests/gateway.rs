@@ -19,6 +19,7 @@ use crate::validate::tests::world::{World, verdict, with};
 
 mod domain;
 mod login;
+mod routing;
 
 /// Returns a test world with the task definition `web`, which maps one TCP port and one UDP port.
 fn world_with_definition() -> World {

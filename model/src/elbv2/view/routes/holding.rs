@@ -18,6 +18,12 @@ impl Holding {
         self.0.contains_key(arn)
     }
 
+    /// Returns the other target groups of the services that make this one hold requests.
+    pub(super) fn companions(&self, view: &State, arn: &str) -> Vec<String> {
+        let all = self.0.get(arn).into_iter().flatten().flat_map(|key| groups(view, key));
+        all.filter(|other| *other != arn).map(str::to_owned).collect()
+    }
+
     /// Follows the change from `old` to `view`, and adds the affected target groups to `dirty_set`.
     pub(super) fn update(&mut self, old: &State, view: &State, dirty_set: &mut DirtySet) {
         let lifetimes = changes(&old.autoscaling.lifetimes, &view.autoscaling.lifetimes).map(|(key, ..)| key);
@@ -34,7 +40,9 @@ impl Holding {
                 if services.is_empty() {
                     self.0.remove(arn);
                 }
-                dirty_set.groups.insert(arn.to_owned());
+            }
+            if before != now {
+                dirty_set.groups.extend(before.union(&now).map(|&arn| arn.to_owned()));
             }
         }
     }

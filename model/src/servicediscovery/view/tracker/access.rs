@@ -247,7 +247,7 @@ impl Access {
                 && rule.ports.is_none_or(|(from, to)| (from..=to).contains(&port))
         };
         let (mut blocks, mut sets) = (BTreeSet::new(), BTreeSet::new());
-        for rule in groups.iter().flat_map(|group| &group.ingress).filter(applies) {
+        for rule in groups.iter().flat_map(|group| group.inbound()).filter(applies) {
             match &rule.peer {
                 Peer::Addresses(block) if block.prefix() == 0 => return None,
                 Peer::Addresses(block) => {

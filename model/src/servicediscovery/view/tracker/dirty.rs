@@ -182,8 +182,9 @@ impl DirtySet {
         let (mut references, mut has_egress) = (BTreeSet::new(), false);
         for (id, before, now) in changes(&old.groups, &view.security_groups) {
             self.networks.insert(id.clone());
-            let egress =
-                [before, now].map(|group| group.filter(|it| restricts_egress(it)).map(|it| &it.egress));
+            let egress = [before, now].map(|group| {
+                group.filter(|it| restricts_egress(it)).map(|it| (&it.egress, &it.listed_egress))
+            });
             has_egress |= egress[0] != egress[1];
             let is_same_to_tasks = before.map(|it| (&it.name, &it.vpc_id, restricts_egress(it)))
                 == now.map(|it| (&it.name, &it.vpc_id, restricts_egress(it)));

@@ -166,6 +166,11 @@ impl Environment {
         })
     }
 
+    /// Returns the ARNs of each load balancer's certificates.
+    pub(crate) fn certificates_mut(&mut self) -> [&mut Vec<String>; 2] {
+        [&mut self.public.certificates, &mut self.internal.certificates]
+    }
+
     pub(super) fn has_https(&self, scheme: Scheme) -> bool {
         !self.balancer(scheme).certificates.is_empty()
     }
