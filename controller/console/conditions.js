@@ -26,7 +26,7 @@ export async function conditions() {
   return (listed.conditions ?? []).map(condition => ({
     id: condition.id, state: condition.severity, cluster: condition.cluster, what: condition.cause,
     why: html`${condition.causedBy ? `Caused by ${condition.causedBy}` : `Cure: ${condition.cure}`}.
-      <small>${condition.id}, for <${Age} of=${condition.since} />${condition.silencedUntil && ', silenced'}</small>`,
+      <small>${condition.id}${condition.cluster && ` in cluster ${condition.cluster}`}, for <${Age} of=${condition.since} />${condition.silencedUntil && ', silenced'}</small>`,
     ...subjectOf(condition),
     // The console's pages show the chosen region.
     ...condition.region === regionName() ? {} : { href: undefined, explain: undefined },

@@ -64,7 +64,9 @@ function DomainTable({ domains, service, done }) {
   const records = domain => (checked.data?.find(one => one.name === domain.name) ?? domain).records ?? [];
   const day = time => new Date(time * 1000).toLocaleDateString('en', { dateStyle: 'medium' });
   return html`<${Table} label="Domains" rows=${domains} id=${row => row.name} empty=${service ? 'No domains.' : 'No domains. Add one on the page of a service.'} columns=${[
-    { name: 'Domain', by: row => row.name, cell: row => html`<${Address} of=${row.url || row.name} />` },
+    { name: 'Domain', by: row => row.name, cell: row => html`<${Address} of=${row.url || row.name} />
+      <small>${row.redirectTo ? `Redirects to ${row.redirectTo}` : row.requiresLogin && 'Needs a login'}</small>` },
+    filters.length > 1 && { name: 'Cluster', by: row => row.cluster, cell: row => row.cluster },
     !service && { name: 'Service', by: row => row.service, cell: row => html`<a href=${pageOf(row)}>${row.service}</a>` },
     { name: 'State', by: row => row.status, cell: row => html`<${Status} of=${row.status} /><small class="text">${row.statusReason}</small>` },
     { name: 'Certificate', by: row => row.expiresAt ?? 0, cell: row => html`${ISSUERS[row.certificateSource] ?? '–'}<small>${row.expiresAt && `until ${day(row.expiresAt)}`}</small>` },

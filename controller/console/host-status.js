@@ -1,9 +1,9 @@
 // Hosts by name, with their address and the load that their agents measure.
 
 import { html } from './view.js';
-import { all, ifAllowed } from './api.js';
+import { all, denials } from './api.js';
 import { zoneOf } from './cluster.js';
-import { Level, Status, amount, brief, count, short, to } from './ui.js';
+import { Level, Status, amount, brief, clusterOf, count, short, to } from './ui.js';
 import { Table } from './table.js';
 
 const LIST = 'host.v1.Hosts/ListHostStatus';
@@ -18,7 +18,12 @@ const SHOWN = 10;
  * @type {(instances: Record<string, any>[]) => Promise<Host[]>}
  */
 export async function withStatus(instances) {
-  const listed = await ifAllowed(LIST, () => all(LIST, {}, 'hosts')).catch(() => []);
+  const list = async () => {
+    const filters = [...new Set(instances.map(instance => clusterOf(instance.containerInstanceArn)))].map(cluster => ({ cluster }));
+    const denied = await denials(LIST, filters);
+    return (await Promise.all(filters.filter((_, at) => !denied[at]).map(filter => all(LIST, filter, 'hosts')))).flat();
+  };
+  const listed = await list().catch(() => []);
   const byId = new Map(listed.map(host => [host.containerInstanceId, host]));
   return instances.map(instance => {
     const { address, cpuPercent, memoryPercent, load, dockerDisk, agentDisk } = byId.get(short(instance.containerInstanceArn)) ?? {};

@@ -21,7 +21,8 @@ import { Findings } from './findings.js';
 import { Balancers } from './balancers.js';
 import { Cluster, Clusters } from './clusters.js';
 import { NewService } from './launch.js';
-import { Controllers, Events, Volumes } from './others.js';
+import { Controllers, Events } from './others.js';
+import { Volume, Volumes } from './volumes.js';
 import { NewStack } from './changes.js';
 import { Schedule, Schedules } from './schedules.js';
 import { Stack, Stacks } from './stacks.js';
@@ -82,6 +83,7 @@ const BELOW = {
   schedule: [Schedule, 'schedules'],
   cluster: [Cluster, 'clusters'],
   task: [Task, 'tasks'],
+  volume: [Volume, 'volumes'],
   terminal: [Terminal, 'tasks'],
   group: [Group, 'capacity'],
   definition: [Definition, 'definitions'],

@@ -1,8 +1,8 @@
-// Pages that are a list: the common frame, and controllers, volumes and events.
+// Pages that are a list: the common frame, and controllers and events.
 
 import { html, useEffect, useState } from './view.js';
 import { call, listen, parts } from './api.js';
-import { clusters, instances, namingHosts, volumes } from './cluster.js';
+import { clusters, instances, namingHosts } from './cluster.js';
 import { Age, Commands, Fault, Loaded, OFTEN_MS, Status, brief, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 
@@ -22,25 +22,6 @@ export const Controllers = () => html`<${List} title="Controllers" load=${async 
     { name: 'Log entry', number: true, by: row => row.logIndex || 0, cell: row => row.logIndex?.toLocaleString('en') ?? '–' },
     { name: 'Version', by: row => row.version || '', cell: row => html`<span title=${row.commit}>${row.version || '–'}</span>` },
   ]} />`;
-
-async function allVolumes() {
-  const of = async ({ clusterName: cluster }) => (await volumes(cluster)).map(volume => ({ ...volume, cluster }));
-  return (await Promise.all((await clusters()).map(of))).flat();
-}
-
-const Backup = ({ of }) => html`${of.latest ? html`<${Age} of=${of.latest.createdAt} /> ago` : 'none'}${' '}
-  ${!['OK', 'NONE'].includes(of.status) && html`<${Status} of=${of.status} title=${of.error || of.verifyError} />`}`;
-
-export const Volumes = () => html`<${List} title="Volumes" load=${allVolumes} id=${row => `${row.cluster}/${row.name}`} commands=${['berth volume list']}
-  empty="No persistent volumes. A volume is created when the first task that mounts it starts." columns=${[
-  { name: 'Volume', by: row => row.name, cell: row => row.name },
-  { name: 'State', cell: row => html`<${Status} of=${row.status} />` },
-  { name: 'Cluster', by: row => row.cluster, cell: row => row.cluster },
-  { name: 'Host', by: row => row.hostName ?? '', cell: row => row.hostName || '–' },
-  { name: 'Services', cell: row => row.services?.join(', ') || '–' },
-  { name: 'Backup', cell: ({ backup }) => backup ? html`<${Backup} of=${backup} />` : '–' },
-  { name: 'Last operation', cell: ({ operation: last }) => last ? `${last.type} ${last.status} ${last.message ?? ''}` : '–' },
-]} />`;
 
 const whose = event => {
   if (event.service) return to('service', event.cluster, event.service);

@@ -15,6 +15,7 @@ import { ServiceTable, Stopped } from './start.js';
 import { TaskTable } from './tasks.js';
 import { Address, Age, Commands, Facts, Loaded, OFTEN_MS, Status, Tabs, Usage, berth, clusterOf, duration, short, to, useData } from './ui.js';
 import { Table } from './table.js';
+import { ServiceVolumes } from './volumes.js';
 
 export function Services() {
   const found = useData(async () => {
@@ -44,7 +45,7 @@ export function Service({ path: [cluster, name], query }) {
     <${Availability} service=${service} />
     <${Addresses} service=${service} domains=${domains.data ?? []} />
     <${Progress} service=${service} />
-    <${Use} cluster=${cluster} name=${name} />
+    <${Use} cluster=${cluster} name=${name} /><${ServiceVolumes} cluster=${cluster} name=${name} />
     <${Tabs} label="About the service" tabs=${TABS} current=${tab} href=${path => to('service', cluster, name, { tab: path })} />
     ${tab === '' && html`<${OfService} service=${service} cluster=${cluster} name=${name} concerned=${concerned} />`}
     ${tab === 'environment' && html`<${Environment} service=${service} />`}

@@ -9,7 +9,7 @@ import { HostLink } from './host-status.js';
 import { LastLines, Log } from './logs.js';
 import { RunTask } from './run.js';
 import { Stopped } from './start.js';
-import { Age, Commands, Loaded, OFTEN_MS, Status, Usage, amount, berth, brief, clusterOf, duration, short, to, useData } from './ui.js';
+import { Age, Commands, LinkButton, Loaded, OFTEN_MS, Status, Usage, amount, berth, brief, clusterOf, duration, short, to, useData, useDenial } from './ui.js';
 import { Table } from './table.js';
 
 const isTask = change => change.kind === 'task';
@@ -58,10 +58,19 @@ export const TaskTable = ({ tasks, empty }) => html`<${Table} label="Tasks" rows
     { name: 'Host', by: row => row.hostName, cell: row => html`<${HostLink} id=${instanceOf(row)} name=${row.hostName} />` },
     { name: 'Zone', by: row => row.availabilityZone, cell: row => row.availabilityZone },
     { name: 'Since', by: row => row.startedAt || row.createdAt, cell: row => html`<${Age} of=${row.startedAt || row.createdAt} />` },
-    { name: 'Actions', cell: row => row.lastStatus === 'RUNNING' && html`<a href=${shell(row)} aria-label=${`Shell in ${brief(row.taskArn)}`}>Shell</a>` },
+    { name: 'Actions', cell: row => row.lastStatus === 'RUNNING' && html`<${Shell} task=${row} name=${brief(row.taskArn)} />` },
   ]} />`;
 
 const shell = (task, container = task.containers?.[0]?.name) => to('terminal', clusterOf(task.taskArn), short(task.taskArn), { container });
+
+/** @type {(task: Record<string, any>, container?: string) => unknown[]} */
+const execIn = (task, container = task.containers?.[0]?.name) => ['ecs.v1.Commands/ExecuteCommand', { cluster: clusterOf(task.taskArn), task: task.taskArn, container }];
+
+/** @type {(props: { task: Record<string, any>, container?: string, name: string }) => unknown} */
+function Shell({ task, container, name }) {
+  const denial = useDenial(execIn(task, container));
+  return denial ? html`<span class="quiet" title=${denial}>–</span>` : html`<a href=${shell(task, container)} aria-label=${`Shell in ${name}`}>Shell</a>`;
+}
 
 /** In the row: why it waits, why it stopped, or what it says. */
 function About({ task }) {
@@ -81,7 +90,7 @@ export function Task({ path: [cluster, id] }) {
     <p class="way"><a href="#/tasks">Tasks</a> / ${cluster}</p>
     <div class="head"><h1>${brief(id)}</h1> <${Status} of=${task.lastStatus} />
       ${task.lastStatus !== 'STOPPED' && html`<span class="buttons">
-        ${task.startedAt && html`<a class="button" href=${shell(task)}>Shell</a>`} <${StopTask} task=${task} /></span>`}</div>
+        ${task.startedAt && html`<${LinkButton} href=${shell(task)} needs=${execIn(task)}>Shell<//>`} <${StopTask} task=${task} /></span>`}</div>
     ${task.lastStatus === 'STOPPED' && html`<p class=${isFailure(task) ? 'fault' : ''}>${whyStopped(task)} ${exitCodes(task) && `(exit code ${exitCodes(task)})`}</p>`}
     <${Facts} task=${task} />
     <h2>Containers</h2>
@@ -90,7 +99,7 @@ export function Task({ path: [cluster, id] }) {
       { name: 'State', cell: row => html`<${Status} of=${row.lastStatus} /> ${row.exitCode === undefined ? '' : `exit code ${row.exitCode}`} ${row.reason}` },
       { name: 'Image', cell: row => row.image },
       { name: 'Ports', cell: row => (row.networkBindings || []).map(one => `${one.hostPort} → ${one.containerPort}`).join(', ') },
-      { name: 'Actions', cell: row => row.lastStatus === 'RUNNING' && html`<a href=${shell(task, row.name)} aria-label=${`Shell in ${row.name}`}>Shell</a>` },
+      { name: 'Actions', cell: row => row.lastStatus === 'RUNNING' && html`<${Shell} task=${task} container=${row.name} name=${row.name} />` },
     ]} />
     ${task.startedAt || task.lastStatus === 'STOPPED'
       ? html`<h2>Log</h2><${Log} cluster=${cluster} ids=${[id]} taskDefinition=${task.taskDefinitionArn} follow=${task.lastStatus !== 'STOPPED'} />`

@@ -1,4 +1,4 @@
-// Secrets and parameters. The console can create them, and never shows a value.
+// Secrets and parameters. The console can create, change and delete them, and never shows a value.
 
 import { html } from './view.js';
 import { all, call } from './api.js';
@@ -33,6 +33,23 @@ function Create({ noun, samples, done }) {
       <${Area} label="Value" required autocomplete="off" ...${bind('value')} /><//><//>`;
 }
 
+/** @type {(props: { of: { kind: string, name: string }, done: () => void }) => unknown} */
+function RowActions({ of: { kind, name }, done }) {
+  const [{ value }, bind, reset] = useForm({ value: '' });
+  const isSecret = kind === 'Secret';
+  const [noun, named] = isSecret ? ['secret', { SecretId: name }] : ['parameter', { Name: name }];
+  const [put, remove] = isSecret ? ['secretsmanager.v1.Secrets/PutSecretValue', 'secretsmanager.v1.Secrets/DeleteSecret']
+    : [PUT_PARAMETER, 'ssm.v1.Parameters/DeleteParameter'];
+  const change = () => call(put, { ...named, ...isSecret ? { SecretString: value, ClientRequestToken: newToken() } : { Value: value, Type: kind, Overwrite: true } });
+  const command = (...words) => [['berth', noun, ...words].map(quoted).join(' ')];
+  return html`<span class="buttons"><${Action} name="Change" to=${`${noun} ${name}`} act=${change} done=${done} closed=${reset} needs=${[put, named]}
+      commands=${command('put', name, '-f', 'FILE', ...isSecret ? [] : ['--type', kind])}>
+      <${Fields}><${Area} label="New value" required autofocus autocomplete="off" ...${bind('value')} /><//>
+      <p>Running tasks keep the old value until their service is deployed again.</p><//>
+    <${Action} name="Delete" to=${`${noun} ${name}`} danger act=${() => call(remove, named)} done=${done} needs=${[remove, named]} commands=${command('delete', name)}>
+      <p>A task that needs it can no longer start. ${isSecret ? 'It can be restored for 30 days.' : 'It cannot be restored.'}</p><//></span>`;
+}
+
 /** A key that is limited to a cluster may create names under the cluster's name. */
 function Buttons({ done }) {
   const prefixes = ['new', ...(useData(clusters, [], () => false).data ?? []).map(one => one.clusterName)];
@@ -41,6 +58,7 @@ function Buttons({ done }) {
 }
 
 export const Values = () => html`<${List} title="Secrets and parameters" id=${row => row.arn} empty="No secrets or parameters." load=${names}
+  actions=${(row, reload) => html`<${RowActions} of=${row} done=${reload} />`}
   buttons=${reload => html`<${Buttons} done=${reload} />`} commands=${['berth secret list', 'berth parameter list']} columns=${[
     { name: 'Name', by: row => row.name, cell: row => row.name },
     { name: 'Kind', by: row => row.kind, cell: row => row.kind },

@@ -89,6 +89,7 @@ const FILES: &[(&str, &[u8])] = &files![
     "uplot.css",
     "uplot.js",
     "values.js",
+    "volumes.js",
     "view.js",
     "xterm-fit.js",
     "xterm.css",

@@ -6,7 +6,7 @@ import itertools
 import sys
 import tempfile
 
-from applications import SHOP, apply, get, has, run, see_in
+from applications import SHOP, apply, get, has, run, see_in, submit
 from deployment import call
 from questions import Person
 
@@ -37,10 +37,29 @@ def figures(person: Person) -> None:
     person.see("Down for")
 
 
+def restore(person: Person) -> None:
+    visit(person, "#/service/default/shop-db")
+    person.click("shop_data")
+    person.click(person.until("a backup", "document.querySelector('[aria-label^=\"Restore backup\"]')?.ariaLabel"))
+    person.see("these services stop: shop-db")
+    person.click("Restore")
+    person.click("Close")
+    person.see("The data is from", 180)
+
+
+def secret(person: Person) -> None:
+    call(person, "secretsmanager.v1.Secrets/CreateSecret", {"Name": "token", "SecretString": "old"})
+    person.go("Secrets")
+    submit(person, "Change secret token", **{"New value": "new"})
+    assert call(person, "secretsmanager.v1.Secrets/GetSecretValue", {"SecretId": "token"})["SecretString"] == "new"
+    submit(person, "Delete secret token")
+    assert "token" not in run("berth", "secret", "list")
+
+
 def every_page(person: Person) -> None:
     visit(person, "#/service/default/shop-web")
     places = person.script("[...document.querySelectorAll('nav a, .way a, main table a')].map(link => link.hash)")
-    for place in dict.fromkeys([*places, "#/new-service", "#/new-stack", "#/definition/shop-web"]):
+    for place in dict.fromkeys([*places, "#/new-service", "#/new-stack", "#/definition/shop-web", "#/volume/default/shop_data"]):
         visit(person, place)
         for width, scheme in itertools.product((PHONE, LAPTOP), ("dark", "light")):
             layout(person, width, scheme)
@@ -70,6 +89,12 @@ def viewer(person: Person) -> None:
         visit(person, f"#/service/default/preview?tab={tab}")
         person.until("a viewer cannot edit", "!document.querySelector('main button:enabled:not(.plain)')")
     person.see("Private CA")
+    visit(person, "#/volume/default/shop_data")
+    person.until("a viewer cannot restore", "document.querySelector('[aria-label^=\"Restore backup\"]')?.disabled")
+    visit(person, "#/service/default/shop-web")
+    person.until("a viewer is offered no shell", "!!document.querySelector('main td [title*=ExecuteCommand]')")
+    visit(person, "#/")
+    see_in(person, "[aria-label=Hosts]", r"\d+ %")
 
 
 def main() -> None:
@@ -81,6 +106,8 @@ def main() -> None:
         run("berth", "backup", "enable", store)
         run("berth", "backup", "run")
         figures(person)
+        restore(person)
+        secret(person)
         every_page(person)
         viewer(person)
 
