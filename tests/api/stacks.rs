@@ -11,7 +11,8 @@ use crate::clients::Clients;
 
 async fn run(program: &str) {
     let Some(python) = require_aws_clients() else { return };
-    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    let mut fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    fleet.allow("a request would fail on AWS");
     let clients = Clients::new(&python, &fleet)
         .with("BERTH", &binary::path("berth").expect("the CLI is built").display().to_string())
         .with("BERTH_ENDPOINTS", fleet.controller_address(0))

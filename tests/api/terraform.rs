@@ -56,7 +56,12 @@ async fn tuning_settings_are_stored_and_the_check_agrees_with_the_api() {
     let fleet = Fleet::builder().controllers(1).agents(0).test_driver().start().await;
     let berth = binary::path("berth").unwrap().display().to_string();
     for program in ["tuning.py", "check_agrees.py"] {
-        Clients::new(&python, &fleet).with("BERTH", &berth).run(program).await;
+        Clients::new(&python, &fleet)
+            .with("BERTH", &berth)
+            .with("BERTH_ENDPOINTS", fleet.controller_address(0))
+            .with("BERTH_HOME", &fleet.scratch("identity").display().to_string())
+            .run(program)
+            .await;
     }
     fleet.finish().await;
 }

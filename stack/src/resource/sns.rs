@@ -20,7 +20,7 @@ const SNS: Spec = Spec { service: "sns", ..BASE };
 const TOPIC: Spec = Spec {
     name: "AWS::SNS::Topic",
     naming: named("TopicName", 256),
-    mutable: "DisplayName Subscription Tags",
+    mutable: "DisplayName KmsMasterKeyId Subscription Tags",
     no_effect: "DeliveryStatusLogging SignatureVersion TracingConfig",
     find: Find::ByName(Read::At(
         Call("GetTopicAttributes", |r| json!({"TopicArn": r.arn_of("sns", &r.name())})),
@@ -28,12 +28,20 @@ const TOPIC: Spec = Spec {
     )),
     create: Some(Read::At(Call("CreateTopic", |r| json!({"Name": r.name(), "Tags": r.tags()})), "")),
     id: Derived(|r, _| r.arn_of("sns", &r.name())),
+    check: |r| {
+        super::hardening::rejection(r, "KmsMasterKeyId is not supported.")
+            .filter(|_| !text(&r["KmsMasterKeyId"]).is_empty())
+    },
     attributes: &[("TopicArn", Id), ("TopicName", Name)],
     tags: Some(tag::BY_ARN),
     parts: &[
         Setting(
             "DisplayName",
             Call("SetTopicAttributes", |r| attribute(&json!(r.id()), "DisplayName", &r["DisplayName"])),
+        ),
+        Setting(
+            "KmsMasterKeyId",
+            Call("SetTopicAttributes", |r| attribute(&json!(r.id()), "KmsMasterKeyId", &r["KmsMasterKeyId"])),
         ),
         When("Subscription", |r, physical| Box::pin(update_subscriptions(r, physical))),
     ],

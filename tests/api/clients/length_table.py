@@ -19,6 +19,8 @@ HEADER = """\
 """
 # Packages that botocore knows by another name.
 SERVICES = {"asg": "autoscaling", "autoscaling": "application-autoscaling", "discovery": "servicediscovery", "schedules": "scheduler", "classic": "elb", "elb": "elbv2"}
+# Berth takes a further connector for each port that the paths of a domain go to.
+RAISED = {"gatewayConnectors": 5}
 
 
 def limits(shape: Shape, path: tuple[str, ...], above: tuple[str, ...]) -> Iterator[tuple[str, int]]:
@@ -47,7 +49,7 @@ def rows() -> Iterator[str]:
             for path, most in sorted(limits(shape, (), ())):
                 # GuardDuty's members start in lower case on the wire.
                 wire = ".".join(it[0].lower() + it[1:] for it in path.split(".")) if package == "guardduty" else path
-                yield f"{package} {operation} {wire} {most}\n"
+                yield f"{package} {operation} {wire} {RAISED.get(wire, most)}\n"
 
 
 if __name__ == "__main__":

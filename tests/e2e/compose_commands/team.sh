@@ -54,7 +54,7 @@ day() (
 day other &
 day default
 wait
-volume=$(berth volume list -o name | head -1)
+volume=$(berth volume list -o name | grep ^shop)
 
 echo 'services: {db: {x-berth: {backup: {command: "echo hunter$$((1+1)) >&2; exit 1"}}}, web: {x-berth: {domain_port: 81}}}' >compose.override.yaml
 says 4 'health check of port 81 fails' as "$deployer" compose up --wait --wait-timeout 60

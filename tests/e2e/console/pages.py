@@ -49,7 +49,7 @@ def restore(person: Person) -> None:
 
 def secret(person: Person) -> None:
     call(person, "secretsmanager.v1.Secrets/CreateSecret", {"Name": "token", "SecretString": "old"})
-    person.go("Secrets")
+    person.go("Secrets and parameters")
     submit(person, "Change secret token", **{"New value": "new"})
     assert call(person, "secretsmanager.v1.Secrets/GetSecretValue", {"SecretId": "token"})["SecretString"] == "new"
     submit(person, "Delete secret token")

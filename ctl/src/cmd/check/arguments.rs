@@ -143,7 +143,7 @@ mod tests {
                 ["request", _, _, operations, ..] => {
                     assert!(operations.split(',').all(|it| has(MEMBERS, it)), "{line}")
                 }
-                ["rejected" | "no-effect" | "note", _, _, ..] => {}
+                ["rejected" | "no-effect" | "note" | "hardening", _, _, ..] => {}
                 _ => panic!("{line}"),
             }
         }

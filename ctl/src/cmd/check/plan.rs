@@ -212,7 +212,7 @@ mod tests {
         for line in TYPES.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match line.split(' ').collect::<Vec<_>>().as_slice() {
                 ["supported", ..] => {}
-                ["no-effect", ..] => assert!(line.contains(" : "), "{line}"),
+                ["no-effect" | "hardening", ..] => assert!(line.contains(" : "), "{line}"),
                 _ => panic!("{line}"),
             }
         }

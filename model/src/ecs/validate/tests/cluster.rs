@@ -56,7 +56,7 @@ fn create_cluster_accepts_only_valid_settings() {
         (
             execute(json!({"logging": "DEFAULT", "kmsKeyId": "alias/k"})),
             "UnsupportedFeatureException: executeCommandConfiguration.kmsKeyId: AWS KMS is not supported; \
-             sessions are encrypted with TLS.",
+             sessions are encrypted with TLS. After `berth stack hardening ignore`, it is stored without effect.",
         ),
         (
             execute(json!({"logging": "NONE", "logConfiguration": {"s3BucketName": "b"}})),
