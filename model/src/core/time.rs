@@ -33,6 +33,11 @@ impl Timestamp {
         (self.0.get() ^ SIGN).cast_signed()
     }
 
+    /// Formats the time in UTC, with this many digits of the second's fraction.
+    pub fn rfc3339(self, digits: usize) -> String {
+        format!("{:.digits$}", jiff::Timestamp::from_millisecond(self.unix_ms()).unwrap_or_default())
+    }
+
     /// Returns the time from `earlier` to this timestamp, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(u64::try_from(self.unix_ms().saturating_sub(earlier.unix_ms())).unwrap_or(0))

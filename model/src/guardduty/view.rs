@@ -1,6 +1,5 @@
 //! Which clusters and hosts are monitored.
 
-use chrono::{DateTime, SecondsFormat};
 use serde_json::Value;
 
 use super::detector::{CLUSTER_TAG, Detector};
@@ -30,9 +29,7 @@ pub fn needs_sensor(view: &State, instance: InstanceId) -> bool {
 
 /// Formats a time as GuardDuty does, always with milliseconds.
 pub(super) fn time_text(at: Timestamp) -> String {
-    DateTime::from_timestamp_millis(at.unix_ms())
-        .unwrap_or_default()
-        .to_rfc3339_opts(SecondsFormat::Millis, true)
+    at.rfc3339(3)
 }
 
 pub(super) fn seconds(at: Timestamp) -> i64 {

@@ -56,13 +56,12 @@ impl Message {
     /// `token` and `subscribe_url`.
     pub fn envelope(&self, subscription: &Subscription, token: &str, subscribe_url: &str) -> String {
         let topic = subscription.topic_arn();
-        let time = chrono::DateTime::from_timestamp_millis(self.at.unix_ms()).unwrap_or_default();
         let mut document = json!({
             "Type": self.kind(),
             "MessageId": self.id,
             "TopicArn": topic,
             "Message": self.text_for(subscription.protocol),
-            "Timestamp": time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true),
+            "Timestamp": self.at.rfc3339(3),
         });
         if self.is_confirmation {
             document["Message"] = json!(format!(

@@ -48,14 +48,13 @@ fn message(alarm: &Alarm, since: Timestamp, view: &State, now: Timestamp, ids: &
     let (scope, spec, state) = (view.scope(), &alarm.spec, alarm.standing.state.as_str());
     let previous =
         view.cloudwatch().history().filter(|item| item.alarm == alarm.name).find_map(|item| item.from);
-    let time = chrono::DateTime::from_timestamp_millis(since.unix_ms()).unwrap_or_default();
     let mut text = json!({
         "AlarmName": alarm.name,
         "AlarmDescription": spec.alarm_description,
         "AWSAccountId": scope.account,
         "NewStateValue": state,
         "NewStateReason": alarm.standing.reason,
-        "StateChangeTime": time.format("%Y-%m-%dT%H:%M:%S%.3f+0000").to_string(),
+        "StateChangeTime": since.rfc3339(3).replace('Z', "+0000"),
         "Region": scope.region,
         "AlarmArn": alarm.arn(scope),
         "OldStateValue": previous.unwrap_or_default().as_str(),

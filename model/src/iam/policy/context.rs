@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use chrono::{DateTime, SecondsFormat};
-
 use crate::core::arn::Scope;
 use crate::core::time::Timestamp;
 
@@ -63,8 +61,7 @@ impl Context {
 
     /// Adds the keys of temporary credentials. Berth has no MFA devices.
     pub fn add_session(&mut self, issued_at: Timestamp) {
-        let time = DateTime::from_timestamp_millis(issued_at.unix_ms()).unwrap_or_default();
-        self.add("aws:TokenIssueTime", [time.to_rfc3339_opts(SecondsFormat::Millis, true)]);
+        self.add("aws:TokenIssueTime", [issued_at.rfc3339(3)]);
         self.add("aws:MultiFactorAuthPresent", ["false"]);
     }
 
@@ -94,9 +91,8 @@ impl Context {
 
     /// Sets `aws:CurrentTime` and `aws:EpochTime`.
     pub fn set_time(&mut self, now: Timestamp) {
-        let time = DateTime::from_timestamp_millis(now.unix_ms()).unwrap_or_default();
-        self.set("aws:CurrentTime", time.to_rfc3339_opts(SecondsFormat::Secs, true));
-        self.set("aws:EpochTime", time.timestamp().to_string());
+        self.set("aws:CurrentTime", now.rfc3339(0));
+        self.set("aws:EpochTime", now.unix_ms().div_euclid(1_000).to_string());
     }
 
     /// Returns the values of a condition key, or an empty slice if the key is absent.
