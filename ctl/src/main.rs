@@ -24,6 +24,7 @@ mod owner;
 mod profile;
 mod progress;
 mod release;
+mod server_flags;
 mod service_tasks;
 mod ssh;
 mod syntax;

@@ -20,7 +20,6 @@ mod address;
 pub(crate) mod catalog;
 pub(crate) mod cluster;
 mod download;
-mod flags;
 pub(crate) mod host;
 mod keys;
 pub(crate) mod package;

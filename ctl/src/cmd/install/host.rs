@@ -9,8 +9,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncRead;
 
-use super::flags::Flags;
 use crate::failure::{Failure, OrUsage as _};
+use crate::server_flags::Flags;
 use crate::ssh::{Remote, SshOptions};
 
 const SCRIPT: &str = include_str!("host.sh");

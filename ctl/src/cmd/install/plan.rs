@@ -6,10 +6,10 @@ use base64::Engine as _;
 use serde_json::{Map, Value};
 
 use super::address::{self, Place, TASK_RANGES};
-use super::flags::Flags;
 use super::host::Facts;
 use crate::failure::Failure;
 use crate::profile::DEFAULT_PORT;
+use crate::server_flags::Flags;
 
 pub(super) const ENCRYPTION: &str = "--task-network-encryption";
 /// The settings that a new controller takes over from the others, because they must agree.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use crate::failure::{Failure, OrUsage as _};
 use crate::profile::write_private;
+use crate::server_flags::Flags;
 
 const VARIABLE: &str = "BERTH_FLAGS=";
 
@@ -15,7 +16,7 @@ const SPECIAL: [char; 5] = ['"', '\'', '\\', '$', '`'];
 pub(crate) struct Environment {
     path: PathBuf,
     other_lines: Vec<String>,
-    flags: Vec<String>,
+    flags: Flags,
 }
 
 // === impl Environment ===
@@ -44,22 +45,18 @@ impl Environment {
             let unquoted =
                 ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
             let value = Some(unquoted.unwrap_or(value)).filter(|value| !value.contains(SPECIAL))?;
-            parsed.flags = value.split_whitespace().map(str::to_owned).collect();
+            parsed.flags = value.to_owned().into();
         }
         Some(parsed)
     }
 
     pub(crate) fn flags(&self) -> &[String] {
-        &self.flags
+        self.flags.words()
     }
 
     /// Returns the value of `flag`, or `None` if it is not set.
     pub(crate) fn get(&self, flag: &str) -> Option<String> {
-        let at = self.flags.iter().position(|word| name(word) == flag)?;
-        self.flags[at]
-            .split_once('=')
-            .map(|(_, value)| value.to_owned())
-            .or_else(|| self.flags.get(at + 1).cloned())
+        self.flags.get(flag).map(str::to_owned)
     }
 
     /// Sets `flag` to `value`. Does nothing if `value` is `None`.
@@ -74,14 +71,7 @@ impl Environment {
             return Err(Failure::usage(format!("{word:?} cannot be written to an environment file"))
                 .hint("values cannot be empty or contain spaces, quotes, backslashes or $; use a --config file for those"));
         }
-        let mut is_replaced = false;
-        self.flags.retain(|old| {
-            if old.starts_with("--") {
-                is_replaced = words.iter().any(|new| name(new) == name(old));
-            }
-            !is_replaced
-        });
-        self.flags.extend_from_slice(words);
+        self.flags.add(words);
         Ok(())
     }
 
@@ -98,12 +88,8 @@ impl Environment {
 
     fn text(&self) -> String {
         let others: String = self.other_lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect();
-        format!("{others}{VARIABLE}{}\n", self.flags.join(" "))
+        format!("{others}{VARIABLE}{}\n", self.flags)
     }
-}
-
-fn name(word: &str) -> &str {
-    word.split('=').next().unwrap_or(word)
 }
 
 #[cfg(test)]

@@ -15,6 +15,20 @@ impl Flags {
         self.0.is_empty()
     }
 
+    pub(crate) fn words(&self) -> &[String] {
+        &self.0
+    }
+
+    /// Appends flags with their values, in place of all flags of the same names.
+    pub(crate) fn add(&mut self, words: &[String]) {
+        words
+            .iter()
+            .filter(|word| word.starts_with("--"))
+            .filter_map(|word| word.split('=').next())
+            .for_each(|flag| self.remove(flag));
+        self.0.extend_from_slice(words);
+    }
+
     /// Returns the value of `flag`, which is empty for a switch.
     pub(crate) fn get(&self, flag: &str) -> Option<&str> {
         let at = self.position(flag)?;
