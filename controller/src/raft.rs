@@ -58,6 +58,7 @@ pub mod feed;
 mod forward;
 mod full_disk;
 mod greeting;
+pub mod history;
 mod identity;
 pub mod keyring;
 mod keys;

@@ -119,6 +119,10 @@ impl api::Consensus for Store {
         self.consensus.feed().views()
     }
 
+    fn history(&self) -> crate::raft::history::History {
+        self.consensus.feed().history()
+    }
+
     fn record(&self) -> Recording {
         self.consensus.feed().record()
     }

@@ -25,6 +25,8 @@ pub use kind::Kind;
 
 /// The lowest feature level at which conditions are recorded and announced.
 pub const LEVEL: u32 = 26;
+/// The lowest feature level at which records have [`Details`].
+pub const DETAILS_LEVEL: u32 = 27;
 
 /// The encryption context of the heartbeat's URL.
 pub const SEAL_CONTEXT: &str = "heartbeat url";
@@ -58,7 +60,7 @@ pub enum Severity {
 }
 
 /// What a caller must be allowed to describe in order to see a condition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resource {
     /// Only administrators see it.
     Installation,
@@ -112,6 +114,17 @@ pub struct Record {
     pub announced: Option<Announced>,
     /// Since when it has been absent.
     pub ended_at: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Details>,
+}
+
+/// What watchers get of a condition. Causes quote figures that change with every check, so these texts are renewed only
+/// when the condition returns, or its severity changes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Details {
+    pub resource: Resource,
+    pub cause: String,
+    pub cure: String,
 }
 
 /// The last message about a condition.
@@ -164,6 +177,21 @@ pub struct Round {
 /// Returns the name of the kind in a condition's id.
 pub fn kind_of(id: &str) -> &str {
     id.split(':').next().unwrap_or_default()
+}
+
+// === impl Command ===
+
+impl Command {
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Self::Record(round)
+                if round.records.iter().flat_map(|(_, it)| it).any(|it| it.details.is_some()) =>
+            {
+                DETAILS_LEVEL
+            }
+            _ => LEVEL,
+        }
+    }
 }
 
 // === impl Condition ===

@@ -156,7 +156,7 @@ impl Command {
             {
                 alias::ROUND_ROBIN_LEVEL
             }
-            Self::Condition(_) => crate::condition::LEVEL,
+            Self::Condition(command) => command.level(),
             Self::Ingress(_) | Self::Reboot(_) | Self::SetRebootWindow(_) | Self::RequireRunning(_) => {
                 boot::LEVEL
             }

@@ -59,3 +59,4 @@ pub mod state;
 pub mod task_network;
 pub mod validate;
 pub mod volume;
+pub mod watch;

@@ -1,6 +1,7 @@
 //! Compiles the schema without protoc, and generates a module for each package, the AWS spelling of every enum value and
 //! the `Debug` impls of messages.
 
+mod operations;
 mod printed;
 mod schema;
 mod services;
@@ -24,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("aws_names.rs"), aws_names(&pool)?)?;
     std::fs::write(out.join("printed.rs"), printed::impls(&pool)?)?;
     std::fs::write(out.join("portable.rs"), portable(&pool)?)?;
+    std::fs::write(out.join("operations.rs"), operations::impls(&pool)?)?;
     std::fs::write(out.join("schema.rs"), schema::tables(&pool)?)?;
     prost_build::Config::new()
         .btree_map(["."])

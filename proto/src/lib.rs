@@ -2,7 +2,7 @@
 //!
 //! The messages are generated from `proto/berth`. Options in the schema give the AWS spelling of enum values, and mark
 //! secret fields, which are never printed. The RPC runtime ([`rpc`]) and the meaning of some numeric fields
-//! ([`latency`], [`routes`]) are written by hand. This crate must not depend on any other crate of the workspace.
+//! ([`convention`], [`latency`], [`routes`]) are written by hand. This crate must not depend on any other crate of the workspace.
 #![forbid(unsafe_code)]
 #![allow(clippy::allow_attributes_without_reason, reason = "attributes of the generated code")]
 #![cfg_attr(test, allow(dead_code, reason = "only generated code calls it"))]
@@ -16,7 +16,10 @@ macro_rules! generated {
     };
 }
 
+#[cfg(not(test))]
+pub mod convention;
 pub mod latency;
+pub mod operation;
 mod printed;
 pub mod routes;
 pub mod rpc;

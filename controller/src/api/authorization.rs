@@ -20,6 +20,7 @@ use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::Role;
+use berth_model::state::RegionView;
 use berth_process::clock::Clock;
 use berth_proto::rpc::server::{Authorize, Decoded};
 use bytes::Bytes;
@@ -177,7 +178,7 @@ impl Authorizer {
     /// Checks whether the call would be allowed now, without recording it in the audit trail.
     pub(crate) fn probe(&self, call: Call<'_>, message: &dyn Any) -> Result<(), Error> {
         auth::check(call.path, Some(call.principal))?;
-        self.decide(call, message, &mut drop)
+        self.decide(call, None, message, &mut drop)
     }
 
     /// Runs [`Self::probe`] on a protobuf-encoded request.
@@ -186,10 +187,12 @@ impl Authorizer {
         self.probe(call, decoded.as_deref().unwrap_or(&()))
     }
 
-    /// Evaluates every permission that the request needs, and returns the first denial.
+    /// Evaluates every permission that the request needs, and returns the first denial. Resources are looked up in
+    /// `earlier` if it is given, and policies always in the current state.
     fn decide(
         &self,
         call: Call<'_>,
+        earlier: Option<&RegionView>,
         message: &dyn Any,
         note: &mut dyn FnMut(ActionCheck),
     ) -> Result<(), Error> {
@@ -197,7 +200,7 @@ impl Authorizer {
         let operation = self.operations.get(call.path).ok_or_else(undeclared)?;
         let deployment = self.consensus.view();
         let now = Timestamp::from_unix_ms(self.clock.unix_ms());
-        let view = deployment.in_region(call.region);
+        let view = earlier.cloned().unwrap_or_else(|| deployment.in_region(call.region));
         let mut needs = Needs::new(&operation.action, &view, &deployment, call.principal, call.granted_by);
         if !operation.declare(message, &mut needs) {
             return Err(undeclared());
@@ -226,7 +229,7 @@ impl Authorizer {
 
 impl Authorize for Guard {
     fn authorize(&self, request: Decoded<'_>) -> Result<(), Status> {
-        self.authorizer.decide(self.call(), request.message, &mut |check| {
+        self.authorizer.decide(self.call(), None, request.message, &mut |check| {
             if let Some(record) = &self.record {
                 record.add_check(check);
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use berth_model::watch::limits::OPEN_WATCHES;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
@@ -17,6 +18,7 @@ use crate::limits::{CONCURRENT_CALLS, OPEN_STREAMS};
 pub(crate) struct ConcurrencyLimits {
     calls: Arc<Semaphore>,
     streams: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
 }
 
 // === impl ConcurrencyLimits ===
@@ -29,7 +31,16 @@ impl ConcurrencyLimits {
 
     /// Uses the given limits on concurrent calls and open streams.
     pub(crate) fn bounded(calls: usize, streams: usize) -> Self {
-        Self { calls: Arc::new(Semaphore::new(calls)), streams: Arc::new(Semaphore::new(streams)) }
+        Self {
+            calls: Arc::new(Semaphore::new(calls)),
+            streams: Arc::new(Semaphore::new(streams)),
+            watches: Arc::new(Semaphore::new(OPEN_WATCHES)),
+        }
+    }
+
+    /// Like [`Self::open_stream`]. Watches are cheaper, and must not keep an operator from opening a shell.
+    pub(crate) fn open_watch(&self) -> Result<OwnedSemaphorePermit, Status> {
+        Arc::clone(&self.watches).try_acquire_owned().map_err(|_| error::throttled())
     }
 
     /// Acquires a permit for one open stream, or fails with a throttling error. Dropping the permit releases it.

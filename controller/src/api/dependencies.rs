@@ -14,6 +14,7 @@ use tonic::{Status, async_trait};
 
 pub use crate::raft::Condition;
 use crate::raft::feed::{Recording, Views};
+use crate::raft::history::History;
 pub use crate::raft::proposer::ProposeError;
 use crate::raft::unavailable::Unavailable;
 use crate::relay::client_connection::ClientConnection;
@@ -54,6 +55,13 @@ pub trait Consensus: Send + Sync + 'static {
     /// records nothing.
     fn record(&self) -> Recording {
         Recording::default()
+    }
+
+    /// Returns the recent revisions, for watches. The default has only the current one.
+    fn history(&self) -> History {
+        let history = History::default();
+        history.reset(self.view());
+        history
     }
 
     /// Returns how many times the Raft cluster has been recovered from a survivor or a backup.

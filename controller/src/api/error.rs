@@ -229,6 +229,17 @@ pub(crate) fn lagged() -> Status {
     )
 }
 
+/// The error of a watch that cannot continue without a gap.
+pub(crate) fn cursor_expired() -> Status {
+    let message = "The changes after the cursor are no longer available. Watch again without a cursor.";
+    status(Code::OutOfRange, "CursorExpiredException", message)
+}
+
+/// The error for settings that do not fit the service that they name. The CLI reports it as a usage error.
+pub(crate) fn invalid_settings(message: impl ToString) -> Status {
+    status(Code::InvalidArgument, "InvalidSettingsException", message)
+}
+
 /// Adds an exception name to an error that tonic generated without one.
 pub(crate) fn with_reason(bare: &Status) -> Status {
     let (reason, message) = match bare.code() {

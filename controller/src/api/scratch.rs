@@ -32,9 +32,18 @@ pub(crate) fn routes(
     operations: &'static Operations,
     services: impl FnOnce(&Handlers) -> Routes,
 ) -> Routes {
+    let copy = Scratch { clock: shared.parts.clock.clone(), views: watch::Sender::new(view) };
+    routes_on(Arc::new(copy), shared, operations, services)
+}
+
+/// Like [`routes`], on a copy that exists already.
+pub(crate) fn routes_on(
+    consensus: Arc<dyn Consensus>,
+    shared: &Shared,
+    operations: &'static Operations,
+    services: impl FnOnce(&Handlers) -> Routes,
+) -> Routes {
     let Shared { parts, load, budget, authenticator, .. } = shared;
-    let consensus: Arc<dyn Consensus> =
-        Arc::new(Scratch { clock: parts.clock.clone(), views: watch::Sender::new(view) });
     let authorizer = Authorizer {
         consensus: consensus.clone(),
         clock: parts.clock.host(),

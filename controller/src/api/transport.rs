@@ -20,6 +20,9 @@ pub(crate) trait Transport: Send + Sync {
         input: &Value,
     ) -> Result<Value, Failure>;
 
+    /// Returns the routes, for calls with protobuf messages.
+    fn routes(&self) -> tonic::service::Routes;
+
     /// Returns an error message for each field of `input` that the operation does not have or does not accept.
     fn unknown_fields(&self, service: &str, operation: &str, input: &Value) -> Vec<String>;
 

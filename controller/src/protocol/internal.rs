@@ -81,6 +81,10 @@ impl Transport for Internal {
         }
     }
 
+    fn routes(&self) -> Routes {
+        self.routes.clone()
+    }
+
     fn unknown_fields(&self, service: &str, name: &str, input: &Value) -> Vec<String> {
         let Some(operation) = find(service, name) else {
             return vec![format!("{service}:{name} is not supported.")];

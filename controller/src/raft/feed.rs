@@ -13,6 +13,7 @@ use berth_model::state::{Installation, View};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, watch};
 
+use super::history::History;
 use crate::limits::{CHANGE_RING, RECORDED_VIEWS};
 
 /// The reading side of the change feed, which provides views and changes. Cheap to clone.
@@ -22,6 +23,7 @@ pub struct Feed {
     /// A weak sender, so that the feed closes when the publisher is dropped, even if readers remain.
     changes: broadcast::WeakSender<Published>,
     recorded: broadcast::WeakSender<View>,
+    history: History,
 }
 
 /// The versions of the replicated state that were published since [`Feed::record`] was called. They are retained only
@@ -76,6 +78,7 @@ pub(crate) struct Publisher {
     views: watch::Sender<View>,
     changes: broadcast::Sender<Published>,
     recorded: broadcast::Sender<View>,
+    pub(crate) history: History,
 }
 
 #[derive(Clone, Debug)]
@@ -89,8 +92,14 @@ pub(crate) fn channel() -> (Publisher, Feed) {
     let (views, newest) = watch::channel(Arc::new(Installation::default()));
     let (changes, _nobody_yet) = broadcast::channel(CHANGE_RING);
     let (recorded, _nobody_yet) = broadcast::channel(RECORDED_VIEWS);
-    let feed = Feed { views: newest, changes: changes.downgrade(), recorded: recorded.downgrade() };
-    (Publisher { views, changes, recorded }, feed)
+    let history = History::default();
+    let feed = Feed {
+        history: history.clone(),
+        views: newest,
+        changes: changes.downgrade(),
+        recorded: recorded.downgrade(),
+    };
+    (Publisher { views, changes, recorded, history }, feed)
 }
 
 // === impl Publisher ===
@@ -109,6 +118,7 @@ impl Publisher {
 
     /// Publishes a view without a list of changes, so subscribers must assume that anything changed.
     pub(crate) fn replace(&self, view: View) {
+        self.history.reset(view.clone());
         self.views.send_replace(view);
         self.send(Published::Everything);
     }
@@ -149,6 +159,10 @@ impl Feed {
         let changes = self.changes.upgrade().map(|changes| changes.subscribe());
         let subscription = Subscription { views: self.views.clone(), changes };
         (self.view(), subscription)
+    }
+
+    pub fn history(&self) -> History {
+        self.history.clone()
     }
 
     /// Starts to record each version of the state that is published from now on.

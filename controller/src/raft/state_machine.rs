@@ -157,19 +157,23 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let (mut replies, mut changes) = (Vec::with_capacity(entries.len()), Vec::new());
-        let mut turn = Instant::now();
+        let (mut turn, mut newest) = (Instant::now(), None);
         for entry in entries {
-            let before = self.state.last_command_at();
+            let (before, earlier) = (self.state.last_command_at(), changes.len());
             replies.push(self.apply_entry(entry, &mut changes)?);
+            let view = newest.insert(Arc::new(self.state.clone()));
+            self.publisher
+                .history
+                .push(view.clone(), changes[earlier..].iter().map(|it| it.changes.len()).sum());
             if digests::is_checkpoint(before, self.state.last_command_at()) {
-                self.digests.offer(Arc::new(self.state.clone()));
+                self.digests.offer(view.clone());
             }
             if turn.elapsed() > YIELD_INTERVAL {
                 tokio::task::yield_now().await;
                 turn = Instant::now();
             }
         }
-        self.publisher.publish(Arc::new(self.state.clone()), changes);
+        self.publisher.publish(newest.unwrap_or_else(|| Arc::new(self.state.clone())), changes);
         Ok(replies)
     }
 

@@ -36,7 +36,9 @@ mod quarantine;
 mod reboots;
 mod reconcile;
 mod security_groups;
+mod setup;
 mod usage;
+mod watch;
 
 /// The maximum size of one message in a backup stream.
 const BACKUP_PART_BYTES: usize = 256 << 10;

@@ -4,6 +4,7 @@
 mod account;
 mod admin;
 mod agents;
+mod automation;
 mod capacity_provider;
 mod cluster;
 mod collected_metrics;

@@ -24,6 +24,8 @@ mod services;
 mod sessions;
 mod sleeping;
 mod slow_links;
+mod stacks;
 mod trace;
+mod watches;
 mod workload;
 mod world;

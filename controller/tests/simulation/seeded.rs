@@ -40,7 +40,7 @@ fn a_seed_gives_the_same_trace_twice() {
     }
 }
 
-async fn run_with_faults(world: &World, time: Duration) -> Workload {
+pub(crate) async fn run_with_faults(world: &World, time: Duration) -> Workload {
     let mut workload = Box::pin(Workload::create(world)).await;
     let (agents, began) = (workload.agents(), Instant::now());
     world.external().set_faulty(true);

@@ -6,7 +6,9 @@ use std::time::Duration;
 use self::message::{Entry, News};
 use super::limits::RECORDS_PER_ROUND;
 use super::view::{one_line, subscribers};
-use super::{Announced, Condition, Kind, LEVEL, Record, Round, Severity, Tables, kind_of};
+use super::{
+    Announced, Condition, DETAILS_LEVEL, Details, Kind, LEVEL, Record, Round, Severity, Tables, kind_of,
+};
 use crate::command::Command;
 use crate::core::id::Region;
 use crate::core::time::Timestamp;
@@ -61,7 +63,9 @@ pub fn plan(whole: &Installation, check: Check<'_>, now: Timestamp) -> Option<Co
     let gap = tables.checked_at.filter(|at| check.was_interrupted && now.since(*at) > GAP);
     let listeners: Vec<_> =
         whole.every_region().filter(|it| is_listening(it)).map(|it| it.region().cloned()).collect();
-    let mut planner = Planner { tables, listeners, now, records: Vec::new(), news: BTreeMap::new() };
+    let has_details = whole.level >= DETAILS_LEVEL;
+    let mut planner =
+        Planner { tables, has_details, listeners, now, records: Vec::new(), news: BTreeMap::new() };
     planner.follow(check.conditions, gap.is_some());
     planner.resolve(check);
     if let Some(began) =
@@ -120,6 +124,7 @@ fn is_rebooting(whole: &Installation) -> bool {
 
 struct Planner<'a> {
     tables: &'a Tables,
+    has_details: bool,
     /// The regions in which somebody gets messages. The home region comes first.
     listeners: Vec<Option<Region>>,
     now: Timestamp,
@@ -170,6 +175,13 @@ impl Planner<'_> {
             record.waits_from = now.plus(self.limited(RECOVERY));
         } else if condition.rank() > record.peak {
             record.waits_from = record.waits_from.max(now);
+        }
+        let is_news = record.ended_at.is_some()
+            || record.severity != condition.severity
+            || condition.rank() > record.peak;
+        if self.has_details && (is_news || record.details.is_none()) {
+            let Condition { resource, cause, cure, .. } = condition.clone();
+            record.details = Some(Details { resource, cause, cure });
         }
         record.announced.iter_mut().for_each(|last| last.at = last.at.min(now));
         Record {

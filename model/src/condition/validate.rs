@@ -144,6 +144,25 @@ impl Assessment {
     }
 }
 
+/// Describes a condition from its record alone, so that all controllers agree.
+pub fn recorded(id: &str, whole: &Installation) -> Option<pb::Condition> {
+    let record = whole.conditions.records.get(id)?;
+    let super::Details { resource, cause, cure } = record.details.clone()?;
+    let condition = Condition {
+        id: id.to_owned(),
+        kind: *Kind::ALL.iter().find(|kind| kind.name() == super::kind_of(id))?,
+        severity: record.severity,
+        is_worse: false,
+        region: record.region.clone(),
+        resource,
+        cause,
+        cure,
+        delay: std::time::Duration::ZERO,
+        caused_by: None,
+    };
+    Some(pb::Condition { silenced_until: None, ..render(condition, whole, record.since) })
+}
+
 fn render(condition: Condition, whole: &Installation, now: Timestamp) -> pb::Condition {
     let (cluster, resource) = match condition.resource {
         Resource::Host(cluster, id) => (cluster.to_string(), id.to_string()),

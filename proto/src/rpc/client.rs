@@ -99,7 +99,7 @@ impl<T: Transport, S> Client<T, S> {
     }
 
     /// Makes a call with one request and a stream of responses.
-    pub(crate) async fn server_streaming<Q, A>(
+    pub async fn server_streaming<Q, A>(
         &mut self,
         request: Request<Q>,
         path: &'static str,

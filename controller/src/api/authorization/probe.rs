@@ -4,6 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use berth_model::core::id::Region;
+use berth_model::state::RegionView;
 
 use super::{Call, Guard};
 
@@ -25,6 +26,16 @@ impl Probe {
     /// Returns whether the caller may also send `request` to the method at `path`.
     pub(crate) fn allows(&self, path: &str, request: &dyn Any) -> bool {
         self.allows_in(self.0.region.as_ref(), path, request)
+    }
+
+    /// Like [`Self::allows`], for a resource as it was in `view`.
+    pub(crate) fn allows_at(&self, view: &RegionView, path: &str, request: &dyn Any) -> bool {
+        let call = Call { path, granted_by: None, ..self.0.call() };
+        self.0.authorizer.decide(call, Some(view), request, &mut drop).is_ok()
+    }
+
+    pub(crate) fn principal(&self) -> &super::Principal {
+        &self.0.principal
     }
 
     pub(crate) fn allows_in(&self, region: Option<&Region>, path: &str, request: &dyn Any) -> bool {

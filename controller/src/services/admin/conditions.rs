@@ -21,7 +21,7 @@ use crate::threads::compute;
 
 pub(super) mod announcer;
 pub(super) mod heartbeat;
-mod visibility;
+pub(super) mod visibility;
 
 /// How long ListConditions waits for a quorum. An election takes less.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);

@@ -22,6 +22,8 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::conditions_server::ConditionsServer,
         pb::disks_server::DisksServer,
         pb::dry_runs_server::DryRunsServer,
+        pb::service_setup_server::ServiceSetupServer,
+        pb::watches_server::WatchesServer,
         pb::domains_server::DomainsServer
     ],
     permissions: super::permissions::declare,

@@ -34,7 +34,8 @@ const DRY_RUN_TIME: Duration = Duration::from_secs(300);
 static OPERATIONS: [(&Definition, &str); 9] = [
     (
         &super::definition::SERVICE,
-        "AddDomains RemoveDomains UpdateDomainRouting ListDomains ChangeSecurityGroup DescribeSecurityGroups",
+        "AddDomains RemoveDomains UpdateDomainRouting ListDomains ChangeSecurityGroup DescribeSecurityGroups \
+         ExposeService DescribeExposedPorts",
     ),
     (
         &application_autoscaling::definition::SERVICE,

@@ -25,6 +25,32 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.administrator(&["CreateAccessKey", "UpdateAccessKey", "DeleteAccessKey"]);
     declare!(operations, RollBackServiceRequest, |request, needs| roll_back(request, needs));
     declare!(operations, WatchEventsRequest, |request, needs| watch(request, needs));
+    // The handler leaves out the resources that the caller may not describe.
+    declare!(operations, WatchResourcesRequest, |request, needs| {
+        let resource = match (request.cluster.as_str(), request.service.as_str()) {
+            ("", _) => Resource::any(),
+            (cluster, "") => resources::cluster(cluster, needs.view),
+            (cluster, service) => resources::service(cluster, service, needs.view),
+        };
+        if !request.cluster.is_empty() {
+            needs.in_cluster(&request.cluster);
+        }
+        needs.no_permission();
+        needs.also("berth:WatchEvents", resource);
+    });
+    // Each further step needs the permissions of its own operation.
+    declare!(
+        operations,
+        ExposeServiceRequest | DescribeExposedPortsRequest | ConfigureServiceRequest,
+        |request, needs| {
+            needs.in_cluster(&request.cluster);
+            needs.no_permission();
+            needs.also(
+                "ecs:DescribeServices",
+                resources::service(&request.cluster, &request.service, needs.view),
+            );
+        }
+    );
     declare!(operations, ReadLogsRequest, |request, needs| read_logs(request, needs));
     declare!(operations, ReadUsageRequest, |request, needs| {
         with_equivalent(

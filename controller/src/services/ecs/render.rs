@@ -12,8 +12,8 @@ pub(super) mod capacity_provider;
 pub(super) mod cluster;
 pub(crate) mod container_instance;
 pub(super) mod daemon;
-pub(super) mod service;
-pub(super) mod service_deployment;
+pub(crate) mod service;
+pub(crate) mod service_deployment;
 pub(crate) mod task;
 pub(super) mod task_definition;
 

@@ -67,6 +67,7 @@ fn every_operation_has_a_success_and_a_rejection_case() {
     let covered: BTreeSet<(&str, Kind)> = [
         super::cluster::COVERED,
         super::dry_run::COVERED,
+        super::automation::COVERED,
         super::task_definition::COVERED,
         super::task::COVERED,
         super::task::LISTING,

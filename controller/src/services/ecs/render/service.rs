@@ -16,6 +16,18 @@ pub(crate) use task_set::task_set;
 
 /// Renders a service, with its newest events first.
 pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Service {
+    pb::Service {
+        events: service.events.iter().rev().map(event).collect(),
+        sleep_obstacle: view.sleep_obstacle(service).map(str::to_owned),
+        capacity_obstacle: berth_model::ecs::view::room::obstacle(view, service).map(|it| it.to_string()),
+        placement_failure: berth_model::ecs::view::room::placement_failure(view, service),
+        failing_check: berth_model::ecs::plan::service::causes::failing_check(view, service),
+        ..summary(service, view, shown)
+    }
+}
+
+/// Renders a service without its events, and without the diagnoses that depend on the whole cluster.
+pub(crate) fn summary(service: &Service, view: &State, shown: Tags) -> pb::Service {
     let scope = view.scope();
     let counts = Counts::of(service, view);
     let total = counts.total();
@@ -44,7 +56,6 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         idle_seconds: lifetime.idle_s.map(count),
         expires_at: lifetime.expires_at.map(|at| at.to_message()),
         sleeping: view.autoscaling().is_asleep(&service.key).then_some(true),
-        sleep_obstacle: view.sleep_obstacle(service).map(str::to_owned),
         lost_count: (total.lost > 0).then(|| count(total.lost)),
         // A service that uses task sets has no task definition until it has a primary task set.
         task_definition: (service.task_definition.revision > 0)
@@ -60,11 +71,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
             .map(|current| scope.service_deployment(&service.key, current.id)),
         current_service_revisions: deployment::revisions(service, &counts, scope),
         deployments: deployment::deployments(service, &spec, &counts, view),
-        events: service.events.iter().rev().map(event).collect(),
         created_at: Some(service.created_at.to_message()),
-        capacity_obstacle: berth_model::ecs::view::room::obstacle(view, service).map(|it| it.to_string()),
-        placement_failure: berth_model::ecs::view::room::placement_failure(view, service),
-        failing_check: berth_model::ecs::plan::service::causes::failing_check(view, service),
         outage: service.availability.outage.as_ref().map(|outage| pb::ServiceOutage {
             cause: text(outage.cause.as_str()),
             reason: text(&outage.reason),

@@ -1,0 +1,171 @@
+//! How Berth expresses its own concepts in AWS's messages. Clients and controllers must agree on these.
+
+use prost_types::value::Kind;
+use prost_types::{ListValue, Struct, Value};
+
+use crate::ecs::v1 as ecs;
+use crate::elb::v2::{LoadBalancer, LoadBalancerAddress};
+
+/// The name of an Express service's primary container.
+pub const MAIN: &str = "Main";
+/// The tag that gives a resource to a cluster, so that a key which is limited to the cluster may change it.
+pub const CLUSTER_TAG: &str = "berth:cluster";
+/// The default health check grace period of an exposed service. `berth up` has the same default.
+pub const GRACE_PERIOD_SECONDS: i32 = 120;
+/// The default time limit of a release command.
+pub const RELEASE_MINUTES: i32 = 30;
+const RELEASE_MARKER: &str = "BERTH_RELEASE";
+
+/// A service's release command, which must succeed before a deployment starts any task.
+///
+/// It is a `PRE_SCALE_UP` lifecycle hook that runs the task definition being deployed, so the controllers run it for
+/// every client. The variable `BERTH_RELEASE` tells it from the service's other hooks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Release {
+    pub container: String,
+    pub command: Vec<String>,
+    pub timeout_minutes: i32,
+}
+
+/// Returns the lifecycle hooks of a service.
+pub fn hooks(service: &ecs::Service) -> &[ecs::DeploymentLifecycleHook] {
+    service.deployment_configuration.as_ref().map_or(&[], |it| it.lifecycle_hooks.as_slice())
+}
+
+/// Returns the service's PRIMARY deployment, which replaces all its other deployments.
+pub fn primary(service: &ecs::Service) -> Option<&ecs::Deployment> {
+    service.deployments.iter().find(|deployment| deployment.status() == "PRIMARY")
+}
+
+/// Returns whether a service's deployment failed and was not rolled back. Only a new one runs the release command again.
+pub fn has_failed(service: &ecs::Service) -> bool {
+    primary(service).is_some_and(|it| it.rollout_state() == ecs::DeploymentRolloutState::Failed)
+}
+
+/// Returns the request that registers a copy of a task definition.
+pub fn copy_of(response: ecs::DescribeTaskDefinitionResponse) -> ecs::RegisterTaskDefinitionRequest {
+    let (known, mut tags) = (response.task_definition.unwrap_or_default(), response.tags);
+    // With the checksum, `berth apply` would take the changed revision for that of its file.
+    tags.retain(|tag| tag.key() != "berth:checksum");
+    // The copy is no resource of a stack.
+    tags.retain(|tag| !tag.key().starts_with("aws:") && !tag.key().starts_with("cloudformation:"));
+    // Every field is named, so that a new one cannot be dropped unnoticed.
+    ecs::RegisterTaskDefinitionRequest {
+        family: known.family,
+        task_role_arn: known.task_role_arn,
+        execution_role_arn: known.execution_role_arn,
+        network_mode: known.network_mode,
+        container_definitions: known.container_definitions,
+        volumes: known.volumes,
+        placement_constraints: known.placement_constraints,
+        requires_compatibilities: known.requires_compatibilities,
+        cpu: known.cpu,
+        memory: known.memory,
+        tags,
+        pid_mode: known.pid_mode,
+        ipc_mode: known.ipc_mode,
+        proxy_configuration: known.proxy_configuration,
+        inference_accelerators: known.inference_accelerators,
+        ephemeral_storage: known.ephemeral_storage,
+        runtime_platform: known.runtime_platform,
+        enable_fault_injection: known.enable_fault_injection,
+        trusted_execution_configuration: known.trusted_execution_configuration,
+        empty_fields: None,
+    }
+}
+
+/// Returns the index of the named container, or else of the main one.
+pub fn container(
+    definition: &ecs::RegisterTaskDefinitionRequest,
+    name: Option<&str>,
+) -> Result<usize, String> {
+    let all = &definition.container_definitions;
+    if let Some(at) = all.iter().position(|it| it.name() == name.unwrap_or(MAIN)) {
+        return Ok(at);
+    }
+    let essential: Vec<usize> = (0..all.len()).filter(|at| all[*at].essential()).collect();
+    let problem = match (name, essential.as_slice()) {
+        (None, [only]) => return Ok(*only),
+        (None, _) => "the service has several containers".to_owned(),
+        (Some(name), _) => format!("the service has no container `{name}`"),
+    };
+    let names: Vec<&str> = all.iter().map(ecs::ContainerDefinition::name).collect();
+    Err(format!("{problem}: use `--container` with one of: {}", names.join(", ")))
+}
+
+/// Returns the name of the secret behind a service's variable. A key that is limited to the cluster may use this name.
+pub fn secret_name(cluster: &str, service: &str, variable: &str) -> String {
+    format!("{cluster}/{service}/{variable}")
+}
+
+/// Returns the `valueFrom` of one version of a secret.
+pub fn pinned(arn: &str, version: &str) -> String {
+    format!("{arn}:::{version}")
+}
+
+/// Returns the address at which clients reach a load balancer. In order of preference, this is its virtual IP, the
+/// first host address to which it is restricted, or its DNS name.
+pub fn address(balancer: &LoadBalancer) -> String {
+    let name = balancer.host_addresses.first().map_or_else(|| balancer.dns_name(), String::as_str);
+    let own = balancer.availability_zones.iter().flat_map(|zone| &zone.load_balancer_addresses).next();
+    let address = own.map_or(name, LoadBalancerAddress::ip_address);
+    if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
+}
+
+// === impl Release ===
+
+impl Release {
+    /// Returns the release command that a hook stands for, or `None` for any other hook.
+    pub fn of(hook: &ecs::DeploymentLifecycleHook) -> Option<Self> {
+        let own = items(hook.hook_details.as_ref()?, "containerOverrides")?.first()?;
+        items(own, "environment")?
+            .iter()
+            .find(|pair| member(pair, "name").and_then(text) == Some(RELEASE_MARKER))?;
+        Some(Self {
+            container: text(member(own, "name")?)?.to_owned(),
+            command: items(own, "command")?
+                .iter()
+                .map(|word| text(word).map(str::to_owned))
+                .collect::<Option<_>>()?,
+            timeout_minutes: hook.timeout_configuration?.timeout_in_minutes(),
+        })
+    }
+
+    pub fn hook(&self) -> ecs::DeploymentLifecycleHook {
+        let value = |kind: Kind| Value { kind: Some(kind) };
+        let word = |text: &str| value(Kind::StringValue(text.to_owned()));
+        let list = |values: Vec<Value>| value(Kind::ListValue(ListValue { values }));
+        let object = |fields: Vec<(&str, Value)>| {
+            value(Kind::StructValue(Struct {
+                fields: fields.into_iter().map(|(name, it)| (name.to_owned(), it)).collect(),
+            }))
+        };
+        let own = object(vec![
+            ("name", word(&self.container)),
+            ("command", list(self.command.iter().map(|it| word(it)).collect())),
+            ("environment", list(vec![object(vec![("name", word(RELEASE_MARKER)), ("value", word("1"))])])),
+        ]);
+        ecs::DeploymentLifecycleHook {
+            hook_target_arn: Some("task-definition:target".to_owned()),
+            lifecycle_stages: vec![ecs::DeploymentLifecycleHookStage::PreScaleUp.into()],
+            hook_details: Some(object(vec![("containerOverrides", list(vec![own]))])),
+            timeout_configuration: Some(ecs::DeploymentLifecycleHookTimeoutConfiguration {
+                timeout_in_minutes: Some(self.timeout_minutes),
+                action: None,
+            }),
+            ..Default::default()
+        }
+    }
+}
+
+fn member<'a>(object: &'a Value, name: &str) -> Option<&'a Value> {
+    if let Some(Kind::StructValue(object)) = &object.kind { object.fields.get(name) } else { None }
+}
+
+fn items<'a>(object: &'a Value, name: &str) -> Option<&'a [Value]> {
+    if let Some(Kind::ListValue(list)) = &member(object, name)?.kind { Some(&list.values) } else { None }
+}
+
+fn text(value: &Value) -> Option<&str> {
+    if let Some(Kind::StringValue(text)) = &value.kind { Some(text) } else { None }
+}
