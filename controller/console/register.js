@@ -11,7 +11,7 @@ const ADDED = ['taskDefinitionArn', 'revision', 'status', 'requiresAttributes', 
 const FIRST = { family: '', networkMode: 'bridge', containerDefinitions: [{ name: 'app', image: '', cpu: 128, memory: 256, portMappings: [{ containerPort: 80 }] }] };
 
 /** @type {(definition: Record<string, any>) => Record<string, any>} */
-export const registrable = definition => Object.fromEntries(Object.entries(definition).filter(([name]) => !ADDED.includes(name)));
+const registrable = definition => Object.fromEntries(Object.entries(definition).filter(([name]) => !ADDED.includes(name)));
 
 /** A task definition as JSON that can be registered. */
 export const written = definition => JSON.stringify(registrable(definition), (_name, value) => Array.isArray(value) && !value.length ? undefined : value, 2);

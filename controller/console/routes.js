@@ -10,7 +10,7 @@ export const RULES = 'elb.v2.Rules';
 const CLASSIC = 'classic.v1.ClassicLoadBalancers';
 
 export const listenersOf = async LoadBalancerArn => (await call(`${LISTENERS}/DescribeListeners`, { LoadBalancerArn })).Listeners ?? [];
-export const rulesOf = async ListenerArn => (await call(`${RULES}/DescribeRules`, { ListenerArn })).Rules ?? [];
+const rulesOf = async ListenerArn => (await call(`${RULES}/DescribeRules`, { ListenerArn })).Rules ?? [];
 
 export const forwardsTo = (actions, arns) => actions.some(action =>
   [action, ...action.ForwardConfig?.TargetGroups ?? []].some(target => arns.includes(target.TargetGroupArn)));

@@ -58,21 +58,20 @@ def deploy(person, port):
     person.fill("Tasks", "1")
     person.tick("Allow shells in its tasks (ECS Exec)")
     person.tick("Scale the number of tasks automatically")
-    # Only CreateService rejects this, after the load balancer was created.
+    # Only CreateService rejects this, which is the last step.
     person.choose("Capacity", "Fargate")
     person.check("the form of a service")
     person.click("Create service")
-    person.see("have been removed")
+    person.until("the error", "document.querySelector('[role=alert]')?.textContent")
     assert not call(person, "elb.v2.LoadBalancers/DescribeLoadBalancers").get("LoadBalancers")
     assert not call(person, "elb.v2.TargetGroups/DescribeTargetGroups").get("TargetGroups")
 
-    # The connection fails before the service is created. The form then continues with the load balancer that it left.
+    # The connection fails before the service is created.
     person.choose("Capacity", "default")
     person.call("Network.enable")
-    person.call("Network.setBlockedURLs", urls=["*/CreateService"])
+    person.call("Network.setBlockedURLs", urls=["*/ExposeService"])
     person.click("Create service")
     person.see("Submit the form again")
-    assert len(call(person, "elb.v2.LoadBalancers/DescribeLoadBalancers")["LoadBalancers"]) == 1
     person.call("Network.setBlockedURLs", urls=[])
     person.click("Create service")
     person.see("1 of 1 running", patience=90)
