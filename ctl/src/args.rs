@@ -303,16 +303,12 @@ pub(crate) enum Command {
 impl Global {
     /// Returns the connection settings from flags and environment variables, which override the profile.
     pub(crate) fn overrides(&self) -> Overrides {
-        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         Overrides {
             profile: self.profile.clone(),
             endpoints: self.endpoints.iter().filter(|endpoint| !endpoint.is_empty()).cloned().collect(),
-            ca: variable("BERTH_CA"),
-            access_key_id: variable("BERTH_ACCESS_KEY_ID"),
-            secret_access_key: variable("BERTH_SECRET_ACCESS_KEY"),
-            session_token: variable("BERTH_SESSION_TOKEN"),
             cluster: self.cluster.clone(),
             region: self.region.clone(),
+            ..Overrides::from_environment()
         }
     }
 }

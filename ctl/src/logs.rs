@@ -1,8 +1,6 @@
-//! Container logs: streams chunks from the controllers, resumes after broken connections, and splits the chunks into
-//! lines.
+//! Prints the container logs that the client library streams.
 
 mod lines;
-mod stream;
 
+pub(crate) use berth_client::logs::{LogStream, Source, Start, open};
 pub(crate) use lines::{LinePrinter, Prefix};
-pub(crate) use stream::{LogStream, Source, Start, open};

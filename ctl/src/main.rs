@@ -1,42 +1,32 @@
 //! `berth`: the Berth CLI.
 //!
 //! Parses the arguments, runs one command against any controller over gRPC, prints the result, and exits with a code
-//! that scripts can rely on. It depends on the API schema, but not on the internals of controllers and agents.
+//! that scripts can rely on. It depends on the client library, but not on the internals of controllers and agents.
 #![forbid(unsafe_code)]
 
-mod api;
 mod args;
-mod client;
 mod cmd;
 mod context;
 mod details;
 mod dev;
 mod exec_stream;
-mod failure;
-mod image;
-mod input;
 mod inventory;
-mod json;
 mod logs;
-mod names;
+mod observer;
 mod output;
-mod owner;
-mod profile;
 mod progress;
-mod release;
 mod server_flags;
-mod service_tasks;
 mod ssh;
-mod syntax;
 mod table;
 mod terminal;
-mod time;
-mod traffic_shift;
 mod view;
-mod wait;
 
 use std::process::ExitCode;
 
+use berth_client::{
+    Reporter, api, client, failure, image, input, json, names, profile, release, service_tasks, syntax, time,
+    traffic_shift, wait,
+};
 use berth_process::clock::Clock;
 
 use crate::args::Cli;
@@ -56,8 +46,14 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli, output: Output) -> Result<Exit, Failure> {
-    let context =
-        Context { output, clock: Clock::system(), home: profile::home()?, overrides: cli.global.overrides() };
+    let reporter = Reporter::new(observer::Printer::new(output.clone()));
+    let library = berth_client::Context {
+        reporter,
+        clock: Clock::system(),
+        home: profile::home()?,
+        overrides: cli.global.overrides(),
+    };
+    let context = Context { output, library };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

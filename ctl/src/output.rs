@@ -246,11 +246,6 @@ impl Output {
         }
     }
 
-    /// Returns these settings with `--quiet`.
-    pub(crate) fn quiet(&self) -> Self {
-        Self { quiet: true, ..self.clone() }
-    }
-
     /// Prints a warning, or what the user has to do, on standard error, even with `--quiet`.
     pub(crate) fn prompt(&self, line: &str) {
         self.write_stderr(line);

@@ -3,8 +3,8 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[expect(dead_code)]
-#[path = "../../ctl/src/syntax.rs"]
+#[allow(dead_code)]
+#[path = "../../client/src/syntax.rs"]
 mod syntax;
 #[expect(dead_code)]
 #[path = "../../ctl/src/terminal.rs"]

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
 
-// Include the source by path, because the CLI has no library target.
-#[path = "../../ctl/src/cmd/apply/compose"]
+// Include the source by path, so that the rest of the library is not instrumented.
+#[path = "../../client/src/deploy/compose"]
 #[allow(dead_code, unused_imports, reason = "the rest is used by the CLI")]
 mod compose {
     pub(crate) mod load;

@@ -9,6 +9,7 @@ use libfuzzer_sys::fuzz_target;
 #[allow(dead_code, unused_imports, reason = "the rest is used by the CLI")]
 mod cmd {
     pub(crate) mod apply {
+        #[path = "../../../../client/src/deploy/compose"]
         pub(crate) mod compose {
             pub(crate) mod load;
         }

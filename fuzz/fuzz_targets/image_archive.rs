@@ -3,8 +3,8 @@
 
 use libfuzzer_sys::fuzz_target;
 
-// Include the source by path, because the CLI has no library target.
-#[path = "../../ctl/src/image"]
+// Include the source by path, so that the rest of the library is not instrumented.
+#[path = "../../client/src/image"]
 #[allow(dead_code, reason = "the rest is used by the CLI")]
 mod image {
     pub(crate) mod archive;

@@ -8,7 +8,7 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{PathUse, used_paths};
 
 /// The workspace crates that each crate may depend on. Every crate of the workspace must be listed here.
-pub(crate) const WORKSPACE: [(&str, &[&str]); 13] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 14] = [
     ("proto", &[]),
     ("model", &["berth-proto", "berth-yaml"]),
     ("process", &[]),
@@ -30,10 +30,19 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 13] = [
     ),
     ("agent", &["berth-backup", "berth-model", "berth-process", "berth-proto"]),
     ("proxy", &["berth-process", "berth-proto"]),
-    ("ctl", &["berth-driver", "berth-process", "berth-proto", "berth-stack", "berth-yaml"]),
+    ("client", &["berth-process", "berth-proto", "berth-yaml"]),
+    ("ctl", &["berth-client", "berth-driver", "berth-process", "berth-proto", "berth-stack", "berth-yaml"]),
     (
         "tests",
-        &["berth-driver", "berth-model", "berth-process", "berth-proto", "berth-controller", "berth-agent"],
+        &[
+            "berth-client",
+            "berth-driver",
+            "berth-model",
+            "berth-process",
+            "berth-proto",
+            "berth-controller",
+            "berth-agent",
+        ],
     ),
     ("tests/app", &[]),
 ];

@@ -24,7 +24,7 @@ const KNOWN_CYCLES: &[(&str, &[&str])] = &[
     ("process", &["net", "shutdown", "telemetry", "tls"]),
     // Shell completion needs the whole argument tree, and the alarm commands print dimensions in the format that
     // `berth metric` parses.
-    ("ctl", &["args", "cmd", "view", "wait"]),
+    ("ctl", &["args", "cmd", "view"]),
 ];
 
 /// For each unit (a module or model layer), the units that it imports, each with the source location of one such

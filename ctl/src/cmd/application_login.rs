@@ -1,11 +1,9 @@
 //! The flags that put a login in front of a service.
 
-use berth_proto::admin::v1::StartLoginRequest;
 use berth_proto::ecs::v1::GatewayConnectorLogin;
 use clap::Args;
 
-use crate::context::{Context, Session};
-use crate::failure::Failure;
+use crate::context::Context;
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct LoginArgs {
@@ -15,20 +13,6 @@ pub(crate) struct LoginArgs {
     /// Stop requiring a login
     #[arg(long, conflicts_with = "login")]
     no_login: bool,
-}
-
-/// Checks that the cluster has single sign-on. Older controllers would ignore the login, and serve everyone.
-pub(crate) async fn check(session: &Session, login: Option<&GatewayConnectorLogin>) -> Result<(), Failure> {
-    if !login.is_some_and(GatewayConnectorLogin::enabled) {
-        return Ok(());
-    }
-    // Anyone may make this call. It stores nothing, and does not contact the provider.
-    let request = StartLoginRequest { redirect_uri: "http://127.0.0.1:1024/callback".to_owned() };
-    session.client.call(request).await.map(drop).map_err(|failure| {
-        failure.hint(
-            "a login needs up-to-date controllers and `berth sso configure`: see docs/application-login.md",
-        )
-    })
 }
 
 // === impl LoginArgs ===

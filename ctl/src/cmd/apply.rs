@@ -2,58 +2,31 @@
 
 use std::path::{Path, PathBuf};
 
-use berth_proto::ecs::v1::{CapacityProviderStrategyItem, RunTaskRequest, SchedulingStrategy};
+use berth_client::deploy::{
+    Deployment, Preview, build, change, compose, condition, deployed, execute, invalid, manifest, one_off,
+    ports, pull, selection, service, stopped, storage, volume,
+};
+use berth_proto::ecs::v1::{CapacityProviderStrategyItem, RunTaskRequest};
 use clap::Args;
 
-use crate::context::{Context, Session};
+use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::image::Mode;
 use crate::input;
 use crate::output::TextStyle;
 use crate::syntax;
 use crate::terminal;
 use crate::wait::WaitArgs;
 
-mod archive;
-mod build;
-mod change;
-mod compose;
-mod condition;
 mod copilot;
-mod deployed;
-mod domain;
-mod dry_run;
-mod execute;
-mod expose;
-mod fingerprint;
-mod host_name;
 pub(super) mod imported;
-mod manifest;
-mod namespace;
-mod network;
-mod notes;
-mod one_off;
-mod ports;
 pub(crate) mod project;
-mod pull;
-mod scaling;
-mod secret;
-mod seed;
-mod selection;
-mod service;
 mod stack;
-mod stopped;
-mod storage;
-mod tarball;
-mod volume;
 
 pub(super) use compose::load::{env_file, items, text};
 pub(super) use manifest::{checksum, plain_name};
 
 use change::{Kind, Step};
 use compose::load;
-use manifest::Manifest;
-use storage::Storage;
 
 /// Deploy a Compose project, a Copilot workspace or a manifest
 #[derive(Debug, Default, Args)]
@@ -152,12 +125,8 @@ impl Apply {
             if self.print_config {
                 return print(context, &document);
             }
-            let mut wanted = manifest::read(&document, &former_name, file)?;
-            self.set_capacity(&mut wanted);
-            let session = context.connect()?;
-            let mut storage = Box::pin(deployed::storage_of(&session, &wanted)).await?;
-            storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
-            self.apply(context, &session, &wanted, Vec::new(), &storage).await?;
+            Box::pin(self.deployment().manifest(context, &document, &former_name, file, &shown(context)))
+                .await?;
             return Ok(Exit::Success);
         }
         let project = load::load(&self.options(text, stdin)).map_err(|errors| invalid(&errors))?;
@@ -175,40 +144,23 @@ impl Apply {
     async fn deploy(
         &self,
         context: &Context,
-        mut project: load::Project,
+        project: load::Project,
         former_name: String,
     ) -> Result<Option<RunTaskRequest>, Failure> {
-        self.selection.prepare(&mut project)?;
-        // Convert the project to ECS requests offline first, so that errors in the files are reported even when no
-        // cluster is reachable.
-        let offline =
-            compose::Target { may_build: !self.no_build, ..compose::Target::new(&project.given_name) };
-        let mut checked = compose::read(&project, &offline).map_err(|errors| invalid(&errors))?;
-        self.selection.narrow(&mut checked);
-        build::check(&checked)?;
-        let session = context.connect()?;
-        let target = deployed::target(&session, &project, &former_name).await?;
-        let mut target = compose::Target { may_build: !self.no_build, ..target };
-        target.storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
-        let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
-        self.set_capacity(&mut wanted);
-        self.selection.narrow(&mut wanted);
-        Box::pin(pull::force_outdated(context, &session, &project, &mut wanted)).await?;
-        let mode = if self.dry_run { Mode::DryRun } else { Mode::Push };
-        let images = Box::pin(build::run(context, &session, &mut wanted, mode)).await?;
-        let declared = Box::pin(volume::of_images(&session, &wanted, &target.storage)).await;
-        compose::image_volumes::add(&project, &target, &declared, &mut wanted);
-        if let Some(one_off) = &self.one_off {
-            one_off.convert(&mut wanted);
+        self.deployment().project(context, project, former_name, &shown(context)).await
+    }
+
+    fn deployment(&self) -> Deployment {
+        Deployment {
+            capacity_provider: self.capacity_provider.clone(),
+            prune: self.prune,
+            no_build: self.no_build,
+            dry_run: self.dry_run,
+            selection: self.selection.clone(),
+            volumes: self.volumes.clone(),
+            wait: self.wait.clone(),
+            one_off: self.one_off.clone(),
         }
-        archive::pack(&session, &mut wanted)?;
-        if self.one_off.is_none() {
-            seed::check(&session, &mut wanted)?;
-        }
-        host_name::add(&mut wanted, &target.storage);
-        Box::pin(expose::add(&session, &mut wanted, &target.storage)).await?;
-        Box::pin(host_name::add_to_changed(&session, &mut wanted, &target.storage)).await?;
-        self.apply(context, &session, &wanted, images, &target.storage).await
     }
 
     /// Rejects the options that do not apply to `input`, which is deployed as stacks.
@@ -222,15 +174,6 @@ impl Apply {
         match given.iter().find(|(is_given, _)| *is_given) {
             Some((_, flag)) => Err(Failure::usage(format!("{flag} is not supported for {input}"))),
             None => Ok(()),
-        }
-    }
-
-    fn set_capacity(&self, manifest: &mut Manifest) {
-        for request in manifest.services.iter_mut().map(|wanted| &mut wanted.request) {
-            let is_set = request.launch_type.is_some() || !request.capacity_provider_strategy.is_empty();
-            if !is_set && request.scheduling_strategy() != SchedulingStrategy::Daemon {
-                request.capacity_provider_strategy.clone_from(&self.capacity_provider);
-            }
         }
     }
 
@@ -268,34 +211,10 @@ impl Apply {
         let name = self.name.clone().or_else(|| Some(document?.get("name")?.as_str()?.to_owned()));
         manifest::plain_name(&name.or_else(dir).unwrap_or_default())
     }
+}
 
-    async fn apply(
-        &self,
-        context: &Context,
-        session: &Session,
-        wanted: &Manifest,
-        images: Vec<Step>,
-        storage: &Storage,
-    ) -> Result<Option<RunTaskRequest>, Failure> {
-        let mut plan = Box::pin(change::plan(session, wanted, self.prune)).await?;
-        plan.steps.splice(..0, images);
-        let notes = Box::pin(volume::check(session, wanted, &plan, storage)).await?;
-        if self.one_off.is_none() {
-            show(context, &plan.steps, &notes::merge(&[&wanted.notes[..], &notes].concat()), &wanted.unsent)?;
-        } else {
-            // Standard output belongs to the task.
-            for one in wanted.services.iter().filter(|one| !one.is_one_off) {
-                if plan.changes(change::Resource::Service, one.request.service_name()) {
-                    context.output.note(&format!("Deploying {} first.", one.request.service_name()));
-                }
-            }
-        }
-        Box::pin(self.try_plan(context, session, wanted, &plan)).await?;
-        if self.dry_run {
-            return Ok(None);
-        }
-        Box::pin(execute::run(context, session, wanted, plan, &self.wait, &self.volumes)).await
-    }
+fn shown(context: &Context) -> impl Fn(Preview<'_>) -> Result<(), Failure> {
+    move |it| show(context, it.steps, it.notes, it.unsent)
 }
 
 fn show(context: &Context, steps: &[Step], notes: &[String], unsent: &[String]) -> Result<(), Failure> {
@@ -329,13 +248,4 @@ fn show(context: &Context, steps: &[Step], notes: &[String], unsent: &[String]) 
 fn print(context: &Context, document: &serde_json::Value) -> Result<Exit, Failure> {
     context.output.document(document, Vec::new, || terminal::escape_json(&format!("{document:#}\n")))?;
     Ok(Exit::Success)
-}
-
-fn invalid(errors: &[String]) -> Failure {
-    match errors {
-        [only] => Failure::usage(only),
-        all => {
-            Failure::usage(format!("the Compose project has {} errors:\n  {}", all.len(), all.join("\n  ")))
-        }
-    }
 }

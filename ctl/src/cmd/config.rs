@@ -1,9 +1,10 @@
 //! `berth config`: shows and changes the variables, secrets, volumes and release command of any service.
-//!
-//! A change registers a copy of the service's task definition and deploys it, so a rollback undoes it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use berth_proto::admin::v1::{ConfigurationChanges, ConfigureServiceRequest};
+use berth_proto::convention;
 use berth_proto::ecs::v1 as ecs;
 use clap::{Args, Subcommand};
 
@@ -13,17 +14,12 @@ use crate::time::parse_duration;
 use crate::view::service::primary;
 use crate::wait::release::until_released;
 use crate::wait::service::until_deployed;
-use crate::{api, release, syntax};
+use crate::{api, syntax};
 
-mod changes;
-pub(super) mod definition;
 mod flags;
 pub(super) mod redeploy;
-mod secret;
 mod show;
-pub(super) mod volume;
 
-pub(super) use changes::Changes;
 pub(super) use flags::SetFlags;
 
 /// Change a service's variables, secrets, volumes and release command
@@ -93,11 +89,6 @@ pub(crate) struct Rollout {
     timeout: Duration,
 }
 
-/// Returns whether a service's deployment failed and was not rolled back. Only a new one runs the release command again.
-pub(super) fn has_failed(service: &ecs::Service) -> bool {
-    primary(service).is_some_and(|it| it.rollout_state() == ecs::DeploymentRolloutState::Failed)
-}
-
 // === impl Config ===
 
 impl Config {
@@ -112,14 +103,21 @@ impl Config {
             Self::Set { target, variables, flags, rollout } => {
                 (target, flags.read(&variables, &[])?, rollout)
             }
-            Self::Unset { target, names, volume, release, rollout } => {
-                (target, Changes::removing(names, volume, release), rollout)
-            }
+            Self::Unset { target, names, volume, release, rollout } => (
+                target,
+                ConfigurationChanges {
+                    unset: Vec::from_iter(BTreeSet::from_iter(names)),
+                    detach: volume,
+                    remove_release_command: release,
+                    ..Default::default()
+                },
+                rollout,
+            ),
         };
-        if changes == Changes::default() && !has_files {
+        if changes == ConfigurationChanges::default() && !has_files {
             return Err(Failure::usage("no setting was given").hint("`--help` shows examples"));
         }
-        Box::pin(target.change(context, &context.connect()?, &changes, &rollout)).await?;
+        Box::pin(target.change(context, &context.connect()?, changes, &rollout)).await?;
         Ok(Exit::Success)
     }
 }
@@ -141,8 +139,8 @@ impl Target {
         if service.task_definition().is_empty() {
             return Err(Failure::rejected(format!("service {name} is configured through its task sets")));
         }
-        let definition = definition::fetch(session, service.task_definition()).await?;
-        let at = definition::container(&definition, self.container.as_deref())?;
+        let definition = api::definition_copy(session, service.task_definition()).await?;
+        let at = convention::container(&definition, self.container.as_deref()).map_err(Failure::usage)?;
         Ok((service, definition, at))
     }
 
@@ -150,45 +148,24 @@ impl Target {
         &self,
         context: &Context,
         session: &Session,
-        changes: &Changes,
+        changes: ConfigurationChanges,
         rollout: &Rollout,
     ) -> Result<(), Failure> {
-        let (service, before, at) = self.load(session).await?;
-        let (name, mut after) = (service.service_name(), before.clone());
-        let hooks = changes.hooks(release::hooks(&service), &before.container_definitions[at])?;
-        changes.apply(context, session, name, &mut after, at).await?;
-        let mut request = ecs::UpdateServiceRequest {
-            cluster: session.cluster(),
-            service: service.service_name.clone(),
-            force_new_deployment: has_failed(&service).then_some(true),
-            deployment_configuration: hooks.map(|lifecycle_hooks| ecs::DeploymentConfiguration {
-                lifecycle_hooks,
-                ..Default::default()
-            }),
+        let request = ConfigureServiceRequest {
+            cluster: session.cluster.clone(),
+            service: api::service_name(&self.service),
+            container: self.container.clone().unwrap_or_default(),
+            changes: Some(changes),
             ..Default::default()
         };
-        if after != before {
-            request.task_definition = definition::register(session, after.clone()).await?;
-            if let Some(tool) = definition::owner(&service) {
-                context
-                    .output
-                    .note(&format!("{name} belongs to {tool}, whose next deployment undoes this change."));
-            }
-        } else if !request.force_new_deployment() {
-            context.output.note(match request.deployment_configuration {
-                Some(_) => "The change of the release command applies from the next deployment.",
-                None => "Nothing changed.",
-            });
-        }
-        let updated = session.client.call(request).await?.service.unwrap_or_default();
-        if volume::is_written(&after) && !volume::is_written(&before) {
-            volume::limit_scaling(context, session, &updated).await?;
-        }
+        let response = Box::pin(session.client.call(request)).await?;
+        response.notes.iter().for_each(|note| context.output.note(note));
+        let updated = response.service.unwrap_or_default();
         rollout.wait(context, session, &updated).await?;
         if context.output.is_human_readable() {
             return Ok(());
         }
-        show::print(context, &updated, &after.container_definitions[at])
+        show::print(context, &updated, &response.container.unwrap_or_default())
     }
 }
 

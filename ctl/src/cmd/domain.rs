@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use berth_client::domain::{add, advice, list, settle};
 use berth_proto::admin::v1 as pb;
 use clap::{Args, Subcommand};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
@@ -15,8 +16,6 @@ pub(super) mod routing;
 mod view;
 
 use routing::RoutingArgs;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Serve services over HTTPS at your own names
 #[derive(Debug, Subcommand)]
@@ -102,19 +101,6 @@ pub(crate) struct DomainArgs {
     routing: RoutingArgs,
 }
 
-/// Adds domains, and fails if older controllers have ignored their redirect.
-pub(crate) async fn add(session: &Session, request: pb::AddDomainsRequest) -> Result<(), Failure> {
-    let redirects = !request.redirect_to().is_empty();
-    let added = session.client.call(request).await?.domains;
-    if redirects && added.iter().all(|domain| domain.redirect_to.is_empty()) {
-        return Err(Failure::rejected(
-            "the controllers are too old for redirects, so they serve the name instead",
-        )
-        .hint("run `berth upgrade`"));
-    }
-    Ok(())
-}
-
 /// Returns the URLs of a service's domains, or none if they cannot be read, as from older controllers.
 pub(crate) async fn urls(session: &Session, service: &str) -> Vec<String> {
     let found = session.client.call(list(session, service)).await.unwrap_or_default();
@@ -124,48 +110,6 @@ pub(crate) async fn urls(session: &Session, service: &str) -> Vec<String> {
         .filter(|domain| domain.redirect_to.is_empty())
         .map(|domain| domain.url)
         .collect()
-}
-
-pub(crate) fn list(session: &Session, service: &str) -> pb::ListDomainsRequest {
-    pb::ListDomainsRequest { cluster: session.cluster.clone(), service: service.to_owned(), check_dns: false }
-}
-
-/// Waits up to `timeout` for the certificates of `names`, and notes what the user still has to do.
-pub(crate) async fn settle(
-    context: &Context,
-    session: &Session,
-    service: &str,
-    names: &[String],
-    timeout: Option<Duration>,
-) -> Result<pb::DomainsResponse, Failure> {
-    let read = async |check_dns: bool| {
-        let mut found =
-            session.client.call(pb::ListDomainsRequest { check_dns, ..list(session, service) }).await?;
-        found.domains.retain(|domain| names.iter().any(|name| name.eq_ignore_ascii_case(&domain.name)));
-        Ok::<_, Failure>(found)
-    };
-    let (began, mut awaited) = (Instant::now(), String::new());
-    while timeout.is_some_and(|timeout| began.elapsed() < timeout) {
-        let Some(pending) = read(false).await?.domains.into_iter().find(|it| it.status == "PENDING") else {
-            break;
-        };
-        if pending.name != awaited {
-            awaited = pending.name;
-            context.output.note(&format!("Waiting for the certificate of {awaited}."));
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    let found = read(true).await?;
-    view::advice(&found.domains).iter().for_each(|line| context.output.note(line));
-    let Some(domain) = found.domains.iter().find(|it| timeout.is_some() && it.status != "ACTIVE") else {
-        return Ok(found);
-    };
-    let failure = match domain.status.as_str() {
-        "PENDING" => Failure::timed_out(format!("the certificate of {} is not issued yet", domain.name)),
-        _ => Failure::wait_failed(format!("{} has no valid certificate or no route", domain.name)),
-    };
-    Err(failure
-        .hint("the domain is added, and failed orders are retried: `berth domain list` shows its status"))
 }
 
 // === impl Domain ===
@@ -181,7 +125,7 @@ impl Domain {
                 let text = || {
                     let empty = "No domains found. Add one with `berth domain add SERVICE NAME`.";
                     let table = output.table(&view::table(&found.domains, context.now_unix_ms()), empty);
-                    let advice = [view::routing(&found), view::advice(&found.domains)].concat().join("\n");
+                    let advice = [view::routing(&found), advice(&found.domains)].concat().join("\n");
                     if advice.is_empty() { table } else { format!("{table}\n{advice}\n") }
                 };
                 output.result(&found, || found.domains.iter().map(|it| it.name.clone()).collect(), text)?;

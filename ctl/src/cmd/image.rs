@@ -80,7 +80,7 @@ async fn push(context: &Context, local: &str, name: Option<Name>, is_archive: bo
     let sources = if is_archive {
         Source::of_file(Path::new(local))?
     } else {
-        Source::of_docker(&context.output, local).await?
+        Source::of_docker(&context.reporter, local).await?
     };
     let pushed = image::push(context, repository, &sources, Some(tag), Mode::Push).await?;
     context.output.document(&pushed, || vec![pushed.image_uri.clone()], || pushed.image_uri.clone())

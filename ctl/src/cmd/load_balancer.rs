@@ -17,8 +17,6 @@ use crate::details::render_all;
 use crate::failure::{Exit, Failure};
 use crate::view::load_balancer::{self as view, DescribedBalancer, Group, Port};
 
-pub(crate) mod dualstack;
-
 /// Manage load balancers
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -101,7 +99,7 @@ fn names(found: &DescribeLoadBalancersResponse) -> Vec<String> {
 }
 
 /// Deletes a load balancer, and those of its target groups that no other load balancer uses.
-pub(super) async fn delete(client: &Client, balancer: &Message) -> Result<(), Failure> {
+async fn delete(client: &Client, balancer: &Message) -> Result<(), Failure> {
     let load_balancer_arn = balancer.load_balancer_arn.clone();
     let request = DescribeTargetGroupsRequest {
         load_balancer_arn: load_balancer_arn.clone(),

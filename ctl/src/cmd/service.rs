@@ -14,7 +14,6 @@ use crate::view;
 use crate::wait::release::until_released;
 use crate::wait::{WaitArgs, service as wait};
 
-mod alternate_group;
 mod autoscale;
 mod create;
 mod delete;
@@ -26,10 +25,6 @@ mod rebalance;
 mod revisions;
 mod settings;
 mod update;
-
-pub(super) use alternate_group::{create_missing as complete_pairs, refresh as refresh_pairs};
-pub(super) use autoscale::Autoscale;
-pub(super) use expose::{GRACE_PERIOD_SECONDS, unique_name};
 
 /// Manage services and deployments
 #[derive(Debug, Subcommand)]

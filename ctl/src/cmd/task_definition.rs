@@ -19,8 +19,6 @@ use crate::view::task_definition as view;
 mod register;
 
 pub(crate) use register::Register;
-#[cfg(test)]
-pub(crate) use register::registrable;
 
 /// Manage task definitions
 #[derive(Debug, Subcommand)]

@@ -44,6 +44,7 @@ impl Token {
             "expiresAt": Timestamp { seconds, nanos: 0 }.to_string(),
             "endpoints": connection.endpoints,
             "caCertificate": connection.ca_pem,
+            "region": connection.region,
         });
         if let Some(session_token) = &connection.session_token {
             document["sessionToken"] = session_token.as_str().into();

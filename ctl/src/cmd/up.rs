@@ -3,16 +3,18 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use berth_client::domain::check_login;
+use berth_proto::admin::v1::{ConfigurationChanges, ConfigureServiceRequest, ConfigureServiceResponse};
 use berth_proto::ecs::v1::{
-    CreateExpressGatewayServiceRequest, Deployment, DeploymentLifecycleHookList,
-    DescribeExpressGatewayServiceRequest, DescribeExpressGatewayServiceResponse, EcsExpressGatewayService,
-    ExpressCpuArchitecture, ExpressGatewayContainer, ExpressGatewayScalingTarget,
-    ExpressGatewayServiceConfiguration, KeyValuePair, UpdateExpressGatewayServiceRequest,
+    CreateExpressGatewayServiceRequest, Deployment, DescribeExpressGatewayServiceRequest,
+    DescribeExpressGatewayServiceResponse, EcsExpressGatewayService, ExpressCpuArchitecture,
+    ExpressGatewayContainer, ExpressGatewayScalingTarget, ExpressGatewayServiceConfiguration, KeyValuePair,
+    UpdateExpressGatewayServiceRequest,
 };
 use clap::Args;
 
 use super::application_login;
-use super::config::{Changes, SetFlags, volume};
+use super::config::SetFlags;
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
@@ -21,10 +23,6 @@ use crate::syntax;
 use crate::time::parse_duration;
 use crate::wait::release::until_released;
 use crate::wait::service::until_deployed;
-
-mod configuration;
-
-use configuration::Configuration;
 
 /// The infrastructure role that AWS would use to create load balancers. Berth only displays this role.
 const ROLE: &str = "arn:aws:iam::000000000000:role/ecsInfrastructureRole";
@@ -123,7 +121,7 @@ impl Up {
         let changes = self.settings.read(&self.set, &self.unset)?;
         let session = context.connect()?;
         let mut known = find(&session, &self.name).await?;
-        Box::pin(application_login::check(&session, self.login.setting().as_ref())).await?;
+        Box::pin(check_login(&session, self.login.setting().as_ref())).await?;
         self.domains.prepare(&session, &self.name).await?;
         if let Some(build) = build {
             let built = Box::pin(image::build(context, &session, &self.name, &build, Mode::Push)).await?;
@@ -137,30 +135,16 @@ impl Up {
             }
             (self.image, self.platform) = (Some(built.pushed.image_uri), built.architecture);
         }
-        let configuration = Box::pin(self.configure(context, &session, changes, known.as_ref())).await?;
-        let (target, service) = match known {
-            Some(known) => {
-                let updated = session
-                    .client
-                    .call(self.update(known, &configuration))
-                    .await?
-                    .service
-                    .unwrap_or_default();
-                let service = describe(&session, updated.service_arn()).await?;
-                (updated.target_configuration.map(deployment), service)
-            }
-            None => (
-                None,
-                session.client.call(self.create(&session, &configuration)).await?.service.unwrap_or_default(),
-            ),
-        };
+        let response = Box::pin(self.deploy(context, &session, changes, known)).await?;
+        let (target, deployed) =
+            (response.target_configuration.map(deployment), response.service.unwrap_or_default());
+        let service = describe(&session, deployed.service_arn()).await?;
         let memory = current(&service).map_or("", |own| own.memory());
         if target.is_none() && self.memory.is_none() && memory.parse().is_ok_and(|mib: u32| mib < 512) {
             context.output.note(&format!(
                 "The hosts are small, so each task gets {memory} MiB. Use `--memory` to change that."
             ));
         }
-        let deployed = configuration.confirm(&session, &self.name).await?;
         self.domains.add(&session, &self.name).await?;
         if !self.detach {
             let awaited = target.as_ref().or_else(|| deployed.deployments.first());
@@ -204,45 +188,71 @@ impl Up {
         })
     }
 
-    async fn configure(
-        &mut self,
+    async fn deploy(
+        &self,
         context: &Context,
         session: &Session,
-        mut changes: Changes,
-        known: Option<&EcsExpressGatewayService>,
-    ) -> Result<Configuration, Failure> {
+        mut changes: ConfigurationChanges,
+        known: Option<EcsExpressGatewayService>,
+    ) -> Result<ConfigureServiceResponse, Failure> {
         if known.is_none() && self.image.is_none() {
             let text = format!("service {} does not exist, and creating it requires an image", self.name);
             return Err(
                 Failure::usage(text).hint("add `--image IMAGE`, or a folder with a Dockerfile, such as `.`")
             );
         }
-        changes.yield_to(&self.environment);
-        let now = known.and_then(current);
-        let before = now.and_then(|it| it.primary_container.clone()).unwrap_or_default();
+        // `--env` overrides files, as in Docker.
+        let is_free = |name: &str| self.environment.iter().all(|it| it.name() != name);
+        changes.environment.retain(|it| is_free(it.name()));
+        changes.secret_values.retain(|it| is_free(&it.name));
+        changes.secrets.retain(|it| is_free(it.name()));
+        changes.unset.retain(|name| is_free(name));
+        let before =
+            known.as_ref().and_then(current).and_then(|it| it.primary_container.clone()).unwrap_or_default();
         let container = self.container(before.clone());
-        let made = Configuration::prepare(context, session, &self.name, &changes, now, container).await?;
-        let is_gone = |old: &&KeyValuePair| made.container.environment.iter().all(|new| new.name != old.name);
+        let request = ConfigureServiceRequest {
+            cluster: session.cluster.clone(),
+            service: self.name.clone(),
+            container: String::new(),
+            changes: Some(changes),
+            create_express: known.is_none().then(|| self.create(session, container.clone())),
+            update_express: known.map(|known| self.update(&known, container)),
+        };
+        let response = match Box::pin(session.client.call(request.clone())).await {
+            Err(failure)
+                if failure.is("UnknownOperationException") && request.changes == Some(Default::default()) =>
+            {
+                Box::pin(deploy_directly(session, request, &before)).await?
+            }
+            result => result?,
+        };
+        response.notes.iter().for_each(|note| context.output.note(note));
+        let is_gone = |old: &&KeyValuePair| {
+            response
+                .container
+                .as_ref()
+                .map_or(&self.environment, |it| &it.environment)
+                .iter()
+                .all(|new| new.name != old.name)
+        };
         let gone: Vec<&str> = before.environment.iter().filter(is_gone).map(KeyValuePair::name).collect();
         if !self.environment.is_empty() && !gone.is_empty() {
             context.output.note(&format!("`--env` removes the variables {gone:?}. `--set` would keep them."));
         }
-        if made.has_first_volume && self.most.is_none() {
-            let minimum = self.least.or_else(|| now?.scaling_target.as_ref()?.min_task_count);
-            self.most = Some(volume::max_tasks(context, &self.name, minimum));
-        }
-        Ok(made)
+        Ok(response)
     }
 
-    fn create(&self, session: &Session, configuration: &Configuration) -> CreateExpressGatewayServiceRequest {
+    fn create(
+        &self,
+        session: &Session,
+        container: ExpressGatewayContainer,
+    ) -> CreateExpressGatewayServiceRequest {
         CreateExpressGatewayServiceRequest {
             cluster: session.cluster(),
             service_name: Some(self.name.clone()),
             infrastructure_role_arn: Some(ROLE.to_owned()),
             health_check_path: self.health_check.clone().or_else(|| Some("/".to_owned())),
-            primary_container: Some(configuration.container.clone()),
-            storage: configuration.storage.clone(),
-            lifecycle_hooks: configuration.hooks.clone().unwrap_or_default(),
+            primary_container: Some(container),
             health_check_grace_period_seconds: self.health_check_grace_period,
             cpu: self.cpu.map(|units| units.to_string()),
             memory: self.memory.map(|mib| mib.to_string()),
@@ -257,25 +267,20 @@ impl Up {
 
     fn update(
         &self,
-        known: EcsExpressGatewayService,
-        configuration: &Configuration,
+        known: &EcsExpressGatewayService,
+        container: ExpressGatewayContainer,
     ) -> UpdateExpressGatewayServiceRequest {
-        let now = current(&known).and_then(|own| own.primary_container.clone()).unwrap_or_default();
-        let container = configuration.container.clone();
         UpdateExpressGatewayServiceRequest {
             health_check_path: self.health_check.clone(),
-            primary_container: (container != now).then_some(container),
-            storage: configuration.storage.clone(),
-            lifecycle_hooks: configuration.hooks.clone().map(|items| DeploymentLifecycleHookList { items }),
-            force_new_deployment: configuration.is_retry.then_some(true),
+            primary_container: Some(container),
             health_check_grace_period_seconds: self.health_check_grace_period,
             cpu: self.cpu.map(|units| units.to_string()),
             memory: self.memory.map(|mib| mib.to_string()),
             cpu_architecture: self
                 .architecture()
-                .filter(|new| current(&known).and_then(|own| own.cpu_architecture) != Some(*new)),
+                .filter(|new| current(known).and_then(|own| own.cpu_architecture) != Some(*new)),
             scaling_target: (self.least.is_some() || self.most.is_some()).then(|| self.scaling()),
-            service_arn: known.service_arn,
+            service_arn: known.service_arn.clone(),
             login: self.login.setting(),
             idle_seconds: self.sleep.idle_seconds(),
             expires_in_seconds: self.sleep.expires_in_seconds(),
@@ -322,6 +327,24 @@ fn port(current: Option<i32>, exposed: &[u16]) -> (Option<u16>, Option<String>) 
             (Some(*lowest), note(format!("The image exposes {list}, and requests go to port {lowest}")))
         }
     }
+}
+
+/// Deploys an image with controllers before 0.5.0, which lack `ConfigureService`.
+async fn deploy_directly(
+    session: &Session,
+    request: ConfigureServiceRequest,
+    before: &ExpressGatewayContainer,
+) -> Result<ConfigureServiceResponse, Failure> {
+    let mut response = ConfigureServiceResponse::default();
+    if let Some(create) = request.create_express {
+        session.client.call(create).await?;
+    } else if let Some(mut update) = request.update_express {
+        update.primary_container.take_if(|it| it == before);
+        response.target_configuration =
+            session.client.call(update).await?.service.and_then(|it| it.target_configuration);
+    }
+    response.service = api::services(session, &[request.service]).await?.services.pop();
+    Ok(response)
 }
 
 /// Returns the active Express service of this name, or `None`. Fails if the name belongs to an ordinary service.

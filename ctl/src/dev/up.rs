@@ -133,7 +133,7 @@ fn write_identity(context: &Context, dir: &Path, dev_options: &DevOptions) -> Re
 
 /// Returns a session with the dev cluster, regardless of the configured profiles.
 pub(super) fn session(state: &State, dir: &Path) -> Result<Session, Failure> {
-    let connection = profile(state, dir).into_connection(dir)?;
+    let connection = profile(state, dir).connection(&Overrides::default(), dir)?;
     Ok(Session {
         client: Client::new(&connection, &Clock::system()).for_waits(),
         cluster: connection.cluster,
@@ -142,14 +142,6 @@ pub(super) fn session(state: &State, dir: &Path) -> Result<Session, Failure> {
 
 fn profile(state: &State, dir: &Path) -> Profile {
     Profile { endpoints: state.endpoints(), identity: Some(dir.join(ADMIN_FILE)), ..Profile::default() }
-}
-
-impl Profile {
-    fn into_connection(self, home: &Path) -> Result<crate::profile::Connection, Failure> {
-        let mut profiles = Profiles { current: Some(PROFILE.to_owned()), ..Profiles::default() };
-        profiles.profiles.insert(PROFILE.to_owned(), self);
-        profiles.connection(&Overrides::default(), home)
-    }
 }
 
 fn activate_profile(context: &Context, state: &mut State, dir: &Path) -> Result<(), Failure> {

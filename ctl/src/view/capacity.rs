@@ -3,6 +3,8 @@
 use berth_proto::capacity::v1 as pb;
 
 use crate::details::Details;
+use crate::names::one_line;
+pub(crate) use crate::names::plural;
 use crate::names::short_id;
 use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, date_time};
@@ -131,31 +133,11 @@ pub(crate) fn progress(group: &pb::Group) -> String {
     format!("{}: {}{problem}", group.name, size(group))
 }
 
-/// Describes how an Auto Scaling group is responding to tasks that wait for capacity, for a command's progress line.
-/// Returns `None` if there is nothing to report.
-pub(crate) fn scaling_note(group: &pb::Group) -> Option<String> {
-    let name = &group.name;
-    if group.waiting_tasks == 0 {
-        None
-    } else if !group.problem.is_empty() {
-        Some(format!("group {name}: {}", one_line(&group.problem)))
-    } else if group.starting_count > 0 {
-        Some(format!("group {name} is starting {}", plural(group.starting_count, "machine")))
-    } else {
-        let is_full = group.in_service_count >= group.max_size;
-        is_full.then(|| format!("group {name} is at its maximum of {}", plural(group.max_size, "machine")))
-    }
-}
-
 /// Formats the progress of an instance refresh, such as `InProgress, 1 of 4 machines replaced`.
 pub(crate) fn refresh(refresh: &pb::Refresh) -> String {
     let replaced = refresh.total.saturating_sub(refresh.remaining);
     let text = format!("{}, {replaced} of {} replaced", refresh.status, plural(refresh.total, "machine"));
     if refresh.reason.is_empty() { text } else { format!("{text}. {}", one_line(&refresh.reason)) }
-}
-
-pub(crate) fn plural(count: u32, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn size(group: &pb::Group) -> String {
@@ -256,38 +238,4 @@ fn status(text: &str) -> Cell {
         _ => Tone::Busy,
     };
     Cell::with_tone(text, tone)
-}
-
-/// Collapses text into one line without control characters. Driver messages and machine console output may contain line
-/// breaks and escape sequences.
-fn one_line(text: &str) -> String {
-    let words = text.split(|char: char| char.is_whitespace() || char.is_control());
-    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn progress_reports_how_a_group_scales_for_waiting_tasks() {
-        let group = |waiting_tasks, starting_count, in_service_count, problem: &str| pb::Group {
-            name: "pool".to_owned(),
-            max_size: 2,
-            waiting_tasks,
-            starting_count,
-            in_service_count,
-            problem: problem.to_owned(),
-            ..Default::default()
-        };
-        for (group, expected) in [
-            (group(0, 1, 0, ""), None),
-            (group(3, 0, 1, ""), None),
-            (group(3, 1, 0, ""), Some("group pool is starting 1 machine")),
-            (group(3, 0, 2, ""), Some("group pool is at its maximum of 2 machines")),
-            (group(3, 1, 0, "Quota\n\u{1b}[2Jreached."), Some("group pool: Quota [2Jreached.")),
-        ] {
-            assert_eq!(scaling_note(&group).as_deref(), expected);
-        }
-    }
 }

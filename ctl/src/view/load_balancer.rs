@@ -1,8 +1,7 @@
 //! Formats load balancers as tables and text.
 
-use berth_proto::elb::v2::{
-    Action, Listener, LoadBalancer, LoadBalancerAddress, Rule, RuleCondition, TargetHealthDescription,
-};
+pub(crate) use berth_proto::convention::address;
+use berth_proto::elb::v2::{Action, Listener, LoadBalancer, Rule, RuleCondition, TargetHealthDescription};
 
 use crate::details::Details;
 use crate::table::{Cell, Table, Visibility};
@@ -46,15 +45,6 @@ pub(crate) fn table(all: &[DescribedBalancer]) -> Table {
         ]);
     }
     table
-}
-
-/// Returns the address at which clients reach a load balancer. In order of preference, this is its virtual IP, the
-/// first host address to which it is restricted, or its DNS name.
-pub(crate) fn address(balancer: &LoadBalancer) -> String {
-    let name = balancer.host_addresses.first().map_or_else(|| balancer.dns_name(), String::as_str);
-    let own = balancer.availability_zones.iter().flat_map(|zone| &zone.load_balancer_addresses).next();
-    let address = own.map_or(name, LoadBalancerAddress::ip_address);
-    if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
 }
 
 /// Describes where a dual-stack load balancer accepts IPv6 clients. Empty for other load balancers.

@@ -1,6 +1,7 @@
 //! Formats ECS services as tables and text.
 
 use berth_proto::AwsName as _;
+pub(crate) use berth_proto::convention::primary;
 use berth_proto::ecs::v1::{
     ContainerDefinition, Deployment, PlacementConstraint, PlacementStrategy, Service, ServiceEvent,
 };
@@ -8,6 +9,7 @@ use berth_proto::ecs::v1::{
 use super::host::one_line;
 use super::tags;
 use crate::details::Details;
+use crate::names::lost;
 use crate::names::short;
 use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, date_time, span_ms, time_of_day, unix_ms};
@@ -67,14 +69,6 @@ fn running(service: &Service) -> Cell {
     }
 }
 
-/// Formats the number of lost tasks as a suffix such as `, 2 lost`. Returns an empty string if no task is lost.
-pub(crate) fn lost(service: &Service) -> String {
-    match service.lost_count() {
-        0 => String::new(),
-        lost => format!(", {lost} lost"),
-    }
-}
-
 /// Formats the running and desired task counts, such as `2/3`, in green if they are equal.
 fn ratio(running: i32, desired: i32) -> Cell {
     let tone = match running {
@@ -83,11 +77,6 @@ fn ratio(running: i32, desired: i32) -> Cell {
         _ => Tone::Busy,
     };
     Cell::with_tone(format!("{running}/{desired}"), tone)
-}
-
-/// Returns the service's PRIMARY deployment, which replaces all its other deployments.
-pub(crate) fn primary(service: &Service) -> Option<&Deployment> {
-    service.deployments.iter().find(|deployment| deployment.status() == "PRIMARY")
 }
 
 /// Returns the detail view of a service.

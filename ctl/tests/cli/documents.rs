@@ -8,7 +8,7 @@ use crate::{Fixture, Script, berth};
 #[tokio::test]
 async fn a_task_definition_registered_from_a_file_is_printed_as_json() {
     let stage = Fixture::new(Script::default()).await;
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/task-definitions/web.json");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../client/tests/task-definitions/web.json");
     let ran = stage.berth(&format!("td register -f {file} --image app=web:v43 -o json")).await;
     assert_eq!(ran.code, 0, "{}", ran.stderr);
     let response: Value = serde_json::from_str(&ran.stdout).expect("the output is JSON");

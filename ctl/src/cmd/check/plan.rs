@@ -208,6 +208,14 @@ mod tests {
     }
 
     #[test]
+    fn a_provisioner_that_logs_in_to_aws_is_found_in_a_module() {
+        let resource = |address, line| json!({"address": address, "provisioners": [{"expressions": {"command": {"constant_value": line}}}]});
+        let module = json!({"resources": [resource("a.push", "docker login 1.dkr.ecr.r.amazonaws.com"), resource("a.other", "true")]});
+        let plan = json!({"configuration": {"root_module": {"module_calls": {"app": {"module": module}}}}});
+        assert_eq!(registry_logins(&plan), ["module.app.a.push"]);
+    }
+
+    #[test]
     fn the_table_is_well_formed() {
         for line in TYPES.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match line.split(' ').collect::<Vec<_>>().as_slice() {

@@ -1,13 +1,12 @@
 //! The flags that `berth config set` and `berth up` share, and the files that they name.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use berth_proto::ecs::v1::KeyValuePair;
+use berth_proto::admin::v1::{ConfigurationChanges, SecretValue};
+use berth_proto::ecs::v1::{KeyValuePair, MountPoint, Secret};
 use clap::Args;
 
-use super::changes::{Changes, Setting};
-use super::volume::Mount;
 use crate::cmd::apply::env_file;
 use crate::failure::Failure;
 use crate::{input, release, syntax};
@@ -31,14 +30,21 @@ pub(crate) struct SetFlags {
     #[arg(long, value_parser = pair, value_name = "NAME=SOURCE")]
     secret_from: Vec<(String, String)>,
     /// Mount the persistent volume SERVICE_NAME, which is created on first use
-    #[arg(short, long, value_parser = Mount::parse, value_name = "NAME:PATH[:ro]")]
-    volume: Vec<Mount>,
+    #[arg(short, long, value_parser = mount, value_name = "NAME:PATH[:ro]")]
+    volume: Vec<MountPoint>,
     /// A command that must succeed before each deployment, such as a migration. The service remembers it
     #[arg(long, value_name = "COMMAND")]
     release: Option<String>,
     /// How long the release command may take [default: the current value, or 30m]
     #[arg(long, value_parser = release::minutes, value_name = "TIME")]
     release_timeout: Option<i32>,
+}
+
+enum Setting {
+    Unset,
+    Plain(String),
+    Secret(String),
+    From(String),
 }
 
 // === impl SetFlags ===
@@ -49,18 +55,29 @@ impl SetFlags {
     }
 
     /// Reads and checks all input, together with the variables to `set` and `unset`. Arguments override files.
-    pub(crate) fn read(&self, set: &[KeyValuePair], unset: &[String]) -> Result<Changes, Failure> {
-        let mut changes = Changes {
+    pub(crate) fn read(
+        &self,
+        set: &[KeyValuePair],
+        unset: &[String],
+    ) -> Result<ConfigurationChanges, Failure> {
+        let mut changes = ConfigurationChanges {
             attach: self.volume.clone(),
-            release: self.release.as_deref().map(release::command).transpose().map_err(Failure::usage)?,
-            release_minutes: self.release_timeout,
-            ..Changes::default()
+            release_command: self
+                .release
+                .as_deref()
+                .map(release::command)
+                .transpose()
+                .map_err(Failure::usage)?
+                .unwrap_or_default(),
+            release_timeout_minutes: self.release_timeout,
+            ..Default::default()
         };
+        let mut variables = BTreeMap::new();
         for (paths, is_secret) in [(&self.env_file, false), (&self.secret_env_file, true)] {
             for (name, value) in env_file(paths).map_err(Failure::usage)? {
                 // Secrets Manager stores no empty value.
                 let kind = if is_secret && !value.is_empty() { Setting::Secret } else { Setting::Plain };
-                changes.variables.insert(name, kind(value));
+                variables.insert(name, kind(value));
             }
         }
         let mut given: Vec<(&str, Setting)> =
@@ -77,9 +94,21 @@ impl SetFlags {
             if !seen.insert(name) {
                 return Err(Failure::usage(format!("the variable {name:?} is given more than once")));
             }
-            changes.variables.insert(name.to_owned(), setting);
+            variables.insert(name.to_owned(), setting);
         }
-        changes.variables.iter().try_for_each(|(name, setting)| check(name, setting))?;
+        for (name, setting) in variables {
+            check(&name, &setting)?;
+            match setting {
+                Setting::Unset => changes.unset.push(name),
+                Setting::Plain(value) => {
+                    changes.environment.push(KeyValuePair { name: Some(name), value: Some(value) })
+                }
+                Setting::Secret(value) => changes.secret_values.push(SecretValue { name, value }),
+                Setting::From(source) => {
+                    changes.secrets.push(Secret { name: Some(name), value_from: Some(source) })
+                }
+            }
+        }
         Ok(changes)
     }
 }
@@ -96,6 +125,15 @@ fn check(name: &str, setting: &Setting) -> Result<(), Failure> {
         _ => return Ok(()),
     };
     Err(Failure::usage(format!("the variable {name:?} {problem}")))
+}
+
+fn mount(text: &str) -> Result<MountPoint, String> {
+    let (name, path, is_read_only) = syntax::volume(text)?;
+    Ok(MountPoint {
+        source_volume: Some(name.to_owned()),
+        container_path: Some(path.to_owned()),
+        read_only: Some(is_read_only),
+    })
 }
 
 fn pair(text: &str) -> Result<(String, String), String> {

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use berth_proto::convention::{pinned, secret_name};
 use berth_proto::ecs::v1 as ecs;
 use clap::Args;
 use tokio::time::Instant;
 
-use super::{Rollout, definition, secret};
+use super::Rollout;
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -98,21 +99,21 @@ async fn deploy(
     let Some(arn) = [service.task_definition()].into_iter().chain(of_sets).find(|it| !it.is_empty()) else {
         return Ok(None);
     };
-    let before = definition::fetch(session, arn).await?;
+    let before = api::definition_copy(session, arn).await?;
     let mut after = before.clone();
     if let Changed::Secret { name, arn, version } = changed {
         // Only the versions that `--secret` chose are moved. A user who names a version of another secret means it.
         for own in after.container_definitions.iter_mut().flat_map(|it| &mut it.secrets) {
-            if secret::own_name(session, service.service_name(), own.name()) == name
-                && own.value_from().starts_with(&secret::pinned(arn, ""))
+            if secret_name(short(&session.cluster), service.service_name(), own.name()) == name
+                && own.value_from().starts_with(&pinned(arn, ""))
             {
-                own.value_from = Some(secret::pinned(arn, version));
+                own.value_from = Some(pinned(arn, version));
             }
         }
     }
     let region = arn.split(':').nth(3).unwrap_or_default();
     let task_definition = if after != before {
-        definition::register(session, after).await?
+        session.client.call(after).await?.task_definition.and_then(|it| it.task_definition_arn)
     } else if before.container_definitions.iter().any(|it| changed.is_used_by(it, region)) {
         None
     } else {

@@ -37,7 +37,7 @@ pub(super) fn print(
     details
         .field("Task definition", short(service.task_definition()))
         .field("Container", container.name())
-        .optional("Release command", release.as_ref().map(|it| quoted(&it.line())))
+        .optional("Release command", release.as_ref().map(|it| quoted(&release::line(it))))
         .optional("Release timeout", release.as_ref().map(|it| format!("{}m", it.timeout_minutes)))
         .lines("Variables", lines(&variables, "="))
         .lines("Secrets", lines(&secrets, " from "))

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use berth_client::domain::{path_target, timeout_seconds};
 use berth_proto::admin::v1 as pb;
 use clap::Args;
 
@@ -31,24 +32,6 @@ pub(crate) struct RoutingArgs {
     /// Serve plain HTTP at the domains, instead of redirecting it to HTTPS
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     allow_http: Option<bool>,
-}
-
-/// Reads `SERVICE`, `PORT` or `SERVICE:PORT`.
-pub(crate) fn path_target(text: &str) -> Result<pb::PathTarget, String> {
-    let (service, port) = match text.split_once(':') {
-        Some(both) => both,
-        None if text.bytes().all(|byte| byte.is_ascii_digit()) => ("", text),
-        None => return Ok(pb::PathTarget { service: text.to_owned(), port: 0 }),
-    };
-    match port.parse::<u16>() {
-        Ok(port @ 1..) => Ok(pb::PathTarget { service: service.to_owned(), port: port.into() }),
-        _ => Err(format!("{text:?} is not SERVICE, PORT or SERVICE:PORT")),
-    }
-}
-
-/// Converts a timeout to whole seconds. Less than one must not become 0, which means the default.
-pub(crate) fn timeout_seconds(timeout: Duration) -> u32 {
-    u32::try_from(timeout.as_millis().div_ceil(1_000)).unwrap_or(u32::MAX)
 }
 
 // === impl RoutingArgs ===

@@ -1,6 +1,6 @@
 //! Shows domains, and what remains to be done for them.
 
-use berth_proto::admin::v1::{Domain, DomainRecord, DomainsResponse};
+use berth_proto::admin::v1::{Domain, DomainsResponse};
 
 use crate::table::Visibility::{Always, IfRoom, Wide};
 use crate::table::{Cell, Table};
@@ -54,47 +54,4 @@ pub(super) fn routing(found: &DomainsResponse) -> Vec<String> {
         lines.extend(routing.allow_http.then(|| format!("{service}: plain HTTP is allowed.")));
     }
     lines
-}
-
-pub(super) fn advice(domains: &[Domain]) -> Vec<String> {
-    let mut lines = Vec::new();
-    for domain in domains {
-        if !domain.status_reason.is_empty() {
-            lines.push(format!("{}: {}", domain.name, domain.status_reason));
-        }
-        lines.extend(domain.records.iter().filter_map(record_advice));
-    }
-    let is_private = |it: &Domain| it.certificate_source == "PRIVATE_CA" && !it.name.ends_with(".localhost");
-    if domains.iter().any(|it| is_private(it) && it.status != "FAILED") {
-        lines.push(
-            "Browsers do not trust Berth's private CA. `berth acme enable` replaces its certificates."
-                .to_owned(),
-        );
-    }
-    // Parts of these texts come from outside servers.
-    lines.iter().map(|line| line.replace(char::is_control, " ")).collect()
-}
-
-fn record_advice(record: &DomainRecord) -> Option<String> {
-    let values = if record.values.is_empty() {
-        "<public address of a host>".to_owned()
-    } else {
-        record.values.join(" or ")
-    };
-    let (wanted, found) = (format!("{} {} {values}", record.name, record.r#type), record.found.join(", "));
-    Some(match record.status.as_str() {
-        "FOUND" => return None,
-        "MISSING" => format!("Missing DNS record: {wanted}"),
-        "DIFFERENT" if !record.ipv4_only_load_balancer.is_empty() => format!(
-            "{} has the AAAA record {found}, but its gateway accepts only IPv4. Remove the record, or run `aws elbv2 \
-             set-ip-address-type --ip-address-type dualstack --load-balancer-arn {}`.",
-            record.name, record.ipv4_only_load_balancer
-        ),
-        "DIFFERENT" if record.r#type != "CNAME" => format!(
-            "Expected DNS record: {wanted}, but found {found}. If that reaches the hosts, as with NAT, set it with \
-             `berth acme set --public-addresses`."
-        ),
-        "DIFFERENT" => format!("Expected DNS record: {wanted}, but found {found}"),
-        _ => format!("Needed DNS record: {wanted} (not checked: {})", record.error),
-    })
 }

@@ -1,12 +1,12 @@
 //! `berth service create`: creates a service from flags or a file.
 
+use berth_proto::admin::v1::ExposeServiceRequest;
 use berth_proto::ecs::v1::{
-    CreateServiceRequest, LaunchType, SchedulingStrategy, ServiceConnectConfiguration, ServiceConnectService,
-    Tag,
+    CreateServiceRequest, CreateServiceResponse, LaunchType, SchedulingStrategy, ServiceConnectConfiguration,
+    ServiceConnectService, Tag,
 };
 use clap::Args;
 
-use super::alternate_group;
 use super::expose::Expose;
 use super::settings::Settings;
 use crate::api;
@@ -57,21 +57,24 @@ impl Create {
     pub(super) async fn run(mut self, context: &Context, session: &Session) -> Result<(), Failure> {
         let (is_connected, moves_traffic) = (self.connect.is_some(), self.settings.moves_traffic());
         let request = self.request(session)?;
-        let (mut request, Self { wait, expose, .. }) = (request, self);
+        let Self { wait, expose, .. } = self;
         // The request file may name a cluster other than the session's.
         let session = session.in_cluster(request.cluster());
-        let exposed = expose.prepare(&session, &mut request).await?;
-        if moves_traffic {
-            alternate_group::create_missing(&session, &mut request.load_balancers).await?;
-        }
-        let response = match session.client.call(request).await {
-            Ok(response) => response,
-            Err(failure) => {
-                if let Some(exposed) = exposed {
-                    exposed.roll_back(&session).await;
-                }
-                return Err(failure);
-            }
+        let ports = Vec::from_iter(expose.port(request.service_name()));
+        let (response, urls) = if ports.is_empty() && (!moves_traffic || request.load_balancers.is_empty()) {
+            (session.client.call(request).await?, Vec::new())
+        } else {
+            let request = ExposeServiceRequest {
+                cluster: session.cluster.clone(),
+                service: request.service_name().to_owned(),
+                ports,
+                shifts_traffic: Some(moves_traffic),
+                create: Some(request),
+                ..Default::default()
+            };
+            let exposed = Box::pin(session.client.call(request)).await?;
+            exposed.notes.iter().for_each(|note| context.output.prompt(note));
+            (CreateServiceResponse { service: exposed.service }, exposed.opened)
         };
         super::show_changed(context, &session, &response, response.service.as_ref(), &wait).await?;
         if is_connected {
@@ -80,8 +83,8 @@ impl Create {
                 context.output.note(&format!("Tasks reach it at {reported}:{}", name.port));
             }
         }
-        if let Some(exposed) = exposed {
-            context.output.note(&format!("It is available at {}", exposed.address));
+        for url in urls {
+            context.output.note(&format!("It is available at {}", url.replace(":80/", "/")));
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! `berth service update`: updates a service from flags or a file.
 
+use berth_proto::admin::v1::ExposeServiceRequest;
 use berth_proto::ecs::v1::{
     CapacityProviderStrategyItemList, LoadBalancerList, PlacementConstraintList, PlacementStrategyList,
     UpdateServiceRequest,
@@ -7,7 +8,6 @@ use berth_proto::ecs::v1::{
 use clap::{ArgGroup, Args};
 use serde_json::Value;
 
-use super::alternate_group;
 use super::settings::Settings;
 use crate::api;
 use crate::context::{Context, Session};
@@ -77,10 +77,15 @@ impl Update {
             } else if lacks_hooks && let Some(given) = &mut request.deployment_configuration {
                 given.lifecycle_hooks = known.deployment_configuration.unwrap_or_default().lifecycle_hooks;
             }
-            if lacks_pairs {
-                let mut items = known.load_balancers;
-                alternate_group::refresh(session, &mut items).await?;
-                alternate_group::create_missing(session, &mut items).await?;
+            if lacks_pairs && !known.load_balancers.is_empty() {
+                let pairs = ExposeServiceRequest {
+                    cluster: session.cluster.clone(),
+                    service: name.clone(),
+                    prepare_only: true,
+                    shifts_traffic: Some(true),
+                    ..Default::default()
+                };
+                let items = Box::pin(session.client.call(pairs)).await?.load_balancers;
                 request.load_balancers = Some(LoadBalancerList { items });
             }
             if lacks_network {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use berth_process::entropy::Entropy;
 use berth_proto::ecs::v1::{
     CapacityProviderStrategyItem, ContainerDefinition, ContainerOverride, Failure as Unplaced, KeyValuePair,
     LaunchType, PlacementConstraint, PlacementStrategy, QueueOptions, RunTaskRequest, RunTaskResponse,
@@ -12,6 +11,7 @@ use clap::Args;
 
 use super::network::Network;
 use crate::api;
+pub(crate) use crate::client::client_token;
 use crate::cmd::task_definition;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -121,11 +121,6 @@ pub(crate) struct Start {
     enable_execute_command: bool,
     #[command(flatten)]
     network: Network,
-}
-
-/// Returns a random client token, which makes retries of a request idempotent.
-pub(crate) fn client_token() -> String {
-    format!("{:032x}", Entropy::system().u128())
 }
 
 /// Returns the container that determines the task's result: the first essential one, or else the first one.

@@ -2,11 +2,11 @@
 
 use berth_proto::ecs::v1::{RegisterTaskDefinitionRequest, Tag};
 use clap::Args;
-use serde_json::Value;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::input;
+use crate::json::registrable;
 use crate::syntax;
 
 /// Register a revision from a file
@@ -33,20 +33,6 @@ pub(crate) struct Register {
     #[arg(long = "tag", value_parser = syntax::tag, value_name = "KEY=VALUE")]
     tags: Vec<Tag>,
 }
-
-/// The read-only fields that the API adds to a registered task definition. `RegisterTaskDefinition` does not accept
-/// them.
-const READ_ONLY_FIELDS: &[&str] = &[
-    "taskDefinitionArn",
-    "revision",
-    "status",
-    "requiresAttributes",
-    "compatibilities",
-    "registeredAt",
-    "registeredBy",
-    "deregisteredAt",
-    "deleteRequestedAt",
-];
 
 // === impl Register ===
 
@@ -85,30 +71,6 @@ impl Register {
         }
         Ok(())
     }
-}
-
-/// Converts the output of `describe` to a document that can be registered. Also returns the names of the read-only
-/// fields that it removed.
-pub(crate) fn registrable(document: Value) -> (Value, Vec<&'static str>) {
-    let mut members = match document {
-        Value::Object(members) => members,
-        other => return (other, Vec::new()),
-    };
-    if members.get("taskDefinition").is_some_and(Value::is_object)
-        && let Some(Value::Object(inner)) = members.remove("taskDefinition")
-    {
-        let tags = members.remove("tags");
-        members = inner;
-        if let Some(tags) = tags {
-            members.entry("tags").or_insert(tags);
-        }
-    }
-    let made = |name: &&&str| members.contains_key(**name);
-    let dropped: Vec<&'static str> = READ_ONLY_FIELDS.iter().filter(made).copied().collect();
-    for name in &dropped {
-        members.remove(*name);
-    }
-    (Value::Object(members), dropped)
 }
 
 #[cfg(test)]

@@ -192,8 +192,14 @@ impl Run {
         apply.selection.no_deps = self.no_deps;
         apply.no_build = self.no_build;
         apply.wait.timeout = self.limit.wait_timeout;
-        apply.one_off =
-            Some(OneOff { key: keys.concat(), entry_point, settings: self.line.settings.clone(), streams });
+        apply.one_off = Some(OneOff {
+            key: keys.concat(),
+            entry_point,
+            user: self.line.settings.user.clone(),
+            workdir: self.line.settings.workdir.clone(),
+            tty: streams.tty,
+            has_input: streams.has_input,
+        });
         let former_name = apply.plain_name(Some(&project.model));
         let request = Box::pin(apply.deploy(context, project, former_name)).await?;
         let mut request = request.expect("the plan always has the selected one-off service");

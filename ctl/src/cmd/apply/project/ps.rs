@@ -6,7 +6,7 @@ use berth_proto::ecs::v1 as ecs;
 use clap::Args;
 use serde::Serialize;
 
-use super::super::ports::Ports;
+use super::super::ports;
 use super::Files;
 use super::members::{Members, family};
 use crate::context::Context;
@@ -87,7 +87,7 @@ impl Ps {
             let published = if service.load_balancers.is_empty() {
                 String::new()
             } else {
-                Ports::load(session, name, &[], Some(service)).await?.published().join(", ")
+                ports::describe(session, name, &[], Some(service)).await?.addresses.join(", ")
             };
             for task in &tasks {
                 let mut row = row(context, members, name, task);

@@ -212,9 +212,9 @@ impl Build {
             }
         }
         let session = context.connect()?;
-        let target =
+        let mut target =
             deployed::target(&session, &project, &files.apply(&[]).plain_name(Some(&project.model))).await?;
-        let target = compose::Target { may_build: true, ..target };
+        target.may_build = true;
         let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
         selection.narrow(&mut wanted);
         build::check(&wanted)?;

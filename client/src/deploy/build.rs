@@ -1,0 +1,73 @@
+//! Builds the images of a Compose project and puts their digests into its task definitions.
+
+use berth_proto::ecs::v1 as ecs;
+
+use super::change::{Kind, Resource, Step};
+use super::manifest::{ImageBuild, Manifest};
+use crate::context::{Context, Session};
+use crate::failure::Failure;
+use crate::image::{self, Architecture, Mode};
+
+/// Checks for missing files in every image build, before the first build starts.
+pub fn check(manifest: &Manifest) -> Result<(), Failure> {
+    manifest
+        .builds
+        .iter()
+        .try_for_each(|one| one.build.check().map_err(|problem| with_context(one, Failure::usage(problem))))
+}
+
+/// Builds the project's images, and returns a plan step for each. Nothing is deployed unless every build succeeds.
+pub async fn run(
+    context: &Context,
+    session: &Session,
+    manifest: &mut Manifest,
+    mode: Mode,
+) -> Result<Vec<Step>, Failure> {
+    let mut steps = Vec::new();
+    for one in &manifest.builds {
+        let built = image::build(context, session, &one.service, &one.build, mode).await;
+        let built = built.map_err(|failure| with_context(one, failure))?;
+        let uses = |definition: &&mut ecs::RegisterTaskDefinitionRequest| {
+            one.families.iter().any(|family| family == definition.family())
+        };
+        for definition in manifest.definitions.iter_mut().filter(uses) {
+            set_image(definition, &built.pushed.image_uri, built.architecture);
+        }
+        manifest.built_ports.insert(built.pushed.image_uri.clone(), built.ports);
+        manifest.built_volumes.insert(built.pushed.image_uri, built.volumes);
+        let kind = if built.pushed.is_new { Kind::New } else { Kind::Unchanged };
+        steps.push(Step { kind, resource: Resource::Image, name: built.pushed.repository_name });
+    }
+    Ok(steps)
+}
+
+fn set_image(
+    definition: &mut ecs::RegisterTaskDefinitionRequest,
+    uri: &str,
+    architecture: Option<Architecture>,
+) {
+    for container in &mut definition.container_definitions {
+        container.image = Some(uri.to_owned());
+        // Drop the pull policy: `pull_policy: never` means "use the built image", but hosts must pull that image from
+        // the registry.
+        if let Some(options) = &mut container.docker_options {
+            options.pull_policy = None;
+        }
+        container.docker_options.take_if(|options| *options == ecs::DockerOptions::default());
+    }
+    if let Some(architecture) = architecture {
+        definition.runtime_platform.get_or_insert_default().set_cpu_architecture(match architecture {
+            Architecture::Amd64 => ecs::CpuArchitecture::X8664,
+            Architecture::Arm64 => ecs::CpuArchitecture::Arm64,
+        });
+    }
+}
+
+fn with_context(one: &ImageBuild, failure: Failure) -> Failure {
+    let other_way = one.has_image.then(|| "`--no-build` deploys the service's `image` instead".to_owned());
+    Failure {
+        message: format!("{}: {}", one.service, failure.message),
+        hint: failure.hint.or(other_way),
+        ..failure
+    }
+}

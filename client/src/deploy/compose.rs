@@ -1,0 +1,247 @@
+//! Maps a loaded Compose project to task definitions, services, security groups and published ports.
+//!
+//! Every key is applied, reported as having no effect, or rejected. All errors are collected. Source: Compose
+//! specification.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use berth_proto::ecs::v1 as ecs;
+use serde_json::Value;
+
+use super::manifest::{DesiredService, Manifest, plain_name};
+use super::storage::Storage;
+
+mod binds;
+mod build;
+mod container;
+mod dependencies;
+mod deploy;
+mod domain;
+mod extension;
+mod host_ports;
+pub mod image_volumes;
+pub mod load;
+mod networks;
+mod ports;
+mod release;
+mod routing;
+mod sleep;
+mod volumes;
+
+use container::Report;
+use load::Project;
+pub(super) use volumes::bare_volumes;
+
+const TOP_KEYS: &[&str] = &["name", "version", "services", "volumes", "networks", "secrets", "configs"];
+/// The keys of a Compose service other than its container settings, which are listed in [`container::KEYS`].
+const SERVICE_KEYS: &[&str] = &[
+    "build",
+    "container_name",
+    "depends_on",
+    "deploy",
+    "expose",
+    "links",
+    "network_mode",
+    "networks",
+    "ports",
+    "profiles",
+    "restart",
+    "scale",
+    "volumes",
+    "volumes_from",
+];
+
+/// The ECS cluster that a Compose project is converted for, and the options that affect the conversion.
+#[derive(Debug)]
+pub struct Target {
+    /// The prefix of the project's ECS service names.
+    pub prefix: String,
+    pub cluster: String,
+    pub namespace: String,
+    /// The keys of the volumes that an earlier release created without the project name as a prefix.
+    pub(super) bare_volumes: BTreeSet<String>,
+    pub storage: Storage,
+    /// Whether the cluster's hosts support the `awsvpc` network mode.
+    pub(super) has_task_network: bool,
+    /// Whether images may be built. `false` with `--no-build`.
+    pub may_build: bool,
+}
+
+/// A Compose service, network or volume that is being converted to ECS resources.
+struct Scope<'a> {
+    project: &'a Project,
+    target: &'a Target,
+    kind: &'static str,
+    key: &'a str,
+    value: &'a Value,
+    report: &'a mut Report,
+}
+
+pub fn service_name(prefix: &str, key: &str) -> String {
+    format!("{prefix}-{}", key.replace('.', "-"))
+}
+
+/// Iterates over the entries of a mapping. Yields nothing for any other value.
+pub fn entries(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    value.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
+}
+
+pub fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<String>> {
+    let (model, mut report) = (&project.model, Report::default());
+    let mut manifest = Manifest {
+        name: target.prefix.clone(),
+        namespace: Some(target.namespace.clone()),
+        project: Some(project.name.clone()),
+        inactive: project.disabled.iter().map(|key| service_name(&target.prefix, key)).collect(),
+        ..Manifest::default()
+    };
+    let mut scope =
+        Scope { project, target, kind: "project", key: &project.name, value: model, report: &mut report };
+    scope.check_keys("", model, TOP_KEYS, &[]);
+    if target.prefix != plain_name(&project.given_name) {
+        scope.note(format!("it is already deployed as {}, and its services keep their names", target.prefix));
+    }
+    if !target.has_task_network {
+        scope.note("no host has a task network (agents need root and nftables), so only published ports work: services do not reach each other by name");
+    }
+    for (key, value) in entries(&model["networks"]) {
+        manifest.networks.extend(networks::network(&mut scope.of("network", key, value)));
+    }
+    for (key, value) in entries(&model["volumes"]) {
+        volumes::check(&mut scope.of("volume", key, value));
+    }
+    let binds = binds::Binds::of(&mut scope);
+    (manifest.trees, manifest.seeds) = (binds.trees(), binds.seeds());
+    for key in dependencies::order(&mut scope) {
+        service(&mut scope.of("service", key, &model["services"][key]), &binds, &mut manifest);
+    }
+    let expiry = sleep::expiry(&mut scope);
+    manifest.services.iter_mut().for_each(|service| service.request.expires_in_seconds = expiry);
+    deploy::note_default_restart(&mut scope);
+    note_unset_variables(&mut scope);
+    if report.errors.is_empty() {
+        Ok(Manifest { notes: report.notes, ..manifest })
+    } else {
+        Err(report.errors)
+    }
+}
+
+fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest) {
+    let name = service_name(&scope.target.prefix, scope.key);
+    if manifest.services.iter().any(|other| other.request.service_name() == name) {
+        scope.error(format!("another service is also deployed as {name}"));
+    }
+    scope.check_keys("", scope.value, &[SERVICE_KEYS, container::KEYS].concat(), &[]);
+    manifest.builds.extend(build::map(scope));
+    let container::MappedDefinition { mut definition, secrets } =
+        container::definition(scope.project, scope.key, &name, scope.report);
+    let request = ecs::CreateServiceRequest {
+        service_name: Some(name.clone()),
+        task_definition: Some(name),
+        ..Default::default()
+    };
+    let mut wanted =
+        DesiredService { request, depends_on: dependencies::of(scope), ..DesiredService::default() };
+    deploy::map(scope, &mut wanted);
+    sleep::idle_time(scope, &mut wanted.request);
+    let mode = networks::attach(scope, &mut wanted.request, &mut manifest.networks);
+    definition.network_mode = Some(mode.into());
+    let mut container = definition.container_definitions.pop().unwrap_or_default();
+    (container.port_mappings, wanted.exposed, wanted.host_ports) =
+        ports::map(scope, mode, &manifest.services);
+    domain::map(scope, &mut container, &mut wanted, &manifest.services);
+    routing::map(scope, &mut container, &mut wanted);
+    host_ports::map(scope, &mut container, &mut wanted);
+    definition.volumes.extend(volumes::mount(scope, binds, &mut container));
+    extension::service(scope, &mut container, &mut wanted.request);
+    release::map(scope, container.name(), &mut wanted.request);
+    definition.container_definitions.push(container);
+    manifest
+        .secrets
+        .extend(secrets.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())));
+    manifest.definitions.push(definition);
+    manifest.services.push(wanted);
+}
+
+fn note_unset_variables(scope: &mut Scope<'_>) {
+    let variables = entries(scope.services()).flat_map(|(_, service)| entries(&service["environment"]));
+    let unset: BTreeSet<&str> =
+        variables.filter(|(_, value)| value.is_null()).map(|(name, _)| name).collect();
+    if !unset.is_empty() {
+        let names = super::notes::abridged(&Vec::from_iter(unset));
+        scope.note(format!("variables without a value keep that of the image, if it has one: {names}"));
+    }
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns a scalar as text, or an empty string if the value is absent.
+fn text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+// === impl Target ===
+
+impl Target {
+    /// Creates a target that represents an empty default cluster.
+    pub fn new(project: &str) -> Self {
+        Self {
+            prefix: plain_name(project),
+            namespace: plain_name(project),
+            cluster: "default".to_owned(),
+            bare_volumes: BTreeSet::new(),
+            storage: Storage::default(),
+            has_task_network: true,
+            may_build: true,
+        }
+    }
+}
+
+// === impl Scope ===
+
+impl<'a> Scope<'a> {
+    fn of<'b>(&'b mut self, kind: &'static str, key: &'b str, value: &'b Value) -> Scope<'b> {
+        Scope { project: self.project, target: self.target, kind, key, value, report: self.report }
+    }
+
+    fn services(&self) -> &'a Value {
+        &self.project.model["services"]
+    }
+
+    fn error(&mut self, message: impl Display) {
+        let line = format!("{} {}: {message}", self.kind, self.key);
+        if !self.report.errors.contains(&line) {
+            self.report.errors.push(line);
+        }
+    }
+
+    fn note(&mut self, message: impl Display) {
+        let line = format!("{} {}: {message}", self.kind, self.key);
+        if !self.report.notes.contains(&line) {
+            self.report.notes.push(line);
+        }
+    }
+
+    /// Checks the keys of a YAML mapping. Keys in `obeyed` are accepted, keys in `no_effect` get a note, and all others
+    /// are rejected.
+    fn check_keys(&mut self, path: &str, value: &Value, obeyed: &[&str], no_effect: &[&str]) {
+        for (key, value) in entries(value).filter(|(key, _)| !obeyed.contains(key) && !key.starts_with("x-"))
+        {
+            if !no_effect.contains(&key) {
+                self.error(format!("`{path}{key}` is not supported"));
+            } else if *value != false && value.as_object().is_none_or(|members| !members.is_empty()) {
+                self.note(format!("`{path}{key}` has no effect"));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,43 @@
+//! Maps a service's `x-berth.idle`, and the project's `x-berth.expires`.
+
+use berth_proto::ecs::v1 as ecs;
+use serde_json::Value;
+
+use super::{Scope, entries, text};
+use crate::time::span_ms;
+use crate::time::{lifetime, seconds};
+
+const KEY: &str = "x-berth";
+
+/// Checks the project's settings, and returns the seconds after which its services expire.
+pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {
+    let settings = &scope.value[KEY];
+    // Other keys are not errors, because the mapping may be a YAML anchor for the services' settings.
+    for (key, _) in entries(settings).filter(|(key, _)| *key != "expires") {
+        scope.note(format!("`{KEY}.{key}` has no effect at the top level"));
+    }
+    let expiry = duration(scope, "expires", lifetime)?;
+    scope
+        .note(format!("it expires, and its services are deleted, in {}", span_ms(i64::from(expiry) * 1_000)));
+    Some(expiry)
+}
+
+pub(super) fn idle_time(scope: &mut Scope<'_>, request: &mut ecs::CreateServiceRequest) {
+    request.idle_seconds = duration(scope, "idle", seconds);
+    let key = scope.key;
+    let needs_it = |(_, other): &(&str, &Value)| other["depends_on"].get(key).is_some();
+    if request.idle_seconds.is_some()
+        && let Some((other, _)) = entries(scope.services()).find(needs_it)
+    {
+        scope.error(format!("`{KEY}.idle` cannot be used: {other} depends on it, and connections between services do not wake it"));
+    } else if request.idle_seconds.is_some() && entries(scope.services()).count() > 1 {
+        scope.note("only its domains and published ports wake it, not other services that call it by name");
+    }
+}
+
+/// Reads a duration. An empty value is the same as `off`, so that a variable can turn the setting on for previews only.
+fn duration(scope: &mut Scope<'_>, name: &str, parse: fn(&str) -> Result<i32, String>) -> Option<i32> {
+    let given = Some(text(&scope.value[KEY][name])).filter(|given| !given.is_empty() && given != "false")?;
+    let parsed = parse(&given).inspect_err(|error| scope.error(format!("`{KEY}.{name}`: {error}")));
+    parsed.ok().filter(|seconds| *seconds > 0)
+}

@@ -1,0 +1,223 @@
+//! Waits for `depends_on` conditions and one-shot services. Only tasks of the newest deployment count.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use berth_proto::convention::primary;
+use berth_proto::ecs::v1 as ecs;
+use tokio::time::{Instant, sleep};
+
+use super::deployed;
+use super::manifest::Condition;
+use crate::api;
+use crate::context::{Context, Session};
+use crate::failure::Failure;
+use crate::report::Activity;
+use crate::time::unix_ms;
+use crate::wait::POLL;
+use crate::wait::machines::ScalingProgress;
+use crate::wait::service::OBSTRUCTED_FOR;
+
+/// If it is unclear whether a service is a one-off job or a server, it is assumed to be a server once it has run this
+/// long.
+const SETTLED_MS: i64 = 20_000;
+/// Without a health check, a task that has run this long is healthy. The scheduler uses the same time.
+const HEALTHY_MS: i64 = 5_000;
+/// The number of failures per desired task after which a wait gives up, unless the restart policy has its own limit.
+const ATTEMPTS: usize = 5;
+
+/// Waits for the service conditions of one `berth apply` run, under a shared deadline.
+pub struct Waiter<'a> {
+    context: &'a Context,
+    session: Session,
+    deadline: Instant,
+    /// The project's services that will exit and so make room. If they are known, a task that can never fit ends a wait.
+    pub(super) one_shots: Option<Vec<String>>,
+}
+
+// === impl Waiter ===
+
+impl<'a> Waiter<'a> {
+    pub fn new(context: &'a Context, session: &Session, timeout: Duration) -> Self {
+        Self { context, session: session.for_waits(), deadline: Instant::now() + timeout, one_shots: None }
+    }
+
+    pub fn remaining(&self) -> Duration {
+        Duration::from_secs(self.deadline.saturating_duration_since(Instant::now()).as_secs())
+    }
+
+    /// If the service was deleted and is still draining, waits until its tasks have stopped. Returns the service only
+    /// if it is active.
+    pub async fn until_not_draining(&self, name: &str) -> Result<Option<ecs::Service>, Failure> {
+        loop {
+            match deployed::service(&self.session, name).await? {
+                Some(service) if service.status() == "DRAINING" => self.pause(&service, "stop").await?,
+                other => return Ok(other.filter(|service| service.status() == "ACTIVE")),
+            }
+        }
+    }
+
+    pub async fn until(&self, name: &str, condition: Condition) -> Result<(), Failure> {
+        let goal = match condition {
+            Condition::Started => "start",
+            Condition::Healthy => "become healthy",
+            Condition::Completed | Condition::Settled => "complete",
+        };
+        let failed = |reason: &str| {
+            Failure::wait_failed(format!("service {name} did not {goal}: {reason}"))
+                .hint(format!("see `berth ps --all --service {name}` and `berth logs TASK`"))
+        };
+        let first = deployed::service(&self.session, name).await?.unwrap_or_default();
+        let (definition, _) = deployed::definition(&self.session, first.task_definition()).await?;
+        let has_health_check = definition.container_definitions.iter().any(|one| one.health_check.is_some());
+        let waiting = format!("waiting for {name} to {goal}");
+        let progress = Activity::start(&self.context.reporter, &waiting);
+        let (mut seen, mut machines) = (BTreeSet::new(), ScalingProgress::default());
+        let mut hopeful_at = Instant::now();
+        loop {
+            let service = deployed::service(&self.session, name).await?.unwrap_or_default();
+            let is_current = service.status() == "ACTIVE" && service.task_definition == first.task_definition;
+            let deployment = primary(&service)
+                .filter(|it| is_current && !it.rollout_state_reason().contains("rolling back"));
+            let deployment = deployment.ok_or_else(|| failed("it was rolled back, changed or deleted"))?;
+            let filter = ecs::ListTasksRequest { started_by: deployment.id.clone(), ..Default::default() };
+            let arns = api::task_arns(&self.session, filter, false).await?;
+            let tasks = api::tasks(&self.session, &arns).await?.tasks;
+            seen.extend(arns);
+            let status =
+                Status { deployment, tasks: &tasks, has_health_check, now_ms: self.context.now_unix_ms() };
+            if let Some(outcome) = status.evaluate(condition).map_err(failed)? {
+                progress.done(&format!("{name} {outcome}"));
+                return Ok(());
+            }
+            let is_limited = service.restart_policy.is_some_and(|policy| policy.max_attempts.is_some());
+            let wanted = usize::try_from(deployment.desired_count() + deployment.completed_count())
+                .unwrap_or(0)
+                .max(1);
+            if !is_limited && seen.len().saturating_sub(tasks.len()) >= ATTEMPTS * wanted {
+                return Err(failed(&format!("its tasks keep failing: {}", deployment.last_failure_reason())));
+            }
+            if service.capacity_obstacle.is_none() || self.may_get_room().await? {
+                hopeful_at = Instant::now();
+            } else if hopeful_at.elapsed() >= OBSTRUCTED_FOR {
+                return Err(Failure::wait_failed(format!(
+                    "service {name} cannot {goal}. {}",
+                    service.capacity_obstacle()
+                )));
+            }
+            progress.update(&(waiting.clone() + machines.of_service(&self.session, &service).await));
+            self.pause(&service, goal).await?;
+        }
+    }
+
+    async fn may_get_room(&self) -> Result<bool, Failure> {
+        let Some(names) = &self.one_shots else { return Ok(true) };
+        Ok(api::services(&self.session, names)
+            .await?
+            .services
+            .iter()
+            .any(|it| it.running_count() + it.pending_count() > 0))
+    }
+
+    async fn pause(&self, service: &ecs::Service, goal: &str) -> Result<(), Failure> {
+        if let Some(dry_run) = self.session.client.dry_run() {
+            return Err(dry_run.abandon(format!("{} has to {goal} first", service.service_name())));
+        }
+        if Instant::now() >= self.deadline {
+            let event = service.events.first().map_or("none", ecs::ServiceEvent::message);
+            return Err(Failure::timed_out(format!(
+                "timed out waiting for {} to {goal}",
+                service.service_name()
+            ))
+            .hint(format!("apply again to continue, or raise --timeout. Last event: {event}")));
+        }
+        sleep(POLL).await;
+        Ok(())
+    }
+}
+
+/// A snapshot of a deployment and its tasks.
+struct Status<'a> {
+    deployment: &'a ecs::Deployment,
+    tasks: &'a [ecs::Task],
+    has_health_check: bool,
+    now_ms: i64,
+}
+
+// === impl Status ===
+
+impl Status<'_> {
+    /// Evaluates a `depends_on` condition. Returns a description of how it was met, or `None` if it is not met yet. If
+    /// it can never be met, returns an error with the reason.
+    fn evaluate(&self, condition: Condition) -> Result<Option<&'static str>, &str> {
+        let deployment = self.deployment;
+        if deployment.rollout_state() == ecs::DeploymentRolloutState::Failed {
+            return Err(deployment.rollout_state_reason());
+        }
+        if deployment.abandoned_count() > 0 {
+            return Err(deployment.last_failure_reason());
+        }
+        if deployment.desired_count() == 0 {
+            return match (deployment.completed_count(), condition) {
+                (0, _) => Ok((deployment.rollout_state() == ecs::DeploymentRolloutState::Completed)
+                    .then_some("has no tasks")),
+                (_, Condition::Healthy) => Err("it exited"),
+                _ => Ok(Some("completed")),
+            };
+        }
+        let all = |test: &dyn Fn(&ecs::Task) -> bool| {
+            let count =
+                self.tasks.iter().filter(|task| task.last_status() == "RUNNING" && test(task)).count();
+            i32::try_from(count).is_ok_and(|count| count >= deployment.desired_count())
+        };
+        let have_run =
+            |ms: i64| all(&|task| task.started_at.as_ref().is_some_and(|at| self.now_ms - unix_ms(at) >= ms));
+        match condition {
+            Condition::Started => Ok(all(&|_| true).then_some("started")),
+            Condition::Healthy
+                if self.tasks.iter().any(|task| task.health_status() == ecs::HealthStatus::Unhealthy) =>
+            {
+                Err("its health check fails")
+            }
+            Condition::Healthy if self.has_health_check => {
+                Ok(all(&|task| task.health_status() == ecs::HealthStatus::Healthy).then_some("is healthy"))
+            }
+            Condition::Healthy => Ok(have_run(HEALTHY_MS).then_some("is running")),
+            Condition::Completed => Ok(None),
+            Condition::Settled => {
+                Ok(have_run(SETTLED_MS).then_some("is still running; not waiting for it to exit"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_running_task_is_not_yet_healthy_or_complete() {
+        use ecs::HealthStatus::{Healthy, Unhealthy, Unknown};
+        let deployment = ecs::Deployment { desired_count: Some(1), ..Default::default() };
+        for (health, condition, expected) in [
+            (Unknown, Condition::Started, Some(true)),
+            (Unknown, Condition::Healthy, Some(false)),
+            (Healthy, Condition::Healthy, Some(true)),
+            (Unhealthy, Condition::Healthy, None),
+            (Healthy, Condition::Completed, Some(false)),
+        ] {
+            let task = ecs::Task {
+                last_status: Some("RUNNING".to_owned()),
+                health_status: Some(health.into()),
+                ..Default::default()
+            };
+            let status =
+                Status { deployment: &deployment, tasks: &[task], has_health_check: true, now_ms: 0 };
+            assert_eq!(
+                status.evaluate(condition).ok().map(|it| it.is_some()),
+                expected,
+                "{health:?} {condition:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! The desired state that `berth apply` deploys, and the parser for manifest files that consist of AWS API requests.
+
+use std::collections::BTreeMap;
+
+use berth_proto::ecs::v1::{CreateServiceRequest, RegisterTaskDefinitionRequest};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::seed::Seed;
+use super::storage::Unkept;
+use super::tarball::Tree;
+use crate::failure::Failure;
+use crate::image::Build;
+use crate::input::message_of;
+
+/// The desired state that a manifest or Compose project describes.
+#[derive(Debug, Default)]
+pub struct Manifest {
+    /// The manifest's name. Its resources are tagged with it, so that later runs recognise them.
+    pub name: String,
+    /// The namespace in which the services discover each other, or `None` if the file specifies none.
+    pub namespace: Option<String>,
+    pub definitions: Vec<RegisterTaskDefinitionRequest>,
+    /// The services, in the order in which they are deployed.
+    pub services: Vec<DesiredService>,
+    /// The names and values of the secrets to store in Secrets Manager.
+    pub secrets: Vec<(String, String)>,
+    pub networks: Vec<Network>,
+    /// The images to build. The task definitions that use them have no image yet.
+    pub builds: Vec<ImageBuild>,
+    /// The paths that each built image declares with `VOLUME`, by the image's URI.
+    pub(super) built_volumes: BTreeMap<String, Vec<String>>,
+    /// Likewise, the TCP ports of `EXPOSE`.
+    pub(super) built_ports: BTreeMap<String, Vec<u16>>,
+    pub(super) unkept: Vec<Unkept>,
+    pub(super) seeds: Vec<Seed>,
+    /// A note for each of the `seeds` that has changed.
+    pub unsent: Vec<String>,
+    /// The local content of the task definitions' volumes, by volume name.
+    pub(super) trees: BTreeMap<String, Tree>,
+    /// That content once it is packed, by the name of its secret.
+    pub(super) archives: BTreeMap<String, Vec<u8>>,
+    /// The Compose project name, or `None` for a manifest of AWS requests.
+    pub project: Option<String>,
+    /// Services of inactive profiles, which are neither deployed nor pruned.
+    pub(super) inactive: Vec<String>,
+    /// Notes to show to the user.
+    pub notes: Vec<String>,
+}
+
+/// An image that a Compose service builds.
+#[derive(Debug)]
+pub struct ImageBuild {
+    /// The name of the Compose service whose `build` section defines the image.
+    pub service: String,
+    /// The families of the task definitions that run the image.
+    pub families: Vec<String>,
+    /// Whether the service also names an `image`, which `--no-build` would deploy.
+    pub(super) has_image: bool,
+    pub build: Build,
+}
+
+/// The desired state of a service, with its published ports, auto scaling and dependencies.
+#[derive(Debug, Default)]
+pub struct DesiredService {
+    pub request: CreateServiceRequest,
+    pub exposed: Vec<ExposedPort>,
+    /// The ports that the agent of each task's host translates, without a load balancer.
+    pub(super) host_ports: Vec<ExposedPort>,
+    /// The names at which it is served over HTTPS, in lower case.
+    pub domains: Vec<String>,
+    pub(super) has_dns_validation: bool,
+    /// Those of the `domains` that redirect, each with the name that it redirects to.
+    pub redirects: BTreeMap<String, String>,
+    pub routing: Option<berth_proto::admin::v1::DomainRouting>,
+    /// Whether its domains go to port 80 only because the file names no port.
+    pub(super) guesses_port: bool,
+    pub scaling: Option<Scaling>,
+    pub(super) depends_on: Vec<Dependency>,
+    /// Whether the service is expected to exit, and is not run again once it has completed.
+    pub(super) is_one_shot: bool,
+    /// Whether the project has other services, which may connect to it by name.
+    pub(super) may_be_called: bool,
+    /// Whether it gets a new deployment even if nothing has changed.
+    pub(super) is_forced: bool,
+    /// Whether one task is run with these settings, and the service itself is left alone.
+    pub(super) is_one_off: bool,
+    /// Whether to wait until its tasks have started, also without `--wait`.
+    pub is_awaited: bool,
+}
+
+/// A service that must reach a condition before another one is deployed.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Dependency {
+    pub service: String,
+    pub condition: Condition,
+    pub(super) is_required: bool,
+    /// Whether a new task definition of the dependency also redeploys the dependent service.
+    pub restarts: bool,
+}
+
+/// A condition of a service that `berth apply` can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Condition {
+    Started,
+    Healthy,
+    Completed,
+    /// The service has completed, or has run for so long that it is probably a server.
+    Settled,
+}
+
+/// A Compose network.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Network {
+    /// The name of the network's security group.
+    pub group: String,
+    pub(super) is_internal: bool,
+    /// Whether another project defines the network.
+    pub(super) is_external: bool,
+}
+
+/// The transport protocols of a published port.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Transport {
+    #[default]
+    Tcp,
+    Udp,
+    Both,
+}
+
+/// A port of a service that a load balancer publishes.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct ExposedPort {
+    /// The container port.
+    pub port: u16,
+    /// The port on which the load balancer listens.
+    pub at: u16,
+    /// The path of the health check. If empty, the target group keeps its existing path, or uses `/`.
+    #[serde(default = "root")]
+    pub health_path: String,
+    /// Whether to forward raw connections, rather than individual HTTP requests.
+    #[serde(default)]
+    pub is_plain: bool,
+    #[serde(skip)]
+    pub transport: Transport,
+    /// The host addresses to listen on. Empty means all addresses.
+    #[serde(skip)]
+    pub(super) host_addresses: Vec<String>,
+    #[serde(skip)]
+    pub families: Families,
+}
+
+/// The address families on which a port is published, from the narrowest choice to the widest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Families {
+    Ipv4,
+    /// Both for a new port. An existing port does not gain IPv6, because its firewall rules may cover only IPv4.
+    #[default]
+    Unspecified,
+    Both,
+}
+
+/// A service's auto scaling settings: the range of its task count, and the target values to track.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Scaling {
+    pub min: i32,
+    pub max: i32,
+    pub cpu: Option<f64>,
+    pub memory: Option<f64>,
+    pub requests: Option<f64>,
+}
+
+/// A secret to store in Secrets Manager.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Secret {
+    pub name: String,
+    pub value: String,
+}
+
+fn root() -> String {
+    "/".to_owned()
+}
+
+/// Returns a checksum of `text`, as 32 hexadecimal digits.
+pub fn checksum(text: &str) -> String {
+    berth_process::backup::checksum(text.as_bytes())[..32].to_owned()
+}
+
+/// Converts `text` to a valid service, cluster or namespace name: lowercase letters, digits and hyphens. Falls back to
+/// `app` if nothing remains.
+pub fn plain_name(text: &str) -> String {
+    let plain = |letter: char| if letter.is_ascii_alphanumeric() { letter.to_ascii_lowercase() } else { '-' };
+    let name: String = text.chars().map(plain).collect();
+    let name = name.trim_matches('-');
+    if name.is_empty() { "app".to_owned() } else { name.to_owned() }
+}
+
+/// Parses a manifest: either lists of AWS API requests, or a single task definition or service request.
+pub fn read(document: &Value, name: &str, path: &str) -> Result<Manifest, Failure> {
+    let wrong = |text: String| Failure::usage(format!("{path}: {text}"));
+    let mut manifest = Manifest { name: name.to_owned(), ..Manifest::default() };
+    let Some(members) = document.as_object() else {
+        return Err(wrong("expected an object with `services` or `taskDefinitions`".to_owned()));
+    };
+    if members.contains_key("containerDefinitions") {
+        manifest.definitions.push(message_of(document, path)?);
+        return Ok(manifest);
+    }
+    if members.contains_key("serviceName") {
+        manifest.services.push(service(document, path)?);
+        return Ok(manifest);
+    }
+    for (member, value) in members {
+        let list = || {
+            value.as_array().ok_or_else(|| wrong(format!("`{member}` must be a list of AWS API requests")))
+        };
+        match member.as_str() {
+            "name" => {}
+            "namespace" => manifest.namespace = value.as_str().map(plain_name),
+            "taskDefinitions" => {
+                for definition in list()? {
+                    manifest.definitions.push(message_of(definition, path)?);
+                }
+            }
+            "services" => {
+                for one in list()? {
+                    manifest.services.push(service(one, path)?);
+                }
+            }
+            "secrets" => {
+                let secrets: Vec<Secret> = serde_json::from_value(value.clone()).map_err(|error| {
+                    wrong(format!("each item of `secrets` needs a name and a value: {error}"))
+                })?;
+                manifest.secrets = secrets.into_iter().map(|one| (one.name, one.value)).collect();
+            }
+            other => {
+                return Err(wrong(format!(
+                    "`{other}` is not a manifest key: use taskDefinitions, services, secrets, namespace or name"
+                )));
+            }
+        }
+    }
+    Ok(manifest)
+}
+
+/// Parses a service in a manifest: a `CreateService` request with the extra fields `expose` and `scaling`.
+fn service(document: &Value, path: &str) -> Result<DesiredService, Failure> {
+    let mut request = document.clone();
+    let mut own = |member: &str| request.as_object_mut().and_then(|members| members.remove(member));
+    let (exposed, scaling) = (own("expose"), own("scaling"));
+    let wrong = |what: &str, error: serde_json::Error| Failure::usage(format!("{path}: `{what}`: {error}"));
+    let exposed = match exposed {
+        Some(Value::Array(list)) => list,
+        Some(one) => vec![one],
+        None => Vec::new(),
+    };
+    let exposed = exposed.into_iter().map(serde_json::from_value).collect::<Result<_, _>>();
+    let request: CreateServiceRequest = message_of(&request, path)?;
+    if request.service_name().is_empty() || request.task_definition().is_empty() {
+        return Err(Failure::usage(format!("{path}: a service needs a serviceName and a taskDefinition")));
+    }
+    Ok(DesiredService {
+        request,
+        exposed: exposed.map_err(|error| wrong("expose", error))?,
+        scaling: scaling.map(serde_json::from_value).transpose().map_err(|error| wrong("scaling", error))?,
+        ..DesiredService::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_manifest_holds_aws_requests_with_expose_and_scaling() {
+        let document = json!({
+            "namespace": "Shop",
+            "taskDefinitions": [{"family": "web", "containerDefinitions": [{"name": "web", "image": "nginx", "memory": 64}]}],
+            "services": [{
+                "serviceName": "web", "taskDefinition": "web", "desiredCount": 2,
+                "expose": {"port": 80, "at": 8080}, "scaling": {"min": 1, "max": 4, "cpu": 60.0},
+            }],
+            "secrets": [{"name": "key", "value": "s"}],
+        });
+        let read = read(&document, "shop", "shop.yaml").expect("the manifest is valid");
+        assert_eq!((read.namespace.as_deref(), read.definitions.len()), (Some("shop"), 1));
+        let web = &read.services[0];
+        assert_eq!((web.request.desired_count(), web.exposed[0].at), (2, 8080));
+        assert_eq!(web.exposed[0].health_path, "/");
+        for (wrong, said) in [
+            (json!([]), "expected an object"),
+            (json!({"services": [{"serviceName": "web"}]}), "a taskDefinition"),
+            (json!({"service": []}), "`service` is not a manifest key"),
+            (
+                json!({"services": [{"serviceName": "web", "taskDefinition": "w", "expose": {"port": 80}}]}),
+                "`at`",
+            ),
+            (
+                json!({"services": [{"serviceName": "web", "taskDefinition": "w", "desiredcount": 1}]}),
+                "desiredCount",
+            ),
+        ] {
+            let text =
+                super::read(&wrong, "shop", "shop.yaml").expect_err("the manifest is invalid").to_string();
+            assert!(text.contains(said), "{text}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Chooses the Cloud Map namespace of a Compose project. Namespaces are regional, and a project belongs to one cluster.
+
+use berth_proto::convention::primary;
+use berth_proto::discovery::v1::ListNamespacesRequest;
+use berth_proto::ecs::v1 as ecs;
+
+use super::change::{Kind, Plan, Resource};
+use super::deployed::{self, OWNER, tag};
+use super::manifest::{Manifest, plain_name};
+use crate::api;
+use crate::context::Session;
+use crate::failure::Failure;
+use crate::names::{cluster_of, short};
+
+pub(super) const TAKEN: &str = "NamespaceAlreadyExists";
+
+/// Fails if another cluster has taken the chosen namespace while the project's images were being built.
+pub(super) async fn confirm(session: &Session, wanted: &Manifest, plan: &Plan) -> Result<(), Failure> {
+    let is_first = wanted
+        .services
+        .iter()
+        .all(|it| plan.kind(Resource::Service, it.request.service_name()) == Some(Kind::New));
+    if let Some(name) = wanted.namespace.as_ref().filter(|_| is_first && wanted.project.is_some())
+        && !plan.changes(Resource::Namespace, name)
+        && *name != choose(session, &wanted.name, &deployed::services(session).await?).await?
+    {
+        return Err(Failure::rejected(format!("another cluster uses the namespace {name} ({TAKEN})")));
+    }
+    Ok(())
+}
+
+/// Returns `PROJECT`, or `PROJECT.CLUSTER` if another cluster uses that. A deployed project keeps its namespace.
+pub(super) async fn choose(
+    session: &Session,
+    prefix: &str,
+    services: &[ecs::Service],
+) -> Result<String, Failure> {
+    let cluster = short(&session.cluster);
+    let qualified = format!("{prefix}.{}", plain_name(cluster));
+    let all = api::list_all(&session.client, ListNamespacesRequest::default()).await?;
+    let named = |name: &str| all.iter().find(|it| it.name() == name);
+    let own = services.iter().filter(|one| tag(&one.tags, OWNER) == Some(prefix));
+    let mut used = own.filter_map(|one| primary(one)?.service_connect_configuration.as_ref());
+    let is_plain = match (named(prefix), named(&qualified)) {
+        (Some(plain), _) if used.any(|it| it.namespace == plain.arn) => true,
+        (_, Some(_)) => false,
+        (None, None) => true,
+        (Some(plain), None) => {
+            let request =
+                ecs::ListServicesByNamespaceRequest { namespace: plain.arn.clone(), ..Default::default() };
+            match api::list_all(&session.client, request).await {
+                // A key that is limited to one cluster cannot see the others.
+                Err(failure) if deployed::is_unavailable(&failure) => false,
+                users => users?.iter().all(|arn| cluster_of(arn) == Some(cluster)),
+            }
+        }
+    };
+    Ok(if is_plain { prefix.to_owned() } else { qualified })
+}

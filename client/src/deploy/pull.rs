@@ -1,0 +1,135 @@
+//! Finds the services whose image tag has moved since their deployment pinned its digest.
+
+use std::collections::BTreeMap;
+
+use berth_proto::convention::primary;
+use berth_proto::ecs::v1 as ecs;
+
+use super::compose::load::{Project, text};
+use super::compose::{entries, service_name};
+use super::deployed::{self, new_tag, tag};
+use super::manifest::Manifest;
+use crate::context::{Context, Session};
+use crate::failure::Failure;
+use crate::image;
+
+/// The tag that names a deployment for which `berth compose pull` found a newer image. The next deployment voids it.
+const OUTDATED: &str = "berth:outdated-deployment";
+
+/// The services that use one image.
+#[derive(Default)]
+pub struct Users<'a> {
+    platform: Option<&'a str>,
+    /// Those that are deployed, each with the digest that it has pinned. A very short task pins none.
+    deployed: Vec<(ecs::Service, Option<String>)>,
+}
+
+/// Returns whether a `pull_policy` asks for the image that the tag has now.
+pub(super) fn follows_tag(policy: &str) -> bool {
+    ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_")
+}
+
+/// Returns the keys of the services whose image the project does not build.
+pub fn pulled_services(project: &Project) -> Vec<String> {
+    let all = || entries(&project.model["services"]);
+    let pulled = all().filter(|(_, one)| {
+        let is_built = all().any(|(_, other)| other["image"] == one["image"] && !other["build"].is_null());
+        one["image"].is_string() && (!is_built || follows_tag(text(&one["pull_policy"])))
+    });
+    pulled.map(|(key, _)| key.to_owned()).collect()
+}
+
+/// Makes the next apply deploy a service again.
+pub async fn mark(session: &Session, service: &ecs::Service) -> Result<(), Failure> {
+    let tags = vec![new_tag(OUTDATED, primary(service).map_or("", ecs::Deployment::id))];
+    session
+        .client
+        .call(ecs::TagResourceRequest { resource_arn: service.service_arn.clone(), tags })
+        .await
+        .map(drop)
+}
+
+pub(super) fn is_marked(service: &ecs::Service) -> bool {
+    primary(service).is_some_and(|it| tag(&service.tags, OUTDATED) == Some(it.id()))
+}
+
+/// Forces a deployment of the services whose `pull_policy` follows a tag that has moved.
+pub(super) async fn force_outdated(
+    context: &Context,
+    session: &Session,
+    project: &Project,
+    manifest: &mut Manifest,
+) -> Result<(), Failure> {
+    let mut keys = pulled_services(project);
+    keys.retain(|key| {
+        follows_tag(text(&project.model["services"][key]["pull_policy"]))
+            && !manifest.inactive.contains(&service_name(&manifest.name, key))
+    });
+    for (image, users) in by_image(session, project, &manifest.name, &keys).await? {
+        if users.deployed.is_empty() {
+            continue;
+        }
+        match users.outdated(context, session, image).await {
+            Ok(outdated) => {
+                for one in &mut manifest.services {
+                    one.is_forced |= outdated.iter().any(|it| it.service_name == one.request.service_name);
+                }
+            }
+            // The hosts may reach a registry that this machine cannot.
+            Err(failure) => manifest.notes.push(format!(
+                "Cannot tell whether {image} has changed; `--force-recreate` makes the hosts pull it. {failure}"
+            )),
+        }
+    }
+    Ok(())
+}
+
+/// Groups Compose services by their image, unless that is named by digest.
+pub async fn by_image<'a>(
+    session: &Session,
+    project: &'a Project,
+    prefix: &str,
+    keys: &[String],
+) -> Result<BTreeMap<&'a str, Users<'a>>, Failure> {
+    let mut all: BTreeMap<&str, Users<'_>> = BTreeMap::new();
+    for key in keys {
+        let given = &project.model["services"][key];
+        let Some(image) = given["image"].as_str().filter(|image| !image.contains('@')) else { continue };
+        let users = all.entry(image).or_default();
+        users.platform = given["platform"].as_str().or(users.platform);
+        let known = deployed::service(session, &service_name(prefix, key)).await?;
+        let Some(known) = known.filter(|it| it.status() == "ACTIVE") else { continue };
+        let Some(arn) = known.current_service_revisions.first().and_then(|it| it.arn.clone()) else {
+            continue;
+        };
+        let request = ecs::DescribeServiceRevisionsRequest { service_revision_arns: vec![arn] };
+        let revisions = session.client.call(request).await?.service_revisions;
+        let pinned = revisions.into_iter().flat_map(|it| it.container_images).find_map(|it| it.image_digest);
+        users.deployed.push((known, pinned));
+    }
+    Ok(all)
+}
+
+// === impl Users ===
+
+impl Users<'_> {
+    /// Returns the services that do not run what the tag names now. One without a digest goes with the others, as a
+    /// migration goes with its application.
+    pub async fn outdated(
+        mut self,
+        context: &Context,
+        session: &Session,
+        image: &str,
+    ) -> Result<Vec<ecs::Service>, Failure> {
+        context.reporter.note(&format!("Pulling {image}."));
+        let current = Box::pin(image::digest::current(session, image, self.platform)).await?;
+        if !self.deployed.is_empty() && self.deployed.iter().all(|(_, pinned)| pinned.is_none()) {
+            context.reporter.note(&format!(
+                "The deployed digest of {image} is unknown; `--force-recreate` makes the hosts pull it."
+            ));
+        }
+        self.deployed.retain(|(_, pinned)| pinned.as_ref().is_none_or(|it| !current.contains(it)));
+        let has_moved = self.deployed.iter().any(|(_, pinned)| pinned.is_some());
+        Ok(self.deployed.into_iter().filter(|_| has_moved).map(|(service, _)| service).collect())
+    }
+}

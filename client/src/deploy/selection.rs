@@ -1,0 +1,104 @@
+//! The flags that choose which services of a Compose project are deployed, and override some of their settings.
+
+use std::collections::BTreeSet;
+
+use super::compose::load::Project;
+use super::compose::{entries, service_name};
+use super::manifest::Manifest;
+use crate::failure::Failure;
+
+/// The services to deploy
+#[derive(Clone, Debug, Default, PartialEq)]
+#[cfg_attr(feature = "clap", derive(clap::Args))]
+pub struct Selection {
+    /// Only these Compose services, and those that they depend on
+    #[cfg_attr(feature = "clap", arg(value_name = "SERVICE"))]
+    pub services: Vec<String>,
+    /// Leave out the services that they depend on
+    #[cfg_attr(feature = "clap", arg(long))]
+    pub no_deps: bool,
+    /// Replace their tasks even if nothing has changed
+    #[cfg_attr(feature = "clap", arg(long))]
+    pub force_recreate: bool,
+    /// Override `pull_policy`; `always` deploys the tags that have moved
+    #[cfg_attr(feature = "clap", arg(long, value_parser = ["always", "missing", "never"], value_name = "POLICY"))]
+    pub pull: Option<String>,
+    /// Override the number of replicas
+    #[cfg_attr(feature = "clap", arg(long, value_parser = scale, value_name = "SERVICE=COUNT"))]
+    pub scale: Vec<(String, u32)>,
+    /// Whether to wait until the tasks have started.
+    #[cfg_attr(feature = "clap", arg(skip))]
+    pub is_awaited: bool,
+}
+
+/// Fails unless the project has this service.
+pub fn check_defined(project: &Project, key: &str) -> Result<(), Failure> {
+    let keys: Vec<&str> = entries(&project.model["services"]).map(|(key, _)| key).collect();
+    if keys.contains(&key) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("no such service: {key}"))
+        .hint(format!("the project has {}", keys.join(", "))))
+}
+
+// === impl Selection ===
+
+impl Selection {
+    pub fn check_unused(&self) -> Result<(), Failure> {
+        if *self == Self::default() {
+            return Ok(());
+        }
+        Err(Failure::usage(
+            "service names, --no-deps, --force-recreate, --pull and --scale need a Compose file",
+        ))
+    }
+
+    /// Checks the names, and writes the overrides into the project.
+    pub fn prepare(&self, project: &mut Project) -> Result<(), Failure> {
+        for key in self.services.iter().chain(self.scale.iter().map(|(key, _)| key)) {
+            check_defined(project, key)?;
+        }
+        for (key, count) in &self.scale {
+            project.model["services"][key]["deploy"]["replicas"] = (*count).into();
+        }
+        if let Some(policy) = &self.pull {
+            for key in super::pull::pulled_services(project) {
+                project.model["services"][&key]["pull_policy"] = policy.as_str().into();
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the services that are not selected. They are neither deployed nor pruned.
+    pub fn narrow(&self, manifest: &mut Manifest) {
+        let mut kept: BTreeSet<String> =
+            self.services.iter().map(|key| service_name(&manifest.name, key)).collect();
+        for one in &mut manifest.services {
+            one.is_awaited = self.is_awaited;
+            one.is_forced =
+                self.force_recreate && (kept.is_empty() || kept.contains(one.request.service_name()));
+        }
+        if kept.is_empty() {
+            return;
+        }
+        // A service comes after its dependencies, so one pass backwards finds them all.
+        for one in manifest.services.iter_mut().rev() {
+            if !kept.contains(one.request.service_name()) {
+                manifest.inactive.push(one.request.service_name().to_owned());
+            } else if self.no_deps {
+                one.depends_on.retain(|it| kept.contains(&it.service));
+            } else {
+                kept.extend(one.depends_on.iter().map(|it| it.service.clone()));
+            }
+        }
+        manifest.services.retain(|one| kept.contains(one.request.service_name()));
+        manifest.definitions.retain(|one| kept.contains(one.family()));
+        manifest.builds.retain(|one| one.families.iter().any(|family| kept.contains(family)));
+    }
+}
+
+#[cfg(feature = "clap")]
+fn scale(text: &str) -> Result<(String, u32), String> {
+    let pair = text.split_once('=').and_then(|(key, count)| Some((key.to_owned(), count.parse().ok()?)));
+    pair.ok_or_else(|| "expected SERVICE=COUNT".to_owned())
+}

@@ -1,0 +1,93 @@
+//! Stops and starts a service. A tag remembers what to restore. It is written first and removed last, so either step can
+//! be repeated after an interruption.
+
+use berth_proto::convention::primary;
+use berth_proto::ecs::v1 as ecs;
+
+use super::deployed::{new_tag, tag};
+use super::scaling::CurrentScaling;
+use super::service::{is_daemon, needs_new_deployment};
+use crate::context::Session;
+use crate::failure::Failure;
+
+/// The tag of a stopped service: its desired count, followed by those of [`SUSPENSIONS`] that it already had.
+const STOPPED: &str = "berth:stopped";
+const SUSPENSIONS: [&str; 3] = ["in", "out", "scheduled"];
+/// A daemon service has no desired count, so a constraint that no host meets stops it.
+const NO_HOST: &str = "attribute:berth.stopped exists";
+
+pub fn is_stopped(service: &ecs::Service) -> bool {
+    tag(&service.tags, STOPPED).is_some()
+}
+
+/// Returns the desired count that a stopped replica service had.
+pub(super) fn former_count(service: &ecs::Service) -> Option<i32> {
+    tag(&service.tags, STOPPED).filter(|_| !is_daemon(service))?.split(' ').next()?.parse().ok()
+}
+
+pub async fn stop(session: &Session, service: &ecs::Service) -> Result<(), Failure> {
+    let count = service.desired_count().max(i32::from(service.sleeping()));
+    let scaling = CurrentScaling::load(session, service.service_name()).await?;
+    // A service that has completed gets no tag, which would make the next apply run it again.
+    if !is_stopped(service) && (count > 0 || is_daemon(service) || scaling.is_enabled()) {
+        let mut words = vec![count.to_string()];
+        words.extend(
+            SUSPENSIONS.into_iter().zip(scaling.suspended()).filter(|it| it.1).map(|it| it.0.to_owned()),
+        );
+        let tags = vec![new_tag(STOPPED, &words.join(" "))];
+        session
+            .client
+            .call(ecs::TagResourceRequest { resource_arn: service.service_arn.clone(), tags })
+            .await?;
+    }
+    scaling.suspend(session, [true; 3]).await?;
+    let mut request = update(session, service, 0);
+    if let Some(constraints) = &mut request.placement_constraints {
+        constraints.items.push(ecs::PlacementConstraint {
+            r#type: Some(ecs::PlacementConstraintType::MemberOf.into()),
+            expression: Some(NO_HOST.to_owned()),
+        });
+    }
+    session.client.call(request).await.map(drop)
+}
+
+/// Starts a service that was stopped, or whose restart policy gave up. With `repeat`, one that has completed runs again
+/// too. Returns whether anything was started.
+pub async fn start(session: &Session, service: &ecs::Service, repeat: bool) -> Result<bool, Failure> {
+    let exited =
+        primary(service).map_or(0, |it| it.abandoned_count() + if repeat { it.completed_count() } else { 0 });
+    if !is_stopped(service) && exited == 0 {
+        return Ok(false);
+    }
+    let count = service.desired_count().max(former_count(service).unwrap_or(0)) + exited;
+    let mut request = update(session, service, count);
+    request.force_new_deployment = needs_new_deployment(service).then_some(true);
+    session.client.call(request).await?;
+    clear(session, service).await?;
+    Ok(true)
+}
+
+/// Resumes the auto scaling of a stopped service that has its count again, and removes the tag.
+pub async fn clear(session: &Session, service: &ecs::Service) -> Result<(), Failure> {
+    let Some(saved) = tag(&service.tags, STOPPED) else { return Ok(()) };
+    let before = SUSPENSIONS.map(|name| saved.split(' ').any(|word| word == name));
+    CurrentScaling::load(session, service.service_name()).await?.suspend(session, before).await?;
+    let request = ecs::UntagResourceRequest {
+        resource_arn: service.service_arn.clone(),
+        tag_keys: vec![STOPPED.to_owned()],
+    };
+    session.client.call(request).await.map(drop)
+}
+
+/// Returns the request that sets a replica service's count, or gives a daemon service its own constraints.
+fn update(session: &Session, service: &ecs::Service, count: i32) -> ecs::UpdateServiceRequest {
+    let items =
+        service.placement_constraints.iter().filter(|it| it.expression() != NO_HOST).cloned().collect();
+    ecs::UpdateServiceRequest {
+        cluster: session.cluster(),
+        service: service.service_name.clone(),
+        desired_count: (!is_daemon(service)).then_some(count),
+        placement_constraints: is_daemon(service).then_some(ecs::PlacementConstraintList { items }),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,197 @@
+//! What the services of a project store where, and the check that an apply takes no service off its data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_proto::ecs::v1 as ecs;
+use berth_proto::volume::v1::Volume;
+
+use crate::failure::Failure;
+
+/// The prefix of the container label that makes a volume of a task definition persistent.
+pub(super) const PERSISTENT_LABEL_PREFIX: &str = "berth.volume.";
+
+/// The storage of a project before an apply.
+#[derive(Debug, Default)]
+pub struct Storage {
+    /// The persistent volumes of the cluster, by name.
+    pub volumes: BTreeMap<String, Volume>,
+    /// The task definition of each of the project's services, or the newest one of a service that was deleted.
+    pub definitions: BTreeMap<String, ecs::TaskDefinition>,
+    /// The services that have tasks.
+    pub running: BTreeSet<String>,
+    /// The services with a desired count above 1.
+    pub(super) replicated: BTreeSet<String>,
+    /// Whether the caller's role may not mount host paths.
+    pub(super) lacks_host_access: bool,
+    /// The volumes of `--replace-volume`.
+    pub replaced: BTreeSet<String>,
+}
+
+/// The label of a Docker volume that stands in for a data folder. Its value is the folder's path in the project.
+pub const FOLDER_LABEL: &str = "berth-compose.folder";
+
+/// A mount point of a task definition.
+#[derive(Clone, Copy, Debug)]
+pub struct Mounted<'a> {
+    pub path: &'a str,
+    /// The host path, or the name of the volume in the task definition.
+    pub source: &'a str,
+    /// The name of the persistent volume.
+    pub name: Option<&'a str>,
+    pub(super) outlives_task: bool,
+    pub(super) is_writable: bool,
+}
+
+/// Data that a running task keeps in a volume of its image, which is deleted with the task.
+#[derive(Debug)]
+pub(super) struct Unkept {
+    pub service: String,
+    pub path: String,
+    /// The name to pass to `--replace-volume`.
+    pub name: String,
+}
+
+/// Returns the name under which a volume of a task definition is persistent.
+pub fn persistent_name<'a>(
+    containers: &'a [ecs::ContainerDefinition],
+    volume: &'a ecs::Volume,
+) -> Option<&'a str> {
+    let key = format!("{PERSISTENT_LABEL_PREFIX}{}", volume.name());
+    let own = || volume.docker_volume_configuration.as_ref()?.labels.get("berth.volume");
+    containers.iter().find_map(|one| one.docker_labels.get(&key)).or_else(own).map(String::as_str)
+}
+
+pub fn mounts<'a>(
+    containers: &'a [ecs::ContainerDefinition],
+    volumes: &'a [ecs::Volume],
+) -> Vec<Mounted<'a>> {
+    let mounted = |point: &'a ecs::MountPoint| {
+        let volume = volumes.iter().find(|volume| volume.name == point.source_volume)?;
+        let host_path = volume.host.as_ref().and_then(|host| host.source_path.as_deref());
+        let is_shared =
+            volume.docker_volume_configuration.as_ref().is_some_and(|it| it.scope() == ecs::Scope::Shared);
+        Some(Mounted {
+            path: point.container_path(),
+            source: host_path.unwrap_or_else(|| volume.name()),
+            name: persistent_name(containers, volume),
+            outlives_task: host_path.is_some() || is_shared,
+            is_writable: !point.read_only(),
+        })
+    };
+    containers.iter().flat_map(|container| &container.mount_points).filter_map(mounted).collect()
+}
+
+// === impl Storage ===
+
+impl Storage {
+    pub(super) fn mounts_of(&self, service: &str) -> Vec<Mounted<'_>> {
+        self.definitions
+            .get(service)
+            .map(|it| mounts(&it.container_definitions, &it.volumes))
+            .unwrap_or_default()
+    }
+
+    /// Returns the archive that a deployed task definition has for a volume.
+    pub fn archive(&self, volume: &str) -> Option<&ecs::DockerArchive> {
+        let containers = self.definitions.values().flat_map(|it| &it.container_definitions);
+        containers
+            .filter_map(|it| it.docker_options.as_ref())
+            .flat_map(|it| &it.archives)
+            .find(|it| it.volume() == volume)
+    }
+
+    /// Fails if `wanted` gives a service new storage in place of a persistent volume. Returns a note for each volume
+    /// that it merely stops using.
+    pub fn check(&self, service: &str, wanted: &[Mounted<'_>]) -> Result<Vec<String>, Failure> {
+        let (before, mut notes) = (self.mounts_of(service), Vec::new());
+        for old in &before {
+            let Some(volume) = self.volume_of(service, old) else { continue };
+            let name = &volume.name;
+            if self.replaced.contains(name) || volume.status == "RELEASED" {
+                continue;
+            }
+            let is_same = |new: &Mounted<'_>| new.outlives_task && new.source == old.source;
+            let is_dropped = !wanted.iter().any(is_same);
+            let replaces = |new: &&Mounted<'_>| {
+                let is_added = new.name.is_some() && before.iter().all(|it| it.source != new.source);
+                let is_in_place = new.path == old.path
+                    && !before.iter().any(|it| {
+                        (it.path, it.source, it.outlives_task) == (new.path, new.source, new.outlives_task)
+                    });
+                (is_in_place || (is_dropped && is_added)) && self.volume_of(service, new).is_none()
+            };
+            if let Some(new) = wanted.iter().find(replaces) {
+                let text = format!(
+                    "service {service} has its data at {} in volume {name}, and would start on new storage instead: {}",
+                    old.path, new.source
+                );
+                return Err(Failure::rejected(text).hint(format!(
+                    "mount {} as before, or add `--replace-volume {name}`, which leaves that volume unused",
+                    old.source
+                )));
+            }
+            if is_dropped {
+                notes
+                    .push(format!("Service {service} no longer mounts volume {name}, which keeps its data."));
+            }
+        }
+        Ok(notes)
+    }
+
+    /// Fails if `wanted` makes a service write to a persistent volume that one of `orphans` writes to. That is what a
+    /// renamed database would do.
+    pub(super) fn check_orphans(
+        &self,
+        service: &str,
+        wanted: &[Mounted<'_>],
+        orphans: &[&String],
+    ) -> Result<(), Failure> {
+        let writes = |service: &str, volume: &str| {
+            self.mounts_of(service).iter().any(|mount| mount.is_writable && mount.name == Some(volume))
+        };
+        let volumes = wanted.iter().filter(|mount| mount.is_writable).filter_map(|mount| mount.name);
+        for volume in volumes.filter(|volume| !writes(service, volume)) {
+            if let Some(orphan) = orphans.iter().find(|orphan| writes(orphan, volume)) {
+                return Err(Failure::rejected(format!(
+                    "service {service} would write to volume {volume} beside service {orphan}, which is no longer in the file"
+                ))
+                .hint(format!(
+                    "`berth compose up --remove-orphans` or `berth apply --prune` deletes {orphan} first, and keeps the data"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the existing volume behind a mount. A service keeps its volume even if the label is removed.
+    fn volume_of(&self, service: &str, mount: &Mounted<'_>) -> Option<&Volume> {
+        self.volumes.values().filter(|volume| mount.outlives_task && volume.source == mount.source).find(
+            |volume| {
+                mount.name.map_or_else(
+                    || volume.services.iter().any(|user| user == service),
+                    |name| name == volume.name,
+                )
+            },
+        )
+    }
+}
+
+// === impl Unkept ===
+
+impl Unkept {
+    /// Fails if the service's tasks are about to be replaced. Returns a warning otherwise.
+    pub(super) fn check(&self, is_redeployed: bool) -> Result<String, Failure> {
+        let Self { service, path, name } = self;
+        let text = format!(
+            "service {service} has {path} in a volume of its image, which is deleted when its task is replaced"
+        );
+        let advice = format!(
+            "save what you need with `berth cp` or a dump; `--replace-volume {name}` then starts it on a persistent volume"
+        );
+        if is_redeployed {
+            Err(Failure::rejected(text).hint(advice))
+        } else {
+            Ok(format!("{text}: {advice}"))
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! Builds images with the local Docker and pushes them to the cluster's registry.
+//!
+//! Images travel through `docker save` and the ECR API, so Docker needs no login, certificate or route to the cluster.
+
+mod archive;
+mod blob;
+mod build;
+mod cache;
+pub mod digest;
+mod docker;
+mod limits;
+pub mod name;
+mod platform;
+pub mod ports;
+mod push;
+mod repository;
+mod source;
+pub mod volumes;
+
+pub use build::{Build, Dockerfile, build};
+pub use platform::Architecture;
+pub use push::{Mode, push};
+pub use repository::Repository;
+pub use source::Source;

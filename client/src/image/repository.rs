@@ -1,0 +1,247 @@
+//! The ECR calls of a push. Each call can be retried, so a push continues when a controller fails.
+
+use std::time::Duration;
+
+use berth_process::backoff::Backoff;
+use berth_process::entropy::Entropy;
+use berth_proto::ecr::v1 as ecr;
+
+use super::blob::{Blob, Descriptor};
+use super::limits::{PART_BYTES, THROTTLED_ATTEMPTS, UPLOAD_ATTEMPTS};
+use crate::client::{Client, Operation};
+use crate::context::Session;
+use crate::failure::{Exit, Failure, OrUsage as _};
+
+/// The ECR exceptions after which an upload must restart. Either the upload was lost when a controller failed, or a
+/// part arrived twice.
+const INTERRUPTED: [&str; 3] = ["UploadNotFoundException", "InvalidLayerPartException", "ServerException"];
+
+/// A full registry removes unused builds, which takes up to a minute and a half.
+const FULL_RETRIES: u32 = 5;
+const FULL_PAUSE: Duration = Duration::from_secs(20);
+
+/// A repository that may not exist yet.
+pub struct Repository {
+    pub name: String,
+    /// Whether it is for the builds of a service, of which the controllers remove the unused ones.
+    pub(super) holds_builds: bool,
+    found: Option<ecr::Repository>,
+    client: Client,
+    transfers: Client,
+}
+
+// === impl Repository ===
+
+impl Repository {
+    /// Looks up the repository `name`, which need not exist. Fails if the cluster has no registry, or the caller may
+    /// not use it.
+    pub async fn open(session: &Session, name: &str) -> Result<Self, Failure> {
+        let found = describe(&session.client, name).await.map_err(|failure| Failure {
+            message: format!("cannot use the cluster's image registry: {}", failure.message),
+            ..failure
+        })?;
+        let client = session.client.for_waits();
+        Ok(Self {
+            name: name.to_owned(),
+            found,
+            holds_builds: false,
+            transfers: client.for_transfers(),
+            client,
+        })
+    }
+
+    pub fn exists(&self) -> bool {
+        self.found.is_some()
+    }
+
+    /// Returns whether the repository's tags are all mutable, so that any tag can be moved to another image.
+    pub(super) fn is_mutable(&self) -> bool {
+        self.found.as_ref().is_none_or(|found| found.image_tag_mutability() == "MUTABLE")
+    }
+
+    /// Returns the URI from which hosts pull, or only the name if the repository does not exist.
+    pub fn uri(&self) -> &str {
+        self.found.as_ref().map_or(&self.name, ecr::Repository::berth_uri)
+    }
+
+    pub async fn create(&mut self) -> Result<(), Failure> {
+        let request =
+            ecr::CreateRepositoryRequest { repository_name: self.name_field(), ..Default::default() };
+        let tag = ecr::Tag { key: Some(crate::owner::GENERATED.to_owned()), value: Some("true".to_owned()) };
+        let tags = Vec::from_iter(self.holds_builds.then_some(tag));
+        let created = match call(&self.client, ecr::CreateRepositoryRequest { tags, ..request.clone() }).await
+        {
+            // A policy that was written for an earlier version may not allow tags.
+            Err(failure) if self.holds_builds && failure.is("AccessDeniedException") => {
+                call(&self.client, request).await
+            }
+            created => created,
+        };
+        self.found = match created {
+            Err(failure) if failure.is("RepositoryAlreadyExistsException") => {
+                describe(&self.client, &self.name).await?
+            }
+            created => created?.repository,
+        };
+        Ok(())
+    }
+
+    pub(super) async fn has_blob(&self, blob: &Descriptor) -> Result<bool, Failure> {
+        Ok(self.exists() && has_blob(&self.client, &self.name, blob).await?)
+    }
+
+    pub(super) async fn has_image(&self, digest: &str) -> Result<bool, Failure> {
+        let id = ecr::ImageIdentifier { image_digest: Some(digest.to_owned()), image_tag: None };
+        let request = ecr::DescribeImagesRequest {
+            repository_name: self.name_field(),
+            image_ids: vec![id],
+            ..Default::default()
+        };
+        match call(&self.client, request).await {
+            Err(failure)
+                if failure.is("ImageNotFoundException") || failure.is("RepositoryNotFoundException") =>
+            {
+                Ok(false)
+            }
+            found => Ok(!found?.image_details.is_empty()),
+        }
+    }
+
+    /// Mounts a blob from the repository `from`, without an upload. Returns false if `from` lacks the blob, or the
+    /// caller may not read it.
+    pub async fn mount(&self, blob: &Descriptor, from: &str) -> bool {
+        let request = ecr::InitiateLayerUploadRequest {
+            repository_name: self.name_field(),
+            mount_repository_name: Some(from.to_owned()),
+            mount_digest: Some(blob.digest.clone()),
+            ..Default::default()
+        };
+        // Check for the blob first, because a failed mount would leave an upload open.
+        has_blob(&self.client, from, blob).await.unwrap_or(false)
+            && call(&self.client, request).await.is_ok_and(|started| started.upload_id.is_none())
+    }
+
+    /// Uploads a blob, and starts over if the upload is interrupted. Calls `report` with the number of bytes uploaded
+    /// so far.
+    pub async fn upload(&self, blob: &Blob, report: &dyn Fn(u64)) -> Result<(), Failure> {
+        let (mut attempt, mut backoff, mut waits) = (1, backoff(), 0);
+        loop {
+            let failure = match self.upload_once(blob, report).await {
+                Err(failure) if !failure.is("LayerAlreadyExistsException") => failure,
+                _ => return Ok(()),
+            };
+            if self.holds_builds && waits < FULL_RETRIES && failure.message.contains("blob store is full") {
+                waits += 1;
+                tokio::time::sleep(FULL_PAUSE).await;
+                continue;
+            }
+            let is_interrupted = matches!(failure.exit, Exit::Unreachable | Exit::TimedOut)
+                || INTERRUPTED.iter().any(|exception| failure.is(exception));
+            if !is_interrupted || attempt == UPLOAD_ATTEMPTS {
+                return Err(failure);
+            }
+            attempt += 1;
+            tokio::time::sleep(backoff.next_delay()).await;
+            // The upload may have succeeded, with only the last response lost.
+            if self.has_blob(&blob.descriptor).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    pub(super) async fn put_manifest(
+        &self,
+        manifest: &str,
+        media_type: &str,
+        tag: Option<&str>,
+    ) -> Result<(), Failure> {
+        let request = ecr::PutImageRequest {
+            repository_name: self.name_field(),
+            image_manifest: Some(manifest.to_owned()),
+            image_manifest_media_type: Some(media_type.to_owned()),
+            image_tag: tag.map(str::to_owned),
+            image_digest: Some(Descriptor::of(manifest.as_bytes()).digest),
+            ..Default::default()
+        };
+        match call(&self.client, request).await {
+            Err(failure) if !failure.is("ImageAlreadyExistsException") => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
+    async fn upload_once(&self, blob: &Blob, report: &dyn Fn(u64)) -> Result<(), Failure> {
+        let request =
+            ecr::InitiateLayerUploadRequest { repository_name: self.name_field(), ..Default::default() };
+        let started = call(&self.client, request).await?;
+        let suggested = u64::try_from(started.part_size()).ok().filter(|size| *size > 0);
+        let part_size = suggested.unwrap_or(PART_BYTES).min(PART_BYTES);
+        let mut sent = 0;
+        while sent < blob.descriptor.size {
+            report(sent);
+            let part =
+                blob.part(sent, part_size).or_usage(|| format!("reading {}", blob.descriptor.digest))?;
+            let end = sent + part.len() as u64;
+            let request = ecr::UploadLayerPartRequest {
+                repository_name: self.name_field(),
+                upload_id: started.upload_id.clone(),
+                part_first_byte: i64::try_from(sent).ok(),
+                part_last_byte: i64::try_from(end - 1).ok(),
+                layer_part_blob: Some(part),
+                ..Default::default()
+            };
+            call(&self.transfers, request).await?;
+            sent = end;
+        }
+        report(sent);
+        let request = ecr::CompleteLayerUploadRequest {
+            repository_name: self.name_field(),
+            upload_id: started.upload_id,
+            layer_digests: vec![blob.descriptor.digest.clone()],
+            ..Default::default()
+        };
+        call(&self.transfers, request).await.map(drop)
+    }
+
+    fn name_field(&self) -> Option<String> {
+        Some(self.name.clone())
+    }
+}
+
+async fn describe(client: &Client, name: &str) -> Result<Option<ecr::Repository>, Failure> {
+    let request =
+        ecr::DescribeRepositoriesRequest { repository_names: vec![name.to_owned()], ..Default::default() };
+    match call(client, request).await {
+        Err(failure) if failure.is("RepositoryNotFoundException") => Ok(None),
+        found => Ok(found?.repositories.pop()),
+    }
+}
+
+async fn has_blob(client: &Client, repository: &str, blob: &Descriptor) -> Result<bool, Failure> {
+    let request = ecr::BatchCheckLayerAvailabilityRequest {
+        repository_name: Some(repository.to_owned()),
+        layer_digests: vec![blob.digest.clone()],
+        ..Default::default()
+    };
+    let is_it = |layer: &ecr::Layer| {
+        layer.layer_availability() == "AVAILABLE" && u64::try_from(layer.layer_size()) == Ok(blob.size)
+    };
+    Ok(call(client, request).await?.layers.iter().any(is_it))
+}
+
+/// Sends a request, and retries with backoff if it is throttled. A push sends many requests in a short time.
+async fn call<R: Operation>(client: &Client, request: R) -> Result<R::Response, Failure> {
+    let mut backoff = backoff();
+    for _ in 1..THROTTLED_ATTEMPTS {
+        match client.call(request.clone()).await {
+            Err(failure) if failure.is("ThrottlingException") => {
+                tokio::time::sleep(backoff.next_delay()).await
+            }
+            outcome => return outcome,
+        }
+    }
+    client.call(request).await
+}
+
+fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(250), Duration::from_secs(5), Entropy::system())
+}
