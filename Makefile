@@ -71,6 +71,7 @@ doc: setup ## build the API documentation, with broken links as errors
 
 reference: ## regenerate docs/reference from the binaries that `make build` built
 	@"$$(deploy/aws-clients.sh)/bin/python" deploy/reference.py $(or $(BERTH_BIN_DIR),$(or $(CARGO_TARGET_DIR),target)/debug)
+	@tests/schema_test.sh --write
 
 bench: images ## run the benchmarks; prints results, asserts nothing
 	cargo build --locked --workspace --release
