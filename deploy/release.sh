@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Writes target/publish, a folder that any web server can publish:
 #   release.sh [all [ARCH...]]   both steps, by default for this machine's architecture
-#   release.sh build [ARCH...]   the packages and the CLI. On macOS, only the CLI, and the machine's own architecture
+#   release.sh build [ARCH...]   the packages, the CLI and the clients. On macOS, only the CLI, and the machine's own architecture
 #   release.sh sign              install.sh, the list of dependencies, and signed checksums of all that the builds have put there
 # BERTH_RELEASE_URL is where the folder will be. BERTH_SIGNING_KEY is the file of an SSH private key without a passphrase, or of a
 # public key whose private key is in ssh-agent. For `build`, the public key in BERTH_RELEASE_KEY is enough.
@@ -44,6 +44,7 @@ build() {
         pack_cli "$TARGET/release" "macos-$(uname -m | sed 's/^arm64$/aarch64/')"
         return
     fi
+    deploy/clients.sh "$FOLDER"
     BERTH_VERSION=$VERSION BERTH_PACKAGE_DIR=$FOLDER deploy/package.sh all "$@" >&2
     for archive in "$FOLDER/berth-$VERSION"-linux-*.tar.gz; do
         platform=${archive##*/berth-"$VERSION"-}

@@ -17,6 +17,7 @@ mod events;
 mod federation;
 mod guardduty;
 mod iam;
+mod library;
 mod limits;
 mod manual;
 mod network;

@@ -75,6 +75,17 @@ async fn two_teams_deploy_back_up_and_restore_with_their_own_keys() {
     let proxy = [fleet.start_proxy_on_host(0).await.unwrap(), fleet.start_proxy_on_host(1).await.unwrap()];
     let store = fleet.scratch("store").display().to_string();
     run_script(&fleet, "team.sh", &[&fleet.address(Member::Agent(0)), &store]).await;
+    // An older CLI sends this request for `down --volumes`.
+    fleet.berth(&["compose", "-p", "shop", "down"]).await.unwrap();
+    let names = fleet.berth(&["volume", "list", "-o", "name"]).await.unwrap();
+    let name = names.lines().find(|name| name.starts_with("shop")).unwrap().to_owned();
+    let request = berth_proto::volume::v1::DeleteVolumeRequest {
+        cluster: "default".to_owned(),
+        name,
+        data_folder: false,
+    };
+    let refusal = fleet.library().await.connect().unwrap().client.call(request).await.unwrap_err();
+    assert!(refusal.message.contains("is a data folder"), "{refusal}");
     drop(proxy);
     fleet.allow("the dump command");
     fleet.finish().await;

@@ -96,3 +96,10 @@ berth(f"{delete} --delete-data")
 assert not cfn.describe_stacks()["Stacks"] and not client("ecr").describe_repositories()["repositories"]
 assert {it["Name"]: s3.list_objects_v2(Bucket=it["Name"])["KeyCount"] for it in s3.list_buckets()["Buckets"]} == {"berth-templates": 0, "shared": 1}
 assert "No changes" in berth(delete)
+
+# A certificate that exists only on AWS gives way to one for the alias.
+write("environments/test/manifest.yml", f"http: {{public: {{certificates: ['{certificate}']}}}}")
+write("web/manifest.yml", "name: web\ntype: Load Balanced Web Service\nhttp: {path: /, alias: shop.test}\nimage: {location: web, port: 80}")
+assert "request one for each alias" in berth("apply --env test --dry-run", 1)
+client("acm").request_certificate(DomainName="shop.test", ValidationMethod="DNS")
+assert "the certificates for the aliases replace it" in berth("apply --env test --dry-run")

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The day of two teams with their own keys, in strict mode. The arguments are the address of a host, and a backup store.
 # shellcheck disable=SC2016 # The container expands the dump command.
+# shellcheck disable=SC2030,SC2031 # Each day has its own keys.
 # shellcheck source=/dev/null
 . "$(dirname "$0")/common.sh"
 until berth iam enforce --strict >&2; do sleep 1; done
@@ -58,6 +59,7 @@ volume=$(berth volume list -o name | grep ^shop)
 
 echo 'services: {db: {x-berth: {backup: {command: "echo hunter$$((1+1)) >&2; exit 1"}}}, web: {x-berth: {domain_port: 81}}}' >compose.override.yaml
 says 4 'health check of port 81 fails' as "$deployer" compose up --wait --wait-timeout 60
+says 4 'nothing listens on that port' berth service wait shop-web --timeout 1s
 says 5 hunter2 as "$deployer" berth backup run "$volume"
 ok as "$stranger" berth --cluster other backup list -o json 2>seen
 ! grep -E 'hunter2|"default"' seen || fail 'another team sees the backup'

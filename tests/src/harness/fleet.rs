@@ -225,6 +225,18 @@ impl Fleet {
         Ok(command)
     }
 
+    /// Returns the client library's settings for the administrator, with the leader as the first endpoint.
+    pub async fn library(&self) -> berth_client::Context {
+        let mut endpoints = Vec::from_iter(self.controllers.iter().map(|seat| seat.address.clone()));
+        endpoints.rotate_left(self.leader().await);
+        berth_client::Context {
+            reporter: berth_client::Reporter::default(),
+            clock: berth_process::clock::Clock::system(),
+            home: self.dir.join("identity"),
+            overrides: berth_client::profile::Overrides { endpoints, ..Default::default() },
+        }
+    }
+
     /// Runs the `berth` CLI with `input` as its stdin, and returns its output and exit status. A non-zero exit code is
     /// not an error.
     pub async fn berth_piped(&self, arguments: &[&str], input: &[u8]) -> Result<std::process::Output> {

@@ -171,7 +171,7 @@ pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {
     let install = || {
         output(Command::new("go").arg("version")).ok()?;
         output(Command::new("jq").arg("--version")).ok()?;
-        let venv = script("venv.sh", &["grpc-clients", "deploy/examples/grpc/python/requirements.txt"])?;
+        let venv = script("venv.sh", &["grpc-clients", "client/python/requirements.txt"])?;
         Some((venv.join("bin/python"), script("conda-program.sh", &["grpcurl", "grpcurl"])?))
     };
     let clients = install();

@@ -1,0 +1,231 @@
+//! The client libraries, and what they get from watches and compound calls.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
+
+use std::time::Duration;
+
+use berth_client::client::Operation;
+use berth_client::profile::Overrides;
+use berth_client::watch::Watch;
+use berth_client::{Client, Context, Failure};
+use berth_process::clock::Clock;
+use berth_proto::admin::v1 as admin;
+use berth_proto::admin::v1::ResourceEventType::{Added, Modified, Removed};
+use berth_proto::ecs::v1 as ecs;
+use berth_proto::iam::v1 as iam;
+use berth_tests::harness::binary;
+use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::requirement::require_grpc_clients;
+use serde_json::{Value, json};
+
+use super::clients::Clients;
+
+async fn call<R: Operation>(client: &Client, request: Value) -> Result<R::Response, Failure> {
+    Box::pin(client.call(berth_client::json::from_value::<R>(&request).unwrap())).await
+}
+
+/// Creates a service without tasks, and returns its ARN.
+async fn create(client: &Client, cluster: &str, name: &str) -> String {
+    let container =
+        json!({"name": "app", "image": "app", "memory": 64, "portMappings": [{"containerPort": 8080}]});
+    call::<ecs::RegisterTaskDefinitionRequest>(
+        client,
+        json!({"family": name, "containerDefinitions": [container]}),
+    )
+    .await
+    .unwrap();
+    let request = json!({"cluster": cluster, "serviceName": name, "taskDefinition": name, "desiredCount": 0});
+    call::<ecs::CreateServiceRequest>(client, request).await.unwrap().service.unwrap().service_arn.unwrap()
+}
+
+async fn tag(client: &Client, arn: &str, value: &str) {
+    call::<ecs::TagResourceRequest>(
+        client,
+        json!({"resourceArn": arn, "tags": [{"key": "mark", "value": value}]}),
+    )
+    .await
+    .unwrap();
+}
+
+fn services(client: &Client, cluster: &str) -> Watch {
+    let kinds = vec![admin::ResourceKind::Service.into()];
+    Watch::new(
+        client,
+        admin::WatchResourcesRequest { kinds, cluster: cluster.to_owned(), ..Default::default() },
+    )
+}
+
+/// Returns the next events that add or remove a resource.
+async fn arrivals(watch: &mut Watch) -> Vec<(admin::ResourceEventType, String)> {
+    loop {
+        let events = watch.next().await.unwrap().events;
+        let found = Vec::from_iter(
+            events.into_iter().map(|it| (it.r#type(), it.id)).filter(|(kind, _)| *kind != Modified),
+        );
+        if !found.is_empty() {
+            return found;
+        }
+    }
+}
+
+fn with_key(context: &Context, id: &str, secret: &str) -> Client {
+    let overrides = Overrides {
+        access_key_id: Some(id.to_owned()),
+        secret_access_key: Some(secret.to_owned()),
+        ..context.overrides.clone()
+    };
+    Context { overrides, ..context.clone() }.connect().unwrap().client
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_and_compound_calls_obey_permissions() {
+    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    let context = fleet.library().await;
+    let admin = context.connect().unwrap().client;
+    fleet.berth(&["cluster", "create", "other"]).await.unwrap();
+    let (own, foreign) = (create(&admin, "default", "own").await, create(&admin, "other", "foreign").await);
+
+    let key = fleet.berth_json(&["key", "create", "--role", "viewer", "--cluster", "default"]).await.unwrap();
+    let viewer = with_key(
+        &context,
+        key["accessKey"]["accessKeyId"].as_str().unwrap(),
+        key["secretAccessKey"].as_str().unwrap(),
+    );
+    assert_eq!(arrivals(&mut services(&viewer, "default")).await, [(Added, own.clone())]);
+    for cluster in ["other", ""] {
+        assert!(
+            services(&viewer, cluster).next().await.unwrap_err().is("AccessDeniedException"),
+            "{cluster}"
+        );
+    }
+    let expose = json!({"service": "own", "ports": [{"containerPort": 8080, "port": 8081}]});
+    let configure = json!({"service": "own", "changes": {"environment": [{"name": "A", "value": "1"}]}});
+    assert!(
+        call::<admin::ExposeServiceRequest>(&viewer, expose.clone())
+            .await
+            .unwrap_err()
+            .is("AccessDeniedException")
+    );
+    assert!(
+        call::<admin::ConfigureServiceRequest>(&viewer, configure)
+            .await
+            .unwrap_err()
+            .is("AccessDeniedException")
+    );
+
+    // A second service joins the first one's listener, and a repeated request adds no second rule.
+    call::<admin::ExposeServiceRequest>(&admin, expose).await.unwrap();
+    let balancer = admin
+        .call(berth_proto::elb::v2::DescribeLoadBalancersRequest::default())
+        .await
+        .unwrap()
+        .load_balancers
+        .remove(0);
+    let listeners = call::<berth_proto::elb::v2::DescribeListenersRequest>(
+        &admin,
+        json!({"LoadBalancerArn": balancer.load_balancer_arn}),
+    );
+    let listener = listeners.await.unwrap().listeners.remove(0).listener_arn;
+    let port =
+        json!({"containerPort": 8080, "name": "api", "rule": {"listenerArn": listener, "path": "/api/*"}});
+    for _ in 0..2 {
+        call::<admin::ExposeServiceRequest>(
+            &admin,
+            json!({"cluster": "other", "service": "foreign", "ports": [port]}),
+        )
+        .await
+        .unwrap();
+    }
+    assert_eq!(
+        call::<berth_proto::elb::v2::DescribeRulesRequest>(&admin, json!({"ListenerArn": listener}))
+            .await
+            .unwrap()
+            .rules
+            .len(),
+        2
+    );
+
+    let policy = json!({"Version": "2012-10-17", "Statement": [
+        {"Effect": "Allow", "Action": ["berth:WatchEvents", "ecs:DescribeServices"], "Resource": "*"},
+        {"Effect": "Deny", "Action": "ecs:*", "Resource": "*", "Condition": {"StringEquals": {"aws:ResourceTag/mark": "hidden"}}},
+    ]});
+    call::<iam::CreateUserRequest>(&admin, json!({"UserName": "reader"})).await.unwrap();
+    call::<iam::PutUserPolicyRequest>(
+        &admin,
+        json!({"UserName": "reader", "PolicyName": "read", "PolicyDocument": policy.to_string()}),
+    )
+    .await
+    .unwrap();
+    let key = call::<iam::CreateAccessKeyRequest>(&admin, json!({"UserName": "reader"}))
+        .await
+        .unwrap()
+        .access_key
+        .unwrap();
+    tag(&admin, &foreign, "hidden").await;
+    let mut watch =
+        Watch::new(&with_key(&context, key.access_key_id(), key.secret_access_key()), Default::default());
+    assert_eq!(arrivals(&mut watch).await, [(Added, own.clone())]);
+    tag(&admin, &foreign, "shown").await;
+    tag(&admin, &own, "hidden").await;
+    assert_eq!(
+        [arrivals(&mut watch).await, arrivals(&mut watch).await].concat(),
+        [(Added, foreign), (Removed, own)]
+    );
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_outlives_its_controller_and_a_client_its_token() {
+    let mut fleet = Fleet::builder().agents(0).start().await;
+    fleet.allow_disturbance();
+    let now = Clock::system().unix_ms();
+    let (clock, hand) = Clock::manual(now - 3_600_000);
+    let session = Context { clock, ..fleet.library().await }.connect().unwrap();
+    assert!(session.client.call(admin::WhoAmIRequest {}).await.unwrap_err().message.contains("expired"));
+    hand.step(3_600_000);
+    let client = session.client.for_waits();
+    let (arn, mut watch, mut marks) =
+        (create(&client, "default", "web").await, services(&client, ""), Vec::new());
+    assert!(watch.next().await.unwrap().is_list);
+    let expected = Vec::from_iter((0..20).map(|number| number.to_string()));
+    for mark in &expected {
+        if mark == "10" {
+            fleet.kill(Member::Controller(fleet.leader().await));
+        }
+        tag(&client, &arn, mark).await;
+    }
+    while marks.last() != expected.last() {
+        for event in watch.next().await.unwrap().events {
+            let Some(admin::resource_event::Resource::Service(service)) = event.resource else {
+                panic!("{event:?}")
+            };
+            marks.extend(service.tags.into_iter().filter_map(|it| it.value));
+        }
+    }
+    // The service also changes when it becomes steady.
+    marks.dedup();
+    assert_eq!(marks, expected);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_survive_the_leader_and_their_tokens() {
+    const LIMIT: Duration = Duration::from_mins(30);
+    let Some((python, _)) = require_grpc_clients() else { return };
+    let mut fleet = Fleet::builder().simulated().limit(LIMIT).start().await;
+    fleet.allow_disturbance();
+    let clients =
+        Clients::new(&python, &fleet).with("WORK", &fleet.scratch("examples").display().to_string());
+    clients.run_within("library_build.py", LIMIT).await;
+    let (context, leader) = (fleet.library().await, Member::Controller(fleet.leader().await));
+    let clients = clients
+        .with("BERTH", &binary::path("berth").unwrap().display().to_string())
+        .with("BERTH_HOME", &context.home.display().to_string())
+        .with("BERTH_ENDPOINTS", &context.overrides.endpoints.join(","))
+        .with("LEADER", &fleet.pid(leader).unwrap().to_string());
+    clients.run_within("library_examples.py", LIMIT).await;
+    fleet.kill(leader);
+    for service in ["from-python", "from-go", "from-rust"] {
+        fleet.running(service, 2).await.unwrap();
+    }
+    fleet.finish().await;
+}
