@@ -65,6 +65,9 @@ async fn main() {
     if is_wanted("writes") {
         writes::measure().await;
     }
+    if is_wanted("watch") {
+        Box::pin(writes::watch::measure()).await;
+    }
     if is_wanted("api") {
         Box::pin(api::measure()).await;
     }

@@ -25,6 +25,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use super::report;
 
 mod etcd;
+pub(crate) mod watch;
 
 use etcd::Etcd;
 

@@ -1,4 +1,4 @@
-//! Runs Debian's etcd as three members on loopback, with a client for the two calls that the benchmark makes.
+//! Runs Debian's etcd as three members on loopback, with a client for the calls that the benchmarks make.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -12,6 +12,7 @@ use berth_process::tls::CertificateAuthority;
 use berth_tests::harness::command::output;
 use berth_tests::harness::daemon::Namespaces;
 use berth_tests::harness::wait::try_until;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message;
 use tempfile::TempDir;
 use tonic::Request;
@@ -20,6 +21,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
+use super::watch::Watcher;
 use super::{Connection, VALUE_BYTES, name};
 
 const MEMBERS: usize = 3;
@@ -65,6 +67,19 @@ struct ResponseHeader {
     member_id: u64,
 }
 
+/// `WatchCreateRequest` has its key in the same field as `PutRequest`.
+#[derive(Clone, PartialEq, Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create_request: Option<PutRequest>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WatchResponse {
+    #[prost(bytes = "vec", repeated, tag = "11")]
+    events: Vec<Vec<u8>>,
+}
+
 // === impl Etcd ===
 
 impl Etcd {
@@ -105,6 +120,31 @@ impl Etcd {
         let leader = self.leader().await?;
         let members = self.addresses.iter().cycle().skip(leader);
         Ok(members.take(count).map(|address| connection(self.connector.channel(address))).collect())
+    }
+
+    /// Watches the first name, with one stream for each watcher. The first watcher is at the leader.
+    pub(super) async fn watchers(&self, count: usize) -> Result<Vec<Watcher>> {
+        let members = self.addresses.iter().cycle().skip(self.leader().await?).take(super::CONNECTIONS);
+        let (channels, mut watchers) =
+            (Vec::from_iter(members.map(|address| self.connector.channel(address))), Vec::new());
+        for channel in channels.iter().cycle().take(count) {
+            let mut client = Grpc::new(channel.clone());
+            client.ready().await?;
+            let create = WatchRequest {
+                create_request: Some(PutRequest { key: name(0).into_bytes(), value: Vec::new() }),
+            };
+            let (requests, path) = (
+                stream::iter([create]).chain(stream::pending()),
+                PathAndQuery::from_static("/etcdserverpb.Watch/Watch"),
+            );
+            let mut responses = client
+                .streaming(Request::new(requests), path, ProstCodec::<_, WatchResponse>::default())
+                .await?
+                .into_inner();
+            responses.message().await?;
+            watchers.push(responses.map_ok(|it| it.events.len()).boxed());
+        }
+        Ok(watchers)
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {
