@@ -14,8 +14,9 @@ pub const SILENCE_DAYS: u32 = 90;
 /// The most characters of a cause, which quotes text from hosts and outside servers.
 pub const CAUSE_LENGTH: usize = 700;
 
-/// The most records that one log entry changes. The next round continues.
-pub const RECORDS_PER_ROUND: usize = 2_000;
+/// The most records of present conditions that one log entry changes, and of absent ones. The next round continues.
+/// A record with a long cause has over 1 KiB, and a command may have 1.5 MiB.
+pub const RECORDS_PER_ROUND: usize = 400;
 
 /// The maximum length of the heartbeat's URL and of a silence's selector.
 pub const SETTING_BYTES: usize = 2_048;
