@@ -174,6 +174,12 @@ func isIdempotent(path string, request proto.Message) bool {
 	if update, ok := request.(interface{ GetForceNewDeployment() bool }); ok && update.GetForceNewDeployment() {
 		return false
 	}
+	switch outer := request.(type) {
+	case *adminv1.ConfigureServiceRequest:
+		return outer.GetCreateExpress() == nil && !outer.GetUpdateExpress().GetForceNewDeployment()
+	case *adminv1.ExposeServiceRequest:
+		return outer.GetCreate() == nil || outer.GetCreate().GetClientToken() != ""
+	}
 	method, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(path[1:], "/", ".")))
 	if err != nil {
 		return false

@@ -18,9 +18,7 @@ use berth_process::token::Signer;
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::admin::v1::{ConduitRequest, ConduitStart, conduit_request};
 use berth_proto::agent::v1::ConduitOutput;
-use berth_proto::ecs::v1::{UpdateExpressGatewayServiceRequest, UpdateServiceRequest};
 use berth_proto::rpc;
-use berth_proto::scheduler::v1::RebalanceRequest;
 use berth_proto::volume::v1::volumes_client::VolumesClient;
 use berth_proto::volume::v1::{RestoreVolumeRequest, VolumesResponse};
 use tokio::sync::mpsc;
@@ -31,8 +29,11 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
+use self::idempotency::retry_safety;
 use crate::failure::{Failure, from_status, was_not_sent};
 use crate::profile::Connection;
+
+mod idempotency;
 use crate::report::Reporter;
 
 mod dry_run;
@@ -347,14 +348,6 @@ impl Client {
 
 fn untyped(controller: &Controller) -> rpc::client::Client<SignedChannel, ()> {
     rpc::client::Client::new(controller.channel.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES)
-}
-
-/// For some operations, a field decides: a forced deployment would start twice, and a dry run changes nothing.
-fn retry_safety(request: &dyn Any, is_idempotent: bool) -> RetrySafety {
-    let is_forced = request.downcast_ref().is_some_and(UpdateServiceRequest::force_new_deployment)
-        || request.downcast_ref().is_some_and(UpdateExpressGatewayServiceRequest::force_new_deployment);
-    let is_dry = request.downcast_ref().is_some_and(|it: &RebalanceRequest| it.dry_run);
-    if (is_idempotent && !is_forced) || is_dry { RetrySafety::Safe } else { RetrySafety::Unsafe }
 }
 
 fn unreadable(error: prost::DecodeError) -> Failure {

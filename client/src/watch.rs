@@ -25,11 +25,12 @@ pub struct Watch {
 // === impl Watch ===
 
 impl Watch {
+    /// `list_only` has no effect. For a list alone, drop the watch after its first response.
     pub fn new(client: &Client, request: WatchResourcesRequest) -> Self {
         Self {
             client: client.for_waits(),
             may_list: request.cursor.is_none(),
-            request,
+            request: WatchResourcesRequest { list_only: false, ..request },
             stream: None,
             pending: Vec::new(),
         }

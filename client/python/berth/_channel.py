@@ -132,5 +132,9 @@ class Channel(grpc.Channel):
 
 def _is_idempotent(path: str, request: Any) -> bool:
     method = descriptor_pool.Default().FindMethodByName(path[1:].replace("/", "."))
+    if method.name == "ConfigureService":
+        return not (request.HasField("create_express") or request.update_express.force_new_deployment)
+    if method.name == "ExposeService":
+        return not request.HasField("create") or bool(request.create.client_token)
     is_marked = method.name.startswith(READS) or bool(method.GetOptions().idempotency_level)
     return is_marked and not getattr(request, "force_new_deployment", False)
