@@ -214,6 +214,7 @@ impl Connection {
             stale_reports: stale_reports(&view, self.instance, hello),
             heartbeat_interval_ms: u32::try_from(HEARTBEAT_INTERVAL.as_millis()).unwrap_or(u32::MAX),
         };
+        self.sent = SentManifest::from_hello(hello, &view, self.instance).unwrap_or_default();
         self.pending_reports.add(0, &hello.tasks);
         self.send(controller_message::Message::Welcome(welcome)).await?;
         self.send_controllers().await?;
@@ -228,7 +229,7 @@ impl Connection {
         self.send_network().await?;
         self.send_names().await?;
         if !self.has_manifest {
-            self.send_full_manifest().await?;
+            self.send_first_manifest().await?;
         }
         Ok(())
     }
@@ -308,7 +309,10 @@ impl Connection {
 
     async fn on_manifest_reply(&mut self, reply: &pb::ManifestReply) -> Result<(), EndReason> {
         match reply.verdict() {
-            pb::manifest_reply::Verdict::Gap => self.send_full_manifest().await,
+            pb::manifest_reply::Verdict::Gap => {
+                self.sent = SentManifest::default();
+                self.send_first_manifest().await
+            }
             pb::manifest_reply::Verdict::Refused => {
                 // No retry is needed: the next change sends a new manifest.
                 tracing::info!(
@@ -342,12 +346,12 @@ impl Connection {
         }
     }
 
-    async fn send_full_manifest(&mut self) -> Result<(), EndReason> {
+    async fn send_first_manifest(&mut self) -> Result<(), EndReason> {
         let view = self.view();
         self.send_monitoring(&view).await?;
         self.has_manifest = true;
-        let manifest = self.sent.full(&view, self.instance);
-        self.send(controller_message::Message::Manifest(manifest)).await
+        let manifest = self.sent.first(&view, self.instance);
+        self.send(manifest).await
     }
 
     /// Switches the sensor. This precedes every manifest, so that the sensor sees a new task's first action.

@@ -1,7 +1,7 @@
 //! Computes an agent's manifest, the tasks that it should run, from the local replica. Every controller computes the
 //! same manifest for the same revision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use berth_model::core::id::{Generation, InstanceId, TaskId};
 use berth_model::ec2::network::AwsvpcConfig;
@@ -11,6 +11,7 @@ use berth_model::ecs::view::fargate;
 use berth_model::servicediscovery::view::{connect, instances};
 use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
+use berth_proto::agent::v1::controller_message::Message;
 
 /// The manifest that a session has sent so far, so that the next message can be a delta.
 #[derive(Debug, Default)]
@@ -22,8 +23,33 @@ pub(super) struct SentManifest {
 // === impl SentManifest ===
 
 impl SentManifest {
+    /// Returns the current manifest as already sent, if the agent's hello shows that the agent has it. Agents that are
+    /// too old to resume always get a full manifest.
+    pub(super) fn from_hello(hello: &pb::Hello, state: &State, instance: InstanceId) -> Option<Self> {
+        let sent = Self { generation: generation(state, instance), tasks: desired(state, instance) };
+        let reported: BTreeSet<TaskId> =
+            hello.tasks.iter().filter_map(|report| report.task_id.parse().ok()).collect();
+        let is_current =
+            hello.manifest_generation == sent.generation && sent.tasks.keys().all(|id| reported.contains(id));
+        (hello.resume.is_some() && is_current).then_some(sent)
+    }
+
+    /// Returns the session's first manifest message. An agent that is up to date gets an empty delta, upon which it asks
+    /// again whether to stop the tasks that are not in its manifest.
+    pub(super) fn first(&mut self, state: &State, instance: InstanceId) -> Message {
+        if self.generation == 0 {
+            return Message::Manifest(self.full(state, instance));
+        }
+        Message::ManifestDelta(self.delta(state, instance).unwrap_or_else(|| pb::ManifestDelta {
+            from_generation: self.generation,
+            to_generation: self.generation,
+            quarantined_task_ids: state.quarantine().task_ids_on(instance),
+            ..Default::default()
+        }))
+    }
+
     /// Returns the instance's full manifest in `state`, and records it as sent.
-    pub(super) fn full(&mut self, state: &State, instance: InstanceId) -> pb::Manifest {
+    fn full(&mut self, state: &State, instance: InstanceId) -> pb::Manifest {
         self.generation = generation(state, instance);
         self.tasks = desired(state, instance);
         pb::Manifest {

@@ -133,6 +133,25 @@ fn an_agent_that_resumes_is_not_sent_the_network_again() {
 }
 
 #[test]
+fn an_agent_that_has_its_manifest_is_not_sent_it_again() {
+    let mut state = fleet_state();
+    let id = join(&mut state, 1);
+    let current = manifest::generation(&state, id);
+    let resume = || Some(pb::Resume::default());
+    for (manifest_generation, resume, is_full) in
+        [(current, resume(), false), (current - 1, resume(), true), (current, None, true)]
+    {
+        let sent = manifest::SentManifest::from_hello(
+            &pb::Hello { manifest_generation, resume, ..hello() },
+            &state,
+            id,
+        );
+        let first = sent.unwrap_or_default().first(&state, id);
+        assert_eq!(matches!(first, controller_message::Message::Manifest(_)), is_full, "{first:?}");
+    }
+}
+
+#[test]
 fn names_are_not_sent_before_the_controller_has_computed_them() {
     for resume in [None, Some(pb::Resume::default())] {
         let mut reported = dns::SentNames::from_hello(&pb::Hello { takes_names: true, resume, ..hello() });

@@ -3,7 +3,7 @@
 //! Each entry is encoded once, as a `Names` message that contains only that entry. Concatenated protobuf messages
 //! decode as their union, so building an update for an agent only copies bytes. The entries are divided into 256 parts
 //! with a digest each. The digests depend only on the content, so an agent that reconnects to any controller receives
-//! only the parts that differ.
+//! only the parts that differ. If a part recently had the agent's digest, the agent receives only the changed entries.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,18 +21,33 @@ use crate::servicediscovery::name_update::part;
 /// The size at which an update is split into another message. Bounds how much an agent session buffers.
 const CHUNK_BYTES: usize = 32 << 10;
 
+/// How many changes each part remembers, for agents that reconnect.
+const RECENT_CHANGES: usize = 8;
+
+type Key = (u8, Kind, Arc<str>);
+
 /// One version of a region's DNS names, encoded for agents. Cheap to clone.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub struct Table {
     /// The DNS zones, which are included in every update.
     pub(super) zones: Arc<[wire::NameZone]>,
     /// The encoded entries, keyed by partition, kind and entry key, so that each partition is a contiguous range. The
     /// partition is a one-byte hash of the entry key.
-    entries: OrdMap<(u8, Kind, Arc<str>), Entry>,
+    entries: OrdMap<Key, Entry>,
     digests: OrdMap<u8, u64>,
+    /// The last changes of each part, newest first.
+    recent: OrdMap<u8, Arc<[Undo]>>,
     /// The named sets of IP addresses, with the number of tasks that have each address. A set is also written to
     /// `entries` only if a Service Connect relay's access rules refer to it.
     pub(super) sets: OrdMap<Arc<str>, OrdMap<Ipv4Addr, u32>>,
+}
+
+/// The digest of a part before a change, and the entry that the change replaced.
+#[derive(Clone, Debug)]
+struct Undo {
+    digest: Option<u64>,
+    key: Key,
+    entry: Option<Entry>,
 }
 
 /// An iterator over the messages that update an agent to a new version of the DNS name table.
@@ -67,6 +82,14 @@ struct EncodedEntry {
 
 // === impl Table ===
 
+/// Tables with equal names are equal, whichever changes led to them.
+impl PartialEq for Table {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { zones, entries, digests, sets, recent: _ } = self;
+        (zones, entries, digests, sets) == (&other.zones, &other.entries, &other.digests, &other.sets)
+    }
+}
+
 impl Table {
     /// Returns whether both tables are the same version. Compares pointers in constant time, so it may return false for
     /// equal copies.
@@ -78,24 +101,39 @@ impl Table {
     /// the whole table.
     pub fn resume(&self, known: &BTreeMap<u32, u64>) -> Update {
         let mut last = wire::NamesUpdate::default();
-        let mut entries = Vec::new();
+        let (mut entries, mut theirs) = (Vec::new(), self.clone());
         for part in u8::MIN..=u8::MAX {
-            let digest = self.digests.get(&part);
-            if known.get(&u32::from(part)) != digest {
-                last.digests.insert(part.into(), digest.copied().unwrap_or(0));
+            let (digest, known_digest) = (self.digests.get(&part), known.get(&u32::from(part)));
+            if known_digest == digest {
+                continue;
+            }
+            last.digests.insert(part.into(), digest.copied().unwrap_or(0));
+            if known.is_empty() || !theirs.roll_back(part, known_digest.copied()) {
+                last.replaced_parts.extend((!known.is_empty()).then_some(u32::from(part)));
                 let from = self.entries.range((part, Kind::Name, Arc::<str>::from(""))..);
                 entries.extend(from.take_while(|(key, _)| key.0 == part).map(|(_, entry)| entry.clone()));
             }
         }
-        if !known.is_empty() {
-            last.replaced_parts = last.digests.keys().copied().collect();
-        }
-        let head =
-            wire::Names { is_whole: known.is_empty(), zones: self.zones.to_vec(), ..Default::default() };
+        let (removals, changed) = self.difference(&theirs).unwrap_or_default();
+        entries.extend(changed);
+        let head = wire::Names { is_whole: known.is_empty(), zones: self.zones.to_vec(), ..removals };
         Update { head: head.written(), entries: entries.into_iter(), last: Some(last) }
     }
 
-    /// Returns the update for an agent that last received the DNS table `told`, or `None` if nothing has changed.
+    /// Restores the entries that a part had with `digest`. Returns false if the part does not remember that digest.
+    fn roll_back(&mut self, part: u8, digest: Option<u64>) -> bool {
+        let recent = self.recent.get(&part).cloned().unwrap_or_default();
+        let Some(oldest) = recent.iter().position(|undo| undo.digest == digest) else { return false };
+        for Undo { key, entry, .. } in &recent[..=oldest] {
+            match entry {
+                Some(entry) => self.entries.insert(key.clone(), entry.clone()),
+                None => self.entries.remove(key),
+            };
+        }
+        true
+    }
+
+    /// Returns the update for an agent that last received the DNS table `reported`, or `None` if nothing has changed.
     pub fn update_since(&self, reported: &Self) -> Option<Update> {
         let (head, entries) = self.difference(reported)?;
         let digests = changes(&reported.digests, &self.digests);
@@ -105,7 +143,7 @@ impl Table {
     }
 
     /// Like [`Self::update_since`], but for an agent too old to understand address sets: each DNS name lists the addresses
-    /// inline. Returns the whole table if `told` is `None`.
+    /// inline. Returns the whole table if `reported` is `None`.
     pub fn expanded_update_since(&self, reported: Option<&Self>) -> Option<wire::Names> {
         let (mut names, entries) = match reported {
             Some(reported) => {
@@ -146,7 +184,7 @@ impl Table {
             .extend(addresses(std::mem::take(&mut relay.barred_sets)).difference(&exempt).map(written));
     }
 
-    /// Compares the DNS table with its older version `told`. Returns a message with the zones and the deleted keys, and
+    /// Compares the DNS table with its older version `reported`. Returns a message with the zones and the deleted keys, and
     /// a list of the new or changed entries.
     fn difference(&self, reported: &Self) -> Option<(wire::Names, Vec<Entry>)> {
         let (mut head, mut entries) = (wire::Names::default(), Vec::new());
@@ -177,6 +215,13 @@ impl Table {
         if self.entries.get(&key) == entry.as_ref() {
             return;
         }
+        let undo = Undo {
+            digest: self.digests.get(&part).copied(),
+            key: key.clone(),
+            entry: self.entries.get(&key).cloned(),
+        };
+        let recent = self.recent.entry(part).or_default();
+        *recent = std::iter::once(undo).chain(recent.iter().cloned()).take(RECENT_CHANGES).collect();
         let old = match entry {
             Some(entry) => {
                 checksum::update(&mut self.digests, part, entry.0.digest, true);

@@ -119,9 +119,9 @@ proptest! {
             }
             let expected = expected(view);
             if dice.percent(30) {
-                // The agent reconnects to another controller.
+                // The agent reconnects, perhaps to a controller that has just started.
                 agent.last_sent = None;
-                agent.receive_update(&table);
+                agent.receive_update(if dice.percent(50) { &table } else { follower.table() });
             } else {
                 agent.receive_update(follower.table());
             }
@@ -133,6 +133,18 @@ proptest! {
             prop_assert!(legacy.sets.is_empty());
             prop_assert_eq!(&normalize(legacy.clone()), &expected);
         }
+    }
+}
+
+#[test]
+fn an_agent_that_missed_a_change_receives_no_more_than_one_that_stayed_connected() {
+    let (mut world, mut follower) = (World::of_one_group(250, 2), NameTracker::new(DOMAIN));
+    let (mut connected, mut absent) = (Agent::default(), Agent::default());
+    for number in 0..8 {
+        follower.update(&world.state, world.state.route53());
+        absent.last_sent = None;
+        assert_eq!(absent.receive_update(follower.table()), connected.receive_update(follower.table()));
+        world.state.remove_task(crate::core::id::TaskId::new(number));
     }
 }
 
