@@ -27,6 +27,16 @@ use crate::limits::PROXY_REPORT_TIMEOUT;
 /// How long a new leader waits for the reports of all controllers. Long enough for three reports.
 const WINDOW: Duration = Duration::from_secs(4);
 
+/// If this many proxies are silent while others reconnect, the silent ones are probably waiting for a busy controller.
+/// Replacing them as health checkers would change the routing tables, and so make every proxy wait longer.
+const MASS_RECONNECT: usize = 10;
+
+/// A mass reconnect is over when no proxy has returned for this long.
+const RECONNECT_GAP: Duration = Duration::from_secs(2);
+
+/// How long a proxy may be silent during a mass reconnect.
+const MASS_RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The interval at which the counters of deleted target groups and load balancers are dropped.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -54,6 +64,8 @@ struct Liveness {
 struct Reports {
     sources: BTreeMap<String, ProxyRecord>,
     regions: BTreeMap<String, Region>,
+    /// When a known proxy last reported from a new session.
+    reconnected_at: Option<Instant>,
     /// The proxy reports in the leader's last response, and when that response arrived. Used only on a follower below
     /// feature level 17.
     relayed: Option<(Instant, Vec<pb::Report>)>,
@@ -322,7 +334,12 @@ impl Reports {
             if self.sources.get(&id).is_some_and(|known| known.version != 0 && known.last_seen > heard) {
                 return Err(id);
             }
-            self.sources.insert(id.clone(), ProxyRecord::new(status.region, status.host_name, heard));
+            let before =
+                self.sources.insert(id.clone(), ProxyRecord::new(status.region, status.host_name, heard));
+            // Below feature level 17, every status is whole and has no version.
+            if before.is_some() && status.version != 0 {
+                self.reconnected_at = Some(Instant::now());
+            }
         }
         let source = self.sources.get_mut(&id).filter(|source| is_whole || source.version == status.base);
         let Some(source) = source else { return Err(id) };
@@ -353,11 +370,15 @@ impl Reports {
                 region.activity.record((id, ""), *at, None);
             }
         }
-        let is_silent = |id: &String, source: &mut ProxyRecord| {
-            now - source.last_seen > PROXY_REPORT_TIMEOUT
-                && liveness.proxies.get(id).is_none_or(|(at, _)| now - *at > PROXY_REPORT_TIMEOUT)
+        let silence = |id: &String, source: &ProxyRecord| {
+            now - liveness.proxies.get(id).map_or(source.last_seen, |(at, _)| source.last_seen.max(*at))
         };
-        for (id, source) in self.sources.extract_if(.., is_silent) {
+        let absent =
+            self.sources.iter().filter(|(id, source)| silence(id, source) > PROXY_REPORT_TIMEOUT / 2);
+        let is_mass_reconnect = self.reconnected_at.is_some_and(|at| now - at <= RECONNECT_GAP)
+            && absent.count() >= MASS_RECONNECT;
+        let timeout = if is_mass_reconnect { MASS_RECONNECT_TIMEOUT } else { PROXY_REPORT_TIMEOUT };
+        for (id, source) in self.sources.extract_if(.., |id, source| silence(id, source) > timeout) {
             self.regions.entry(source.region).or_default().planner.votes.remove_proxy(&id);
         }
     }

@@ -146,3 +146,28 @@ async fn the_end_of_a_replaced_session_does_not_end_its_successor() {
     pair.registry.close("p", &pair.session);
     assert_eq!(pair.registry.live().len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn silent_proxies_are_kept_only_while_a_fleet_reconnects() {
+    // The silent proxies, the seconds during which others reconnect, and the second in which the silent ones are removed.
+    for (silent, reconnects, expected) in [(20, 0, 6), (9, 60, 6), (20, 10, 13), (20, 60, 31)] {
+        let (leader, view) = (ProxyReports::default(), State::default());
+        let status = |number: usize| ProxyStatus {
+            proxy_id: number.to_string(),
+            host_name: number.to_string(),
+            region: view.scope().region.clone(),
+            version: 1,
+            revision: 1,
+            ..Default::default()
+        };
+        leader.observe((0..=silent).map(status).collect(), &[]);
+        let mut seconds = 0;
+        while leader.ready_hosts(&view).contains("0") {
+            advance(Duration::from_secs(1)).await;
+            seconds += 1;
+            leader.observe(Vec::from_iter((seconds <= reconnects).then(|| status(silent))), &[]);
+            leader.plan(&view, berth_model::level::SUPPORTED, Timestamp::default());
+        }
+        assert_eq!(seconds, expected, "{silent} are silent, with reconnects for {reconnects} s");
+    }
+}

@@ -90,6 +90,10 @@ impl Votes {
         self.has_proxy_changes |=
             before.is_none_or(|before| (before.has_full_tables, before.has_error) != kind);
         if is_whole {
+            // A proxy repeats all its results when it reconnects, which gives the planner nothing to do.
+            if self.has_exactly(&id, targets) {
+                return;
+            }
             self.remove_votes(&id);
         }
         for target in targets {
@@ -131,6 +135,20 @@ impl Votes {
 
     pub(super) fn ballot(&self, arn: &str, address: SocketAddr) -> Option<&Ballot> {
         self.groups.get(arn)?.get(&address)
+    }
+
+    fn has_exactly(&self, id: &str, targets: &[wire::TargetReport]) -> bool {
+        let groups =
+            self.reported.get(id).into_iter().flatten().filter_map(|arn| self.groups.get_key_value(arn));
+        let known = groups.flat_map(|(arn, ballots)| {
+            ballots.iter().filter_map(move |(address, ballot)| {
+                ballot.get(id).map(|(health, detail)| (arn, Some(*address), *health, detail))
+            })
+        });
+        let listed = targets.iter().map(|target| {
+            (&target.target_group, target.address.parse().ok(), target.health(), &target.detail)
+        });
+        BTreeSet::from_iter(known) == BTreeSet::from_iter(listed)
     }
 
     fn remove_votes(&mut self, id: &str) {
@@ -184,5 +202,27 @@ mod tests {
             let results: Vec<_> = letters.chars().filter_map(health).map(|it| (it, String::new())).collect();
             assert_eq!(majority(letters.len(), results.iter()).map(|it| it.is_ok()), expected, "{letters}");
         }
+    }
+
+    #[test]
+    fn a_whole_report_marks_its_groups_only_if_it_differs() {
+        use TargetHealth::{Healthy, Unhealthy};
+        let mut votes = Votes::default();
+        let reports: [&[TargetHealth]; 5] = [&[Healthy; 2], &[Healthy; 2], &[Healthy], &[Unhealthy], &[]];
+        let marked = reports.map(|results| {
+            let target = |(port, health): (usize, &TargetHealth)| wire::TargetReport {
+                address: format!("10.0.0.1:{port}"),
+                health: (*health).into(),
+                ..Default::default()
+            };
+            votes.record_report(
+                "p",
+                Proxy::default(),
+                &Vec::from_iter(results.iter().enumerate().map(target)),
+                true,
+            );
+            std::mem::take(&mut votes.changed).len()
+        });
+        assert_eq!(marked, [1, 0, 1, 1, 1]);
     }
 }
