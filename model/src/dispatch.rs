@@ -76,6 +76,12 @@ impl Context<'_> {
         if let Some(before) = before.filter(|_| reply.is_ok()) {
             before.emit(self);
         }
+        // Commands edit services in place, so the index catches up here.
+        for change in &self.changes {
+            if let Change::Service(key) = change {
+                self.state.index.update_target_groups(key, self.state.services.get(key).map(AsRef::as_ref));
+            }
+        }
         if self.has_history_entries {
             self.changes.push(Change::History);
         }

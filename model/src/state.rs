@@ -450,6 +450,7 @@ impl State {
         self.gateways.express.remove(key);
         self.daemons.daemons.remove(key);
         self.index.daemons.remove(key);
+        self.index.update_target_groups(key, None);
     }
 
     pub(crate) fn put_instance(&mut self, instance: ContainerInstance) {

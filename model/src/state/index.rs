@@ -1,6 +1,7 @@
 //! Secondary indexes on the state. They are derived from the tables and never stored.
 
 use core::net::Ipv4Addr;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -39,6 +40,10 @@ pub(crate) struct Index {
     pub(crate) usage: OrdMap<ClusterName, Usage>,
     /// DAEMON services. Indexed because every placement looks them up.
     pub(crate) daemons: OrdSet<ServiceKey>,
+    /// The services whose tasks may be in a target group, by the group's ARN.
+    pub(crate) services_by_target_group: OrdMap<String, OrdSet<ServiceKey>>,
+    /// The reverse of `services_by_target_group`, with sorted ARNs.
+    target_groups_by_service: OrdMap<ServiceKey, Arc<[String]>>,
     /// Security group ids by group name. A name is unique only within a VPC.
     pub(crate) groups_by_name: OrdMap<String, OrdSet<String>>,
     /// The ids of the Cloud Map services that belong to an ECS service.
@@ -76,7 +81,26 @@ impl Index {
         })
     }
 
+    /// Records the target groups of a service, which is `None` if it was removed.
+    pub(crate) fn update_target_groups(&mut self, key: &ServiceKey, service: Option<&Service>) {
+        let new: BTreeSet<&str> = service.into_iter().flat_map(Service::possible_target_groups).collect();
+        let old = self.target_groups_by_service.get(key).cloned().unwrap_or_default();
+        if old.iter().eq(&new) {
+            return;
+        }
+        old.iter().for_each(|arn| remove_from(&mut self.services_by_target_group, arn, key));
+        for arn in &new {
+            self.services_by_target_group.entry((*arn).to_owned()).or_default().insert(key.clone());
+        }
+        if new.is_empty() {
+            self.target_groups_by_service.remove(key);
+        } else {
+            self.target_groups_by_service.insert(key.clone(), new.into_iter().map(str::to_owned).collect());
+        }
+    }
+
     pub(super) fn update_service(&mut self, service: &Service) {
+        self.update_target_groups(&service.key, Some(service));
         if service.is_daemon() {
             self.daemons.insert(service.key.clone());
         } else {

@@ -157,13 +157,17 @@ fn group_members<'a>(group: &TargetGroup, view: &'a State) -> Vec<GroupMember<'a
 }
 
 /// Returns the services whose tasks may be in `group`. Skipping the other services keeps the cost of a call independent
-/// of the total number of tasks.
-pub(crate) fn candidate_services<'a>(
+/// of the size of the fleet.
+pub(super) fn candidate_services<'a>(
     group: &TargetGroup,
     view: &'a State,
 ) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
-    let (arn, is_classic) = (group.arn(view.scope()), group.is_classic());
-    view.services().filter(move |service| service.is_balanced() && (is_classic || service.may_be_in(&arn)))
+    // Services name a Classic Load Balancer instead of its target group.
+    let all = group.is_classic().then(|| view.services()).into_iter().flatten();
+    let indexed =
+        view.index.services_by_target_group.get(&group.arn(view.scope())).filter(|_| !group.is_classic());
+    all.chain(indexed.into_iter().flatten().filter_map(|key| view.service(key)))
+        .filter(|service| service.is_balanced())
 }
 
 /// Returns the entry for a manually deregistered target at `address`, to which a proxy still has requests in flight.

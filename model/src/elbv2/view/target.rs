@@ -114,11 +114,11 @@ impl Service {
         })
     }
 
-    /// Returns whether any of the service's tasks, including those of earlier revisions, may be in the target group
-    /// `arn` according to [`Self::balancers_of`].
-    pub(crate) fn may_be_in(&self, arn: &str) -> bool {
+    /// Returns the ARNs of the target groups in which [`Self::balancers_of`] may put any of the service's tasks, including
+    /// those of earlier revisions.
+    pub(crate) fn possible_target_groups(&self) -> impl Iterator<Item = &str> {
         let revisions = self.records.revisions.values().flat_map(|revision| revision.balancers());
-        self.target_groups().chain(revisions.map(|(_, group)| group)).any(|group| group == arn)
+        self.target_groups().chain(revisions.map(|(_, group)| group))
     }
 
     /// Returns whether any of the service's tasks may be behind a load balancer.
