@@ -1,4 +1,7 @@
 //! Differences between two versions of a persistent map, in time proportional to the difference.
+//!
+//! The unchanged neighbours of a changed value are compared too. `Arc` compares addresses first only if its content
+//! implements `Eq`, so the values of large tables should.
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// A shared, immutable protobuf message. It is stored as protobuf bytes, so adding fields to the message needs no
 /// migration.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct Wire<M>(Arc<M>);
 
 // === impl Wire ===
@@ -27,6 +27,12 @@ impl<M: Clone> Wire<M> {
     /// Returns an owned copy of the message.
     pub fn to_owned_message(&self) -> M {
         (*self.0).clone()
+    }
+}
+
+impl<M: PartialEq> PartialEq for Wire<M> {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
     }
 }
 

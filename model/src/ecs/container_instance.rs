@@ -109,6 +109,9 @@ impl InstanceStatus {
 
 // === impl ContainerInstance ===
 
+/// Lets [`crate::core::diff`] skip unchanged values by their address.
+impl Eq for ContainerInstance {}
+
 impl ContainerInstance {
     /// Returns whether the instance's agent gives tasks IP addresses, but is too old to isolate VPCs.
     pub fn predates_vpcs(&self) -> bool {

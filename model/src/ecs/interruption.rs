@@ -54,7 +54,7 @@ pub struct ParseHoursError;
 
 /// Returns whether a task must leave its instance: it is a Spot task and the instance is interrupted.
 pub fn is_task_interrupted(task: &Task, instance: &ContainerInstance) -> bool {
-    instance.custom_attributes.has(INTERRUPTED) && is_interruptible(task)
+    is_interruptible(task) && instance.custom_attributes.has(INTERRUPTED)
 }
 
 /// Returns whether a task was launched with the FARGATE_SPOT capacity provider.

@@ -265,6 +265,9 @@ fn share(count: u32, percent: u32, divide: fn(u64, u64) -> u64) -> u32 {
 
 // === impl Service ===
 
+/// Lets [`crate::core::diff`] skip unchanged values by their address.
+impl Eq for Service {}
+
 impl Service {
     /// Returns the PRIMARY deployment. Every service with the ECS deployment controller has one unless it is INACTIVE.
     pub fn primary(&self) -> Option<&Deployment> {

@@ -243,6 +243,9 @@ pub enum Health {
 
 // === impl Task ===
 
+/// Lets [`crate::core::diff`] skip unchanged values by their address.
+impl Eq for Task {}
+
 impl Task {
     /// Returns the task's IPv6 address, if it has one and its agent has reported its IPv4 address.
     pub fn ipv6_address(&self) -> Option<core::net::Ipv6Addr> {

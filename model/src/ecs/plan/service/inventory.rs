@@ -278,6 +278,9 @@ impl LiveTask<'_> {
 
 /// Returns the tasks that are being moved: those with a replacement that is reachable and should run.
 fn replaced(view: &State, service: &Service) -> BTreeSet<TaskId> {
+    if !view.index.moved_by_cluster.contains_key(&service.key.cluster) {
+        return BTreeSet::new();
+    }
     // Select the replacement tasks first. There are few of them, so most tasks need no instance lookup.
     let successors = view.tasks_of(&service.key).filter_map(|task| Some((task, task.scheduling.replaces?)));
     let there = successors.filter(|(task, _)| {
