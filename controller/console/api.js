@@ -117,7 +117,7 @@ export async function described(operation, body, listed, list, member, atOnce = 
   return (await Promise.all(parts)).flatMap(answer => answer[member] || []);
 }
 
-/** What an operation answers one by one, until it ends or `signal` does. */
+/** Yields the responses of a streaming operation, until the stream ends or `signal` aborts it. */
 export async function* parts(operation, requests, signal) {
   const answer = await post(`call/berth.${operation}`, requests, { signal });
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();

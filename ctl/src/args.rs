@@ -8,6 +8,7 @@ use crate::output::{ColorChoice, Format};
 use crate::profile::Overrides;
 
 mod groups;
+mod paragraphs;
 
 const EXAMPLES: &str = "\
 Start here:
@@ -60,7 +61,7 @@ fn command() -> clap::Command {
     let is_hidden = |argument: &&Arg| TOP_LEVEL_ONLY.contains(&argument.get_id().as_str());
     let hidden: Vec<Arg> =
         root.get_arguments().filter(is_hidden).map(|argument| argument.clone().hide(true)).collect();
-    root.mut_subcommands(|below| with_hidden(below, &hidden))
+    root.mut_subcommands(|below| paragraphs::rejoin(with_hidden(below, &hidden)))
 }
 
 /// Adds the `hidden` options to a command and all its subcommands. clap propagates a global option only to commands
@@ -257,7 +258,7 @@ pub(crate) enum Command {
     /// Manage controllers
     #[command(subcommand, alias = "controllers")]
     Controller(cmd::controller::Controller),
-    /// Back up the cluster state
+    /// Schedule, list and restore backups of the cluster state and of volumes
     #[command(subcommand, alias = "backups")]
     Backup(cmd::backup::Backup),
     /// Manage SSM parameters

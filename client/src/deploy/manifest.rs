@@ -38,7 +38,7 @@ pub struct Manifest {
     pub unsent: Vec<String>,
     /// The local content of the task definitions' volumes, by volume name.
     pub(super) trees: BTreeMap<String, Tree>,
-    /// That content once it is packed, by the name of its secret.
+    /// The archives that were packed from `trees`, by the name of the secret that stores each.
     pub(super) archives: BTreeMap<String, Vec<u8>>,
     /// The Compose project name, or `None` for a manifest of AWS requests.
     pub project: Option<String>,

@@ -71,7 +71,7 @@ pub(crate) struct Up {
     /// Container port [default: the current value, the EXPOSE of a built image, or 80]
     #[arg(long)]
     port: Option<u16>,
-    /// Environment variable as NAME=VALUE, or NAME to use the local value. Replaces the current variables
+    /// Environment variable as NAME=VALUE, or NAME to use the local value. Replaces all current variables, unlike --set
     #[arg(short, long = "env", value_parser = syntax::environment, value_name = "NAME=VALUE")]
     environment: Vec<KeyValuePair>,
     /// Set one variable, and keep the others
@@ -95,10 +95,10 @@ pub(crate) struct Up {
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
     /// Minimum task count [default: 1]
-    #[arg(long, value_name = "COUNT", visible_alias = "min")]
+    #[arg(long = "min", value_name = "COUNT", alias = "least")]
     least: Option<i32>,
     /// Maximum task count [default: 20, or the minimum with a volume]
-    #[arg(long, value_name = "COUNT", visible_alias = "max")]
+    #[arg(long = "max", value_name = "COUNT", alias = "most")]
     most: Option<i32>,
     #[command(flatten)]
     sleep: super::sleep::SleepArgs,

@@ -8,7 +8,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, 
 
 /// The first bytes of the payload of a probe that takes the path of tasks.
 pub(in crate::network) const PATH_MARKER: [u8; 4] = *b"brtP";
-/// The same for a probe that goes from host to host.
+/// The first bytes of the payload of a probe that goes from host to host.
 const HOST_MARKER: [u8; 4] = *b"brtH";
 
 /// The size of an IP header without options. Source: RFC 791.

@@ -44,7 +44,7 @@ pub(super) enum Status {
     Mtu,
     /// The peer and its agent are alive, but nothing passes on the path of tasks.
     Blocked,
-    /// Nothing passes, and the peer may be down.
+    /// No probe of any kind gets a reply, so the peer may be down.
     Silent,
 }
 

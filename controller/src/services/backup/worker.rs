@@ -52,7 +52,7 @@ type Lock = Arc<RwLock<Option<Instant>>>;
 pub(super) struct Key(Work, Subject);
 
 /// A subject, and its status when the work began.
-type Begun = (Subject, Arc<Status>);
+type DueSubject = (Subject, Arc<Status>);
 
 // === impl Backups ===
 
@@ -94,27 +94,35 @@ impl Worker for Backups {
         else {
             return Outcome::quiescent("nothing is due");
         };
-        let (url, begun): (_, Vec<Begun>) =
-            (plan.url.clone(), entries.into_iter().map(|it| (it.subject, it.status)).collect());
+        let (url, subjects): (_, Vec<DueSubject>) =
+            (plan.url.clone(), entries.into_iter().map(|entry| (entry.subject, entry.status)).collect());
         drop(whole);
-        let turns =
-            begun.iter().map(|(subject, _)| self.running.lock(format!("{work:?} {subject}")).now_or_never());
-        let Some(_turns) = turns.collect::<Option<Vec<_>>>() else {
+        let locks = subjects
+            .iter()
+            .map(|(subject, _)| self.running.lock(format!("{work:?} {subject}")).now_or_never());
+        let Some(_locks) = locks.collect::<Option<Vec<_>>>() else {
             return Outcome::quiescent("it is in progress");
         };
         let results = match work {
-            Work::Backup => Box::pin(self.back_up(&begun)).await,
-            Work::Verify => vec![match Box::pin(self.verify(&begun[0])).await {
-                Ok(newest) => (newest, String::new()),
-                Err(error) => (None, one_line(&error)),
+            Work::Backup => Box::pin(self.back_up(&subjects)).await,
+            Work::Verify => vec![match Box::pin(self.verify(&subjects[0])).await {
+                Ok(newest) => (newest, None),
+                Err(error) => (None, Some(one_line(&error))),
             }],
         };
-        for ((subject, status), (made, error)) in begun.into_iter().zip(results) {
-            if !error.is_empty() {
-                tracing::warn!(%subject, ?work, error = berth_model::backup::public_error(&error), "a backup job failed");
+        for ((subject, status), (backup, error)) in subjects.into_iter().zip(results) {
+            if let Some(error) = &error {
+                tracing::warn!(%subject, ?work, error = berth_model::backup::public_error(error), "a backup job failed");
             }
-            let (served, point) = (status.attempts(work).requested, made.as_ref().map(point));
-            let report = Command::Report { subject, work, url: url.clone(), served, point, error };
+            let (served, point) = (status.attempts(work).requested, backup.as_ref().map(point));
+            let report = Command::Report {
+                subject,
+                work,
+                url: url.clone(),
+                served,
+                point,
+                error: error.unwrap_or_default(),
+            };
             if let Err(error) = self.shared.commit(report.into()).await {
                 return Outcome::failed(error);
             }
@@ -125,60 +133,60 @@ impl Worker for Backups {
 
 impl Backups {
     /// Returns the backup and the error of each subject, or nothing if the backup gave way to a volume operation.
-    async fn back_up(&self, begun: &[Begun]) -> Vec<(Option<Point>, String)> {
+    async fn back_up(&self, subjects: &[DueSubject]) -> Vec<(Option<Point>, Option<String>)> {
         let mut guards = Vec::new();
-        for (subject, _) in begun {
+        for (subject, _) in subjects {
             guards.push(job::without_timeout(self.lock(subject).read_owned()).await);
         }
         let saved = tokio::select! {
             biased;
             // Both are safe to cancel: data that no snapshot refers to is pruned later.
-            () = self.await_operation(begun) => return Vec::new(),
-            saved = retry(|| Box::pin(self.save(begun))) => saved,
+            () = self.await_operation(subjects) => return Vec::new(),
+            saved = retry(|| Box::pin(self.save(subjects))) => saved,
         };
         drop(guards);
         let mut results = Vec::new();
-        for (index, (subject, _)) in begun.iter().enumerate() {
+        for (index, (subject, _)) in subjects.iter().enumerate() {
             results.push(match saved.as_ref().map(|points| points[index].clone()) {
-                Err(failure) => (None, one_line(failure)),
-                Ok(made) if !made.lacks.is_empty() => {
-                    (None, one_line(&format!("it is incomplete: {}", made.lacks)))
+                Err(failure) => (None, Some(one_line(failure))),
+                Ok(backup) if !backup.lacks.is_empty() => {
+                    (None, Some(one_line(&format!("it is incomplete: {}", backup.lacks))))
                 }
-                Ok(made) => {
+                Ok(backup) => {
                     let error = self.expire(subject).await.err();
                     let text = error
                         .map(|error| format!("it was saved, but old backups could not be deleted: {error}"));
-                    (Some(made), one_line(&text.unwrap_or_default()))
+                    (Some(backup), text.map(|text| one_line(&text)))
                 }
             });
         }
         results
     }
 
-    async fn save(&self, begun: &[Begun]) -> Result<Vec<Point>, Failure> {
-        if let [(Subject::Installation, status)] = begun {
+    async fn save(&self, subjects: &[DueSubject]) -> Result<Vec<Point>, Failure> {
+        if let [(Subject::Installation, status)] = subjects {
             return Ok(vec![
                 installation::back_up(&self.shared, status.latest.as_ref().map(|it| it.id.clone())).await?,
             ]);
         }
         let whole = self.shared.parts.consensus.view();
-        let member = |(subject, _): &Begun| {
+        let member = |(subject, _): &DueSubject| {
             Member::of(
                 &self.shared,
                 &view::entry(&whole, subject).ok_or_else(|| io::Error::other("it was deleted"))?,
             )
         };
-        let members = begun.iter().map(member).collect::<Result<Vec<_>, _>>()?;
+        let members = subjects.iter().map(member).collect::<Result<Vec<_>, _>>()?;
         drop(whole);
         volumes::back_up(&self.shared, &members).await
     }
 
     /// Returns when one of the volumes is being moved, restored or deleted, or has been bound to other data.
-    async fn await_operation(&self, begun: &[Begun]) {
+    async fn await_operation(&self, subjects: &[DueSubject]) {
         let idle_epochs = || {
             let whole = self.shared.parts.consensus.view();
             let volumes =
-                begun.iter().filter_map(|(subject, _)| Some(view::entry(&whole, subject)?.volume?.1));
+                subjects.iter().filter_map(|(subject, _)| Some(view::entry(&whole, subject)?.volume?.1));
             volumes.map(|it| it.active_operation().is_none().then_some(it.epoch)).collect::<Option<Vec<_>>>()
         };
         let first = idle_epochs();
@@ -222,7 +230,7 @@ impl Backups {
     }
 
     /// Returns the newest complete backup that was verified.
-    async fn verify(&self, (subject, status): &Begun) -> io::Result<Option<Point>> {
+    async fn verify(&self, (subject, status): &DueSubject) -> io::Result<Option<Point>> {
         let (vault, lock) = (Vault::open(&self.shared, subject)?, self.lock(subject));
         if status.repairs {
             let _alone = job::without_timeout(lock.write()).await;

@@ -1,4 +1,4 @@
-//! Asks programs and servers, each within a time limit.
+//! Runs the commands and network requests from which `berth doctor` gets its facts, each with a timeout.
 
 use std::future::poll_fn;
 use std::io::ErrorKind;

@@ -117,7 +117,8 @@ fn guess(scope: &Scope<'_>, facts: &Facts<'_>, shown: &str) -> (Kind, String) {
             format!("data, as part of {}", outer.shown),
         );
     }
-    // If this checkout lacks deployed files, packing them fails, which is better than an empty folder.
+    // A path that was deployed as files and is missing in this checkout must not become data. The deployment then fails,
+    // instead of starting the service on an empty folder.
     if facts.is_written && !is_configuration && (!was_files || path.exists()) {
         return with(
             Kind::Data,
