@@ -1,5 +1,4 @@
-//! Measures backups of 2 GiB beside restic, the pause and the latency of PostgreSQL, and its downtime in a move. The
-//! targets are 1.2 times restic's time, and no transaction that takes 100 ms longer than the pause.
+//! Measures backups of 2 GiB beside restic, the pause and the latency of PostgreSQL, and its downtime in a move.
 
 mod restore;
 
@@ -18,11 +17,14 @@ use berth_tests::harness::{require_quotas, require_restic};
 use serde_json::json;
 use tokio::time::{Instant, interval, sleep_until};
 
+use super::gauge::Gauge;
 use super::report;
 
 const LIMIT: Duration = Duration::from_secs(1_800);
 /// Longer than a file must be unchanged before Berth trusts its timestamp.
 const SETTLE: Duration = Duration::from_secs(31);
+/// The name of each volume, and its number of files.
+const VOLUMES: [(&str, usize); 2] = [("small", 8), ("large", 32)];
 /// Files of 64 MiB that compress by a quarter.
 const FILL: &str = "do head -c 48M /dev/urandom | base64 -w 0 >$n; done";
 /// Rewrites 640 KiB of every file, so that neither program can skip one.
@@ -31,11 +33,9 @@ const CHANGE: &str =
 /// Logs each transaction, and ends in good order on SIGALRM.
 const LOAD: &str = "cd /tmp; rm -f pgbench_log*; echo $$ >pid; exec pgbench -n -c 4 -R 200 -T 9999 -l";
 
-pub(crate) async fn measure_backups() {
+pub(crate) async fn measure_backups(gauge: &mut Gauge) {
     if require_restic() && require_software(&[POSTGRES]) {
-        let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
-        prepare(&fleet).await.expect("enable backups");
-        Box::pin(throughput(&fleet)).await.expect("measure the backups");
+        gauge.repeat(3, throughput).await;
     }
 }
 
@@ -68,45 +68,49 @@ async fn prepare(fleet: &Fleet) -> Result<()> {
     fleet.berth(&["backup", "enable", &fleet.scratch("store").to_string_lossy()]).await.map(drop)
 }
 
-async fn throughput(fleet: &Fleet) -> Result<()> {
+async fn throughput(gauge: &mut Gauge) -> Result<()> {
+    let root = tempfile::tempdir()?;
     let shell = |dir: &str, line: &str| {
         let mut command = Command::new("sh");
         command
-            .current_dir(fleet.scratch(dir))
+            .current_dir(root.path().join(dir))
             .env("RESTIC_PASSWORD", "bench")
             .env("RESTIC_CACHE_DIR", "../cache");
         output(command.env("RESTIC_REPOSITORY", format!("../restic-{dir}")).args(["-ec", line]))
     };
-    for (name, files) in [("small", 8), ("large", 32)] {
-        fs::create_dir(fleet.scratch(name))?;
+    for (name, files) in VOLUMES {
+        fs::create_dir(root.path().join(name))?;
         shell(name, &format!("restic init; for n in $(seq {files}); {FILL}"))?;
-        serve(
-            fleet,
-            name,
-            json!({"name": name, "host": {"sourcePath": fleet.scratch(name)}}),
-            &["sleep", "9999"],
-        )
-        .await?;
     }
-    sleep_until(Instant::now() + SETTLE).await;
+    let (settled, mut fleets) = (Instant::now() + SETTLE, Vec::new());
+    for _ in gauge.builds() {
+        let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+        prepare(&fleet).await?;
+        for (name, _) in VOLUMES {
+            let volume = json!({"name": name, "host": {"sourcePath": root.path().join(name)}});
+            serve(&fleet, name, volume, &["sleep", "9999"]).await?;
+        }
+        fleets.push(fleet);
+    }
+    sleep_until(settled).await;
     for (name, what, before) in [
         ("small", "512 MiB", "true"),
         ("large", "2 GiB", "true"),
         ("large", "2 GiB after a 1 % change", CHANGE),
     ] {
-        // Both programs find the files in the page cache.
-        let warm = "sync; cat * >/dev/null";
-        shell(name, &format!("{before}; {warm}"))?;
-        let (ours, peak_kib) = back_up(fleet, name).await?;
+        // Every program finds the files in the page cache.
+        let (warm, figure) = ("sync; cat * >/dev/null", format!("backup of {what}, s"));
+        shell(name, before)?;
+        for (build, fleet) in gauge.builds().zip(&fleets) {
+            shell(name, warm)?;
+            let (took, peak_kib) = back_up(fleet, name).await?;
+            gauge.record(&figure, build, took.as_secs_f64());
+            gauge.record(&format!("backup of {what}, MiB on the host"), build, peak_kib as f64 / 1_024.0);
+        }
         shell(name, warm)?;
         let start = Instant::now();
         shell(name, "restic backup --quiet .")?;
-        let theirs = start.elapsed();
-        let ratio = ours.div_duration_f64(theirs);
-        report(
-            &format!("backup: {what}"),
-            &format!("{ours:.1?}, restic {theirs:.1?}, {ratio:.2}x, {} MiB on the host", peak_kib / 1_024),
-        );
+        gauge.record(&figure, "restic", start.elapsed().as_secs_f64());
     }
     Ok(())
 }

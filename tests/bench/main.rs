@@ -1,16 +1,19 @@
 //! `make bench`: measures Berth's performance goals on this machine.
 //!
 //! It prints results and asserts nothing. Results depend on the machine, so baselines are measured in the same run
-//! where possible. `berth-bench NAME…` runs only the named benchmarks.
+//! where possible. `berth-bench NAME…` runs only the named benchmarks, and `berth-bench compare OLD NEW NAME…`
+//! runs them with two folders of programs in turn. `berth-bench budgets` is a test, which times nothing.
 #![forbid(unsafe_code)]
 
 mod api;
 mod backup;
 mod capacity;
+mod counts;
 mod deployments;
 mod events;
 mod failover;
 mod footprint;
+mod gauge;
 mod install;
 mod isolation;
 mod launch;
@@ -30,13 +33,29 @@ mod writes;
 
 use std::time::Duration;
 
+use anyhow::{Result, bail};
 use berth_tests::harness::{require_docker, require_hosts, require_registry};
 
+use gauge::Gauge;
+
+/// The benchmarks that can compare two builds.
+const COMPARABLE: [&str; 8] = ["placement", "scale", "writes", "watch", "proxy", "counts", "backup", "peers"];
+
 #[tokio::main]
-async fn main() {
+async fn main() -> Result<()> {
+    let mut wanted: Vec<String> = std::env::args().skip(1).collect();
+    if wanted == ["budgets"] {
+        return Box::pin(counts::check_budgets()).await;
+    }
     berth_tests::harness::timing::use_defaults();
-    let wanted: Vec<String> = std::env::args().skip(1).collect();
-    let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|it| it == name);
+    let gauge = &mut Gauge::take_from(&mut wanted)?;
+    let is_comparison = gauge.is_comparison();
+    let is_possible = |name: &str| !is_comparison || COMPARABLE.contains(&name);
+    if let Some(name) = wanted.iter().find(|word| !word.starts_with("--") && !is_possible(word)) {
+        bail!("{name} cannot compare builds; these can: {}", COMPARABLE.join(", "));
+    }
+    let is_wanted =
+        |name: &str| is_possible(name) && (wanted.is_empty() || wanted.iter().any(|it| it == name));
     if is_wanted("footprint") {
         footprint::measure().await;
     }
@@ -44,7 +63,7 @@ async fn main() {
         failover::measure().await;
     }
     if is_wanted("placement") {
-        placement::measure().await;
+        gauge.repeat(10, placement::measure).await;
     }
     if is_wanted("events") {
         Box::pin(events::measure()).await;
@@ -60,19 +79,22 @@ async fn main() {
         metrics::measure().await;
     }
     if is_wanted("scale") {
-        Box::pin(scale::measure()).await;
+        gauge.repeat(3, scale::measure).await;
     }
     if is_wanted("writes") {
-        writes::measure().await;
+        gauge.repeat(6, writes::measure).await;
     }
     if is_wanted("watch") {
-        Box::pin(writes::watch::measure()).await;
+        gauge.repeat(6, writes::watch::measure).await;
     }
     if is_wanted("api") {
         Box::pin(api::measure()).await;
     }
     if is_wanted("proxy") {
-        proxy::measure().await;
+        proxy::measure(gauge).await;
+    }
+    if is_wanted("counts") && counts::is_possible() {
+        gauge.repeat(3, counts::measure).await;
     }
     if is_wanted("registry")
         && let Some(docker_registry) = require_registry()
@@ -91,7 +113,7 @@ async fn main() {
         Box::pin(wake::measure()).await;
     }
     if is_wanted("backup") && require_hosts() {
-        Box::pin(backup::measure_backups()).await;
+        Box::pin(backup::measure_backups(gauge)).await;
     }
     if is_wanted("restore") && require_docker() {
         Box::pin(backup::measure_restores()).await;
@@ -109,9 +131,9 @@ async fn main() {
         isolation::measure().await;
     }
     if is_wanted("peers") && require_hosts() {
-        Box::pin(peers::measure(&wanted)).await;
+        Box::pin(peers::measure(gauge, &wanted)).await;
     } else if is_wanted("update") && require_hosts() {
-        Box::pin(peers::measure(&["--measure=update".to_owned()])).await;
+        Box::pin(peers::measure(gauge, &["--measure=update".to_owned()])).await;
     }
     if is_wanted("network") && require_hosts() {
         network::measure().await;
@@ -122,6 +144,7 @@ async fn main() {
     if is_wanted("logs") && require_docker() {
         logs::measure().await;
     }
+    Ok(())
 }
 
 #[expect(clippy::print_stdout, reason = "a benchmark prints its results")]

@@ -15,12 +15,11 @@
 //!                   [--containers=30] [--rounds=N]
 //! ```
 
-use std::time::Duration;
-
 use anyhow::Result;
-use berth_tests::harness::wait::throughout;
 
+use super::gauge::Gauge;
 use super::report;
+use super::scale::pause;
 
 mod berth;
 mod http;
@@ -74,26 +73,32 @@ trait Orchestrator: Sized {
     async fn write(&self, host: usize, name: &str) -> Result<()>;
 }
 
-pub(crate) async fn measure(arguments: &[String]) {
+pub(crate) async fn measure(gauge: &mut Gauge, arguments: &[String]) {
     let options = Options::parse(arguments).unwrap_or_else(|error| panic!("peers: {error:#}"));
-    measure_one::<berth::Berth>(&options).await;
-    measure_one::<nomad::Nomad>(&options).await;
-    measure_one::<swarm::Swarm>(&options).await;
+    let start = async |gauge: &mut Gauge| {
+        for build in gauge.builds() {
+            measure_one::<berth::Berth>(gauge, build, &options).await;
+        }
+        measure_one::<swarm::Swarm>(gauge, swarm::Swarm::NAME, &options).await;
+        measure_one::<nomad::Nomad>(gauge, nomad::Nomad::NAME, &options).await;
+        Ok(())
+    };
+    gauge.repeat(3, start).await;
 }
 
-async fn measure_one<S: Orchestrator>(options: &Options) {
+async fn measure_one<S: Orchestrator>(gauge: &mut Gauge, name: &'static str, options: &Options) {
     if !options.has_system(S::NAME) {
         return;
     }
     let site = Testbed::start().await.expect("start three hosts");
     let baseline = memory::Usage::of(&site).await.expect("read the memory of the Docker daemons");
     match Box::pin(S::start(&site)).await {
-        Ok(system) => Box::pin(scenario::run(&site, &system, options, baseline)).await,
+        Ok(system) => {
+            for (figure, value) in Box::pin(scenario::run(&site, &system, options, baseline)).await {
+                gauge.record(&figure, name, value);
+            }
+        }
         Err(error) if S::NAME == berth::Berth::NAME => panic!("Berth does not start: {error:#}"),
         Err(error) => report(&format!("{} is skipped: {error:#}", S::NAME), "-"),
     }
-}
-
-async fn pause(duration: Duration) {
-    throughout("time passes", duration, async || Ok(())).await;
 }

@@ -8,7 +8,7 @@ use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
 use berth_tests::harness::wait::{until, until_every, until_precisely};
 use tokio::time::Instant;
 
-use super::{rate, report};
+use super::gauge::Gauge;
 
 const INSTANCES: usize = 5_000;
 /// The maximum number of tasks in one service.
@@ -17,7 +17,17 @@ const DEADLINE: Duration = Duration::from_secs(300);
 /// Placement takes about half a second, so a longer pause would be a large part of the result.
 const POLL: Duration = Duration::from_millis(10);
 
-pub(crate) async fn measure() {
+pub(crate) async fn measure(gauge: &mut Gauge) -> Result<()> {
+    for build in gauge.builds() {
+        let record = |what: &str, value| {
+            gauge.record(&format!("{TASKS} tasks over {INSTANCES} instances: {what}"), build, value)
+        };
+        Box::pin(place(record)).await;
+    }
+    Ok(())
+}
+
+async fn place(mut record: impl FnMut(&str, f64)) {
     let fleet =
         Fleet::builder().agents(1).simulated().agent_flag(&format!("--sim-count {INSTANCES}")).start().await;
     until("all instances are registered", DEADLINE, async || {
@@ -37,13 +47,13 @@ pub(crate) async fn measure() {
         placed(&fleet, |it| it.pending_count() + it.running_count()).await
     })
     .await;
-    report(&format!("{TASKS} tasks over {INSTANCES} instances: placed"), &rate(TASKS, began.elapsed()));
+    record("placed per second", TASKS as f64 / began.elapsed().as_secs_f64());
     until_precisely("all tasks run", DEADLINE, async || placed(&fleet, |it| it.running_count()).await).await;
-    report(&format!("{TASKS} tasks over {INSTANCES} instances: running"), &rate(TASKS, began.elapsed()));
+    record("running per second", TASKS as f64 / began.elapsed().as_secs_f64());
     let full_kib = fleet.memory_kib(Member::Controller(leader)).unwrap_or(0);
     let bytes =
         full_kib.saturating_sub(idle_kib) * 1024 / u64::try_from(TASKS).expect("the count fits a u64");
-    report("memory of the leader, for each task", &format!("{bytes} bytes"));
+    record("bytes of the leader for each", bytes as f64);
 }
 
 async fn placed(fleet: &Fleet, count: impl Fn(&Service) -> i32) -> Result<()> {

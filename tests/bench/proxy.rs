@@ -1,7 +1,7 @@
 //! Compares Berth's proxy with HAProxy and nginx: CPU time and p99 latency per request, and memory per idle connection.
 //!
 //! Each proxy serves clients with one thread on the first core. h2load and the targets share the second core. The
-//! proxies take turns in every round, and the results are medians of the rounds.
+//! proxies take turns in every round.
 //!
 //! `BERTH_BENCH_CASES` selects the cases, for example `h2/500,idle`. A case is `idle`, `changes`, or a protocol (`h1`,
 //! `tls` or `h2`) followed by the number of targets (`/1` or `/500`). `BERTH_BENCH_ROUNDS` sets the number of rounds.
@@ -11,19 +11,20 @@ mod load;
 mod peers;
 mod setup;
 
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use berth_tests::harness::command::output;
 use berth_tests::harness::fleet::Fleet;
-use berth_tests::harness::wait::throughout;
-use tokio::time::Instant;
+use berth_tests::harness::wait::{throughout, try_until};
 
+use super::gauge::Gauge;
 use super::report;
 use load::Protocol;
 
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 25;
 /// The sizes of the two target groups.
 const TARGETS: [usize; 2] = [1, 500];
 /// The number of target registrations and deregistrations in each round of the `changes` case.
@@ -42,7 +43,7 @@ struct Contender {
 
 type Ports = [[u16; 2]; 2];
 
-pub(crate) async fn measure() {
+pub(crate) async fn measure(gauge: &mut Gauge) {
     let is_missing = |program: &&str| Command::new(program).arg("-v").output().is_err();
     if ["nginx", "haproxy", "h2load", "taskset"].iter().any(is_missing) {
         report("proxy: skipped, needs", "nginx haproxy nghttp2-client");
@@ -51,63 +52,79 @@ pub(crate) async fn measure() {
     berth_process::files::raise_open_file_limit();
     let own = output(Command::new("taskset").args(["-p", &std::process::id().to_string()]))
         .expect("taskset prints the CPU mask");
-    Box::pin(compare()).await.expect("the benchmark completes");
+    gauge.repeat(6, compare).await;
     pin(own.split_whitespace().last().expect("taskset's output ends with the CPU mask"))
         .expect("the original CPU mask is valid");
 }
 
-async fn compare() -> Result<()> {
+async fn compare(gauge: &mut Gauge) -> Result<()> {
     let cases = std::env::var("BERTH_BENCH_CASES").ok();
     let is_wanted = |case: &str| cases.as_ref().is_none_or(|cases| cases.split(',').any(|it| it == case));
     let rounds = std::env::var("BERTH_BENCH_ROUNDS").map_or(Ok(ROUNDS), |text| text.parse())?.max(1);
     pin(LOAD_CORE)?;
-    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
-    let site = setup::Testbed::new(&fleet)?;
+    let dir = tempfile::tempdir()?;
+    let site = setup::Testbed::new(dir.path().to_owned())?;
     let _targets = peers::start_targets(&site)?;
+    let (mut all, mut running) = (Vec::new(), Vec::new());
+    for name in gauge.builds() {
+        let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+        pin(PROXY_CORE)?;
+        let proxy = fleet.start_proxy("proxy").await?;
+        pin(LOAD_CORE)?;
+        let (ports, group) = Box::pin(site.create_balancers(&fleet)).await?;
+        all.push(Contender { name, pid: proxy.pid().context("the proxy has exited")?, ports });
+        running.push((proxy, fleet, group));
+    }
     pin(PROXY_CORE)?;
-    let proxy = fleet.start_proxy("proxy").await?;
     let (_haproxy, haproxy) = peers::start_haproxy(&site)?;
     let (_nginx, nginx) = peers::start_nginx(&site)?;
     pin(LOAD_CORE)?;
-    let (ports, group) = Box::pin(site.create_balancers(&fleet)).await?;
-    let all = [Contender { name: "Berth", pid: proxy.pid().context("it runs")?, ports }, haproxy, nginx];
+    for port in [haproxy.ports[1][1], nginx.ports[1][1]] {
+        try_until(Duration::from_secs(10), async || Ok(TcpStream::connect(("127.0.0.1", port))?)).await?;
+    }
+    all.extend([haproxy, nginx]);
     // Measure idle connections first, while the proxies have no freed memory to reuse.
     if is_wanted("idle") {
-        idle::measure(&all, &site).await?;
+        idle::measure(gauge, &all, &site).await?;
     }
     for protocol in Protocol::ALL {
         for (group, targets) in TARGETS.iter().enumerate() {
             let case = format!("{}/{targets}", protocol.name());
             if is_wanted(&case) {
-                load::measure(&all, &site, (&case, protocol, group), rounds)?;
+                load::measure(gauge, &all, &site, (&case, protocol, group), rounds)?;
             }
         }
     }
     if is_wanted("changes") {
-        change_targets(&fleet, all[0].pid, (&group, site.target_port)).await?;
+        for (proxy, (_, fleet, group)) in all.iter().zip(&running) {
+            change_targets(gauge, fleet, proxy, (group, site.target_port)).await?;
+        }
     }
-    drop(proxy);
-    fleet.finish().await;
     Ok(())
 }
 
 /// Measures how the proxy's memory grows as a target is added and removed repeatedly. The second round reuses the
 /// memory that the first allocated. It pauses after each change, because changes within 50 ms of each other are merged.
-async fn change_targets(fleet: &Fleet, pid: u32, (group, port): (&str, u16)) -> Result<()> {
+async fn change_targets(
+    gauge: &mut Gauge,
+    fleet: &Fleet,
+    proxy: &Contender,
+    (group, port): (&str, u16),
+) -> Result<()> {
     for (round, pause) in [("first", Duration::ZERO), ("next", Duration::from_millis(55))] {
-        let (before, began) = (memory_kib(pid)?, Instant::now());
+        let before = memory_kib(proxy.pid)?;
         for _ in 0..CHANGES / 2 {
             fleet.register_target(group, "127.0.0.2", port).await?;
             throughout("the table is another", pause, async || Ok(())).await;
             fleet.deregister_target(group, "127.0.0.2", port).await?;
             throughout("it is as before", pause, async || Ok(())).await;
         }
-        let grown = memory_kib(pid)?.saturating_sub(before);
-        let what = format!(
-            "proxy: memory after the {round} {CHANGES} changes of its table, in {} s",
-            began.elapsed().as_secs()
+        let grown = memory_kib(proxy.pid)?.saturating_sub(before);
+        gauge.record(
+            &format!("proxy: growth in the {round} {CHANGES} changes of its table, KiB"),
+            proxy.name,
+            grown as f64,
         );
-        report(&what, &format!("{grown} KiB more"));
     }
     Ok(())
 }

@@ -14,9 +14,10 @@ use berth_process::clock::Clock;
 use berth_proto::cloudwatch::v1::ListMetricsRequest;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::simulation::{Simulation, TASKS_PER_SERVICE};
-use berth_tests::harness::wait::{throughout, try_until};
-use tokio::time::Instant;
+use berth_tests::harness::wait::try_until;
+use tokio::time::{Instant, sleep_until};
 
+use crate::gauge::Gauge;
 use meter::{Meter, Usage};
 
 const TASKS_PER_HOST: usize = 30;
@@ -44,17 +45,34 @@ struct Run {
 /// The names and values of the benchmark's results, in the order in which they were measured.
 type Results = Vec<(&'static str, f64)>;
 
-pub(crate) async fn measure() {
+pub(crate) async fn measure(gauge: &mut Gauge) -> Result<()> {
     // Raise the file limit: the benchmark duplicates a socket of every host when it disconnects them.
     berth_process::files::raise_open_file_limit();
     let sizes = std::env::var("BERTH_SCALE_HOSTS").unwrap_or_else(|_| "100,1000".to_owned());
-    let mut columns = Vec::new();
-    for size in sizes.split(',') {
-        let hosts = size.trim().parse().expect("BERTH_SCALE_HOSTS is a list of numbers");
-        columns.push((hosts, Box::pin(run(hosts)).await));
+    let mut sizes: Vec<usize> = sizes
+        .split(',')
+        .map(|size| size.trim().parse().expect("BERTH_SCALE_HOSTS is a list of numbers"))
+        .collect();
+    sizes.sort_unstable();
+    for build in gauge.builds() {
+        let mut columns = Vec::new();
+        for hosts in &sizes {
+            columns.push(Box::pin(run(*hosts)).await);
+        }
+        for (row, (name, base)) in columns[0].iter().enumerate() {
+            for (hosts, results) in sizes.iter().zip(&columns) {
+                gauge.record(&format!("{name}; {hosts} hosts"), build, results[row].1);
+                if *hosts > sizes[0] && *base > 0.0 {
+                    gauge.record(
+                        &format!("{name}; {hosts} hosts / {}", sizes[0]),
+                        build,
+                        results[row].1 / base,
+                    );
+                }
+            }
+        }
     }
-    columns.sort_by_key(|(hosts, _)| *hosts);
-    print_table(&columns);
+    Ok(())
 }
 
 /// Runs the benchmark for one fleet size. A failing step panics while the fleet still exists, which prints the
@@ -209,28 +227,14 @@ impl Run {
     }
 }
 
-/// Prints the results, with one column per fleet size and the ratio of the largest to the smallest.
-#[expect(clippy::print_stdout, reason = "a benchmark prints its results")]
-fn print_table(columns: &[(usize, Results)]) {
-    let (Some((_, first)), Some((_, last))) = (columns.first(), columns.last()) else { return };
-    let sizes: String = columns.iter().map(|(hosts, _)| format!(" {hosts:>10}")).collect();
-    println!("{:<52}{sizes} {:>7}", "scale: hosts", "ratio");
-    for (row, (name, base)) in first.iter().enumerate() {
-        let values: String =
-            columns.iter().map(|(_, figures)| format!(" {:>10.1}", figures[row].1)).collect();
-        let ratio = if *base > 0.0 { format!("{:.1}", last[row].1 / base) } else { "-".to_owned() };
-        println!("{name:<52}{values} {ratio:>7}");
-    }
-}
-
 /// Prints progress, because a run takes minutes and may fail before its final table.
 #[expect(clippy::print_stderr, reason = "shows progress")]
 fn progress(hosts: usize, text: &str) {
     eprintln!("scale, {hosts} hosts: {text}");
 }
 
-async fn pause(period: Duration) {
-    throughout("time passes", period, async || Ok(())).await;
+pub(crate) async fn pause(period: Duration) {
+    sleep_until(Instant::now() + period).await;
 }
 
 fn seconds(variable: &str, default: u64) -> Duration {

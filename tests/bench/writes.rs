@@ -20,9 +20,11 @@ use berth_proto::ssm::v1::parameters_client::ParametersClient;
 use berth_tests::harness::fleet::{Fleet, Member};
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
-use super::report;
+use super::gauge::{Gauge, in_turn, percentile};
+use super::scale::meter::cpu_seconds;
+use super::scale::pause;
 
 mod etcd;
 pub(crate) mod watch;
@@ -36,20 +38,19 @@ const LOADS: [(&str, Range<usize>); 3] =
 /// The number of connections that the clients share. They are spread over the members, and the first goes to the
 /// leader.
 const CONNECTIONS: usize = 30;
-/// The number of distinct names that are written. The quota is 10,000 parameters.
-const NAMES: usize = 8_000;
+/// The number of distinct names that are written.
+const NAMES: usize = 1_000;
 /// The size of a value, as in etcd's own benchmarks.
 const VALUE_BYTES: usize = 256;
 /// The number of rounds. Rounds are short and alternate between the stores, so that other load on the machine affects
 /// all of them.
-const ROUNDS: usize = 5;
-const ROUND: Duration = Duration::from_secs(1);
-/// The time from the start of one measurement round to the next. The gap after a round is for deferred work: Berth's
-/// audit events, and etcd's backend commit.
-const SLOT: Duration = Duration::from_millis(1_300);
+const ROUNDS: usize = 3;
+const ROUND: Duration = Duration::from_millis(400);
+/// The pause after a round, for deferred work: Berth's audit events, and etcd's backend commit.
+const GAP: Duration = Duration::from_millis(300);
 
 /// A connection to a store, as a function that writes a value under the name with the given number.
-type Connection = Arc<dyn Fn(usize) -> BoxFuture<'static, Result<()>> + Send + Sync>;
+pub(crate) type Connection = Arc<dyn Fn(usize) -> BoxFuture<'static, Result<()>> + Send + Sync>;
 
 /// A replicated store under test: Berth or etcd.
 struct Store {
@@ -60,54 +61,46 @@ struct Store {
     written: Arc<AtomicUsize>,
 }
 
-/// The measurements from one round of the write benchmark.
-struct Round {
-    per_second: f64,
-    /// The CPU time per write in microseconds, summed over all members.
-    cpu_us: f64,
-    latencies: Vec<Duration>,
-}
-
-pub(crate) async fn measure() {
-    let fleet = Fleet::builder().agents(0).controller_flag("--calls-per-key 1000000").start().await;
-    let ca_file = fleet.ca_file();
-    let dir = ca_file.parent().expect("the CA file has a parent directory");
-    let pids = (0..3).filter_map(|number| fleet.pid(Member::Controller(number))).collect();
-    let connections = connections(&fleet).await.expect("the controllers have a leader");
-    let mut stores = vec![Store { name: "Berth", connections, pids, written: Arc::default() }];
-    let mut running = Vec::new();
-    for (name, has_tls) in [("etcd", true), ("etcd without TLS", false)] {
-        let etcd = Etcd::start(dir, has_tls).await.expect("etcd runs");
-        let connections = etcd.connections(CONNECTIONS).await.expect("etcd has a leader");
+pub(crate) async fn measure(gauge: &mut Gauge) -> Result<()> {
+    let (mut stores, mut fleets) = (Vec::new(), Vec::new());
+    for name in gauge.builds() {
+        let fleet = Box::pin(start_fleet()).await;
+        let pids = (0..3).filter_map(|number| fleet.pid(Member::Controller(number))).collect();
+        stores.push(Store { name, connections: connections(&fleet).await?, pids, written: Arc::default() });
+        fleets.push(fleet);
+    }
+    let etcds = start_etcds(&fleets[0]).await?;
+    for (name, etcd) in &etcds {
+        let connections = etcd.connections(CONNECTIONS).await?;
         stores.push(Store { name, connections, pids: etcd.pids(), written: Arc::default() });
-        running.push(etcd);
     }
     for store in &stores {
         // Create every name first, so that the measured writes all replace existing values.
-        write(store, 0..64, |written| written < NAMES).await.expect("every name is written to");
+        write(store, 0..64, |written| written < NAMES).await?;
     }
-    let mut slots = interval(SLOT);
-    slots.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The first tick completes immediately. Wait for the second, so that one full interval passes before the first
-    // measurement.
-    slots.tick().await;
-    slots.tick().await;
+    pause(GAP).await;
     for (load, clients) in LOADS {
-        let mut rounds: Vec<Vec<Round>> = stores.iter().map(|_| Vec::new()).collect();
-        for _ in 0..ROUNDS {
-            for (store, rounds) in stores.iter().zip(&mut rounds) {
-                rounds.push(round(store, clients.clone(), &mut slots).await.expect("every write succeeds"));
+        for store in (0..ROUNDS).flat_map(|number| in_turn(&stores, number)) {
+            for (figure, value) in round(store, clients.clone()).await? {
+                gauge.record(&format!("replicated writes, {load}: {figure}"), store.name, value);
             }
         }
-        for (store, rounds) in stores.iter().zip(rounds) {
-            report_rounds(&format!("replicated writes, {load}: {}", store.name), &rounds);
-        }
     }
-    fleet.finish().await;
+    Ok(())
+}
+
+pub(crate) async fn start_fleet() -> Fleet {
+    Fleet::builder().agents(0).controller_flag("--calls-per-key 1000000").start().await
+}
+
+/// Starts etcd with and without TLS, on the fleet's disk.
+async fn start_etcds(fleet: &Fleet) -> Result<[(&'static str, Etcd); 2]> {
+    let dir = fleet.scratch("");
+    Ok([("etcd", Etcd::start(&dir, true).await?), ("etcd without TLS", Etcd::start(&dir, false).await?)])
 }
 
 /// Opens connections, spread across the controllers. The first connection goes to the leader.
-async fn connections(fleet: &Fleet) -> Result<Vec<Connection>> {
+pub(crate) async fn connections(fleet: &Fleet) -> Result<Vec<Connection>> {
     let mut controllers = fleet.api().controllers().await?;
     controllers.sort_by_key(|controller| !controller.leader);
     let ca = std::fs::read_to_string(fleet.ca_file()).context("read the authority")?;
@@ -135,22 +128,26 @@ fn name(number: usize) -> String {
     format!("/bench/{number}")
 }
 
-async fn round(store: &Store, clients: Range<usize>, slots: &mut Interval) -> Result<Round> {
-    let (began, cpu_before) = (Instant::now(), cpu(&store.pids)?);
+async fn round(store: &Store, clients: Range<usize>) -> Result<[(&'static str, f64); 3]> {
+    let cpu = || store.pids.iter().map(|pid| cpu_seconds(Some(*pid))).sum::<Result<f64>>();
+    let (began, cpu_before) = (Instant::now(), cpu()?);
     let latencies = write(store, clients, move |_| began.elapsed() < ROUND).await?;
-    let (count, elapsed) = (f64::from(u32::try_from(latencies.len())?), began.elapsed());
-    slots.tick().await;
-    let cpu_us = (cpu(&store.pids)? - cpu_before).as_secs_f64() * 1e6 / count;
-    Ok(Round { per_second: count / elapsed.as_secs_f64(), cpu_us, latencies })
+    let (count, elapsed) = (latencies.len() as f64, began.elapsed());
+    pause(GAP).await;
+    Ok([
+        ("per second", count / elapsed.as_secs_f64()),
+        ("p99, ms", percentile(&latencies, 99)),
+        ("CPU of all members, µs", (cpu()? - cpu_before) * 1e6 / count),
+    ])
 }
 
 /// Makes the clients write until `goes_on`, called with the store's write count, returns false. Returns how long each
-/// write took.
+/// write took, in milliseconds.
 async fn write(
     store: &Store,
     clients: Range<usize>,
     goes_on: impl Fn(usize) -> bool + Copy + Send + 'static,
-) -> Result<Vec<Duration>> {
+) -> Result<Vec<f64>> {
     let mut writing = JoinSet::new();
     for client in clients {
         let connection = Arc::clone(&store.connections[client % CONNECTIONS]);
@@ -163,38 +160,10 @@ async fn write(
                     return anyhow::Ok(took);
                 }
                 connection(number % NAMES).await?;
-                took.push(began.elapsed());
+                took.push(began.elapsed().as_secs_f64() * 1e3);
             }
         });
     }
     let took: Result<Vec<_>> = writing.join_all().await.into_iter().collect();
     Ok(took?.into_iter().flatten().collect())
-}
-
-/// Returns the total user and system time of these processes so far.
-fn cpu(pids: &[u32]) -> Result<Duration> {
-    const TICK: Duration = Duration::from_millis(10);
-    let mut ticks = 0;
-    for pid in pids {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).context("read a process's times")?;
-        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-        ticks += fields.skip(11).take(2).map(str::parse::<u32>).sum::<Result<u32, _>>()?;
-    }
-    Ok(TICK * ticks)
-}
-
-fn report_rounds(what: &str, rounds: &[Round]) {
-    let sorted = |figure: fn(&Round) -> f64| {
-        let mut figures: Vec<f64> = rounds.iter().map(figure).collect();
-        figures.sort_by(f64::total_cmp);
-        figures
-    };
-    let (rates, cpu_us) = (sorted(|round| round.per_second), sorted(|round| round.cpu_us));
-    let (middle, last) = (rounds.len() / 2, rounds.len() - 1);
-    report(what, &format!("{:.0}/s ({:.0} to {:.0})", rates[middle], rates[0], rates[last]));
-    let mut took: Vec<Duration> = rounds.iter().flat_map(|round| &round.latencies).copied().collect();
-    took.sort_unstable();
-    let ms = |hundredths: usize| took[took.len() * hundredths / 100].as_secs_f64() * 1_000.0;
-    let figures = format!("{:.2} ms, {:.1} ms, {:.0} µs", ms(50), ms(99), cpu_us[middle]);
-    report("  median, p99, and the members' CPU for a write", &figures);
 }

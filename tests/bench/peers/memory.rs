@@ -27,7 +27,6 @@ const MIN_LIFETIME: Duration = Duration::from_secs(2);
 pub(super) struct Usage {
     engine_kib: i64,
     other_kib: i64,
-    other_count: usize,
 }
 
 // === impl Usage ===
@@ -43,7 +42,6 @@ impl Usage {
                 Some((name, kib)) if ENGINE.contains(&name.as_str()) => usage.engine_kib += kib,
                 Some((name, kib)) if !EXCLUDED.contains(&name.as_str()) => {
                     usage.other_kib += kib;
-                    usage.other_count += 1;
                 }
                 _ => {}
             }
@@ -51,12 +49,10 @@ impl Usage {
         Ok(usage)
     }
 
-    /// Returns the memory added since `baseline` in MiB, and a text that breaks it down.
-    pub(super) fn above(self, baseline: Self) -> (i64, String) {
+    /// Returns the memory added since `baseline` in MiB: outside Docker, and in Docker.
+    pub(super) fn above(self, baseline: Self) -> (f64, f64) {
         let (own, engine) = (self.other_kib - baseline.other_kib, self.engine_kib - baseline.engine_kib);
-        let parts =
-            format!("{} in {} processes, {} in Docker", own / 1_024, self.other_count, engine / 1_024);
-        ((own + engine) / 1_024, parts)
+        (own as f64 / 1_024.0, engine as f64 / 1_024.0)
     }
 }
 

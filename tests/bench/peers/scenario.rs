@@ -2,6 +2,7 @@
 //!
 //! Host loss comes before leader loss, because Nomad and Swarm extend their heartbeat timeouts after an election.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -34,12 +35,18 @@ struct Scenario<'a, S> {
     system: &'a S,
     options: &'a Options,
     observer: Observer,
+    results: RefCell<Vec<(String, f64)>>,
 }
 
-/// Runs the selected measurements and prints their results.
-pub(super) async fn run<S: Orchestrator>(site: &Testbed, system: &S, options: &Options, baseline: Usage) {
+/// Runs the selected measurements and returns the figures of all rounds.
+pub(super) async fn run<S: Orchestrator>(
+    site: &Testbed,
+    system: &S,
+    options: &Options,
+    baseline: Usage,
+) -> Vec<(String, f64)> {
     let observer = Observer::start(site).expect("follow the Docker events");
-    let scenario = Scenario { site, system, options, observer };
+    let scenario = Scenario { site, system, options, observer, results: RefCell::default() };
     let count = options.containers;
     scenario.settle().await;
     if options.has("memory") {
@@ -71,12 +78,13 @@ pub(super) async fn run<S: Orchestrator>(site: &Testbed, system: &S, options: &O
         let parts = ["leader loss, no writes".to_owned()];
         scenario.repeat(MAX_ROUNDS, parts, async |round| scenario.lose_leader(round).await).await;
     }
+    scenario.results.take()
 }
 
 // === impl Scenario ===
 
 impl<S: Orchestrator> Scenario<'_, S> {
-    /// Repeats a measurement, and prints the median and the range of each of its parts. `round` measures once, and
+    /// Repeats a measurement, and records each of its parts. `round` measures once, and
     /// returns each part in milliseconds. It runs at most `most` times, unless `--rounds` overrides that.
     async fn repeat<const N: usize>(
         &self,
@@ -92,22 +100,16 @@ impl<S: Orchestrator> Scenario<'_, S> {
         while !is_enough(rounds.len()) {
             rounds.push(round(rounds.len()).await);
         }
-        for (index, part) in parts.iter().enumerate() {
-            let mut ms: Vec<i64> = rounds.iter().map(|round| round[index]).collect();
-            ms.sort_unstable();
-            let (count, last) = (ms.len(), ms.len() - 1);
-            let median = (ms[last / 2] + ms[count / 2]) / 2;
-            let figure = format!("{median:>13} ms  (n={count}, {} to {})", ms[0], ms[last]);
-            report(&format!("{}: {part}", S::NAME), &figure);
-        }
+        let figures = rounds.into_iter().flat_map(|round| parts.iter().zip(round));
+        self.results.borrow_mut().extend(figures.map(|(part, ms)| (format!("{part}, ms"), ms as f64)));
     }
 
     async fn memory(&self, state: &str, baseline: Usage) {
-        let (mib, parts) = Usage::of(self.site).await.expect("read the hosts' memory").above(baseline);
-        report(
-            &format!("{}: memory of {HOSTS} hosts, {state}", S::NAME),
-            &format!("{mib:>12} MiB  ({parts})"),
-        );
+        let (own, engine) = Usage::of(self.site).await.expect("read the hosts' memory").above(baseline);
+        self.results.borrow_mut().extend([
+            (format!("memory of {HOSTS} hosts, {state}, MiB"), own + engine),
+            (format!("memory of {HOSTS} hosts, {state}, MiB of that in Docker"), engine),
+        ]);
     }
 
     /// Measures the time from the request that creates a service until all its containers have started.

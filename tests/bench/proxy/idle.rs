@@ -11,14 +11,14 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::setup::{HOST, Testbed};
 use super::{Contender, memory_kib};
-use crate::report;
+use crate::gauge::Gauge;
 
 const CONNECTIONS: u64 = 3_000;
 /// The number of connections opened before the measurement, to trigger one-time allocations.
 const WARM_UP: u64 = 50;
 const SILENCE: Duration = Duration::from_secs(1);
 
-pub(super) async fn measure(all: &[Contender; 3], site: &Testbed) -> Result<()> {
+pub(super) async fn measure(gauge: &mut Gauge, all: &[Contender], site: &Testbed) -> Result<()> {
     let mut config = berth_process::tls::client_config(&site.ca_pem)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let config = Arc::new(config);
@@ -35,7 +35,7 @@ pub(super) async fn measure(all: &[Contender; 3], site: &Testbed) -> Result<()> 
             }
             throughout("the connections are idle", SILENCE, async || Ok(())).await;
             let bytes = memory_kib(one.pid)?.saturating_sub(before) * 1_024 / CONNECTIONS;
-            report(&format!("proxy: memory an idle {kind} connection, {}", one.name), &format!("{bytes} B"));
+            gauge.record(&format!("proxy: bytes for an idle {kind} connection"), one.name, bytes as f64);
         }
     }
     Ok(())

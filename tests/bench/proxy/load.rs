@@ -7,11 +7,14 @@ use berth_tests::harness::command::output;
 
 use super::setup::Testbed;
 use super::{Contender, cpu_ns};
-use crate::report;
+use crate::gauge::{Gauge, in_turn};
 
-/// The number of requests in one measurement round. Another `WARM_UP` requests are sent before the first round, to open
-/// connections to the targets.
-const REQUESTS: u32 = 25_000;
+/// The number of requests in one round. The machine's speed changes within a second, so short rounds compare best.
+const REQUESTS: u32 = 1_500;
+/// Each round opens its connections anew. With TLS, rounds are this many times longer and fewer, so that handshakes do not
+/// dominate.
+const TLS_FACTOR: u8 = 5;
+/// The requests before the first round, which open the connections to the targets.
 const WARM_UP: u32 = 3_000;
 
 const CIPHER: &str = "TLS_AES_128_GCM_SHA256";
@@ -25,7 +28,8 @@ pub(super) enum Protocol {
 }
 
 pub(super) fn measure(
-    all: &[Contender; 3],
+    gauge: &mut Gauge,
+    all: &[Contender],
     site: &Testbed,
     (case, protocol, group): (&str, Protocol, usize),
     rounds: usize,
@@ -34,27 +38,16 @@ pub(super) fn measure(
     for one in all {
         run(site, protocol, port(one), WARM_UP)?;
     }
-    let mut samples: [(Vec<f64>, Vec<f64>); 3] = Default::default();
-    for round in 0..rounds {
-        for turn in 0..all.len() {
-            let at = (round + turn) % all.len();
-            let before = cpu_ns(all[at].pid)?;
-            run(site, protocol, port(&all[at]), REQUESTS)?;
-            samples[at].0.push((cpu_ns(all[at].pid)? - before) as f64 / 1e3 / f64::from(REQUESTS));
-            samples[at].1.push(p99_ms(site)?);
-        }
+    let factor = if protocol == Protocol::Http1 { 1 } else { TLS_FACTOR };
+    let (requests, rounds) = (REQUESTS * u32::from(factor), rounds.div_ceil(factor.into()));
+    for one in (0..rounds).flat_map(|round| in_turn(all, round)) {
+        let before = cpu_ns(one.pid)?;
+        run(site, protocol, port(one), requests)?;
+        // The sum falls if a thread has ended.
+        let cost = cpu_ns(one.pid)?.saturating_sub(before) as f64 / 1e3 / f64::from(requests);
+        gauge.record(&format!("proxy: {case}, CPU for a request, µs"), one.name, cost);
+        gauge.record(&format!("proxy: {case}, p99, ms"), one.name, p99_ms(site)?);
     }
-    let medians = samples.map(|(costs, latencies)| (median(costs), median(latencies)));
-    for (one, (cost, latency)) in all.iter().zip(medians) {
-        report(
-            &format!("proxy: {case}, CPU a request and p99, {}", one.name),
-            &format!("{cost:.1} us, {latency:.2} ms"),
-        );
-    }
-    report(
-        &format!("proxy: {case}, Berth's CPU to HAProxy's"),
-        &format!("{:.2}", medians[0].0 / medians[1].0),
-    );
     Ok(())
 }
 
@@ -106,9 +99,4 @@ fn p99_ms(testbed: &Testbed) -> Result<f64> {
     let mut micros = micros.filter(|all| !all.is_empty()).context("read h2load's log")?;
     let at = micros.len() * 99 / 100;
     Ok(f64::from(*micros.select_nth_unstable(at).1) / 1e3)
-}
-
-fn median(mut samples: Vec<f64>) -> f64 {
-    samples.sort_by(f64::total_cmp);
-    samples[samples.len() / 2]
 }

@@ -33,10 +33,9 @@ pub(super) fn addresses(count: usize) -> impl Iterator<Item = Ipv4Addr> {
 // === impl Testbed ===
 
 impl Testbed {
-    pub(super) fn new(fleet: &Fleet) -> Result<Self> {
-        let (dir, authority) = (fleet.scratch("peers"), CertificateAuthority::generate("bench")?);
+    pub(super) fn new(dir: PathBuf) -> Result<Self> {
+        let authority = CertificateAuthority::generate("bench")?;
         let certificate = authority.issue(&[HOST.to_owned()])?;
-        std::fs::create_dir_all(&dir)?;
         std::fs::write(dir.join("site.pem"), [&*certificate.certificate_pem, &certificate.key_pem].concat())?;
         Ok(Self { dir, target_port: port::reserve()?, ca_pem: authority.certificate_pem, certificate })
     }

@@ -91,7 +91,7 @@ pub(crate) fn cpu_seconds(pid: Option<u32>) -> Result<f64> {
     Ok(ticks * TICK.as_secs_f64())
 }
 
-fn loopback_bytes() -> Result<f64> {
+pub(crate) fn loopback_bytes() -> Result<f64> {
     let devices = std::fs::read_to_string("/proc/net/dev")?;
     let counters = devices.lines().find_map(|line| line.trim_start().strip_prefix("lo:"));
     Ok(counters.and_then(|line| line.split_whitespace().next()).context("lo in /proc/net/dev")?.parse()?)

@@ -15,43 +15,44 @@ use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, interval};
 
-use super::etcd::Etcd;
-use super::{CONNECTIONS, Connection, report};
+use super::{CONNECTIONS, Connection, start_etcds, start_fleet};
+use crate::gauge::Gauge;
 
 /// The number of events in each response.
 pub(super) type Watcher = BoxStream<'static, Result<usize, tonic::Status>>;
 
-const WRITES: usize = 100;
+const WRITES: usize = 30;
 /// Lets one store finish its deferred work before the next is measured.
 const PAUSE: Duration = Duration::from_millis(20);
 
-pub(crate) async fn measure() {
-    let fleet = Fleet::builder().agents(0).controller_flag("--calls-per-key 1000000").start().await;
-    Box::pin(compare(&fleet)).await.expect("every watcher gets every write");
-    fleet.finish().await;
-}
-
-async fn compare(fleet: &Fleet) -> Result<()> {
-    let (mut context, mut clients) = (fleet.library().await, Vec::new());
-    for _ in 0..CONNECTIONS {
-        clients.push(context.connect()?.client);
-        context.overrides.endpoints.rotate_left(1);
+pub(crate) async fn measure(gauge: &mut Gauge) -> Result<()> {
+    let (mut fleets, mut builds) = (Vec::new(), Vec::new());
+    for name in gauge.builds() {
+        let fleet = Box::pin(start_fleet()).await;
+        let clients = connect(&fleet).await?;
+        match clients[0].open(WatchResourcesRequest::default()).await {
+            Err(failure) if failure.is("UnknownOperationException") => crate::report(name, "has no watches"),
+            opened => {
+                drop(opened?);
+                builds.push((name, Box::pin(create(clients[0].clone())).await?, clients));
+                fleet.berth(&["service", "wait", "web"]).await?;
+            }
+        }
+        fleets.push(fleet);
     }
-    let tag = Box::pin(create(clients[0].clone())).await?;
-    fleet.berth(&["service", "wait", "web"]).await?;
-    let etcds = [
-        ("etcd", Etcd::start(&context.home, true).await?),
-        ("etcd without TLS", Etcd::start(&context.home, false).await?),
-    ];
-    let mut pause = interval(PAUSE);
+    let (etcds, mut pause) = (start_etcds(&fleets[0]).await?, interval(PAUSE));
     for count in [1, 1_000] {
-        let mut stores = vec![("Berth", tag.clone(), watchers(&clients, count).await?, Vec::new())];
+        let mut stores = Vec::new();
+        for (name, tag, clients) in &builds {
+            stores.push((*name, tag.clone(), watchers(clients, count).await?));
+        }
         for (name, etcd) in &etcds {
             let put = etcd.connections(1).await?.remove(0);
-            stores.push((name, Arc::new(move |_| put(0)), etcd.watchers(count).await?, Vec::new()));
+            stores.push((name, Arc::new(move |_| put(0)), etcd.watchers(count).await?));
         }
         for number in 0..WRITES {
-            for (_, write, watchers, delays) in &mut stores {
+            stores.rotate_left(1);
+            for (name, write, watchers) in &mut stores {
                 pause.reset();
                 pause.tick().await;
                 let began = Instant::now();
@@ -61,20 +62,26 @@ async fn compare(fleet: &Fleet) -> Result<()> {
                         .await
                         .map(|()| began.elapsed())
                 };
-                delays.push(tokio::try_join!(write(number), all)?.1);
+                let ((), delay) = tokio::try_join!(write(number), all)?;
+                gauge.record(
+                    &format!("from a write to the last of {count} watchers, ms"),
+                    name,
+                    delay.as_secs_f64() * 1e3,
+                );
             }
-        }
-        for (name, .., mut delays) in stores {
-            delays.sort_unstable();
-            let [low, median, high] =
-                [10, 50, 90].map(|percent| delays[WRITES * percent / 100].as_secs_f64() * 1_000.0);
-            report(
-                &format!("from a write to the last of {count} watchers: {name}"),
-                &format!("{median:.2} ms ({low:.2} to {high:.2})"),
-            );
         }
     }
     Ok(())
+}
+
+/// Returns clients that are spread over the controllers.
+async fn connect(fleet: &Fleet) -> Result<Vec<Client>> {
+    let (mut context, mut clients) = (fleet.library().await, Vec::new());
+    for _ in 0..CONNECTIONS {
+        clients.push(context.connect()?.client);
+        context.overrides.endpoints.rotate_left(1);
+    }
+    Ok(clients)
 }
 
 /// Creates a service without tasks, and returns the function that changes its tag.

@@ -3,6 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use parking_lot::Mutex;
+
+static SELECTED: Mutex<Option<PathBuf>> = Mutex::new(None);
+
+/// Makes [`path`] look in this folder from now on, for a benchmark that compares two builds.
+pub fn select(folder: Option<PathBuf>) {
+    *SELECTED.lock() = folder;
+}
 
 /// Returns the path of a workspace binary: in `BERTH_BIN_DIR` if that is set, otherwise in the target directory of the
 /// running executable.
@@ -21,8 +29,10 @@ pub fn path(name: &str) -> Result<PathBuf> {
 }
 
 fn binary_dir() -> Result<PathBuf> {
-    if let Some(folder) = std::env::var_os("BERTH_BIN_DIR") {
-        return Ok(folder.into());
+    if let Some(folder) =
+        SELECTED.lock().clone().or_else(|| std::env::var_os("BERTH_BIN_DIR").map(PathBuf::from))
+    {
+        return Ok(folder);
     }
     let own = std::env::current_exe().context("find the file of this program")?;
     let folder = profile_dir(&own).context("this program lies outside a target folder")?;

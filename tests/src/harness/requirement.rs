@@ -256,7 +256,7 @@ fn has_module(name: &str) -> bool {
 
 /// Checks a requirement that only some machines meet. If it is unmet, the test is skipped even in CI, unless `BERTH_VM`
 /// is set.
-fn require_optional(what: &str, check: impl FnOnce() -> bool) -> bool {
+pub fn require_optional(what: &str, check: impl FnOnce() -> bool) -> bool {
     if std::env::var_os("BERTH_VM").is_some() {
         return require(what, check);
     }
