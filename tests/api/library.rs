@@ -8,9 +8,12 @@ use berth_client::profile::Overrides;
 use berth_client::watch::Watch;
 use berth_client::{Client, Context, Failure};
 use berth_process::clock::Clock;
+use berth_process::tls::CertificateAuthority;
+use berth_proto::acm::v1::ImportCertificateRequest;
 use berth_proto::admin::v1 as admin;
 use berth_proto::admin::v1::ResourceEventType::{Added, Modified, Removed};
 use berth_proto::ecs::v1 as ecs;
+use berth_proto::elb::v2 as elb;
 use berth_proto::iam::v1 as iam;
 use berth_tests::harness::binary;
 use berth_tests::harness::fleet::{Fleet, Member};
@@ -114,16 +117,10 @@ async fn watches_and_compound_calls_obey_permissions() {
 
     // A second service joins the first one's listener, and a repeated request adds no second rule.
     call::<admin::ExposeServiceRequest>(&admin, expose).await.unwrap();
-    let balancer = admin
-        .call(berth_proto::elb::v2::DescribeLoadBalancersRequest::default())
-        .await
-        .unwrap()
-        .load_balancers
-        .remove(0);
-    let listeners = call::<berth_proto::elb::v2::DescribeListenersRequest>(
-        &admin,
-        json!({"LoadBalancerArn": balancer.load_balancer_arn}),
-    );
+    let balancer =
+        admin.call(elb::DescribeLoadBalancersRequest::default()).await.unwrap().load_balancers.remove(0);
+    let listeners =
+        call::<elb::DescribeListenersRequest>(&admin, json!({"LoadBalancerArn": balancer.load_balancer_arn}));
     let listener = listeners.await.unwrap().listeners.remove(0).listener_arn;
     let port =
         json!({"containerPort": 8080, "name": "api", "rule": {"listenerArn": listener, "path": "/api/*"}});
@@ -136,7 +133,7 @@ async fn watches_and_compound_calls_obey_permissions() {
         .unwrap();
     }
     assert_eq!(
-        call::<berth_proto::elb::v2::DescribeRulesRequest>(&admin, json!({"ListenerArn": listener}))
+        call::<elb::DescribeRulesRequest>(&admin, json!({"ListenerArn": listener}))
             .await
             .unwrap()
             .rules
@@ -226,6 +223,44 @@ async fn the_examples_survive_the_leader_and_their_tokens() {
     fleet.kill(leader);
     for service in ["from-python", "from-go", "from-rust"] {
         fleet.running(service, 2).await.unwrap();
+    }
+    fleet.finish().await;
+}
+
+#[tokio::test]
+async fn a_service_is_exposed_with_https_and_changes_its_certificate() {
+    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    let client = fleet.library().await.connect().unwrap().client;
+    create(&client, "default", "web").await;
+    let expose = async |certificate: &str| {
+        let port =
+            json!({"containerPort": 8080, "port": 8443, "protocol": "HTTPS", "certificateArn": certificate});
+        call::<admin::ExposeServiceRequest>(&client, json!({"service": "web", "ports": [port]})).await
+    };
+    let balancers =
+        async || client.call(elb::DescribeLoadBalancersRequest::default()).await.unwrap().load_balancers;
+    expose("").await.unwrap_err();
+    assert!(balancers().await.is_empty(), "a rejected request creates nothing");
+    for _ in 0..2 {
+        let issued =
+            CertificateAuthority::generate("test").unwrap().issue(&["web.example".to_owned()]).unwrap();
+        let import = ImportCertificateRequest {
+            certificate: Some(fleet.base64(&issued.certificate_pem).unwrap()),
+            private_key: Some(fleet.base64(&issued.key_pem).unwrap()),
+            ..Default::default()
+        };
+        let certificate = client.call(import).await.unwrap().certificate_arn.unwrap();
+        expose(&certificate).await.unwrap();
+        let load_balancer_arn = balancers().await.remove(0).load_balancer_arn;
+        let listeners = client
+            .call(elb::DescribeListenersRequest { load_balancer_arn, ..Default::default() })
+            .await
+            .unwrap()
+            .listeners;
+        let found = listeners
+            .iter()
+            .map(|listener| (listener.protocol(), listener.certificates[0].certificate_arn()));
+        assert_eq!(Vec::from_iter(found), [("HTTPS", certificate.as_str())]);
     }
     fleet.finish().await;
 }

@@ -17,7 +17,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::isolation::{run_each, seeds};
 use crate::seeded::run_with_faults;
-use crate::world::{Setup, World, scenario, simulate};
+use crate::world::{ACCOUNT, HOME, Setup, World, scenario, simulate};
 
 type Resources = BTreeMap<String, Resource>;
 
@@ -74,6 +74,47 @@ fn a_cursor_expires_with_the_changes_after_it() {
         api.must_call("ecs.RegisterTaskDefinition", definition).await;
         assert_eq!(open(&world, &channel, old, false).await.unwrap_err().code(), Code::OutOfRange);
         open(&world, &channel, quiet, false).await.expect("a cursor that has missed nothing stays valid");
+    });
+}
+
+#[test]
+fn a_stalled_reader_delays_nobody_and_loses_its_place() {
+    /// With 20 kB each, the events exceed what HTTP/2 lets the controller send to a client that does not read.
+    const CHANGES: usize = 200;
+    scenario(1, async |world| {
+        let (api, channel) = (world.api(), world.channel(0));
+        let definition = json!({"family": "web", "container_definitions": [{"name": "web", "image": "web", "memory": 64}]});
+        api.must_call("ecs.RegisterTaskDefinition", definition).await;
+        api.must_call(
+            "ecs.CreateService",
+            json!({"service_name": "web", "task_definition": "web", "desired_count": 0}),
+        )
+        .await;
+        sleep(Duration::from_secs(20)).await;
+        let arn = format!("arn:aws:ecs:{HOME}:{ACCOUNT}:service/default/web");
+        let tag = async |value: usize| {
+            let tags =
+                (0..50).map(|key| json!({"key": format!("{key:0128}"), "value": format!("{value:0256}")}));
+            api.must_call("ecs.TagResource", json!({"resource_arn": arn, "tags": Vec::from_iter(tags)}))
+                .await;
+        };
+        let mut stalled = open(&world, &channel, None, false).await.unwrap();
+        let mut reader = open(&world, &channel, None, false).await.unwrap();
+        next(&mut reader).await.unwrap();
+        for value in 0..CHANGES {
+            tag(value).await;
+            let response =
+                timeout(Duration::from_secs(1), next(&mut reader)).await.expect("the reader is not delayed");
+            assert_eq!(response.unwrap().events.len(), 1);
+        }
+        sleep(WATCH_HISTORY).await;
+        tag(CHANGES).await;
+        for _ in 0..CHANGES {
+            if let Err(status) = next(&mut stalled).await {
+                return assert_eq!(status.code(), Code::OutOfRange);
+            }
+        }
+        panic!("the controller kept every change for the stalled reader");
     });
 }
 
