@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Builds a program that tests need from the Go module proxy into a folder of the build, and prints that folder, which can
 # stand in PATH:
-#   go-program.sh session-manager-plugin | pebble | dex | h2spec | oci-conformance | runsc [--if-there]
-# Needs Go, which nothing else here does. Quick when it is there, and with --if-there when it is not: then it fails.
+#   go-program.sh session-manager-plugin | pebble | dex | h2spec | oci-conformance | runsc
+# Needs Go, which nothing else here does. Quick when it is there.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -47,7 +47,6 @@ mkdir -p "$(dirname "$FOLDER")"
 exec 9>"$FOLDER.lock"
 flock 9
 if ! cmp -s "$WANTED/go.mod" "$FOLDER/go.mod"; then
-    [ "${2:-}" != --if-there ] || exit 1
     command -v go >/dev/null || { echo "go-program.sh: go is not installed" >&2; exit 1; }
     scratch=$(mktemp -d)
     trap 'chmod -R u+w "$scratch" && rm -rf "$scratch"' EXIT

@@ -220,23 +220,26 @@ pub fn require_go_program(name: &str) -> Option<PathBuf> {
     require(&format!("{name} (needs Go)"), || dir.is_some()).then(|| Some(dir?.join(name)))?
 }
 
-/// Returns the path of gVisor's `runsc` if it has already been built. It is not built on demand, because that takes
-/// minutes.
+/// Returns the path of gVisor's `runsc`.
 pub fn require_runsc() -> Option<PathBuf> {
-    let dir = script("go-program.sh", &["runsc", "--if-there"]);
-    if dir.is_none() {
-        record(&format!("skipped: {} needs gVisor; `deploy/go-program.sh runsc` brings it", test()));
-    }
-    Some(dir?.join("runsc"))
+    large_go_program("runsc")
 }
 
-/// Returns the path of Dex, an OpenID Connect provider. Like `runsc`, it takes minutes to build.
+/// Returns the path of Dex, an OpenID Connect provider.
 pub fn require_dex() -> Option<PathBuf> {
-    let dir = script("go-program.sh", &["dex"]);
+    large_go_program("dex")
+}
+
+/// Builds a program on first use, which takes minutes. Without its modules or its compiler, the test is skipped even in CI.
+fn large_go_program(name: &str) -> Option<PathBuf> {
+    let dir = script("go-program.sh", &[name]);
     if dir.is_none() {
-        record(&format!("skipped: {} needs Dex, which `deploy/go-program.sh dex` cannot build", test()));
+        record(&format!(
+            "skipped: {} needs {name}, which `deploy/go-program.sh {name}` cannot build",
+            test()
+        ));
     }
-    Some(dir?.join("dex"))
+    Some(dir?.join(name))
 }
 
 /// Runs an installer script in `deploy/`, and returns the path that it prints, or `None` if it fails.
