@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import tiers
-from tiers import SCRIPT, TESTS, Entry
+from tiers import BUILD, SCRIPT, TESTS, Entry
 
 CORES = len(os.sched_getaffinity(0))
 SLOTS = int(os.environ.get("BERTH_TEST_SLOTS", tiers.SLOTS))
@@ -28,6 +28,8 @@ CLUSTER_BINARIES = {"api", "e2e"}
 IDLE_BINARIES = {"berth_model", "footprint", "sim", "simulation"}
 # In CI, nobody is there to interrupt a test that hangs.
 TIMEOUT_SECONDS = 3600 if os.environ.get("CI") else None
+# Only one cluster can own the host's task network. `lock_task_network` in e2e/demo.rs locks this file too.
+TASK_NETWORK_LOCK = Path(tempfile.gettempdir(), "berth-e2e-task-network.lock")
 
 RESULT = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+) ignored", re.MULTILINE)
 
@@ -42,6 +44,10 @@ class Job:
     @property
     def name(self) -> str:
         return f"{self.binary} {self.test}".strip()
+
+    @property
+    def is_script(self) -> bool:
+        return self.binary in (SCRIPT, BUILD)
 
 
 @dataclass
@@ -85,8 +91,10 @@ def compiled_jobs(target: str | None, filters: list[str]) -> Iterable[Job]:
 
 
 def script_job(entry: Entry) -> Job:
-    command = entry.job.removeprefix(f"{SCRIPT} ")
-    return Job(SCRIPT, ("bash", "-c", command), TESTS.parent, command)
+    kind, command = entry.job.split(" ", 1)
+    # Compilers yield to the tests that run beside them.
+    prefix = ("env", "RUSTC_WRAPPER=nice") if kind == BUILD else ("flock", "--close", str(TASK_NETWORK_LOCK))
+    return Job(kind, (*prefix, "bash", "-c", command), TESTS.parent, command)
 
 
 def all_jobs(entries: list[Entry]) -> dict[str, Job]:
@@ -125,7 +133,7 @@ def run(job: Job) -> Outcome:
         log.seek(0)
         output, skipped = log.read(), skips.read().splitlines()
     # A script counts as one test, and its exit status is the result.
-    results = [(1, 0, 0)] * (status == 0) if job.binary == SCRIPT else RESULT.findall(output)
+    results = [(1, 0, 0)] * (status == 0) if job.is_script else RESULT.findall(output)
     passed, failed, ignored = map(int, results[-1]) if results else (0, 0, 0)
     # A binary that crashes or exits early reports no failed test.
     if failed == 0 and (status != 0 or not results):
@@ -144,31 +152,33 @@ def report(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def run_all(jobs: list[Job], on_outcome: Callable[[Outcome], None] = lambda _: None) -> list[Outcome]:
-    outcomes = []
+def run_together(jobs: list[Job], on_outcome: Callable[[Outcome], None] = lambda _: None) -> list[Outcome]:
+    """Starts the jobs in order, from four queues: tests share the slots, and idle tests, scripts and builds have one slot each."""
+    outcomes, failed = [], []
 
     def finish(outcome: Outcome) -> None:
         outcomes.append(outcome)
         on_outcome(outcome)
 
-    tests = [job for job in jobs if job.binary != SCRIPT]
-    failed = []
-    with ThreadPoolExecutor(SLOTS) as queue, ThreadPoolExecutor(1) as idle:
-        try:
-            for future in as_completed([(idle if job.binary in IDLE_BINARIES else queue).submit(run, job) for job in tests]):
-                outcome = report(future.result())
-                (failed.append if outcome.failed else finish)(outcome)
-        finally:
-            # After Ctrl-C, which the running tests get too, start no others.
-            for pool in (queue, idle):
-                pool.shutdown(wait=False, cancel_futures=True)
+    tests, idle, scripts, builds = pools = [ThreadPoolExecutor(slots) for slots in (SLOTS, 1, 1, 1)]
+    queues = {SCRIPT: scripts, BUILD: builds} | dict.fromkeys(IDLE_BINARIES, idle)
+    try:
+        for future in as_completed([queues.get(job.binary, tests).submit(run, job) for job in jobs]):
+            outcome = report(future.result())
+            (failed.append if outcome.failed else finish)(outcome)
+    finally:
+        # After Ctrl-C, which the running jobs get too, start no others.
+        for pool in pools:
+            pool.shutdown(wait=False, cancel_futures=True)
     for outcome in failed:
         finish(retry(outcome))
-    # Scripts compile on all cores or use the default ports, so each runs alone.
-    for job in jobs:
-        if job.binary == SCRIPT:
-            finish(report(run(job)))
     return outcomes
+
+
+def run_all(jobs: list[Job], on_outcome: Callable[[Outcome], None] = lambda _: None) -> list[Outcome]:
+    """Runs the tests together, and then each script alone, because the counts of `berth-bench budgets` need a quiet machine."""
+    groups = [[job for job in jobs if not job.is_script], *([job] for job in jobs if job.is_script)]
+    return [outcome for group in groups for outcome in run_together(group, on_outcome)]
 
 
 def retry(outcome: Outcome) -> Outcome:
@@ -192,15 +202,14 @@ def run_everything(entries: list[Entry], jobs: dict[str, Job], progress: Path) -
             with progress.open("a") as file:
                 file.write(f"{commit} {outcome.job.name}\n")
 
-    slices = tiers.slices(entries)
-    parts = {"the quick tier": [entry for entry in entries if entry.tier == "quick"]}
-    parts |= {f"slice {number} of {len(slices)}": part for number, part in enumerate(slices, 1)}
-    parts["the release tier"] = [entry for entry in entries if entry.tier == "release"]
-    outcomes = []
-    for title, part in parts.items():
-        left = [entry for entry in part if entry.job not in passed]
-        print(f"\n== {title}: {len(left)} of {len(part)} jobs are left", flush=True)
-        outcomes += run_all(longest_first(left, jobs), record)
+    def left(part: Iterable[Entry]) -> list[Job]:
+        return longest_first((entry for entry in part if entry.job not in passed), jobs)
+
+    quick = left(entry for entry in entries if entry.tier == "quick")
+    slow = [job for part in tiers.slices(entries) for job in left(part)] + left(entry for entry in entries if entry.tier == "release")
+    print(f"{len(quick) + len(slow)} of {len(entries)} jobs are left", flush=True)
+    # Slices overlap. Otherwise the longest job of each would leave the other slots empty, which adds hours.
+    outcomes = run_all(quick, record) + run_together(slow, record)
     if passed:
         commits = ", ".join(sorted(set(passed.values())))
         print(f"\n{len(passed)} jobs passed in earlier runs, at {commits}. To repeat them, delete {progress}")

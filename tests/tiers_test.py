@@ -1,9 +1,12 @@
 """Tests the list of tiers, and the choice of jobs from it."""
 
+import os
 import random
+import shutil
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import runner
 import tiers
@@ -56,25 +59,44 @@ class Tiers(unittest.TestCase):
 
 
 class AllJobs(unittest.TestCase):
+    def setUp(self):
+        # The runner that started these tests holds the real lock.
+        self.folder = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, self.folder)
+        self.addCleanup(mock.patch.stopall)
+        mock.patch.object(runner, "TASK_NETWORK_LOCK", self.folder / "lock").start()
+
+    def failures(self, entries):
+        jobs = {entry.job: runner.script_job(entry) for entry in entries}
+        return sum(outcome.failed for outcome in runner.run_everything(entries, jobs, self.folder / "progress"))
+
+    def test_a_build_runs_beside_a_script_of_another_slice(self):
+        pipe = self.folder / "pipe"
+        os.mkfifo(pipe)
+        jobs = [f"build timeout 60 cat {pipe}", f"script timeout 60 tee {pipe}"]
+        self.assertEqual(self.failures([Entry("slow", tiers.SLICE_SECONDS, job) for job in jobs]), 0)
+
+    def test_a_script_holds_the_task_network_and_a_build_does_not(self):
+        probe = f"flock --nonblock {runner.TASK_NETWORK_LOCK} true"
+        self.assertEqual([self.failures([Entry("slow", 1, f"{kind} {probe}")]) for kind in ("script", "build")], [1, 0])
+
     def test_a_second_run_repeats_only_what_did_not_pass_and_a_third_starts_again(self):
-        with tempfile.TemporaryDirectory() as folder:
-            log, fixed, progress = (Path(folder, name) for name in ("log", "fixed", "progress"))
-            entries = [
-                Entry("quick", 1, f"script echo quick >>{log}"),
-                Entry("slow", 1, f"script echo slow >>{log}; test -e {fixed}"),
-                Entry("release", 1, f"script echo release >>{log}"),
-            ]
-            jobs = {entry.job: runner.script_job(entry) for entry in entries}
+        log, fixed = self.folder / "log", self.folder / "fixed"
+        entries = [
+            Entry("quick", 1, f"script echo quick >>{log}"),
+            Entry("slow", 1, f"script echo slow >>{log}; test -e {fixed}"),
+            Entry("release", 1, f"script echo release >>{log}"),
+        ]
 
-            def run():
-                log.write_text("")
-                failed = sum(outcome.failed for outcome in runner.run_everything(entries, jobs, progress))
-                return log.read_text().split(), failed
+        def run():
+            log.write_text("")
+            failed = self.failures(entries)
+            return log.read_text().split(), failed
 
-            self.assertEqual(run(), (["quick", "slow", "release"], 1))
-            fixed.touch()
-            self.assertEqual(run(), (["slow"], 0))
-            self.assertEqual(run(), (["quick", "slow", "release"], 0))
+        self.assertEqual(run(), (["quick", "slow", "release"], 1))
+        fixed.touch()
+        self.assertEqual(run(), (["slow"], 0))
+        self.assertEqual(run(), (["quick", "slow", "release"], 0))
 
 
 if __name__ == "__main__":
