@@ -180,7 +180,7 @@ bring_tools_of_tests() {
         say "sshd could not be fetched: the test of the ssh driver will be skipped"
     ./conda-program.sh docker-compose docker-compose >/dev/null ||
         say "Docker Compose could not be installed: the tests that compare with it will be skipped"
-    ./conda-program.sh seaweedfs=4.18 weed >/dev/null ||
+    ./conda-program.sh seaweedfs=4.09 weed >/dev/null ||
         say "SeaweedFS could not be installed: the test of the S3-compatible blob store will be skipped"
     ./conda-program.sh opentofu=1.11.5 tofu >/dev/null ||
         say "OpenTofu could not be installed: the test of its S3 backend will be skipped"

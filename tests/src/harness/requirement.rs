@@ -95,7 +95,8 @@ pub fn require_registry() -> Option<PathBuf> {
 
 /// Returns the path of `weed`, the binary of the S3-compatible store SeaweedFS, and installs it if it is missing.
 pub fn require_seaweed() -> Option<PathBuf> {
-    let program = script("conda-program.sh", &["seaweedfs=4.18", "weed"]);
+    // Versions 4.12 to 4.20 can occupy a whole core while idle: https://github.com/seaweedfs/seaweedfs/issues/9045
+    let program = script("conda-program.sh", &["seaweedfs=4.09", "weed"]);
     require("SeaweedFS (`make setup`)", || program.is_some()).then_some(program)?
 }
 
