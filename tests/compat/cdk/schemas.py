@@ -17,8 +17,12 @@ IN_PLACE = {
     "AWS::EC2::SubnetNetworkAclAssociation.NetworkAclId",
     "AWS::ECS::ExpressGatewayService.Tags",
 }
-# The provider is replaced only for another group, which the schema marks one level down.
-REPLACED = {"AWS::Scheduler::Schedule.GroupName", "AWS::ECS::CapacityProvider.AutoScalingGroupProvider"}
+REPLACED = {
+    "AWS::EC2::PrefixList.AddressFamily",
+    # The provider is replaced only for another group, which the schema marks one level down.
+    "AWS::ECS::CapacityProvider.AutoScalingGroupProvider",
+    "AWS::Scheduler::Schedule.GroupName",
+}
 FORMER = {"AWS::AutoScaling::ScalingPolicy.MinAdjustmentStep"}
 
 
