@@ -20,12 +20,17 @@ from pathlib import Path
 import tiers
 from tiers import BUILD, SCRIPT, TESTS, Entry
 
+TARGET = TESTS.parent / os.environ.get("CARGO_TARGET_DIR", "target")
 CORES = len(os.sched_getaffinity(0))
 SLOTS = int(os.environ.get("BERTH_TEST_SLOTS", tiers.SLOTS))
 # Each test of these binaries is a job of its own. Any other binary is one job.
 CLUSTER_BINARIES = {"api", "e2e"}
 # These use no real time, so they run at idle priority, on whatever CPU time the other tests leave.
 IDLE_BINARIES = {"berth_model", "footprint", "sim", "simulation"}
+# These tests boot several machines with systemd. Three of them at once spend two cores on heartbeats, and hardly advance.
+SITE_TESTS = ("compose_commands::", "doctor::", "install::", "operator::")
+# What `--all` runs at once.
+QUEUES = {"sites": max(1, SLOTS // 2), "tests": SLOTS - SLOTS // 2, SCRIPT: 1, BUILD: 1}
 # In CI, nobody is there to interrupt a test that hangs.
 TIMEOUT_SECONDS = 3600 if os.environ.get("CI") else None
 # Only one cluster can own the host's task network. `lock_task_network` in e2e/demo.rs locks this file too.
@@ -152,18 +157,17 @@ def report(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def run_together(jobs: list[Job], on_outcome: Callable[[Outcome], None] = lambda _: None) -> list[Outcome]:
-    """Starts the jobs in order, from four queues: tests share the slots, and idle tests, scripts and builds have one slot each."""
+def run_queues(queues: list[tuple[int, list[Job]]], on_outcome: Callable[[Outcome], None]) -> list[Outcome]:
+    """Runs the queues beside each other. Each is a number of slots, and jobs that start in their order."""
     outcomes, failed = [], []
 
     def finish(outcome: Outcome) -> None:
         outcomes.append(outcome)
         on_outcome(outcome)
 
-    tests, idle, scripts, builds = pools = [ThreadPoolExecutor(slots) for slots in (SLOTS, 1, 1, 1)]
-    queues = {SCRIPT: scripts, BUILD: builds} | dict.fromkeys(IDLE_BINARIES, idle)
+    pools = {ThreadPoolExecutor(slots): jobs for slots, jobs in queues}
     try:
-        for future in as_completed([queues.get(job.binary, tests).submit(run, job) for job in jobs]):
+        for future in as_completed([pool.submit(run, job) for pool, jobs in pools.items() for job in jobs]):
             outcome = report(future.result())
             (failed.append if outcome.failed else finish)(outcome)
     finally:
@@ -177,8 +181,27 @@ def run_together(jobs: list[Job], on_outcome: Callable[[Outcome], None] = lambda
 
 def run_all(jobs: list[Job], on_outcome: Callable[[Outcome], None] = lambda _: None) -> list[Outcome]:
     """Runs the tests together, and then each script alone, because the counts of `berth-bench budgets` need a quiet machine."""
-    groups = [[job for job in jobs if not job.is_script], *([job] for job in jobs if job.is_script)]
-    return [outcome for group in groups for outcome in run_together(group, on_outcome)]
+    idle = [job for job in jobs if job.binary in IDLE_BINARIES]
+    scripts = [job for job in jobs if job.is_script]
+    tests = [job for job in jobs if job not in idle + scripts]
+    return run_queues([(SLOTS, tests), (1, idle)], on_outcome) + run_queues([(1, scripts)], on_outcome)
+
+
+def run_slices(jobs: list[Job], on_outcome: Callable[[Outcome], None]) -> list[Outcome]:
+    """Runs the jobs of many slices, which overlap. Otherwise the longest job of each would leave the other slots empty."""
+
+    def queue(job: Job) -> str:
+        return job.binary if job.is_script else "sites" if job.test.startswith(SITE_TESTS) else "tests"
+
+    return run_queues([(slots, [job for job in jobs if queue(job) == name]) for name, slots in QUEUES.items()], on_outcome)
+
+
+def use_release_programs() -> None:
+    """Makes later jobs run the programs that users get, unless BERTH_BIN_DIR names others."""
+    if not os.environ.get("BERTH_BIN_DIR"):
+        if subprocess.run([TESTS.parent / "deploy/package.sh", "archive"], check=False).returncode != 0:
+            sys.exit("the release programs could not be built; BERTH_BIN_DIR can name a folder of other programs")
+        os.environ["BERTH_BIN_DIR"] = str(TARGET / "release")
 
 
 def retry(outcome: Outcome) -> Outcome:
@@ -208,8 +231,10 @@ def run_everything(entries: list[Entry], jobs: dict[str, Job], progress: Path) -
     quick = left(entry for entry in entries if entry.tier == "quick")
     slow = [job for part in tiers.slices(entries) for job in left(part)] + left(entry for entry in entries if entry.tier == "release")
     print(f"{len(quick) + len(slow)} of {len(entries)} jobs are left", flush=True)
-    # Slices overlap. Otherwise the longest job of each would leave the other slots empty, which adds hours.
-    outcomes = run_all(quick, record) + run_together(slow, record)
+    outcomes = run_all(quick, record)
+    if slow:
+        use_release_programs()
+        outcomes += run_slices(slow, record)
     if passed:
         commits = ", ".join(sorted(set(passed.values())))
         print(f"\n{len(passed)} jobs passed in earlier runs, at {commits}. To repeat them, delete {progress}")
@@ -240,7 +265,7 @@ def run_chosen(arguments: argparse.Namespace, entries: list[Entry]) -> list[Outc
         return run_all(sorted(named, key=lambda job: -seconds.get(job.name, 0)))
     jobs = all_jobs(entries)
     if arguments.all:
-        return run_everything(entries, jobs, TESTS.parent / os.environ.get("CARGO_TARGET_DIR", "target") / "test-all.progress")
+        return run_everything(entries, jobs, TARGET / "test-all.progress")
     tier = arguments.tier or (None if arguments.slice else "quick")
     chosen = [entry for entry in entries if entry.tier == tier]
     chosen += choose_slice(entries, arguments.slice) if arguments.slice else []

@@ -65,6 +65,7 @@ class AllJobs(unittest.TestCase):
         self.addCleanup(shutil.rmtree, self.folder)
         self.addCleanup(mock.patch.stopall)
         mock.patch.object(runner, "TASK_NETWORK_LOCK", self.folder / "lock").start()
+        mock.patch.object(runner, "use_release_programs").start()
 
     def failures(self, entries):
         jobs = {entry.job: runner.script_job(entry) for entry in entries}
