@@ -17,8 +17,8 @@ berth init --dir ./berth-keys --endpoint 10.0.0.11:7400,10.0.0.12:7400,10.0.0.13
 way=--bootstrap
 for host in 1 2 3; do
     on $host 'umask 077 && cat >/etc/berth/controller.json' <berth-keys/controller.json
-    # The guide asks for the overlay on cloud VMs.
-    on $host "echo 'BERTH_FLAGS=--advertise 10.0.0.1$host:7400 $way --task-network-overlay' >/etc/berth/controller.env"
+    # The guide asks for the overlay on cloud VMs. That version's help asks for a longer election timeout on busy hosts.
+    on $host "echo 'BERTH_FLAGS=--advertise 10.0.0.1$host:7400 $way --task-network-overlay --election-timeout 1s' >/etc/berth/controller.env"
     on $host 'systemctl enable --now berth-controller'
     await are_voters $host
     way='--join 10.0.0.11:7400'
