@@ -221,7 +221,8 @@ def run_everything(entries: list[Entry], jobs: dict[str, Job], progress: Path) -
     commit = git("describe", "--always", "--dirty") if (TESTS.parent / ".git").exists() else "unknown"
 
     def record(outcome: Outcome) -> None:
-        if not outcome.failed:
+        # A job that skipped tests runs again, so that the summary of the last run names every test that did not run.
+        if not outcome.failed and not outcome.skipped:
             with progress.open("a") as file:
                 file.write(f"{commit} {outcome.job.name}\n")
 

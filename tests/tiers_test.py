@@ -81,6 +81,11 @@ class AllJobs(unittest.TestCase):
         probe = f"flock --nonblock {runner.TASK_NETWORK_LOCK} true"
         self.assertEqual([self.failures([Entry("slow", 1, f"{kind} {probe}")]) for kind in ("script", "build")], [1, 0])
 
+    def test_a_skipped_job_is_not_noted_as_passed(self):
+        jobs = ["script true", "script echo skipped >>$BERTH_SKIP_LIST", "script false"]
+        self.assertEqual(self.failures([Entry("slow", 1, job) for job in jobs]), 1)
+        self.assertEqual((self.folder / "progress").read_text().split()[1:], ["script", "true"])
+
     def test_a_second_run_repeats_only_what_did_not_pass_and_a_third_starts_again(self):
         log, fixed = self.folder / "log", self.folder / "fixed"
         entries = [
