@@ -30,7 +30,7 @@ IDLE_BINARIES = {"berth_model", "footprint", "sim", "simulation"}
 # These tests boot several machines with systemd. Three of them at once spend two cores on heartbeats, and hardly advance.
 SITE_TESTS = ("compose_commands::", "doctor::", "install::", "operator::")
 # What `--all` runs at once.
-QUEUES = {"sites": max(1, SLOTS // 2), "tests": SLOTS - SLOTS // 2, SCRIPT: 1, BUILD: 1}
+QUEUES = {"sites": max(1, SLOTS // 2), "tests": SLOTS - SLOTS // 2, SCRIPT: 1}
 # In CI, nobody is there to interrupt a test that hangs.
 TIMEOUT_SECONDS = 3600 if os.environ.get("CI") else None
 # Only one cluster can own the host's task network. `lock_task_network` in e2e/demo.rs locks this file too.
@@ -97,9 +97,9 @@ def compiled_jobs(target: str | None, filters: list[str]) -> Iterable[Job]:
 
 def script_job(entry: Entry) -> Job:
     kind, command = entry.job.split(" ", 1)
-    # Compilers yield to the tests that run beside them.
-    prefix = ("env", "RUSTC_WRAPPER=nice") if kind == BUILD else ("flock", "--close", str(TASK_NETWORK_LOCK))
-    return Job(kind, (*prefix, "bash", "-c", command), TESTS.parent, command)
+    # A timeout kills flock, and setpriv passes that on to the script.
+    locked = ("flock", "--close", str(TASK_NETWORK_LOCK), "setpriv", "--pdeathsig", "KILL")
+    return Job(kind, (*locked, "bash", "-c", command), TESTS.parent, command)
 
 
 def all_jobs(entries: list[Entry]) -> dict[str, Job]:
@@ -193,7 +193,8 @@ def run_slices(jobs: list[Job], on_outcome: Callable[[Outcome], None]) -> list[O
     def queue(job: Job) -> str:
         return job.binary if job.is_script else "sites" if job.test.startswith(SITE_TESTS) else "tests"
 
-    return run_queues([(slots, [job for job in jobs if queue(job) == name]) for name, slots in QUEUES.items()], on_outcome)
+    queues = [(slots, [job for job in jobs if queue(job) == name]) for name, slots in QUEUES.items()]
+    return run_queues(queues, on_outcome) + run_all([job for job in jobs if job.binary == BUILD], on_outcome)
 
 
 def use_release_programs() -> None:

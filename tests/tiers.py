@@ -12,7 +12,7 @@ TIERS = ("quick", "slow", "compat", "upgrade", "release")
 SLICED_TIERS = ("slow", "compat", "upgrade")
 # The first word of a job that is a shell command, and not a test binary.
 SCRIPT = "script"
-# Likewise for a shell command that mostly compiles, and needs neither the default ports nor the host's task network.
+# Likewise for a shell command that compiles or computes for minutes, and therefore always runs alone.
 BUILD = "build"
 # The scripts and folders that hold tests. A command of the list must name each.
 SCRIPT_PATTERNS = ("compat/*.sh", "compat/terraform/*", "*_test.py", "*_test.sh", "upgrade.sh", "vm.sh")

@@ -65,21 +65,30 @@ class AllJobs(unittest.TestCase):
         self.addCleanup(shutil.rmtree, self.folder)
         self.addCleanup(mock.patch.stopall)
         mock.patch.object(runner, "TASK_NETWORK_LOCK", self.folder / "lock").start()
-        mock.patch.object(runner, "use_release_programs").start()
+        mock.patch.dict(os.environ, BERTH_BIN_DIR="given").start()
 
     def failures(self, entries):
         jobs = {entry.job: runner.script_job(entry) for entry in entries}
         return sum(outcome.failed for outcome in runner.run_everything(entries, jobs, self.folder / "progress"))
 
-    def test_a_build_runs_beside_a_script_of_another_slice(self):
+    def test_a_script_runs_beside_the_tests_and_a_build_after_both(self):
         pipe = self.folder / "pipe"
         os.mkfifo(pipe)
-        jobs = [f"build timeout 60 cat {pipe}", f"script timeout 60 tee {pipe}"]
-        self.assertEqual(self.failures([Entry("slow", tiers.SLICE_SECONDS, job) for job in jobs]), 0)
+        command = f"timeout 60 cat {pipe} && rm {pipe} && echo 'test result: ok. 1 passed; 0 failed; 0 ignored'"
+        test = runner.Job("e2e", ("bash", "-c", command), self.folder, "shop::orders")
+        scripts = [runner.script_job(Entry("slow", 1, job)) for job in (f"build test ! -e {pipe}", f"script timeout 60 tee {pipe}")]
+        self.assertEqual([outcome.passed for outcome in runner.run_slices([*scripts, test], lambda _: None)], [1, 1, 1])
 
-    def test_a_script_holds_the_task_network_and_a_build_does_not(self):
-        probe = f"flock --nonblock {runner.TASK_NETWORK_LOCK} true"
-        self.assertEqual([self.failures([Entry("slow", 1, f"{kind} {probe}")]) for kind in ("script", "build")], [1, 0])
+    def test_a_script_holds_the_task_network(self):
+        self.assertEqual(self.failures([Entry("slow", 1, f"script ! flock --nonblock {runner.TASK_NETWORK_LOCK} true")]), 0)
+
+    def test_only_slow_jobs_get_the_release_programs(self):
+        (self.folder / "deploy").mkdir()
+        (self.folder / "deploy/package.sh").symlink_to(shutil.which("true"))
+        mock.patch.object(runner, "TESTS", self.folder / "tests").start()
+        del os.environ["BERTH_BIN_DIR"]
+        entries = [Entry("quick", 1, "script [[ -z $BERTH_BIN_DIR ]]"), Entry("slow", 1, "script [[ $BERTH_BIN_DIR == /*/release ]]")]
+        self.assertEqual(self.failures(entries), 0)
 
     def test_a_skipped_job_is_not_noted_as_passed(self):
         jobs = ["script true", "script echo skipped >>$BERTH_SKIP_LIST", "script false"]
