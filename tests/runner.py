@@ -197,12 +197,11 @@ def run_slices(jobs: list[Job], on_outcome: Callable[[Outcome], None]) -> list[O
     return run_queues(queues, on_outcome) + run_all([job for job in jobs if job.binary == BUILD], on_outcome)
 
 
-def use_release_programs() -> None:
-    """Makes later jobs run the programs that users get, unless BERTH_BIN_DIR names others."""
-    if not os.environ.get("BERTH_BIN_DIR"):
-        if subprocess.run([TESTS.parent / "deploy/package.sh", "archive"], check=False).returncode != 0:
-            sys.exit("the release programs could not be built; BERTH_BIN_DIR can name a folder of other programs")
-        os.environ["BERTH_BIN_DIR"] = str(TARGET / "release")
+def release_programs() -> str:
+    """Builds the programs that users get, and returns their folder."""
+    if subprocess.run([TESTS.parent / "deploy/package.sh", "archive"], check=False).returncode != 0:
+        sys.exit("the release programs could not be built; BERTH_BIN_DIR can name a folder of other programs")
+    return str(TARGET / "release")
 
 
 def retry(outcome: Outcome) -> Outcome:
@@ -233,9 +232,11 @@ def run_everything(entries: list[Entry], jobs: dict[str, Job], progress: Path) -
     quick = left(entry for entry in entries if entry.tier == "quick")
     slow = [job for part in tiers.slices(entries) for job in left(part)] + left(entry for entry in entries if entry.tier == "release")
     print(f"{len(quick) + len(slow)} of {len(entries)} jobs are left", flush=True)
+    # The budgets of the quick tier are those of this clone's unoptimised programs.
+    given_programs = os.environ.pop("BERTH_BIN_DIR", None)
     outcomes = run_all(quick, record)
     if slow:
-        use_release_programs()
+        os.environ["BERTH_BIN_DIR"] = given_programs or release_programs()
         outcomes += run_slices(slow, record)
     if passed:
         commits = ", ".join(sorted(set(passed.values())))

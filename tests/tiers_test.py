@@ -90,6 +90,16 @@ class AllJobs(unittest.TestCase):
         entries = [Entry("quick", 1, "script [[ -z $BERTH_BIN_DIR ]]"), Entry("slow", 1, "script [[ $BERTH_BIN_DIR == /*/release ]]")]
         self.assertEqual(self.failures(entries), 0)
 
+    def test_only_slow_jobs_get_the_given_programs(self):
+        entries = [Entry("quick", 1, "script [[ -z $BERTH_BIN_DIR ]]"), Entry("slow", 1, "script [[ $BERTH_BIN_DIR == given ]]")]
+        self.assertEqual(self.failures(entries), 0)
+
+    def test_tests_with_several_machines_have_their_own_queue(self):
+        site, other = (runner.Job("e2e", (), self.folder, test) for test in ("install::reboots", "shop::orders"))
+        run_queues = mock.patch.object(runner, "run_queues", return_value=[]).start()
+        runner.run_slices([site, other], lambda _: None)
+        self.assertIn((runner.QUEUES["sites"], [site]), run_queues.call_args_list[0].args[0])
+
     def test_a_skipped_job_is_not_noted_as_passed(self):
         jobs = ["script true", "script echo skipped >>$BERTH_SKIP_LIST", "script false"]
         self.assertEqual(self.failures([Entry("slow", 1, job) for job in jobs]), 1)
