@@ -140,3 +140,21 @@ fn record_advice(record: &DomainRecord) -> Option<String> {
         _ => format!("Needed DNS record: {wanted} (not checked: {})", record.error),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_path_target_has_a_service_or_a_valid_port(service in "[a-z][a-z0-9-]{0,9}", port in 0..99_999_u32) {
+            let read = |text: &str| path_target(text).ok().map(|it| (it.service, it.port.to_string()));
+            let expected = |name: &str| (1..=65_535).contains(&port).then(|| (name.to_owned(), port.to_string()));
+            prop_assert_eq!(read(&format!("{service}:{port}")), expected(&service));
+            prop_assert_eq!(read(&port.to_string()), expected(""));
+            prop_assert_eq!(read(&service), Some((service, "0".to_owned())));
+        }
+    }
+}

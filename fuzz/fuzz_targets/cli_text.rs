@@ -20,6 +20,9 @@ fuzz_target!(|text: &str| {
     if let Ok((name, path, _)) = syntax::volume(text) {
         assert_eq!(syntax::volume(&format!("{name}:{path}:ro")), Ok((name, path, true)));
     }
+    if let Ok(target) = berth_client::domain::path_target(text) {
+        assert!(text.starts_with(&target.service) && (target.port != 0 || target.service == text));
+    }
     assert!(!terminal::one_line(text).contains(char::is_control));
     for sequence in terminal::filter(&terminal::with_colors(text)).split('\u{1b}').skip(1) {
         assert_eq!(sequence.chars().find(|it| !"[;0123456789".contains(*it)), Some('m'));
