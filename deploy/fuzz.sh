@@ -15,7 +15,7 @@ export RUSTFLAGS="--cfg fuzzing -C codegen-units=1 -C debug-assertions \
 -C passes=sancov-module -C llvm-args=-sanitizer-coverage-level=4 -C llvm-args=-sanitizer-coverage-inline-8bit-counters \
 -C llvm-args=-sanitizer-coverage-pc-table -C llvm-args=-sanitizer-coverage-trace-compares"
 # Not --locked: the lock file follows the manifests of the workspace, which change more often than this runs.
-cargo build --release --target "$HOST" --target-dir "$TARGET"
+cargo build --keep-going --release --target "$HOST" --target-dir "$TARGET"
 
 for source in fuzz_targets/*.rs; do
     name=$(basename "$source" .rs)

@@ -15,7 +15,7 @@ fuzz_target!(init: drop(std::panic::take_hook()), |text: &str| {
         let _ = parameter.check(&value, &mut Default::default());
         (name.clone(), Argument { value, ..Argument::default() })
     });
-    let inputs = Inputs { arguments: arguments.collect(), lookups: Vec::new() };
+    let inputs = Inputs { arguments: arguments.collect(), ..Inputs::default() };
     let blueprint = Blueprint::new(Arc::new(template), inputs, Scope::default());
     let resolve = |id: &str, _: Option<&str>| Ok(Some(id.into()));
     for (index, node) in blueprint.resources().iter().enumerate() {
