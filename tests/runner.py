@@ -125,7 +125,7 @@ def run(job: Job) -> Outcome:
     # Not a pipe: a process that a test leaves behind would keep it open.
     with tempfile.TemporaryFile("w+", errors="replace") as log, tempfile.NamedTemporaryFile("r") as skips:
         threads = str(max(CORES, 2) if is_idle else 2)
-        environment = {"RUST_TEST_THREADS": threads, **os.environ, "BERTH_SKIP_LIST": skips.name, "CARGO_MANIFEST_DIR": str(job.directory)}
+        environment = {"RUST_TEST_THREADS": threads, **os.environ, "BERTH_SKIP_LIST": skips.name}
         # Tests that compile something use the ordinary compiler.
         environment.pop("RUSTC_WORKSPACE_WRAPPER", None)
         began = time.monotonic()

@@ -82,6 +82,11 @@ class AllJobs(unittest.TestCase):
     def test_a_script_holds_the_task_network(self):
         self.assertEqual(self.failures([Entry("slow", 1, f"script ! flock --nonblock {runner.TASK_NETWORK_LOCK} true")]), 0)
 
+    def test_a_job_gets_no_new_cargo_variable(self):
+        # The build script of ring watches them, so a job that calls cargo would compile most crates again.
+        mock.patch.dict(os.environ, PATH=os.environ["PATH"], clear=True).start()
+        self.assertEqual(self.failures([Entry("quick", 1, "script [[ -z ${!CARGO_*} ]]")]), 0)
+
     def test_only_slow_jobs_get_the_release_programs(self):
         (self.folder / "deploy").mkdir()
         (self.folder / "deploy/package.sh").symlink_to(shutil.which("true"))
