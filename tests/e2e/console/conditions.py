@@ -66,7 +66,7 @@ def places(name):
     return [
         bool(listed(name)),
         f"({name}, for" in berth("status -o wide"),
-        f"{name}, for" in person.script("document.body.innerText"),
+        bool(re.search(rf"{re.escape(name)}( in cluster \S+)?, for", person.script("document.body.innerText"))),
         bool(re.search(f'id="{re.escape(name)}".*"firing"', run("metrics"))),
         bool(told) and "Resolved after" not in told[-1],
     ]
