@@ -14,9 +14,9 @@ pub const SILENCE_DAYS: u32 = 90;
 /// The most characters of a cause, which quotes text from hosts and outside servers.
 pub const CAUSE_LENGTH: usize = 700;
 
-/// The most records of present conditions that one log entry changes, and of absent ones. The next round continues.
-/// A record with a long cause has over 1 KiB, and a command may have 1.5 MiB.
-pub const RECORDS_PER_ROUND: usize = 400;
+/// The size of changed records and their messages at which a round ends. The next round continues. A command may have
+/// three times as much, which leaves room for the escapes of JSON.
+pub const ROUND_BYTES: u64 = 512 << 10;
 
 /// The maximum length of the heartbeat's URL and of a silence's selector.
 pub const SETTING_BYTES: usize = 2_048;

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::message::{Entry, News};
-use super::limits::RECORDS_PER_ROUND;
+use super::limits::ROUND_BYTES;
 use super::view::{one_line, subscribers};
 use super::{
     Announced, Condition, DETAILS_LEVEL, Details, Kind, LEVEL, Record, Round, Severity, Tables, kind_of,
 };
 use crate::command::Command;
 use crate::core::id::Region;
+use crate::core::messagepack::encoded_len;
 use crate::core::time::Timestamp;
 use crate::ecs::boot::{Cause, Phase};
 use crate::events::plan::upgrade_notify_rule;
@@ -65,7 +66,7 @@ pub fn plan(whole: &Installation, check: Check<'_>, now: Timestamp) -> Option<Co
         whole.every_region().filter(|it| is_listening(it)).map(|it| it.region().cloned()).collect();
     let has_details = whole.level >= DETAILS_LEVEL;
     let mut planner =
-        Planner { tables, has_details, listeners, now, records: Vec::new(), news: BTreeMap::new() };
+        Planner { tables, has_details, listeners, now, records: Vec::new(), news: BTreeMap::new(), bytes: 0 };
     planner.follow(check.conditions, gap.is_some());
     planner.resolve(check);
     if let Some(began) =
@@ -130,6 +131,8 @@ struct Planner<'a> {
     now: Timestamp,
     records: Vec<(String, Option<Record>)>,
     news: BTreeMap<(Option<Region>, News), Vec<Entry>>,
+    /// The encoded size of `records` and `news`.
+    bytes: u64,
 }
 
 // === impl Planner ===
@@ -141,7 +144,7 @@ impl Planner<'_> {
         let due = current.iter().filter_map(|(condition, record)| self.next_message(condition, record));
         let due: BTreeSet<News> = due.filter(|(_, at)| *at <= now).map(|(news, _)| news).collect();
         for (condition, mut record) in current {
-            if self.records.len() == RECORDS_PER_ROUND {
+            if self.bytes >= ROUND_BYTES {
                 return;
             }
             let is_sent = |(news, at): &(News, Timestamp)| {
@@ -156,7 +159,7 @@ impl Planner<'_> {
                 self.tell(&condition.region, news, Entry::of(condition, now.since(record.since)));
             }
             if self.tables.records.get(&condition.id) != Some(&record) {
-                self.records.push((condition.id.clone(), Some(record)));
+                self.store(&condition.id, Some(record));
             }
         }
     }
@@ -220,19 +223,26 @@ impl Planner<'_> {
             .records
             .iter()
             .filter(|(id, _)| !present.contains(id) && !check.unknown.contains(*id));
-        for (id, record) in absent.take(RECORDS_PER_ROUND) {
+        for (id, record) in absent {
+            if self.bytes >= ROUND_BYTES {
+                return;
+            }
             let is_schedule = kind_of(id) == Kind::ScheduleFailed.name();
             let wait = self.limited(if is_schedule { SCHEDULE_RESOLVED_AFTER } else { RESOLVED_AFTER });
             let ended_at = record.ended_at.unwrap_or(now).min(now);
             if now.since(ended_at) >= wait {
-                self.records.push((id.clone(), None));
+                self.store(id, None);
                 if let Some(last) = &record.announced {
                     self.tell(&record.region, News::End, Entry::of_end(id, record, &last.title, ended_at));
                 }
             } else if record.ended_at != Some(ended_at) {
-                self.records.push((id.clone(), Some(Record { ended_at: Some(ended_at), ..record.clone() })));
+                self.store(id, Some(Record { ended_at: Some(ended_at), ..record.clone() }));
             }
         }
+    }
+
+    fn store(&mut self, id: &str, record: Option<Record>) {
+        self.bytes += encoded_len(self.records.push_mut((id.to_owned(), record)));
     }
 
     /// Adds to the message for `region`, or for another region if nobody listens there.
@@ -240,6 +250,7 @@ impl Planner<'_> {
         if let Some(listener) =
             self.listeners.iter().find(|it| *it == region).or_else(|| self.listeners.first())
         {
+            self.bytes += encoded_len(&entry);
             self.news.entry((listener.clone(), news)).or_default().push(entry);
         }
     }

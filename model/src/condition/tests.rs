@@ -8,8 +8,11 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use self::site::{DAY, HOUR, MINUTE, Site};
-use super::Resource;
+use super::limits::CAUSE_LENGTH;
+use super::plan::{Check, plan};
 use super::validate::{assess, settings};
+use super::{Condition, Kind, Resource, Severity};
+use crate::core::messagepack::encoded_len;
 use crate::ecs::service::rollout::TaskFailure;
 use crate::ecs::view::room;
 use crate::fixture::service_key;
@@ -37,6 +40,37 @@ fn a_pause_of_seconds_sends_nothing() {
     site.power(site.database_host(), true);
     site.run(DAY);
     site.expect(&[]);
+}
+
+#[test]
+fn many_long_causes_are_recorded_in_commands_that_fit_the_log() {
+    const PROPOSAL_BYTES: u64 = 3 << 19;
+    let condition = |number| Condition {
+        id: format!("{}:{number}", Kind::NoLeader.name()),
+        kind: Kind::NoLeader,
+        severity: Severity::Failed,
+        is_worse: false,
+        region: None,
+        resource: Resource::Installation,
+        cause: "障".repeat(CAUSE_LENGTH),
+        cure: String::new(),
+        delay: Duration::ZERO,
+        caused_by: None,
+    };
+    let (mut site, unknown) = (Site::new(), [].into());
+    // The second set begins while the first ends.
+    for numbers in [0..500, 500..1_000] {
+        let conditions: Vec<_> = numbers.map(condition).collect();
+        let check = Check { conditions: &conditions, unknown: &unknown, was_interrupted: false };
+        while let Some(command) = plan(&site.state, check, site.now) {
+            assert!(encoded_len(&command) < PROPOSAL_BYTES, "{} bytes", encoded_len(&command));
+            site.commit(command);
+        }
+    }
+    for number in 0..1_000 {
+        let record = site.state.conditions.records.get(&condition(number).id).unwrap();
+        assert_eq!((record.announced.is_some(), record.ended_at.is_some()), (true, number < 500));
+    }
 }
 
 #[test]
