@@ -122,11 +122,9 @@ impl Policy {
     /// or `None` if there are none. They are added to the port's listener, which is otherwise the same on all hosts.
     pub(crate) fn additions(&self, clients: &Clients) -> Option<wire::Listener> {
         let admitted: BTreeSet<&Ipv4Addr> = self.admitted(clients).collect();
-        let may = |groups: &[String]| groups.iter().any(|group| self.egress.contains(group));
-        let barred = clients.restricted.iter().filter(|(_, groups)| !may(groups));
         let text = |address: &Ipv4Addr| Block::containing(*address, 32).to_string();
         let (sources, barred): (Vec<_>, Vec<_>) =
-            (admitted.into_iter().map(text).collect(), barred.map(|(address, _)| text(address)).collect());
+            (admitted.into_iter().map(text).collect(), self.barred(clients).map(text).collect());
         let has_any = !sources.is_empty() || !barred.is_empty();
         has_any.then(|| wire::Listener { sources, barred, ..wire::Listener::default() })
     }
@@ -142,7 +140,14 @@ impl Policy {
         self.groups.iter().map(|id| Caller::InGroup(id)).chain(in_vpc).chain([Caller::WithRestrictedEgress])
     }
 
-    fn admitted<'a>(&'a self, clients: &'a Clients) -> impl Iterator<Item = &'a Ipv4Addr> {
+    /// Returns the addresses of the tasks whose own security groups keep them from the port.
+    pub(crate) fn barred<'a>(&'a self, clients: &'a Clients) -> impl Iterator<Item = &'a Ipv4Addr> {
+        let is_barred = |groups: &[String]| !groups.iter().any(|group| self.egress.contains(group));
+        clients.restricted.iter().filter(move |(_, groups)| is_barred(groups)).map(|(address, _)| address)
+    }
+
+    /// Returns the addresses of the tasks that the port admits, once for each rule that admits them.
+    pub(crate) fn admitted<'a>(&'a self, clients: &'a Clients) -> impl Iterator<Item = &'a Ipv4Addr> {
         let members = self.groups.iter().filter_map(|group| clients.by_group.get(group));
         let inside = clients.by_subnet.iter().filter(|((vpc_id, cidr), _)| {
             self.blocks.iter().any(|block| block.contains_block(*cidr)) && *vpc_id == self.vpc_id

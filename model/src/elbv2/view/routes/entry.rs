@@ -32,15 +32,6 @@ pub(super) enum Value {
     Certificate(wire::Certificate),
 }
 
-/// A routing table entry, rendered for one particular proxy.
-pub(super) struct RenderedEntry<'a> {
-    entry: &'a Entry,
-    /// The encoded proxy-specific fields that are appended to the shared body. Protobuf decoding merges them into the
-    /// message.
-    suffix: Vec<u8>,
-    pub(super) version: u64,
-}
-
 /// Hashes a value for use as an entry's key or version. Different Berth builds may hash differently. In that case, a
 /// proxy that switches to a controller of another build receives its whole table again.
 pub(super) fn hash(value: &impl Hash) -> u64 {
@@ -84,38 +75,42 @@ impl Entry {
         self.handover.is_none() && self.checkers.as_ref().is_some_and(|all| all.iter().all(|id| id != proxy))
     }
 
-    pub(super) fn render(&self, proxy: &str, clients: &Clients) -> RenderedEntry<'_> {
-        let suffix = match (&self.value, &self.policy) {
+    /// Returns a number that changes whenever [`Self::message`] does. A reconnect compares hundreds of versions for each
+    /// entry that it sends, so this encodes nothing.
+    pub(super) fn version(&self, proxy: &str, clients: &Clients) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.hash, self.handover.as_ref().map(|it| (&it.restored, &it.stopping))).hash(&mut hasher);
+        match (&self.value, &self.policy) {
             (Value::Listener(_), Some(policy)) => {
-                policy.additions(clients).map(|additions| additions.written()).unwrap_or_default()
+                policy.admitted(clients).for_each(|address| (true, address).hash(&mut hasher));
+                policy.barred(clients).for_each(|address| (false, address).hash(&mut hasher));
             }
-            (Value::Group(_), _) if self.is_checked_elsewhere(proxy) => {
-                wire::TargetGroup { is_checked_elsewhere: true, ..wire::TargetGroup::default() }.written()
-            }
-            _ => Vec::new(),
-        };
-        let handover = self.handover.as_ref().map(|it| (&it.restored, &it.stopping));
-        let is_common = suffix.is_empty() && handover.is_none();
-        let version = if is_common { self.hash } else { hash(&(self.hash, &suffix, handover)) };
-        RenderedEntry { entry: self, suffix, version }
+            (Value::Group(_), _) => self.is_checked_elsewhere(proxy).hash(&mut hasher),
+            _ => {}
+        }
+        hasher.finish()
     }
-}
 
-// === impl RenderedEntry ===
-
-impl RenderedEntry<'_> {
-    pub(super) fn message(&self, key: u64) -> wire::Entry {
-        let kind = match self.entry.value {
-            Value::Listener(_) => wire::EntryKind::Listener,
-            Value::Group(_) => wire::EntryKind::TargetGroup,
-            Value::Certificate(_) => wire::EntryKind::Certificate,
+    /// Encodes the entry for one proxy. The proxy's own fields follow the shared body, and protobuf decoding merges the two.
+    pub(super) fn message(&self, key: u64, proxy: &str, clients: &Clients) -> wire::Entry {
+        let (kind, own_fields) = match &self.value {
+            Value::Listener(_) => {
+                let additions = self.policy.as_ref().and_then(|policy| policy.additions(clients));
+                (wire::EntryKind::Listener, additions.map(|it| it.written()).unwrap_or_default())
+            }
+            Value::Group(_) => {
+                let is_checked_elsewhere = self.is_checked_elsewhere(proxy);
+                let own = wire::TargetGroup { is_checked_elsewhere, ..wire::TargetGroup::default() };
+                (wire::EntryKind::TargetGroup, own.written())
+            }
+            Value::Certificate(_) => (wire::EntryKind::Certificate, Vec::new()),
         };
         wire::Entry {
             key,
-            version: self.version,
+            version: self.version(proxy, clients),
             kind: kind.into(),
-            body: [self.entry.body.as_slice(), &self.suffix].concat(),
-            handover: self.entry.handover.clone(),
+            body: [self.body.as_slice(), &own_fields].concat(),
+            handover: self.handover.clone(),
         }
     }
 }

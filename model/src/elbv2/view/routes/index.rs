@@ -35,7 +35,7 @@ enum Feature<'a> {
 /// `None` if such a proxy does not receive the entry.
 pub(super) fn plain_version(entry: &Entry, has_keys: bool) -> Option<u64> {
     let clients = Clients::default();
-    entry.is_for(has_keys, &clients).then(|| entry.render("", &clients).version)
+    entry.is_for(has_keys, &clients).then(|| entry.version("", &clients))
 }
 
 fn features(entry: &Entry) -> impl Iterator<Item = u64> {

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use berth_proto::routes::{bucket, digests};
+use berth_proto::routes::{BUCKETS, bucket, digests};
 use berth_proto::traffic::v1 as wire;
 use imbl::OrdMap;
 
-use super::entry::{Entry, RenderedEntry, Value};
+use super::entry::{Entry, Value};
 use super::index::{Index, plain_version};
 use crate::core::diff::changes;
 use crate::servicediscovery::view::admission::Clients;
@@ -16,7 +16,8 @@ use crate::servicediscovery::view::admission::Clients;
 /// One version of a region's routing table.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
-    entries: OrdMap<u64, SharedEntry>,
+    /// By bucket and key, so that a reconnect reads only the buckets that differ.
+    entries: OrdMap<(u32, u64), SharedEntry>,
     pub(super) index: Index,
 }
 
@@ -62,18 +63,22 @@ impl Table {
     /// Inserts or replaces an entry, and returns its key.
     pub(super) fn put(&mut self, owner: &str, entry: Entry) -> u64 {
         let key = entry.key(owner);
-        if self.entries.get(&key).is_none_or(|known| *known.0 != entry) {
+        if self.get(key).is_none_or(|known| *known.0 != entry) {
             self.remove(key);
             self.index.add(key, &entry);
-            self.entries.insert(key, SharedEntry(Arc::new(entry)));
+            self.entries.insert((bucket(key), key), SharedEntry(Arc::new(entry)));
         }
         key
     }
 
     pub(super) fn remove(&mut self, key: u64) {
-        if let Some(SharedEntry(old)) = self.entries.remove(&key) {
+        if let Some(SharedEntry(old)) = self.entries.remove(&(bucket(key), key)) {
             self.index.remove(key, &old);
         }
+    }
+
+    fn get(&self, key: u64) -> Option<&SharedEntry> {
+        self.entries.get(&(bucket(key), key))
     }
 
     /// Returns the entries that have changed since the version `old`.
@@ -84,11 +89,12 @@ impl Table {
     /// Returns the update for a proxy that last received the table `old`. `was` describes the proxy at that time, and
     /// `proxy` describes it now.
     pub fn update(&self, proxy: &Subscriber, old: &Self, was: &Subscriber) -> wire::Update {
-        let mut keys: BTreeSet<u64> = changes(&old.entries, &self.entries).map(|(key, ..)| *key).collect();
+        let mut keys: BTreeSet<u64> =
+            changes(&old.entries, &self.entries).map(|((_, key), ..)| *key).collect();
         let (before, now) = (&was.host.clients, &proxy.host.clients);
         if before != now {
             let is_affected = |key: &u64| {
-                let policy = self.entries.get(key).and_then(|entry| entry.0.policy.as_ref());
+                let policy = self.get(*key).and_then(|entry| entry.0.policy.as_ref());
                 policy.is_some_and(|policy| policy.distinguishes(before, now))
             };
             let [then, next] =
@@ -97,11 +103,12 @@ impl Table {
         }
         let mut update = wire::Update::default();
         for key in keys {
-            let known = was.render(old.entries.get(&key)).map(|known| known.version);
-            match proxy.render(self.entries.get(&key)) {
-                Some(new) if known != Some(new.version) => update.entries.push(new.message(key)),
-                None if known.is_some() => update.removed.push(key),
-                Some(_) | None => {}
+            let (known, entry) = (old.get(key).and_then(|entry| was.version(entry)), self.get(key));
+            if known != entry.and_then(|entry| proxy.version(entry)) {
+                match entry.and_then(|entry| proxy.message(key, entry)) {
+                    Some(message) => update.entries.push(message),
+                    None => update.removed.push(key),
+                }
             }
         }
         update
@@ -112,22 +119,17 @@ impl Table {
     pub fn resume(&self, proxy: &Subscriber, theirs: &[u64]) -> wire::Update {
         let ours = self.digests(proxy);
         let differs = |at: u32| ours[at as usize] != theirs.get(at as usize).copied().unwrap_or_default();
-        let changed = self.entries.iter().filter(|(key, _)| differs(bucket(**key)));
-        wire::Update {
-            replaced_buckets: (0..berth_proto::routes::BUCKETS).filter(|at| differs(*at)).collect(),
-            entries: changed
-                .filter_map(|(key, entry)| Some(proxy.render(Some(entry))?.message(*key)))
-                .collect(),
-            ..wire::Update::default()
-        }
+        let replaced_buckets: Vec<u32> = (0..BUCKETS).filter(|at| differs(*at)).collect();
+        let changed = replaced_buckets.iter().flat_map(|at| self.entries.range((*at, 0)..=(*at, u64::MAX)));
+        let entries = changed.filter_map(|((_, key), entry)| proxy.message(*key, entry)).collect();
+        wire::Update { replaced_buckets, entries, ..wire::Update::default() }
     }
 
     /// Returns the digest that `proxy` has for each hash bucket of entries when its table is up to date.
     fn digests(&self, proxy: &Subscriber) -> Vec<u64> {
         let keys = self.index.proxy_specific_keys(&proxy.id, &proxy.host.clients);
-        let entries: Vec<_> =
-            keys.into_iter().filter_map(|key| Some((key, self.entries.get(&key)?))).collect();
-        let own = entries.iter().filter_map(|(key, entry)| Some((*key, proxy.render(Some(entry))?.version)));
+        let entries: Vec<_> = keys.into_iter().filter_map(|key| Some((key, self.get(key)?))).collect();
+        let own = entries.iter().filter_map(|(key, entry)| Some((*key, proxy.version(entry)?)));
         let plain =
             entries.iter().filter_map(|(key, it)| Some((*key, plain_version(&it.0, proxy.has_keys)?)));
         let corrections =
@@ -189,7 +191,12 @@ impl Subscriber {
         entry.0.is_for(self.has_keys, &self.host.clients)
     }
 
-    fn render<'a>(&self, entry: Option<&'a SharedEntry>) -> Option<RenderedEntry<'a>> {
-        entry.filter(|entry| self.needs(entry)).map(|entry| entry.0.render(&self.id, &self.host.clients))
+    /// Returns `None` for an entry that this proxy does not receive, as does [`Self::message`].
+    fn version(&self, entry: &SharedEntry) -> Option<u64> {
+        self.needs(entry).then(|| entry.0.version(&self.id, &self.host.clients))
+    }
+
+    fn message(&self, key: u64, entry: &SharedEntry) -> Option<wire::Entry> {
+        self.needs(entry).then(|| entry.0.message(key, &self.id, &self.host.clients))
     }
 }
