@@ -3,8 +3,8 @@
 use http::header::{self, HeaderMap, HeaderName};
 
 /// Headers that are never forwarded, whether or not `Connection` lists them. `Transfer-Encoding` is derived again from
-/// the body.
-const HOP_BY_HOP: [HeaderName; 6] = [
+/// the body. As a `const`, the array would be built and dropped for each header of a message.
+static HOP_BY_HOP: [HeaderName; 6] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
