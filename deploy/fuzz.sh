@@ -11,7 +11,7 @@ HOST=$(rustc -vV | sed -n 's/^host: //p')
 TARGET=${CARGO_TARGET_DIR:-../target}/fuzz
 
 # What cargo-fuzz passes too: a counter on every edge, and checks that a release leaves out.
-export RUSTFLAGS="--cfg fuzzing -C codegen-units=1 -C debug-assertions \
+export RUSTFLAGS="--cfg fuzzing -C debug-assertions \
 -C passes=sancov-module -C llvm-args=-sanitizer-coverage-level=4 -C llvm-args=-sanitizer-coverage-inline-8bit-counters \
 -C llvm-args=-sanitizer-coverage-pc-table -C llvm-args=-sanitizer-coverage-trace-compares"
 # Not --locked: the lock file follows the manifests of the workspace, which change more often than this runs.

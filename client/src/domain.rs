@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::context::{Context, Session};
 use crate::failure::Failure;
+pub use crate::syntax::path_target;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -64,19 +65,6 @@ pub async fn settle(
     };
     Err(failure
         .hint("the domain is added, and failed orders are retried: `berth domain list` shows its status"))
-}
-
-/// Reads `SERVICE`, `PORT` or `SERVICE:PORT`.
-pub fn path_target(text: &str) -> Result<pb::PathTarget, String> {
-    let (service, port) = match text.split_once(':') {
-        Some(both) => both,
-        None if text.bytes().all(|byte| byte.is_ascii_digit()) => ("", text),
-        None => return Ok(pb::PathTarget { service: text.to_owned(), port: 0 }),
-    };
-    match port.parse::<u16>() {
-        Ok(port @ 1..) => Ok(pb::PathTarget { service: service.to_owned(), port: port.into() }),
-        _ => Err(format!("{text:?} is not SERVICE, PORT or SERVICE:PORT")),
-    }
 }
 
 /// Converts a timeout to whole seconds. Less than one must not become 0, which means the default.
@@ -139,22 +127,4 @@ fn record_advice(record: &DomainRecord) -> Option<String> {
         "DIFFERENT" => format!("Expected DNS record: {wanted}, but found {found}"),
         _ => format!("Needed DNS record: {wanted} (not checked: {})", record.error),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn a_path_target_has_a_service_or_a_valid_port(service in "[a-z][a-z0-9-]{0,9}", port in 0..99_999_u32) {
-            let read = |text: &str| path_target(text).ok().map(|it| (it.service, it.port.to_string()));
-            let expected = |name: &str| (1..=65_535).contains(&port).then(|| (name.to_owned(), port.to_string()));
-            prop_assert_eq!(read(&format!("{service}:{port}")), expected(&service));
-            prop_assert_eq!(read(&port.to_string()), expected(""));
-            prop_assert_eq!(read(&service), Some((service, "0".to_owned())));
-        }
-    }
 }

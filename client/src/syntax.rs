@@ -3,6 +3,7 @@
 //! This module uses nothing else of the crate: the fuzz target compiles it on its own.
 
 use berth_proto::AwsName as _;
+use berth_proto::admin::v1::PathTarget;
 use berth_proto::ecs::v1::{
     CapacityProviderStrategyItem, ClusterSetting, ClusterSettingName, KeyValuePair, PlacementConstraint,
     PlacementConstraintType, PlacementStrategy, PlacementStrategyType, PortMapping, Tag, TransportProtocol,
@@ -13,6 +14,19 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err(format!("`{text}` is not KEY=VALUE")),
+    }
+}
+
+/// Parses `SERVICE`, `PORT` or `SERVICE:PORT`.
+pub fn path_target(text: &str) -> Result<PathTarget, String> {
+    let (service, port) = match text.split_once(':') {
+        Some(both) => both,
+        None if text.bytes().all(|byte| byte.is_ascii_digit()) => ("", text),
+        None => return Ok(PathTarget { service: text.to_owned(), port: 0 }),
+    };
+    match port.parse::<u16>() {
+        Ok(port @ 1..) => Ok(PathTarget { service: service.to_owned(), port: port.into() }),
+        _ => Err(format!("{text:?} is not SERVICE, PORT or SERVICE:PORT")),
     }
 }
 
@@ -147,6 +161,8 @@ fn split_type<'a>(text: &'a str, member: &str) -> (&'a str, Option<&'a str>) {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
@@ -220,5 +236,16 @@ mod tests {
         assert!(
             cluster_setting("containerInsights=enabled").is_ok() && cluster_setting("colour=red").is_err()
         );
+    }
+
+    proptest! {
+        #[test]
+        fn a_path_target_has_a_service_or_a_valid_port(service in "[a-z][a-z0-9-]{0,9}", port in 0..99_999_u32) {
+            let read = |text: &str| path_target(text).ok().map(|it| (it.service, it.port.to_string()));
+            let expected = |name: &str| (1..=65_535).contains(&port).then(|| (name.to_owned(), port.to_string()));
+            prop_assert_eq!(read(&format!("{service}:{port}")), expected(&service));
+            prop_assert_eq!(read(&port.to_string()), expected(""));
+            prop_assert_eq!(read(&service), Some((service, "0".to_owned())));
+        }
     }
 }

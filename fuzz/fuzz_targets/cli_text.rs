@@ -20,7 +20,7 @@ fuzz_target!(|text: &str| {
     if let Ok((name, path, _)) = syntax::volume(text) {
         assert_eq!(syntax::volume(&format!("{name}:{path}:ro")), Ok((name, path, true)));
     }
-    if let Ok(target) = berth_client::domain::path_target(text) {
+    if let Ok(target) = syntax::path_target(text) {
         assert!(text.starts_with(&target.service) && (target.port != 0 || target.service == text));
     }
     assert!(!terminal::one_line(text).contains(char::is_control));
