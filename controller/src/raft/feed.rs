@@ -83,7 +83,8 @@ pub(crate) struct Publisher {
 
 #[derive(Clone, Debug)]
 enum Published {
-    Changes(Changes),
+    /// Behind a pointer, because the channel allocates all its slots at once.
+    Changes(Arc<Changes>),
     Everything,
 }
 
@@ -112,7 +113,7 @@ impl Publisher {
         drop(self.recorded.send(Arc::clone(&view)));
         self.views.send_replace(view);
         for changes in changes {
-            self.send(Published::Changes(changes));
+            self.send(Published::Changes(Arc::new(changes)));
         }
     }
 
@@ -227,7 +228,7 @@ impl Subscription {
     /// Waits for the next event. Cancel-safe: no event is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Event, FeedClosed> {
         match self.changes.as_mut().ok_or(FeedClosed)?.recv().await {
-            Ok(Published::Changes(changes)) => Ok(Event::Changed(changes)),
+            Ok(Published::Changes(changes)) => Ok(Event::Changed(Arc::unwrap_or_clone(changes))),
             Ok(Published::Everything) | Err(RecvError::Lagged(_)) => {
                 Ok(Event::Missed { revision: self.views.borrow().revision() })
             }

@@ -1,7 +1,7 @@
 //! The length limits of each operation, from the generated `table.txt`.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use berth_proto::schema::{METHODS, Message};
 
@@ -23,7 +23,8 @@ pub(super) struct Operation {
     pub(super) package: &'static str,
     pub(super) name: &'static str,
     pub(super) input: &'static Message,
-    pub(super) limits: Limits,
+    /// Read at the first call, because most operations are never called.
+    limits: OnceLock<Limits>,
 }
 
 /// The length limit of a value, and the limits of the values nested in it.
@@ -50,18 +51,28 @@ pub(super) fn rows() -> impl Iterator<Item = (&'static str, &'static str, &'stat
 
 impl Table {
     fn build() -> Self {
-        let mut limits: BTreeMap<String, Limits> = BTreeMap::new();
-        for (package, operation, path, max) in rows() {
-            let root = limits.entry(format!("{package}.{operation}")).or_default();
-            path.split('.').fold(root, Limits::entry).max = Some(max);
-        }
-        let mut operations = BTreeMap::new();
-        for method in METHODS.iter().filter(|method| !INTERNAL.contains(&method.short_package())) {
+        let public = METHODS.iter().filter(|method| !INTERNAL.contains(&method.short_package()));
+        let operations = public.map(|method| {
             let (package, name) = (method.short_package(), method.name);
-            let limits = limits.remove(&format!("{package}.{name}")).unwrap_or_default();
-            operations.insert(method.path, Operation { package, name, input: method.input, limits });
-        }
-        Self { operations }
+            (method.path, Operation { package, name, input: method.input, limits: OnceLock::new() })
+        });
+        Self { operations: operations.collect() }
+    }
+}
+
+// === impl Operation ===
+
+impl Operation {
+    pub(super) fn limits(&self) -> &Limits {
+        self.limits.get_or_init(|| {
+            let mut root = Limits::default();
+            for (package, name, path, max) in rows() {
+                if (package, name) == (self.package, self.name) {
+                    path.split('.').fold(&mut root, Limits::entry).max = Some(max);
+                }
+            }
+            root
+        })
     }
 }
 

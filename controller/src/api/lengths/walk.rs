@@ -35,7 +35,7 @@ struct Walk {
 }
 
 pub(super) fn request(operation: &Operation, message: &[u8]) -> Result<(), Violation> {
-    Walk::default().message(operation.input, &[(0, message)], &operation.limits)
+    Walk::default().message(operation.input, &[(0, message)], operation.limits())
 }
 
 // === impl Walk ===
