@@ -3,6 +3,7 @@
 #   package.sh [KIND [ARCH...]]     KIND is deb, rpm, archive or all, the default. ARCH is amd64 or arm64, by default this machine's
 # BERTH_BIN_DIR: a folder of programs to take instead of building them. BERTH_CROSS_BIN_DIR: the same for the other architecture.
 # BERTH_VERSION: another version than that of Cargo.toml. BERTH_PACKAGE_DIR: another folder for the packages.
+# BERTH_PGO=1: profile-guided optimisation of the proxy, for this machine's architecture.
 # DPKG_DEB_COMPRESSOR_TYPE=none saves time for every kind, where size does not matter.
 set -euo pipefail
 shopt -s inherit_errexit
@@ -47,6 +48,10 @@ build() {
     RUSTC_WORKSPACE_WRAPPER=$PWD/deploy/release/rustc.sh \
         deploy/cross.sh "$1" cargo build --locked --release "${PROGRAMS[@]/#/--package=}" ||
         die "the binaries for $1 could not be built"
+    if [ "${BERTH_PGO:-0}" = 1 ] && [ "$1" = "$NATIVE" ]; then
+        need 'command -v h2load && command -v openssl' nghttp2-client openssl
+        deploy/release/pgo.sh "$1" "$folder" >&2 || die "profile-guided optimisation of the proxy failed; BERTH_PGO=0 builds without it"
+    fi
     [ "$1" != "$NATIVE" ] || ln --force "${PROGRAMS[@]/#/$folder/}" "$TARGET/release/"
     echo "$folder"
 }
@@ -55,7 +60,7 @@ build() {
 assemble() {
     local usr=$WORK/usr programs
     # Completions and manuals are the same on every architecture, so programs that run here write them.
-    programs=$(build "$NATIVE")
+    programs=$([ "$1" = "$NATIVE" ] || BERTH_PGO=0; build "$NATIVE")
     rm -rf "$WORK"
     mkdir -p "$usr"/{bin,share/doc/berth} "$usr"/share/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
     install -m 755 "${PROGRAMS[@]/#/$programs/}" "$usr/bin/"
@@ -105,7 +110,7 @@ make_archive() {
     echo "$name"
 }
 
-usage() { sed -n '2,6p' "$0"; exit 2; }
+usage() { sed -n '2,7p' "$0"; exit 2; }
 
 case ${1:-all} in
 all) kinds=(deb rpm archive) ;;

@@ -45,7 +45,7 @@ build() {
         return
     fi
     deploy/clients.sh "$FOLDER"
-    BERTH_VERSION=$VERSION BERTH_PACKAGE_DIR=$FOLDER deploy/package.sh all "$@" >&2
+    BERTH_PGO=${BERTH_PGO:-1} BERTH_VERSION=$VERSION BERTH_PACKAGE_DIR=$FOLDER deploy/package.sh all "$@" >&2
     for archive in "$FOLDER/berth-$VERSION"-linux-*.tar.gz; do
         platform=${archive##*/berth-"$VERSION"-}
         tar -C "$FOLDER" --occurrence -xzf "$archive" usr/bin/berth
