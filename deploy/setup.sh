@@ -37,6 +37,7 @@ TOOLS
     cat <<'TOOLS'
 git git
 faketime faketime
+h2load nghttp2-client
 jq jq
 nsupdate bind9-dnsutils
 openssl openssl

@@ -23,6 +23,8 @@ import boto3
 
 HOST = "127.0.0.1"
 TIMEOUT_S = 120
+# Below the ports of outgoing connections, which could take one before the proxy listens.
+PORTS = iter(range(32_000, 32_768))
 BROWSER = ["--header=accept: text/html,*/*;q=0.8", "--header=accept-encoding: gzip, br", "--header=cookie: session=0123456789abcdef"]
 
 
@@ -88,10 +90,16 @@ def server(program: Path, role: str, *flags: str) -> Iterator[dict[str, str]]:
         raise RuntimeError(f"the {role} exited with {status}")
 
 
+def free_port() -> int:
+    for port in PORTS:
+        with contextlib.suppress(OSError), socket.create_server(("", port)):
+            return port
+    raise RuntimeError("no port is free")
+
+
 def create_listener(protocol: str, target_port: int, **target_options: str) -> int:
     """Creates a load balancer with one target, and returns its port."""
-    with socket.create_server((HOST, 0)) as unused:
-        port = unused.getsockname()[1]
+    port = free_port()
     elb, name = boto3.client("elbv2"), f"port-{port}"
     group = elb.create_target_group(Name=name, Port=target_port, TargetType="ip", **target_options)["TargetGroups"][0]["TargetGroupArn"]
     elb.register_targets(TargetGroupArn=group, Targets=[{"Id": HOST}])

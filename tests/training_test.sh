@@ -1,0 +1,8 @@
+#!/usr/bin/env bash
+# Sends a little of the traffic with which `make release` profiles the proxy, so that a change cannot break it unnoticed.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+BIN=${BERTH_BIN_DIR:-${CARGO_TARGET_DIR:-target}/debug}
+python=$(deploy/aws-clients.sh)/bin/python
+# The training must ignore the caller's cluster.
+AWS_PROFILE=missing BERTH_PROFILE=missing "$python" deploy/release/train.py "$BIN" "$BIN/berth-proxy" 200
