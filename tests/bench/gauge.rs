@@ -65,10 +65,17 @@ impl Gauge {
         self.builds.len() > 1
     }
 
+    pub(crate) fn is_first_start(&self) -> bool {
+        self.start == 0
+    }
+
     /// Runs a benchmark `starts` times, and prints what it has recorded.
+    #[expect(clippy::print_stderr, reason = "shows progress")]
     pub(crate) async fn repeat(&mut self, starts: usize, benchmark: impl AsyncFn(&mut Self) -> Result<()>) {
-        for start in 0..self.starts.unwrap_or(starts) {
+        let starts = self.starts.unwrap_or(starts);
+        for start in 0..starts {
             self.start = start;
+            eprintln!("start {} of {starts}", start + 1);
             Box::pin(benchmark(self)).await.expect("the benchmark completes");
         }
         self.take_lines().iter().for_each(|(what, figure)| report(what, figure));

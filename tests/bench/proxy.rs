@@ -95,7 +95,8 @@ async fn compare(gauge: &mut Gauge) -> Result<()> {
             }
         }
     }
-    if is_wanted("changes") {
+    // This case takes longer than all others together.
+    if is_wanted("changes") && gauge.is_first_start() {
         for (proxy, (_, fleet, group)) in all.iter().zip(&running) {
             change_targets(gauge, fleet, proxy, (group, site.target_port)).await?;
         }
