@@ -98,6 +98,8 @@ async fn of_proxy() -> Result<Counts> {
 
 async fn of_controllers() -> Result<[(&'static str, Counts); 4]> {
     let fleet = Box::pin(writes::start_fleet()).await;
+    // New controllers still write for a few seconds, which would be subtracted from all other work.
+    pause(IDLE).await;
     let counter =
         Counter::new("berth-controller", (0..3).filter_map(|number| fleet.pid(Member::Controller(number))))?;
     let (put, without_hosts) =
