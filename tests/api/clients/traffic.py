@@ -367,9 +367,12 @@ def ask_guarded(said):
     return connection.getresponse().status
 
 
+# Until the rule reaches the proxy, the default action answers 200 to any token.
+until(lambda: ask_guarded(None) == 401)
 until(lambda: ask_guarded(token()) == 200)
 wrong = [None, "a.b.c", token("other"), token(exp=int(time.time()) - 300), token(iss="https://other.example"), token(scope="read")]
-assert [ask_guarded(said) for said in wrong] == [401] * len(wrong), [ask_guarded(said) for said in wrong]
+statuses = [ask_guarded(said) for said in wrong]
+assert statuses == [401] * len(wrong), statuses
 assert ask_secretly().endswith(f" /x shop.example:{TLS_PORT}"), ask_secretly()
 
 # The provider rotates its key.
