@@ -172,7 +172,7 @@ start_with_images() {
     deploy/software-images.sh postgres redis shop
     trap stop EXIT
     start
-    docker save berth-{app,shell,postgres,redis,shop}:1 >"$TARGET/vm/images.tar"
+    docker save berth-app:2 berth-{app,shell,postgres,redis,shop}:1 >"$TARGET/vm/images.tar"
     run docker load --quiet --input "$TARGET/vm/images.tar"
     rm "$TARGET/vm/images.tar"
 }
@@ -207,10 +207,7 @@ run_tests() {
     [ -n "$binary" ] || die "the end-to-end tests do not compile"
     for name in "${TESTS[@]}"; do [[ $("$binary" --list "$name") == *': test'* ]] || die "no test matches $name"; done
     package=$(package)
-    deploy/images.sh
-    trap stop EXIT
-    start
-    run deploy/images.sh
+    start_with_images
     run env CI=true BERTH_VM=1 BERTH_PATIENCE=5 "$binary" "${TESTS[@]}"
     test_services "$package"
     test_small_host "$package"
