@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks that code generated from the schema of 0.4.0 still compiles and works, and that the gRPC reference is current.
+# Checks that code generated from the schemas of earlier releases still compiles and works, and that the gRPC reference is current.
 # With --write, it rewrites the reference.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -10,17 +10,17 @@ if ! buf=$(deploy/conda-program.sh buf=1.66.0 buf); then
 fi
 # Marking a method as idempotent changes neither the wire nor the stubs that protoc's gRPC plugins write.
 RULES='{"version": "v2", "breaking": {"use": ["FILE"], "except": ["RPC_SAME_IDEMPOTENCY_LEVEL"]}}'
-BASELINE=$PWD/tests/fixtures/schema-0.4.0.binpb.gz
-breaking() (cd "$1" && "$buf" breaking --config "$RULES" --against "$BASELINE")
+BASELINES=("$PWD"/tests/fixtures/schema-*.binpb.gz)
+breaking() (cd "$1" && "$buf" breaking --config "$RULES" --against "$2")
 reference() { "$buf" build proto --exclude-imports --output '-#format=json' | python3 deploy/api_reference.py; }
 
 [ "${1:-}" != --write ] || reference >docs/reference/grpc.md
 reference | cmp -s - docs/reference/grpc.md || { echo "docs/reference/grpc.md is outdated: run \`make reference\`" >&2; exit 1; }
-breaking proto
+for baseline in "${BASELINES[@]}"; do breaking proto "$baseline"; done
 
 # The check must notice a changed type, which tests/tidy/proto.lock does not record.
 changed=$(mktemp -d)
 trap 'rm -rf "$changed"' EXIT
 cp -r proto/berth "$changed"
 sed -i 's/int32 desired_count/string desired_count/' "$changed/berth/ecs/v1/service.proto"
-grep -q 'desired_count.*changed type' <(breaking "$changed")
+for baseline in "${BASELINES[@]}"; do grep -q 'desired_count.*changed type' <(breaking "$changed" "$baseline"); done
