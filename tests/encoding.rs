@@ -16,7 +16,7 @@ use prost::bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
-const FIXTURES: [&str; 5] = ["format-1", "format-2", "format-3", "level-21", "format-4"];
+const FIXTURES: [&str; 6] = ["format-1", "format-2", "format-3", "level-21", "format-4", "format-5"];
 
 /// The part of a stored Raft log entry that holds commands.
 #[derive(Deserialize)]
@@ -60,14 +60,15 @@ fn data_directories_of_all_formats_are_read_and_written_alike() {
         assert!(!envelopes.is_empty(), "{name} has no commands");
         for bytes in envelopes {
             let envelope = compare_entry(&bytes, &archive);
-            assert!(name != "format-4" || envelope.encode() == bytes, "{envelope:?} is written differently");
+            let is_recent = matches!(name, "format-4" | "format-5");
+            assert!(!is_recent || envelope.encode() == bytes, "{envelope:?} is written differently");
         }
         for path in files(&folder.path().join("snapshots"), "snapshot") {
             compare_snapshot(snapshot_state(&std::fs::read(path).unwrap()), &archive);
             snapshots += 1;
         }
     }
-    assert!(snapshots >= 4, "only {snapshots} snapshots were found");
+    assert!(snapshots >= 5, "only {snapshots} snapshots were found");
 }
 
 #[test]

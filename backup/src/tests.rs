@@ -255,11 +255,11 @@ fn a_small_change_adds_little_and_an_interrupted_backup_damages_nothing() {
     assert_eq!(listing(store.restore(&second).unwrap().path()), listing(dir.path()));
 }
 
-#[test]
-fn a_volume_is_restored_from_a_store_of_version_0_4() {
+/// Opens the repository at `path` of the store in an archive of `tests/fixtures`.
+fn recorded_store(archive: &str, path: &str) -> Store {
     let dir = tempdir().unwrap();
     let mut tar = std::process::Command::new("tar");
-    tar.args(["-xzf", concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/backup-store.tar.gz")]);
+    tar.args(["-xzf", &format!("{}/../tests/fixtures/{archive}", env!("CARGO_MANIFEST_DIR"))]);
     assert!(tar.current_dir(&dir).status().unwrap().success());
     let load = |repository: &str| {
         let root = dir.path().join("store").join(repository);
@@ -269,12 +269,26 @@ fn a_volume_is_restored_from_a_store_of_version_0_4() {
         });
         Arc::new(Memory { files: Mutex::new(files.collect()), ..Memory::default() })
     };
-    let path = "volumes/us-east-1/default/rows";
     let key =
         Key::unlock(&(load("installation") as _), "correct horse battery").unwrap().unwrap().derive(path);
     let memory = load(path);
     let repository = Repository::open(&(memory.clone() as _), &key).unwrap().unwrap();
-    let store = Store { memory, key, repository };
+    Store { memory, key, repository }
+}
+
+#[test]
+fn a_volume_and_its_history_are_read_from_a_store_of_version_0_5() {
+    let store = recorded_store("format-5/stored.tar.gz", "volumes/us-east-1/default/data");
+    store.repository.verify().unwrap();
+    let points = store.repository.points().unwrap();
+    let newest = points.iter().max_by_key(|point| point.at_ms).unwrap();
+    assert!(newest.owner.is_some() && points.iter().any(|point| point.id == newest.parent), "{points:?}");
+    assert_eq!(fs::read_to_string(store.restore(newest).unwrap().path().join("link")).unwrap(), "saved\n");
+}
+
+#[test]
+fn a_volume_is_restored_from_a_store_of_version_0_4() {
+    let store = recorded_store("backup-store.tar.gz", "volumes/us-east-1/default/rows");
     let restored = store.restore(&store.repository.points().unwrap()[0]).unwrap();
     assert_eq!(fs::read_to_string(restored.path().join("link")).unwrap(), "saved\n");
 

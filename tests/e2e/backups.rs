@@ -22,6 +22,7 @@ const LIST: &str =
     "cd /rows && stat -c '%N %F %a %u:%g' . * && stat -c '%h %s %Y' table && sha256sum table /log/*";
 const REPOSITORY: &str = "volumes/us-east-1/default/rows";
 const STORE_0_4: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-store.tar.gz");
+const STORE_0_5: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/format-5/stored.tar.gz");
 const CONSOLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/volumes.py");
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,6 +88,19 @@ fn the_installation_is_fetched_from_a_store_of_version_0_4() {
         output(Command::new("grep").args(["-rq", text]).arg(data.join(path))).expect(text);
     }
     assert_eq!(fs::read_dir(data.join("blobs/sha256")).unwrap().count(), 1, "the content of an S3 object");
+}
+
+#[test]
+fn the_installation_is_fetched_from_a_store_of_version_0_5() {
+    let dir = tempfile::tempdir().unwrap();
+    output(Command::new("tar").args(["-xzf", STORE_0_5, "store"]).current_dir(&dir)).unwrap();
+    let data = dir.path().join("data");
+    assert_eq!(fetch_installation(&dir.path().join("store"), &data, false)["damage"], "");
+    for (path, text) in
+        [("state.berth-backup", "alias/shop"), ("audit", "EnableBackups"), ("blobs", "layer layer")]
+    {
+        output(Command::new("grep").args(["-rq", text]).arg(data.join(path))).expect(text);
+    }
 }
 
 async fn a_restore_keeps_what_it_replaces(fleet: &Fleet, id: &str, content: &str) {

@@ -27,15 +27,19 @@ const RECORDED_COMMANDS: [(&str, &[&str]); 6] = [
 ];
 
 /// The fields that describe live state, which are not compared with the recording.
-const LIVE_FIELDS: [&str; 12] = [
+const LIVE_FIELDS: [&str; 16] = [
     "StateReasonData",
     "StateTransitionedTimestamp",
     "StateUpdatedTimestamp",
     "events",
+    "lastError",
+    "lastErrorTime",
+    "pending",
     "runningCount",
     "pendingCount",
     "runningTasksCount",
     "pendingTasksCount",
+    "repositoryUri",
     "rolloutState",
     "rolloutStateReason",
     "storedBytes",

@@ -40,6 +40,7 @@ mod format_1;
 mod format_2;
 mod format_3;
 mod format_4;
+mod format_5;
 mod formats;
 mod grace_period;
 mod hooks;

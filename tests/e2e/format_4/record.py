@@ -1,6 +1,6 @@
 """Records tests/fixtures/format-4 with the binaries of commit 4d875c61:   record.py BINARIES OUTPUT
 
-No test runs this. It documents the fixture and is a starting point for the next format. It needs boto3, root, and a disposable
+No test runs this. It documents the fixture and the scripts of later formats build on it. It needs boto3, root, and a disposable
 Docker engine, on which it leaves an image, a container and a volume.
 """
 
@@ -21,8 +21,10 @@ from typing import Any
 import boto3
 
 BINARIES, OUTPUT = (pathlib.Path(argument).resolve() for argument in sys.argv[1:])
-HERE = pathlib.Path(__file__).resolve().parent
+# The folder of the format that is being recorded.
+HERE = pathlib.Path(sys.argv[0]).resolve().parent
 ROOT = HERE.parents[2]
+FORMAT = HERE.name.replace("_", " ")
 CONTROLLER = "127.0.0.1:19400"
 SECOND = "eu-west-1"
 FLAGS = {
@@ -115,7 +117,7 @@ def create_region(region: str, port: int) -> None:
     ec2.authorize_security_group_ingress(GroupId=group, IpProtocol="tcp", FromPort=5432, ToPort=5432, CidrIp="10.0.0.0/8")
     elb.create_listener(
         LoadBalancerArn=elb.create_load_balancer(Name="web")["LoadBalancers"][0]["LoadBalancerArn"], Protocol="HTTP", Port=port,
-        DefaultActions=[{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "200", "MessageBody": "format 4"}}])
+        DefaultActions=[{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "200", "MessageBody": FORMAT}}])
 
     container = {"name": "web", "image": "sleep:1", "memory": 64, "command": ["/bin/sleep", "3600"], "stopTimeout": 2}
     volume = {"scope": "shared", "autoprovision": True, "labels": {"berth.volume": "data"}}
@@ -155,7 +157,7 @@ def create_group() -> None:
     ecs.create_capacity_provider(name="hosts", autoScalingGroupProvider={"autoScalingGroupArn": group()["AutoScalingGroupARN"]})
 
 
-def create_additions_of_format_4() -> None:
+def create_additions_of_format_4(passphrase: str) -> None:
     """Creates resources of the feature levels 19 to 23, and data that is stored outside Raft."""
     ec2, logs, guardduty = boto3.client("ec2"), boto3.client("logs"), boto3.client("guardduty")
     ec2.create_vpc(CidrBlock="10.60.0.0/16", AmazonProvidedIpv6CidrBlock=True)
@@ -176,7 +178,7 @@ def create_additions_of_format_4() -> None:
     run("berth up preview --image sleep:1 --port 8080 --domain preview.shop.example --secret TOKEN=hidden --expires 30d --detach "
         "-- /bin/sleep 3600")
     run("berth service scale preview 0")
-    pathlib.Path("passphrase").write_text("the passphrase of format 4")
+    pathlib.Path("passphrase").write_text(passphrase)
     pathlib.Path("store").mkdir()
     run(f"berth backup enable {os.path.abspath('store')} --every 24h --passphrase-file passphrase")
     # The volume of the second region is on a simulated host, which makes no backups.
@@ -184,7 +186,7 @@ def create_additions_of_format_4() -> None:
     run("berth backup run --installation")
 
 
-def save_responses() -> None:
+def save_responses(commit: str, later_commands: dict[str, str]) -> None:
     (OUTPUT / "recorded-at").write_text(f"{int(time.time())}\n")
     (OUTPUT / "aws.json").write_text(run(shlex.join([sys.executable, str(HERE / "queries.py")])))
     for name, command in {
@@ -192,15 +194,15 @@ def save_responses() -> None:
         "security-groups": "security-group list", "service": "service describe web", "clusters": "cluster list",
         "volumes": "volume list", "second-volumes": f"volume list --region {SECOND}", "runs": "schedule history yearly",
         "quota": "cluster quota default", "federation": "federation describe", "webhooks": "notify list", "acme": "acme describe",
-        "domains": "domain list", "backups": "backup list",
+        "domains": "domain list", "backups": "backup list", **later_commands,
     }.items():
         (OUTPUT / f"{name}.json").write_text(run(f"berth {command} -o json"))
     for name in FLAGS:
         (OUTPUT / f"berth-{name}.help").write_text(run(f"berth-{name} --help"))
-    (OUTPUT / "proto.lock").write_text(run(f"git -C {ROOT} show 4d875c61:tests/tidy/proto.lock"))
+    (OUTPUT / "proto.lock").write_text(run(f"git -C {ROOT} show {commit}:tests/tidy/proto.lock"))
 
 
-with tempfile.TemporaryDirectory() as folder:
+def record(folder: str, commit: str, passphrase: str, create_later_additions: Callable[[], None], later_commands: dict[str, str]) -> None:
     os.chdir(folder)
     os.environ.update(PATH=f"{BINARIES}:{os.environ['PATH']}", BERTH_HOME=os.path.abspath("home"))
     import_image()
@@ -223,10 +225,11 @@ with tempfile.TemporaryDirectory() as folder:
         (OUTPUT / "instance").write_text(run("berth instance list -o name"))
         create_group()
         boto3.client("route53").create_hosted_zone(Name="shop.example", CallerReference="format-4")
-        create_additions_of_format_4()
+        create_additions_of_format_4(passphrase)
+        create_later_additions()
         # Long enough for the audit trail to reach the disk.
         time.sleep(10)
-        save_responses()
+        save_responses(commit, later_commands)
     finally:
         # The controller first, so that it does not record the others as gone.
         for server in servers:
@@ -235,3 +238,8 @@ with tempfile.TemporaryDirectory() as folder:
         for machine in pathlib.Path().glob("machines/*/pid"):
             os.kill(int(machine.read_text()), signal.SIGTERM)
     subprocess.run(["tar", "--sparse", "-czf", OUTPUT / "stored.tar.gz", "home", "store", *FLAGS], check=True)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as scratch:
+        record(scratch, "4d875c61", "the passphrase of format 4", lambda: None, {})
