@@ -44,6 +44,7 @@ pub mod heartbeat;
 mod jwks;
 mod login;
 pub mod observations;
+mod own_networks;
 mod publisher;
 mod registry;
 mod reports;

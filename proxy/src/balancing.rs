@@ -1,5 +1,6 @@
 //! The routing table, its target groups, and the choice of a target.
 
+pub(crate) mod access;
 pub(crate) mod candidates;
 pub(crate) mod counters;
 pub(crate) mod group;

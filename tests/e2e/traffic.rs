@@ -281,3 +281,45 @@ async fn a_routing_table_over_four_mebibytes_is_served_and_updated() {
     drop(proxy);
     fleet.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_internal_load_balancer_serves_hosts_but_not_the_internet() {
+    if !require_hosts() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().simulated();
+    let fleet = fleet.agent_flag("--attribute berth.public-addresses=192.0.2.1").start().await;
+    let proxy = fleet.start_proxy_on_host(0).await.expect("the proxy starts");
+    let request = elb::CreateLoadBalancerRequest {
+        name: Some("admin".to_owned()),
+        scheme: Some("internal".to_owned()),
+        ..Default::default()
+    };
+    let made = fleet.api().load_balancers.create_load_balancer(request).await.unwrap().into_inner();
+    let forward = elb::Action {
+        r#type: Some("forward".to_owned()),
+        target_group_arn: Some(fleet.create_target_group("admin", "ip").await.unwrap()),
+        ..Default::default()
+    };
+    let request = elb::CreateListenerRequest {
+        load_balancer_arn: made.load_balancers[0].load_balancer_arn.clone(),
+        protocol: Some("HTTP".to_owned()),
+        port: Some(8_099),
+        default_actions: vec![forward],
+        ..Default::default()
+    };
+    fleet.api().listeners.create_listener(request).await.unwrap();
+    // The clients' addresses exist only in the host's namespace. Any response, also a 503, means that one was admitted.
+    let get_from = |client: &str| {
+        fleet.on_host(Member::Agent(0), &["ip", "address", "replace", client, "dev", "lo"]).unwrap();
+        fleet.on_host(
+            Member::Agent(0),
+            &["curl", "-sS", "--noproxy", "*", "--interface", client, "127.0.0.1:8099"],
+        )
+    };
+    until("a private client is served", SOON, async || get_from("192.168.77.1")).await;
+    get_from("192.0.2.1").expect("the host's public address is served");
+    get_from("192.0.2.2").expect_err("another public address is refused");
+    drop(proxy);
+    fleet.finish().await;
+}

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::{Proxies, heartbeat};
+use super::{Proxies, heartbeat, own_networks};
 
 /// Routing changes within this interval are batched into one update.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
@@ -215,14 +215,19 @@ impl Publication {
         let known = &self.settings;
         let login = (here.elb().sealed_login_key(), view.application_provider());
         let has_login = login != (self.login.0.as_slice(), self.login.1.as_ref());
+        let own_networks = own_networks::list(here);
         if has_settings
+            || own_networks != known.common.own_networks
             || has_login
             || others != (known.tunnel_port, known.key_generation, known.allows_updates)
         {
             let (tunnel_port, key_generation, allows_updates) = others;
             self.login = (login.0.to_vec(), login.1.cloned());
-            let common =
-                pb::Table { login: proxies.login_settings(view, here), ..proxies.common_settings(here) };
+            let common = pb::Table {
+                login: proxies.login_settings(view, here),
+                own_networks,
+                ..proxies.common_settings(here)
+            };
             let settings = Settings { common, tunnel_port, key_generation, allows_updates };
             if settings != *self.settings {
                 self.settings = Arc::new(settings);

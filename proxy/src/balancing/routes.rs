@@ -10,6 +10,7 @@ use berth_proto::traffic::v1 as wire;
 use prost::Message as _;
 use wire::rule::Action as Told;
 
+use crate::balancing::access::Access;
 use crate::balancing::counters::{ErrorCounters, ListenerCounters};
 use crate::balancing::group::Group;
 use crate::balancing::rule::{Action, Forward, Matcher, Rule, select};
@@ -42,6 +43,8 @@ pub(crate) struct Routes {
     pub(crate) cookie_key: Vec<u8>,
     pub(crate) login: Option<wire::LoginSettings>,
     pub(crate) front: Front,
+    /// The addresses of hosts and tasks that are not private.
+    own_networks: Vec<CidrBlock>,
 }
 
 /// The parts of a routing table. Listeners and groups are reference-counted, so unchanged ones are shared between
@@ -76,11 +79,7 @@ pub(crate) struct Listener {
     /// Whether any rule has a login.
     pub(crate) has_login: bool,
     pub(crate) http: wire::HttpSettings,
-    /// The client networks that may connect. `None` allows all clients.
-    sources: Option<Vec<CidrBlock>>,
-    /// The client networks that may not connect.
-    denied_sources: Vec<CidrBlock>,
-    is_internal: bool,
+    access: Access,
     pub(crate) is_secure: bool,
     /// The listener's TLS configuration. `None` for a plaintext listener, and for a TLS listener that has no usable
     /// certificate.
@@ -99,9 +98,6 @@ pub(crate) struct Listener {
     pub(crate) counters: Arc<ListenerCounters>,
     inputs: ListenerInputs,
 }
-
-/// The shared address space, which carrier-grade NAT and overlay networks use internally. Source: RFC 6598.
-const SHARED_ADDRESS_SPACE: CidrBlock = CidrBlock::new(Ipv4Addr::new(100, 64, 0, 0), 10);
 
 /// Returns the wildcard socket address with the family and port of `at`.
 fn wildcard_address(at: SocketAddr) -> SocketAddr {
@@ -149,6 +145,7 @@ impl Routes {
             Self { groups, acme_responses: table.proofs.clone(), zone, cookie_key, ..Self::default() };
         routes.login.clone_from(&table.login);
         routes.front = Front::of(table);
+        routes.own_networks = CidrBlock::parse_all(&table.own_networks);
         for (url, text) in &table.key_sets {
             let known = before.key_sets.get(url).filter(|known| known.is_parsed_from(text));
             let keys = known.cloned().unwrap_or_else(|| Arc::new(KeySet::new(text)));
@@ -190,6 +187,24 @@ impl Routes {
     /// Returns the listener for a UDP datagram to the local address `at`.
     pub(crate) fn find_udp(&self, at: SocketAddr) -> Option<&Arc<Listener>> {
         self.find_in(&self.udp_listeners, at)
+    }
+
+    /// Returns whether a client at `peer` may connect to a listener at the address `local`.
+    pub(crate) fn allows_client(&self, listener: &Listener, peer: SocketAddr, local: IpAddr) -> bool {
+        listener.access.allows(peer.ip(), local, &self.own_networks)
+    }
+
+    /// Returns whether a load balancer or CDN in front may forward this client to `at`. Only the scheme counts, because
+    /// security groups apply to the address that connects.
+    pub(crate) fn allows_forwarded(&self, at: SocketAddr, client: IpAddr) -> bool {
+        let Some(listener) = self.find(at).filter(|it| it.access.is_internal) else { return true };
+        // A load balancer can be internal for one address family only, and the front may connect with the other.
+        let is_public = |(address, other): (&SocketAddr, &Arc<Listener>)| {
+            !other.access.is_internal
+                && address.is_ipv4() == client.is_ipv4()
+                && other.load_balancer == listener.load_balancer
+        };
+        listener.access.is_inside(client, &self.own_networks) || self.listeners().any(is_public)
     }
 
     fn find_in<'a>(
@@ -262,14 +277,11 @@ impl Routes {
                 idle_timeout_s: 0,
             });
         }
-        let blocks = |all: &[String]| all.iter().filter_map(|text| CidrBlock::parse(text)).collect();
         Arc::new(Listener {
             has_login: rules.iter().any(|rule| rule.login.is_some()),
             rules,
             http: told.http.clone().unwrap_or_default(),
-            sources: told.is_restricted.then(|| blocks(&told.sources)),
-            denied_sources: blocks(&told.barred),
-            is_internal: told.is_internal,
+            access: Access::of(told),
             is_secure: told.tls.is_some(),
             tls,
             stream: Some(Duration::from_secs(told.stream_idle_timeout_s.into())).filter(|it| !it.is_zero()),
@@ -370,24 +382,6 @@ impl Listener {
         self.rules.last()
     }
 
-    /// Returns whether a client at `peer` may connect to the local address `own`.
-    pub(crate) fn allows_client(&self, peer: SocketAddr, own: IpAddr) -> bool {
-        let is_private = match own {
-            IpAddr::V4(address) => {
-                address.is_private()
-                    || address.is_loopback()
-                    || address.is_link_local()
-                    || SHARED_ADDRESS_SPACE.contains(own)
-            }
-            IpAddr::V6(address) => {
-                address.is_unique_local() || address.is_loopback() || address.is_unicast_link_local()
-            }
-        };
-        let is_in = |blocks: &Vec<CidrBlock>| blocks.iter().any(|block| block.contains(peer.ip()));
-        let may = self.sources.as_ref().is_none_or(is_in) && !is_in(&self.denied_sources);
-        (is_private || !self.is_internal) && may
-    }
-
     /// Returns the overall timeout of a request, if there is one.
     pub(crate) fn request_timeout(&self) -> Option<Duration> {
         Some(Duration::from_secs(self.http.request_timeout_s.into())).filter(|whole| !whole.is_zero())
@@ -407,39 +401,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn access_depends_on_the_client_and_the_local_address() {
-        let peer = |text: &str| SocketAddr::new(text.parse().expect("the address is valid"), 1);
-        let listener = |is_internal, sources: Option<&[&str]>| {
-            let reported = wire::Listener {
-                port: 80,
-                is_internal,
-                is_restricted: sources.is_some(),
-                sources: sources.unwrap_or_default().iter().map(|one| (*one).to_owned()).collect(),
-                ..wire::Listener::default()
-            };
-            Arc::into_inner(Routes::default().listener(&Arc::new(reported), &[], &Routes::default()))
-                .expect("the new listener has no other references")
+    fn a_front_may_forward_clients_of_the_family_that_is_public() {
+        let listener = |address: &str, is_internal| wire::Listener {
+            port: 80,
+            address: address.to_owned(),
+            is_internal,
+            ..wire::Listener::default()
         };
-        let (public, private): (IpAddr, IpAddr) = (
-            "203.0.113.1".parse().expect("the address is valid"),
-            "100.65.0.1".parse().expect("the address is valid"),
-        );
-        assert!(listener(false, None).allows_client(peer("1.2.3.4"), public));
-        assert!(!listener(true, None).allows_client(peer("1.2.3.4"), public));
-        assert!(listener(true, None).allows_client(peer("1.2.3.4"), private));
-        let restricted = listener(false, Some(&["10.0.0.0/8"]));
-        assert!(
-            restricted.allows_client(peer("10.1.1.1"), public)
-                && !restricted.allows_client(peer("1.2.3.4"), public)
-        );
-        assert!(!listener(false, Some(&[])).allows_client(peer("10.1.1.1"), public), "nobody may");
-        let barred = Listener {
-            denied_sources: vec![CidrBlock::parse("10.1.1.1/32").expect("the CIDR block is valid")],
-            ..restricted
+        let table = wire::Table {
+            listeners: vec![listener("", true), listener("::", false)],
+            ..wire::Table::default()
         };
-        assert!(
-            barred.allows_client(peer("10.1.1.2"), public) && !barred.allows_client(peer("10.1.1.1"), public)
-        );
+        let routes = Routes::new(&Parts::of(&table), BTreeMap::new(), &Routes::default());
+        let allows =
+            |client: &str| routes.allows_forwarded(([10, 0, 0, 1], 80).into(), client.parse().unwrap());
+        assert!(allows("2001:db8::7") && !allows("192.0.2.7"));
     }
 
     #[test]

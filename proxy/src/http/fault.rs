@@ -12,6 +12,8 @@ pub(crate) enum ProxyError {
     BadGateway,
     /// The listener's mutual TLS settings have changed since the handshake, and reject the connection.
     ClientCertificate,
+    /// A trusted proxy forwarded a client on the internet to an internal load balancer.
+    PublicClient,
     /// No target is available for the request.
     NoTarget,
     /// Too many requests are already waiting for a service to wake.
@@ -51,6 +53,7 @@ impl ProxyError {
             Self::BadGateway => StatusCode::BAD_GATEWAY,
             // Clients may repeat such a request on a new connection. Source: RFC 9110, section 15.5.20.
             Self::ClientCertificate => StatusCode::MISDIRECTED_REQUEST,
+            Self::PublicClient => StatusCode::FORBIDDEN,
             Self::NoTarget | Self::TooManyHeld | Self::WakeTimeout => StatusCode::SERVICE_UNAVAILABLE,
             Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
             Self::TransferCoding => StatusCode::NOT_IMPLEMENTED,
@@ -66,6 +69,7 @@ impl ProxyError {
             Self::TooManyHops => "too_many_hops",
             Self::BadGateway => "bad_gateway",
             Self::ClientCertificate => "client_certificate",
+            Self::PublicClient => "public_client",
             Self::NoTarget => "no_target",
             Self::TooManyHeld => "too_many_held",
             Self::WakeTimeout => "wake_timeout",

@@ -30,10 +30,9 @@ pub(crate) fn was_secure(headers: &HeaderMap) -> Option<bool> {
 
 impl Front {
     pub(crate) fn of(table: &wire::Table) -> Self {
-        let blocks = |all: &[String]| all.iter().filter_map(|text| CidrBlock::parse(text)).collect();
         Self {
-            forwarded_from: blocks(&table.forwarded_from),
-            proxy_protocol_from: blocks(&table.proxy_protocol_from),
+            forwarded_from: CidrBlock::parse_all(&table.forwarded_from),
+            proxy_protocol_from: CidrBlock::parse_all(&table.proxy_protocol_from),
             is_withdrawn: table.is_withdrawn,
         }
     }

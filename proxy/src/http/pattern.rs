@@ -113,6 +113,15 @@ impl CidrBlock {
         IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok().map(|block| Self(block.trunc()))
     }
 
+    /// Parses a list of blocks, and leaves out the invalid ones.
+    pub(crate) fn parse_all(texts: &[String]) -> Vec<Self> {
+        texts.iter().filter_map(|text| Self::parse(text)).collect()
+    }
+
+    pub(crate) fn prefix(self) -> u8 {
+        self.0.prefix_len()
+    }
+
     pub(crate) fn contains(self, address: IpAddr) -> bool {
         self.0.contains(&address)
     }

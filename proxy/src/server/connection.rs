@@ -116,7 +116,8 @@ async fn open(
         return Ok(None);
     }
     if !listener.is_service_connect && traffic.routes().front.sends_proxy_header(peer.ip()) {
-        let Some(client) = Box::pin(proxy_protocol::read_client(&mut stream, peer)).await else {
+        let client = Box::pin(proxy_protocol::read_client(&mut stream, peer)).await;
+        let Some(client) = client.filter(|it| traffic.routes().allows_forwarded(at, it.ip())) else {
             listener.counters.rejected.inc();
             return Ok(None);
         };

@@ -86,11 +86,8 @@ pub(crate) async fn respond(
     if head.uri.path() == front::HEALTH_PATH {
         return front::health(traffic, &routes);
     }
-    let origin = if routes.front.is_trusted(origin.peer.ip()) {
-        front::unwrap_client(&routes, origin, &mut head)
-    } else {
-        origin
-    };
+    let is_forwarded = routes.front.is_trusted(origin.peer.ip());
+    let origin = if is_forwarded { front::unwrap_client(&routes, origin, &mut head) } else { origin };
     let Some(listener) = routes.find(origin.at) else { return ProxyError::NoTarget.into_response() };
     let pace = IdleTimeout::new(listener.idle_timeout()).with_response_timeout(listener.request_timeout());
     let begin =
@@ -100,7 +97,11 @@ pub(crate) async fn respond(
         record.set_connect_format(settings, &head);
     }
     let body = TrackedBody::new(body, pace.clone(), record.as_ref().map(Record::received));
-    let admitted = mutual_tls::admit(listener, certificate.as_deref(), &mut head.headers);
+    let admitted = if is_forwarded && !routes.allows_forwarded(origin.at, origin.peer.ip()) {
+        Err(ProxyError::PublicClient)
+    } else {
+        mutual_tls::admit(listener, certificate.as_deref(), &mut head.headers)
+    };
     if let Some(visit) = &visit {
         visit.add_tls_headers(&listener.http.tls_headers, &mut head.headers);
     }

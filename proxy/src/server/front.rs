@@ -51,7 +51,7 @@ pub(crate) fn unwrap_client(routes: &Routes, connection: Origin, head: &mut Part
         routes.find(*at).is_some_and(|secure| {
             secure.is_secure
                 && secure.load_balancer == listener.load_balancer
-                && secure.allows_client(connection.peer, at.ip())
+                && routes.allows_client(secure, connection.peer, at.ip())
         })
     };
     let secure =

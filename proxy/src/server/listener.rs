@@ -137,7 +137,7 @@ fn admit(
     let at = unscoped(stream.local_addr().ok()?);
     let routes = traffic.routes();
     let listener = routes.find(at)?;
-    let admitted = listener.allows_client(peer, at.ip()).then(|| (at, traffic.acquire_permit()));
+    let admitted = routes.allows_client(listener, peer, at.ip()).then(|| (at, traffic.acquire_permit()));
     if !matches!(admitted, Some((_, Some(_)))) {
         listener.counters.rejected.inc();
     }

@@ -202,6 +202,7 @@ impl ProxyError {
             Self::InvalidToken => "A valid token is required in Authorization: Bearer TOKEN.\n",
             Self::TooManyHeld => "The service is starting, and too many requests are waiting for it.\n",
             Self::WakeTimeout => "The service did not become ready in time.\n",
+            Self::PublicClient => "This load balancer is internal.\n",
             Self::NoKeys => "The keys for JWT validation are unavailable.\n",
         };
         local_response(self.status(), "text/plain; charset=utf-8", Bytes::from_static(text.as_bytes()))

@@ -105,7 +105,7 @@ fn choose(traffic: &Traffic, port: u16, (client, own): Endpoints) -> Option<InFl
     (0..limits::ATTEMPTS).find_map(|_| {
         let routes = traffic.routes();
         let listener = routes.find_udp(SocketAddr::new(own, port))?;
-        if !listener.allows_client(client, own) {
+        if !routes.allows_client(listener, client, own) {
             return None;
         }
         let (target, _) = tcp::choose(listener, traffic.entropy(), client.ip(), &[])?;

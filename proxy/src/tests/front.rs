@@ -91,3 +91,29 @@ async fn the_health_path_fails_while_requests_are_still_served() {
     assert_has(&health(), &["503 Service Unavailable"]);
     assert_has(&send(port, GET), &["200 OK"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_front_brings_no_client_from_the_internet_to_an_internal_listener() {
+    let server = echo();
+    let (traffic, port, _shutdown) = start(&[&server]).await;
+    let mut table = wire::Table { own_networks: vec!["192.0.2.1/32".to_owned()], ..table(port, &[&server]) };
+    table.listeners[0].is_internal = true;
+    traffic.serve(&wire::Table { forwarded_from: ranges(), ..table.clone() });
+    for (clients, status) in [
+        ("192.168.0.7", "200 OK"),
+        ("192.0.2.1", "200 OK"),
+        ("192.168.0.7, 192.0.2.7", "403 Forbidden"),
+        ("2001:db8::7", "403 Forbidden"),
+    ] {
+        let request = format!("GET / HTTP/1.1\r\nHost: shop\r\nX-Forwarded-For: {clients}\r\n\r\n");
+        assert_has(&send(port, &request), &[status]);
+    }
+    // First as an HTTP listener, and then as a TCP listener.
+    for stream_idle_timeout_s in [0, 60] {
+        table.listeners[0].stream_idle_timeout_s = stream_idle_timeout_s;
+        traffic.serve(&wire::Table { proxy_protocol_from: ranges(), ..table.clone() });
+        let from = |client| send(port, &format!("PROXY TCP4 {client} 10.0.0.1 5000 80\r\n{GET}"));
+        assert_has(&from("192.168.0.7"), &["200 OK"]);
+        assert_eq!(from("192.0.2.7"), "");
+    }
+}
