@@ -30,6 +30,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use self::idempotency::retry_safety;
+use crate::credentials::{OwnCredentials, is_deploying};
 use crate::failure::{Failure, from_status, was_not_sent};
 use crate::profile::Connection;
 
@@ -84,6 +85,7 @@ pub struct Client {
     call_timeout: Duration,
     dry_run: Option<Arc<dry_run::DryRun>>,
     reporter: Reporter,
+    credentials: Option<Arc<OwnCredentials>>,
 }
 
 type Connect = Arc<dyn Fn(&str) -> SignedChannel + Send + Sync>;
@@ -156,6 +158,7 @@ impl Client {
             call_timeout: CALL_TIMEOUT,
             dry_run: None,
             reporter: Reporter::default(),
+            credentials: None,
         }
     }
 
@@ -190,6 +193,11 @@ impl Client {
         Self { reporter, ..self }
     }
 
+    /// Returns a client that refuses to deploy these credentials.
+    pub(crate) fn guarding(self, credentials: OwnCredentials) -> Self {
+        Self { credentials: Some(Arc::new(credentials)), ..self }
+    }
+
     /// Makes the next call start at another controller.
     pub(crate) fn rotate_controller(&self) {
         self.preferred.fetch_add(1, Ordering::Relaxed);
@@ -212,6 +220,10 @@ impl Client {
         request: Vec<u8>,
         safety: RetrySafety,
     ) -> Result<Vec<u8>, Failure> {
+        if let Some(credentials) = self.credentials.as_ref().filter(|_| is_deploying(path)) {
+            // Protobuf leaves strings as they are, so this covers every field.
+            credentials.check("the request", &String::from_utf8_lossy(&request))?;
+        }
         if let Some(dry_run) = &self.dry_run
             && let Some(response) = dry_run.call(name, request.clone()).await?
         {

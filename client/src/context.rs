@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use berth_process::clock::Clock;
 
 use crate::client::Client;
+use crate::credentials::OwnCredentials;
 use crate::failure::Failure;
 use crate::profile::{Overrides, Profiles};
 use crate::report::Reporter;
@@ -48,9 +49,17 @@ impl Context {
     fn connect_with(&self, overrides: &Overrides) -> Result<Session, Failure> {
         let connection = Profiles::load(&self.home)?.connection(overrides, &self.home)?;
         Ok(Session {
-            client: Client::new(&connection, &self.clock).reporting_to(self.reporter.clone()),
+            client: Client::new(&connection, &self.clock)
+                .reporting_to(self.reporter.clone())
+                .guarding(self.credentials()),
             cluster: connection.cluster,
         })
+    }
+
+    /// Reads the credentials that no deployment may contain.
+    #[doc(hidden)]
+    pub fn credentials(&self) -> OwnCredentials {
+        OwnCredentials::read(&self.home, &self.overrides)
     }
 
     /// Returns the current time in milliseconds since the Unix epoch.

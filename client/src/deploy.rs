@@ -3,6 +3,7 @@
 use berth_proto::ecs::v1::{CapacityProviderStrategyItem, RunTaskRequest, SchedulingStrategy};
 
 use crate::context::{Context, Session};
+use crate::credentials::OwnCredentials;
 use crate::failure::Failure;
 use crate::image::Mode;
 use crate::wait::WaitArgs;
@@ -124,6 +125,7 @@ impl Deployment {
         file: &str,
         review: Review<'_>,
     ) -> Result<(), Failure> {
+        context.credentials().check(file, &document.to_string())?;
         let mut wanted = manifest::read(document, name, file)?;
         self.set_capacity(&mut wanted);
         let session = context.connect()?;
@@ -160,6 +162,7 @@ impl Deployment {
         review: Review<'_>,
     ) -> Result<Option<RunTaskRequest>, Failure> {
         self.selection.prepare(&mut project)?;
+        check_credentials(&project, &context.credentials())?;
         // Convert the project to ECS requests offline first, so that errors in the files are reported even when no
         // cluster is reachable.
         let offline =
@@ -234,4 +237,22 @@ impl Deployment {
         }
         Box::pin(execute::run(context, session, wanted, plan, &self.wait, &self.volumes)).await
     }
+}
+
+/// Fails if a project would get the caller's own credentials.
+fn check_credentials(project: &load::Project, credentials: &OwnCredentials) -> Result<(), Failure> {
+    // Other extensions are not deployed, and the anchors in them have been expanded where they are used.
+    for (key, part) in
+        load::entries(&project.model).filter(|(key, _)| *key == "x-berth" || !key.starts_with("x-"))
+    {
+        credentials.check_document(key, part)?;
+    }
+    for kind in ["configs", "secrets"] {
+        for (name, file) in load::entries(&project.model[kind]) {
+            if let Some(value) = file["environment"].as_str().and_then(|it| project.variables.get(it)) {
+                credentials.check(&format!("{kind}.{name}"), value)?;
+            }
+        }
+    }
+    Ok(())
 }

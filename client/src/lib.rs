@@ -12,6 +12,8 @@ pub mod api;
 pub mod autoscale;
 pub mod client;
 mod context;
+#[doc(hidden)]
+pub mod credentials;
 pub mod deploy;
 pub mod domain;
 pub mod events;

@@ -64,6 +64,7 @@ pub async fn build(
     build: &Build,
     mode: Mode,
 ) -> Result<BuiltImage, Failure> {
+    context.credentials().check("a build argument", &build.flags.join(" "))?;
     let local = Architecture::parse(&docker::architecture().await?).unwrap_or(Architecture::Amd64);
     let name = super::name::of_service(&session.cluster, service);
     let mut repository = Repository::open(session, &name).await?;

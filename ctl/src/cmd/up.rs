@@ -119,6 +119,10 @@ impl Up {
     pub(crate) async fn run(mut self, context: &Context) -> Result<Exit, Failure> {
         let build = self.build()?;
         let changes = self.settings.read(&self.set, &self.unset)?;
+        // The client would refuse these too, but only after the build.
+        let credentials = context.credentials();
+        changes.environment.iter().try_for_each(|it| credentials.check(it.name(), it.value()))?;
+        changes.secret_values.iter().try_for_each(|it| credentials.check(&it.name, &it.value))?;
         let session = context.connect()?;
         let mut known = find(&session, &self.name).await?;
         Box::pin(check_login(&session, self.login.setting().as_ref())).await?;

@@ -6,6 +6,7 @@
 
 mod compose_config;
 mod connection;
+mod credentials;
 mod documents;
 mod running;
 mod scheduling;

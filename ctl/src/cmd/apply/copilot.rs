@@ -80,6 +80,9 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
         }
         return super::print(context, &all);
     }
+    for workload in &loaded.workloads {
+        desired_stack(&loaded, workload).check_credentials(context)?;
+    }
     let (session, builds) = (context.connect()?, builds(workspace, &loaded)?);
     let replaced = Box::pin(references::replace_foreign_certificates(&session, &mut loaded)).await;
     for note in

@@ -66,6 +66,15 @@ fn is_busy(stack: &pb::Stack) -> bool {
 // === impl DesiredStack ===
 
 impl DesiredStack {
+    /// Fails if a template contains the caller's credentials. The client does not check those that are uploaded to S3.
+    pub(super) fn check_credentials(&self, context: &Context) -> Result<(), Failure> {
+        let credentials = context.credentials();
+        self.nested
+            .iter()
+            .chain([&self.template])
+            .try_for_each(|it| credentials.check_document(&self.name, it))
+    }
+
     /// Creates the desired stack, with a checksum output. `beside` describes settings that are deployed outside the
     /// template. It is included in the checksum, so that changing those settings counts as a change.
     pub(super) fn new(
@@ -122,6 +131,7 @@ impl<'a> Stacks<'a> {
         parameters: BTreeMap<String, String>,
         known: Option<&pb::Stack>,
     ) -> Result<String, Failure> {
+        desired_stack.check_credentials(self.context)?;
         let parameter = |(key, value)| pb::Parameter {
             parameter_key: Some(key),
             parameter_value: Some(value),
