@@ -380,9 +380,9 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         let run = cleanup::limits::run(runtime.clone(), handle.clone(), shutdown.token().clone());
         shutdown.spawn("task limits", OnError::Shutdown, run);
     }
-    let (guarded, token) = (runtime.clone(), shutdown.token().clone());
+    let (guarded, engine, token) = (runtime.clone(), handle.clone(), shutdown.token().clone());
     shutdown.spawn("eviction", OnError::Shutdown, async move {
-        token.run_until_cancelled(guarded.evict_leaks()).await;
+        token.run_until_cancelled(guarded.evict_leaks(&engine)).await;
         token.cancelled().await;
         Ok::<(), std::convert::Infallible>(())
     });

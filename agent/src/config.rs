@@ -151,7 +151,8 @@ pub struct Config {
 
 impl Config {
     pub(crate) fn reserve(&self) -> Option<Reserve> {
-        (self.protect_host && self.runtime == RuntimeKind::Docker).then_some(Reserve(self.reserve_memory_mib))
+        (self.protect_host && self.runtime == RuntimeKind::Docker)
+            .then_some(Reserve { system_mib: self.reserve_memory_mib, declared_mib: self.memory_mib })
     }
 
     /// Validates the configuration and returns all errors. The result is empty if the configuration is valid.

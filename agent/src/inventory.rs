@@ -81,7 +81,7 @@ impl Inventory {
             host_name: instance_config.host_name.clone(),
             capacity: Capacity {
                 cpu_units: cpu_units.saturating_sub(instance_config.reserved_cpu_units),
-                memory_mib: match instance_config.reserve.filter(|_| instance_config.memory_mib.is_none()) {
+                memory_mib: match instance_config.reserve {
                     Some(reserve) => reserve.capacity_mib(memory_mib),
                     None => memory_mib.saturating_sub(instance_config.reserved_memory_mib),
                 },

@@ -1,10 +1,24 @@
 //! The memory that `--protect-host` keeps from tasks, for Berth, Docker and the system (ADR 92).
 
-/// The value of `--reserve-memory-mib`. With 0, the reserve follows the host's memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reserve(pub u32);
+use async_trait::async_trait;
 
-/// The memory of a container when the agent killed it to protect the host. It is displayed as the stop reason.
+/// The settings that divide a host's memory between the tasks and the system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reserve {
+    /// The value of `--reserve-memory-mib`. With 0, the reserve follows the host's memory.
+    pub system_mib: u32,
+    /// The value of `--memory-mib`.
+    pub declared_mib: Option<u32>,
+}
+
+/// The source of what tasks have reserved. The settings of containers do not show a task-level reservation.
+#[async_trait]
+pub trait Reservations: Sync {
+    /// Returns the memory with which a task was placed, or `None` if that is unknown.
+    async fn memory_mib(&self, task_id: &str) -> Option<u32>;
+}
+
+/// The memory of a task when the agent killed one of its containers. It is displayed as the stop reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Eviction {
     pub(crate) used_mib: u64,
@@ -20,22 +34,27 @@ impl std::fmt::Display for Eviction {
         let (reason, Self { used_mib, reserved_mib }) = (Self::REASON, self);
         write!(
             formatter,
-            "{reason}, and killed a container that used {used_mib} MiB and reserved {reserved_mib} MiB"
+            "{reason}, and killed a container of a task that used {used_mib} MiB and reserved {reserved_mib} MiB"
         )
     }
 }
 
 impl Reserve {
-    /// Returns how much memory the kernel lets all tasks use together.
-    pub(crate) fn ceiling_mib(self, host_mib: u32) -> u32 {
-        let automatic = (384 + host_mib / 10).min(host_mib / 5 * 3).min(4_096);
-        host_mib.saturating_sub(if self.0 == 0 { automatic } else { self.0 })
+    /// Returns how much memory tasks may reserve together. A lower figure in a later version would leave the tasks of
+    /// a full host without room to restart.
+    pub(crate) fn capacity_mib(self, host_mib: u32) -> u32 {
+        match (self.declared_mib, self.system_mib) {
+            (None, 0) => host_mib - (384 + host_mib / 10).min(host_mib / 6).min(4_096),
+            (declared, system_mib) => declared.unwrap_or(host_mib).saturating_sub(system_mib),
+        }
     }
 
-    /// Returns how much tasks may reserve together. On a small host that is more than they may use: most reservations
-    /// are defaults that are never used up, and a deployment needs room for one more.
-    pub(crate) fn capacity_mib(self, host_mib: u32) -> u32 {
-        self.ceiling_mib(host_mib).max(if self.0 == 0 { host_mib - host_mib / 6 } else { 0 })
+    /// Returns how much memory the kernel lets all tasks use together. That is the capacity, except that
+    /// `--memory-mib` never lowers it, and cannot raise it to memory that the host does not have.
+    pub(crate) fn ceiling_mib(self, host_mib: u32) -> u32 {
+        let detected = Self { declared_mib: None, ..self }.capacity_mib(host_mib);
+        let is_overcommitted = self.declared_mib > Some(host_mib);
+        if is_overcommitted { detected } else { self.capacity_mib(host_mib).max(detected) }
     }
 }
 
@@ -43,16 +62,22 @@ impl Reserve {
 mod tests {
     use super::*;
 
+    /// The capacities are those of 0.5.0.
     #[test]
-    fn the_reserve_follows_the_host_unless_it_is_given() {
-        for (given, host, expected) in [
-            (0, 460, (184, 384)),
-            (0, 960, (480, 800)),
-            (0, 8_000, (6_816, 6_816)),
-            (0, 64_096, (60_000, 60_000)),
-            (500, 960, (460, 460)),
+    fn tasks_may_use_all_that_they_may_reserve() {
+        for (system_mib, declared_mib, host, expected) in [
+            (0, None, 460, (384, 384)),
+            (0, None, 960, (800, 800)),
+            (0, None, 1_960, (1_634, 1_634)),
+            (0, None, 8_000, (6_816, 6_816)),
+            (0, None, 64_096, (60_000, 60_000)),
+            (500, None, 960, (460, 460)),
+            (0, Some(7_500), 8_000, (7_500, 7_500)),
+            (0, Some(4_000), 8_000, (4_000, 6_816)),
+            (0, Some(16_000), 8_000, (16_000, 6_816)),
         ] {
-            assert_eq!((Reserve(given).ceiling_mib(host), Reserve(given).capacity_mib(host)), expected);
+            let reserve = Reserve { system_mib, declared_mib };
+            assert_eq!((reserve.capacity_mib(host), reserve.ceiling_mib(host)), expected);
         }
     }
 }

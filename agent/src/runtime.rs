@@ -451,7 +451,7 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
         false
     }
     /// Keeps killing the containers that would exhaust the host's memory. Returns if the host is not protected.
-    async fn evict_leaks(&self) {}
+    async fn evict_leaks(&self, _tasks: &dyn crate::reserve::Reservations) {}
     /// Lists all containers of this instance.
     async fn list(&self) -> Result<Vec<ListedContainer>, Error>;
     /// Returns an endless stream of future container events. Only one reader may consume events at a time.

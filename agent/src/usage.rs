@@ -22,6 +22,7 @@ use crate::limits::{
     STORAGE_USAGE_PERIOD, USAGE_CONCURRENCY, USAGE_CONTAINERS, USAGE_PERIOD, USAGE_RETENTION,
 };
 use crate::pause::PauseContainers;
+use crate::reserve::Reservations;
 use crate::runtime::Runtime;
 use crate::task::timestamp;
 
@@ -303,6 +304,17 @@ fn message(sample: &Sample) -> wire::UsageSample {
         network_sent_bytes: sample.network_sent.into(),
         block_read_bytes: sample.block_read.into(),
         block_written_bytes: sample.block_written.into(),
+    }
+}
+
+// === impl Reservations ===
+
+#[async_trait::async_trait]
+impl Reservations for Handle {
+    async fn memory_mib(&self, task_id: &str) -> Option<u32> {
+        let task = self.task(task_id).await?;
+        // A task that was adopted without its definition seems to reserve nothing.
+        Some(task.desired.definition.requirements(|_| true).memory_mib).filter(|mib| *mib > 0)
     }
 }
 

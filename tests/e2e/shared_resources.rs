@@ -196,13 +196,8 @@ async fn a_leak_is_killed_before_memory_runs_out_and_its_neighbour_lives() {
     if !require_hosts() || !require_shell_image() {
         return;
     }
-    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap();
-    let host_mib = meminfo.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() >> 10;
-    let flags =
-        format!("--protect-host true --reserve-memory-mib {} --memory-mib {host_mib}", host_mib - 400);
-    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().agent_flag(&flags).start().await;
-    // Each `dd` holds its buffer, because nothing reads the pipe. No process of the leak is the largest on the host.
-    let hold = |mib| format!("dd if=/dev/zero bs={mib}M | sleep 3600");
+    let mut fleet = protected_host().await;
+    // No process of the leak is the largest on the host.
     let leak = format!("while sleep 0.25; do {} & done", hold(4));
     for (family, script, reservation) in [("database", hold(200), 256), ("leak", leak, 32)] {
         let mut container = container(family, &script);
@@ -222,5 +217,39 @@ async fn a_leak_is_killed_before_memory_runs_out_and_its_neighbour_lives() {
     );
     assert_eq!(describe(&fleet, database.task_arn()).await.unwrap().last_status(), "RUNNING");
     fleet.allow("killed a container, because memory is running out");
+
+    let request = ecs::StopTaskRequest { task: database.task_arn.clone(), ..Default::default() };
+    fleet.api().tasks.stop_task(request).await.expect("the stop request succeeds");
+    wait_for(&fleet, database.task_arn(), "STOPPED").await;
+    Box::pin(a_task_level_reservation_protects(&fleet)).await;
     fleet.finish().await;
+}
+
+/// The large container is far above its own soft limit, but within its task's memory.
+async fn a_task_level_reservation_protects(fleet: &Fleet) {
+    let [mut large, mut small] = [container("large", &hold(320)), container("small", &hold(40))];
+    large["memoryReservation"] = json!(8);
+    small["memoryReservation"] = json!(8);
+    register(fleet, &json!({"family": "large", "memory": "384", "containerDefinitions": [large]})).await;
+    register(fleet, &json!({"family": "small", "containerDefinitions": [small]})).await;
+    let large = start(fleet, "large").await;
+    let small = fleet.start_task_on("small", 0).await.expect("the host has room");
+    let stopped = wait_for(fleet, &small, "STOPPED").await;
+    assert!(stopped.stopped_reason().ends_with("reserved 8 MiB"), "{stopped:?}");
+    assert_eq!(describe(fleet, large.task_arn()).await.expect("the task exists").last_status(), "RUNNING");
+}
+
+/// Starts a host that has 400 MiB for tasks.
+async fn protected_host() -> Fleet {
+    let meminfo = std::fs::read_to_string("/proc/meminfo").expect("the kernel has this file");
+    let host_kib = meminfo.split_whitespace().nth(1).and_then(|kib| kib.parse::<u64>().ok());
+    let host_mib = host_kib.expect("the first line has the total") >> 10;
+    let flags =
+        format!("--protect-host true --reserve-memory-mib {} --memory-mib {host_mib}", host_mib - 400);
+    Fleet::builder().controllers(1).agents(1).on_hosts().agent_flag(&flags).start().await
+}
+
+/// `dd` holds its buffer, because nothing reads the pipe.
+fn hold(mib: u32) -> String {
+    format!("dd if=/dev/zero bs={mib}M | sleep 3600")
 }

@@ -30,7 +30,7 @@ use super::{
     LogOptions, LogRecord, Runtime, Status, TaskLimits, UnreadBytes, Volume, label,
 };
 use crate::limits;
-use crate::reserve::Reserve;
+use crate::reserve::{Reservations, Reserve};
 
 mod access;
 mod cgroups;
@@ -397,7 +397,7 @@ impl Runtime for Docker {
         match self.client().await?.remove_container(runtime_id, Some(options)).await {
             Err(error) if !is_status(&error, 404) => Err(to_runtime_error(error)),
             _ => {
-                self.cgroups.note_reservation(runtime_id, None);
+                self.cgroups.note_container(runtime_id, None);
                 self.ranges.release(runtime_id);
                 self.kill_strays(vec![runtime_id.to_owned()]).await;
                 Ok(())
@@ -407,7 +407,7 @@ impl Runtime for Docker {
 
     async fn inspect(&self, runtime_id: &str) -> Result<Option<Container>, Error> {
         let found = self.inspect_any(runtime_id).await?;
-        self.cgroups.note_reservation(runtime_id, found.as_ref().and_then(|it| it.host_config.as_ref()));
+        self.cgroups.note_container(runtime_id, found.as_ref().map(Into::into));
         let found = found.map(state::container);
         let found = found.map(|found| Container { eviction: self.cgroups.eviction(runtime_id), ..found });
         Ok(found.filter(|found| found.labels.get(label::CONTAINER_INSTANCE) == Some(&self.instance_id)))
@@ -417,8 +417,8 @@ impl Runtime for Docker {
         self.cgroups.has_kernel_just_killed() || events::has_oom(self, runtime_id, exited_at_ms).await
     }
 
-    async fn evict_leaks(&self) {
-        self.cgroups.evict_leaks().await;
+    async fn evict_leaks(&self, tasks: &dyn Reservations) {
+        self.cgroups.evict_leaks(tasks).await;
     }
 
     async fn list(&self) -> Result<Vec<ListedContainer>, Error> {

@@ -24,6 +24,7 @@ use crate::runtime::{Error, TaskLimits};
 mod ceiling;
 mod cgroupfs;
 mod eviction;
+mod pressure;
 mod slices;
 mod values;
 
@@ -55,7 +56,8 @@ struct State {
     /// The cgroup of all containers, and when Docker last confirmed its location. It is `None` if it could not be created.
     ceiling: Option<(tokio::time::Instant, Option<ceiling::Ceiling>)>,
     kills: eviction::Kills,
-    reservations: std::sync::Arc<eviction::Reservations>,
+    /// The containers that this agent has created or inspected, by id.
+    containers: BTreeMap<String, eviction::Settings>,
 }
 
 /// The cgroup version: v1 has one hierarchy per controller, and v2 has a single unified hierarchy.

@@ -42,7 +42,7 @@ impl Docker {
                 }
                 created => created,
             };
-            created.inspect(|created| self.cgroups.note_reservation(&created.id, body.host_config.as_ref()))
+            created.inspect(|created| self.cgroups.note_container(&created.id, Some((&body).into())))
         };
         let limits_disk = container_spec.disk_limit_mib.is_some() && self.can_limit_disk.load(Relaxed);
         let mut created = create(limits_disk).await;

@@ -1,4 +1,4 @@
-//! Kills a leaking container shortly before memory runs out (ADR 92).
+//! Measures memory, and kills the container that [`super::pressure`] chooses (ADR 92).
 //!
 //! The kernel kills only after it has dropped the page cache, which holds the code of every program. By then the host
 //! has stalled. This module reads only the kernel's files, because Docker may be the first to stall.
@@ -6,27 +6,30 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::models::HostConfig;
+use bollard::models::{ContainerCreateBody, ContainerInspectResponse, HostConfig};
 use tokio::time::Instant;
 
+use super::pressure::{MIB, Pressure, Sample, Usage};
 use super::{CGROUP_ROOT, TaskCgroups, Version, blocking, cgroupfs};
 use crate::kernel_table::field;
-use crate::reserve::Eviction;
+use crate::reserve::{Eviction, Reservations};
+use crate::runtime::label;
 
-const MIB: u64 = 1 << 20;
-/// A container may exceed its reservation by this much and still count as within it. Pause containers reserve nothing.
-const TOLERANCE: u64 = 16 * MIB;
-/// The time that a killed container gets to return its memory, before another one can be killed.
-const RELEASE_TIME: Duration = Duration::from_secs(3);
+/// The time between samples while memory is short.
+const SHORTEST_PAUSE_MS: u64 = 50;
+/// How long one sample waits for the reservations of tasks.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long Docker may take to report the exit of a container that the kernel has killed.
 const EXIT_REPORTED_WITHIN: Duration = Duration::from_secs(10);
 const REMEMBERED_EVICTIONS: usize = 32;
 
-/// The memory reservations of containers, by id. With cgroup v1, the kernel's files may not have them.
-pub(super) type Reservations = BTreeMap<String, u64>;
+/// What eviction needs to know of a container. With cgroup v1, the kernel's files may not have its reservation.
+pub(in crate::runtime::docker) struct Settings {
+    task_id: Option<String>,
+    reserved_bytes: u64,
+}
 
 /// Recent kills for lack of memory, from which exits get their reasons.
 #[derive(Default)]
@@ -36,60 +39,116 @@ pub(super) struct Kills {
     kernel_killed_at: Option<Instant>,
 }
 
-/// The memory of one container, in bytes.
-#[derive(Debug)]
-struct Usage {
-    cgroup: PathBuf,
-    held: u64,
-    reserved: u64,
+/// What is remembered during one shortage.
+#[derive(Default)]
+struct Shortage {
+    pressure: Pressure,
+    /// The reservations of tasks in bytes, by id.
+    reserved: BTreeMap<String, u64>,
 }
+
+// === impl Settings ===
+
+impl Settings {
+    fn new(label: impl Fn(&str) -> Option<String>, host: Option<&HostConfig>) -> Self {
+        let limits = host.into_iter().flat_map(|it| [it.memory_reservation, it.memory]);
+        Self {
+            task_id: [label::TASK, label::PAUSE, label::SANDBOX].into_iter().find_map(label),
+            reserved_bytes: limits.flatten().find(|bytes| *bytes > 0).map_or(0, i64::unsigned_abs),
+        }
+    }
+}
+
+impl From<&ContainerCreateBody> for Settings {
+    fn from(body: &ContainerCreateBody) -> Self {
+        Self::new(|key| body.labels.as_ref()?.get(key).cloned(), body.host_config.as_ref())
+    }
+}
+
+impl From<&ContainerInspectResponse> for Settings {
+    fn from(found: &ContainerInspectResponse) -> Self {
+        Self::new(|key| found.config.as_ref()?.labels.as_ref()?.get(key).cloned(), found.host_config.as_ref())
+    }
+}
+
+// === impl TaskCgroups ===
 
 impl TaskCgroups {
     /// Never returns on a protected host.
-    pub(in crate::runtime::docker) async fn evict_leaks(&self) {
+    pub(in crate::runtime::docker) async fn evict_leaks(&self, tasks: &dyn Reservations) {
+        let mut shortage = Shortage::default();
         while self.reserve.is_some() {
-            let pause = self.evict_once().await.unwrap_or_else(|error| {
+            let pause = self.evict_once(tasks, &mut shortage).await.unwrap_or_else(|error| {
                 tracing::warn!(error, "cannot kill the container that exhausts the host's memory");
-                Duration::from_secs(60)
+                Duration::from_secs(1)
             });
             tokio::time::sleep(pause).await;
         }
     }
 
     /// Returns when to check again.
-    async fn evict_once(&self) -> Result<Duration, String> {
+    async fn evict_once(
+        &self,
+        tasks: &dyn Reservations,
+        shortage: &mut Shortage,
+    ) -> Result<Duration, String> {
         let Some(ceiling) = self.ceiling_directory() else { return Ok(Duration::from_secs(1)) };
         self.has_kernel_just_killed();
-        let reservations = Arc::clone(&self.state.lock().reservations);
-        let (spare, victim) = blocking(move || {
-            Ok(assess(&ceiling, &reservations, &read_to_string("/proc/meminfo").unwrap_or_default()))
+        let (sample, running) = blocking(move || {
+            let sample = sample(&ceiling, &read_to_string("/proc/meminfo").unwrap_or_default());
+            Ok((sample, if sample.spare() == 0 { containers(&ceiling) } else { Vec::new() }))
         })
         .await?;
-        // This is often enough for a leak of 1 MiB per millisecond.
-        let Some(victim) = victim else { return Ok(Duration::from_millis((spare / MIB).clamp(100, 2_000))) };
-        let container = container_id(&victim.cgroup).unwrap_or_default().to_owned();
-        let eviction = Eviction { used_mib: victim.held / MIB, reserved_mib: victim.reserved / MIB };
-        {
-            let evicted = &mut self.state.lock().kills.evicted;
-            evicted.push_front((container.clone(), eviction));
-            evicted.truncate(REMEMBERED_EVICTIONS);
+        let usage = self.usage(running, tasks, &mut shortage.reserved).await;
+        if let Some((victim, eviction)) = shortage.pressure.observe(Instant::now(), sample, &usage) {
+            let container = container_id(&victim.cgroup).unwrap_or_default().to_owned();
+            {
+                let evicted = &mut self.state.lock().kills.evicted;
+                evicted.push_front((container.clone(), eviction));
+                evicted.truncate(REMEMBERED_EVICTIONS);
+            }
+            super::kill_processes(victim.cgroup.clone()).await?;
+            tracing::warn!(container, eviction.used_mib, "killed a container, because memory is running out");
         }
-        super::kill_processes(victim.cgroup).await?;
-        tracing::warn!(container, eviction.used_mib, "killed a container, because memory is running out");
-        Ok(RELEASE_TIME)
+        // This is often enough for a leak of 1 MiB per millisecond.
+        Ok(Duration::from_millis((sample.spare() / MIB).clamp(SHORTEST_PAUSE_MS, 2_000)))
+    }
+
+    /// Adds the reservations to running containers. It leaves out those whose reservation is unknown, and those that
+    /// were killed but have not exited, which would otherwise be chosen again.
+    async fn usage(
+        &self,
+        running: Vec<(PathBuf, u64)>,
+        tasks: &dyn Reservations,
+        cache: &mut BTreeMap<String, u64>,
+    ) -> Vec<Usage> {
+        let (mut found, deadline) = (Vec::new(), Instant::now() + LOOKUP_TIMEOUT);
+        for (cgroup, held) in running {
+            let Some(id) = container_id(&cgroup).filter(|id| self.eviction(id).is_none()) else { continue };
+            let known =
+                self.state.lock().containers.get(id).map(|it| (it.task_id.clone(), it.reserved_bytes));
+            let Some((task_id, reserved)) = known else { continue };
+            let task_reserved = match task_id.as_ref().map(|task| (task, cache.get(task))) {
+                None => reserved,
+                Some((_, Some(cached))) => *cached,
+                Some((task, None)) => match tokio::time::timeout_at(deadline, tasks.memory_mib(task)).await {
+                    Ok(Some(mib)) => u64::from(mib) * MIB,
+                    Ok(None) | Err(_) => continue,
+                },
+            };
+            let task = task_id.unwrap_or_else(|| id.to_owned());
+            found.push(Usage { cgroup, held, reserved, task, task_reserved });
+        }
+        *cache = found.iter().map(|it| (it.task.clone(), it.task_reserved)).collect();
+        found
     }
 
     /// Records a container's settings, or that it has been removed.
-    pub(in crate::runtime::docker) fn note_reservation(
-        &self,
-        runtime_id: &str,
-        settings: Option<&HostConfig>,
-    ) {
-        let mut state = self.state.lock();
-        let reservations = Arc::make_mut(&mut state.reservations);
-        match settings.and_then(|it| it.memory_reservation).filter(|bytes| *bytes > 0) {
-            Some(bytes) => reservations.insert(runtime_id.to_owned(), bytes.unsigned_abs()),
-            None => reservations.remove(runtime_id),
+    pub(in crate::runtime::docker) fn note_container(&self, runtime_id: &str, settings: Option<Settings>) {
+        let containers = &mut self.state.lock().containers;
+        match settings {
+            Some(settings) => containers.insert(runtime_id.to_owned(), settings),
+            None => containers.remove(runtime_id),
         };
     }
 
@@ -119,46 +178,27 @@ impl TaskCgroups {
     }
 }
 
-/// Returns how many more bytes tasks can take, and the container to kill if that is none.
-fn assess(ceiling: &Path, reservations: &Reservations, meminfo: &str) -> (u64, Option<Usage>) {
-    let Some(limit) = setting(ceiling, &["memory.max", "memory.limit_in_bytes"]) else {
-        return (u64::MAX, None);
-    };
-    let usable = limit - (limit / 8).min(256 * MIB);
-    // The reserve is only an estimate: Docker and a controller may need more.
+fn sample(ceiling: &Path, meminfo: &str) -> Sample {
     let host = |name| field(meminfo, name).map(|kib| kib.saturating_mul(1_024));
-    let host_floor = (host("MemTotal:").unwrap_or(0) / 8).min(128 * MIB);
-    let available = host("MemAvailable:").unwrap_or(u64::MAX).saturating_add(host("SwapFree:").unwrap_or(0));
-    let spare = usable.saturating_sub(held(ceiling)).min(available.saturating_sub(host_floor));
-    if spare > 0 {
-        return (spare, None);
+    Sample {
+        limit: setting(ceiling, &["memory.max", "memory.limit_in_bytes"]).unwrap_or(u64::MAX),
+        held: held(ceiling),
+        host_total: host("MemTotal:").unwrap_or(0),
+        host_available: host("MemAvailable:")
+            .unwrap_or(u64::MAX)
+            .saturating_add(host("SwapFree:").unwrap_or(0)),
     }
-    let containers = containers(ceiling, reservations, 0);
-    let all_held: u64 = containers.iter().map(|it| it.held).sum();
-    let all_reserved: u64 = containers.iter().map(|it| it.reserved).sum();
-    // If more is reserved than there is, each reservation is worth its share.
-    let share = |it: &Usage| {
-        i128::from(it.reserved) * i128::from(all_held) / i128::from(all_reserved.max(all_held).max(1))
-    };
-    // Killing small containers does not help a host on which something else takes the memory.
-    let helps = |it: &Usage| all_held >= usable || (available <= host_floor && it.held >= host_floor);
-    let victim = containers
-        .into_iter()
-        .max_by_key(|it| (it.held > it.reserved + TOLERANCE, i128::from(it.held) - share(it)));
-    (0, victim.filter(helps))
 }
 
-/// Lists the running containers below a cgroup. One without settings has the reservation `inherited` from its task.
-fn containers(parent: &Path, reservations: &Reservations, inherited: u64) -> Vec<Usage> {
-    let files = ["memory.low", "memory.max", "memory.limit_in_bytes"];
+/// Lists the cgroups of the running containers below `parent`, each with the bytes that it holds.
+fn containers(parent: &Path) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     for cgroup in cgroupfs::children(parent) {
-        let known = container_id(&cgroup).and_then(|id| reservations.get(id)).copied();
-        let reserved = known.or_else(|| setting(&cgroup, &files)).unwrap_or(inherited);
         if container_id(&cgroup).is_none() {
-            found.extend(containers(&cgroup, reservations, reserved));
+            found.extend(containers(&cgroup));
         } else if cgroupfs::is_used(&cgroup) {
-            found.push(Usage { held: held(&cgroup), cgroup, reserved });
+            let bytes = held(&cgroup);
+            found.push((cgroup, bytes));
         }
     }
     found
@@ -186,47 +226,36 @@ fn setting(cgroup: &Path, files: &[&str]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Containers are `(id, held, reserved)`, and all sizes are MiB. The host has 1,024, and its ceiling is 800.
-    fn victim(available: u64, orphaned: u64, containers: &[(&str, u64, u64)]) -> Option<String> {
-        let ceiling = tempfile::tempdir().unwrap();
-        let write = |cgroup: &Path, held: u64, file: &str, setting: u64| {
-            std::fs::create_dir_all(cgroup).unwrap();
-            let stat = format!("anon_thp 0\nanon {0}\nfile 9999999999\nshmem {0}\n", held * MIB / 2);
-            std::fs::write(cgroup.join("memory.stat"), stat).unwrap();
-            std::fs::write(cgroup.join(file), format!("{}\n", setting * MIB)).unwrap();
+    struct OneTask;
+
+    #[async_trait::async_trait]
+    impl Reservations for OneTask {
+        async fn memory_mib(&self, task_id: &str) -> Option<u32> {
+            (task_id == "known").then_some(512)
+        }
+    }
+
+    #[tokio::test]
+    async fn only_live_containers_with_a_known_reservation_are_candidates() {
+        let (ceiling, cgroups) = (tempfile::tempdir().unwrap(), TaskCgroups::new("i", None, None));
+        for (id, task) in [("a", Some("known")), ("b", Some("other")), ("c", None), ("dead", Some("known"))] {
+            let cgroup = ceiling.path().join(format!("task.slice/docker-{id}.scope"));
+            std::fs::create_dir_all(&cgroup).unwrap();
+            std::fs::write(cgroup.join("memory.stat"), "anon_thp 0\nanon 5\nfile 999\nshmem 2\n").unwrap();
             std::fs::write(cgroup.join("cgroup.procs"), "1\n").unwrap();
-        };
-        write(ceiling.path(), orphaned + containers.iter().map(|it| it.1).sum::<u64>(), "memory.max", 800);
-        for (id, held, reserved) in containers {
-            write(
-                &ceiling.path().join(format!("task.slice/docker-{id}.scope")),
-                *held,
-                "memory.low",
-                *reserved,
-            );
+            cgroups.note_container(id, task.map(|task| Settings::new(|_| Some(task.to_owned()), None)));
         }
-        let meminfo = format!("MemTotal:  1048576 kB\nMemAvailable:  {} kB\n", available * 1_024);
-        assess(ceiling.path(), &Reservations::new(), &meminfo)
-            .1
-            .map(|it| container_id(&it.cgroup).unwrap().to_owned())
+        let killed = ("dead".to_owned(), Eviction { used_mib: 0, reserved_mib: 0 });
+        cgroups.state.lock().kills.evicted.push_front(killed);
+        let usage = cgroups.usage(containers(ceiling.path()), &OneTask, &mut BTreeMap::new()).await;
+        let found: Vec<_> =
+            usage.iter().map(|it| (container_id(&it.cgroup), it.held, it.task_reserved)).collect();
+        assert_eq!(found, [(Some("a"), 7, 512 * MIB)]);
     }
 
     #[test]
-    fn the_container_furthest_above_its_share_is_killed() {
-        for (available, containers) in [
-            (500, [("db", 500, 512), ("bad", 200, 128), ("0", 1, 0)]),
-            (500, [("db", 150, 128), ("bad", 600, 128), ("0", 1, 0)]),
-            (100, [("db", 40, 128), ("bad", 300, 512), ("0", 1, 0)]),
-            (100, [("db", 300, 300), ("bad", 160, 128), ("0", 20, 400)]),
-        ] {
-            assert_eq!(victim(available, 0, &containers).as_deref(), Some("bad"), "{containers:?}");
-        }
-    }
-
-    #[test]
-    fn nothing_is_killed_unless_that_helps() {
-        assert_eq!(victim(129, 0, &[("db", 699, 128)]), None, "there is memory left");
-        assert_eq!(victim(50, 0, &[("db", 100, 64)]), None, "a program outside the tasks has the memory");
-        assert_eq!(victim(500, 600, &[("db", 200, 128)]), None, "a dead container has the memory");
+    fn free_swap_counts_as_available() {
+        let meminfo = "MemTotal:  1048576 kB\nMemAvailable:  102400 kB\nSwapFree:  30720 kB\n";
+        assert_eq!(sample(tempfile::tempdir().unwrap().path(), meminfo).spare(), 2 * MIB);
     }
 }
