@@ -34,7 +34,7 @@ enum Payload {
 #[test]
 fn recorded_logs_are_read_and_written_alike() {
     let mut count = 0;
-    for path in files(&root().join("../model/tests/sim/recorded"), "log") {
+    for path in files(&root().join("../model/tests/recorded"), "log") {
         let bytes = std::fs::read(&path).unwrap();
         let mut splitter = rmp_serde::Deserializer::new(&bytes[..]);
         let mut state = Installation::default();

@@ -42,7 +42,7 @@ pub(crate) const GROUP_ATTRIBUTE: &str = "berth.autoscaling-group";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
-    pub(crate) groups: NameMap<Arc<Group>>,
+    pub groups: NameMap<Arc<Group>>,
     pub(crate) statuses: NameMap<Arc<Status>>,
     /// The machines, keyed by group name and machine id.
     pub(crate) machines: OrdMap<(String, String), Arc<Machine>>,

@@ -34,7 +34,7 @@ pub const DETAILS_LEVEL: u32 = 23;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
     /// The existing stacks, by name.
-    pub(crate) stacks: NameMap<Arc<Stack>>,
+    pub stacks: NameMap<Arc<Stack>>,
     /// The most recently deleted stacks, oldest first, without their templates.
     pub(crate) deleted: Vector<Arc<Stack>>,
 }

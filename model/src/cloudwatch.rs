@@ -48,7 +48,7 @@ use suppress::Suppressor;
 pub struct Tables {
     /// The alarms, by name.
     #[serde(default)]
-    pub(crate) alarms: NameMap<Arc<Alarm>>,
+    pub alarms: NameMap<Arc<Alarm>>,
     /// The alarm mute rules, by name.
     #[serde(default)]
     pub(crate) mutes: NameMap<Arc<MuteRule>>,

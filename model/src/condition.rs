@@ -225,6 +225,3 @@ impl Tables {
         ends.max().copied().filter(|until| now < *until)
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -24,11 +24,11 @@ pub const ID_PREFIX: &str = "host-";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tables {
-    pub(crate) hosts: NameMap<Arc<Host>>,
+    pub hosts: NameMap<Arc<Host>>,
     pub(crate) tokens: NameMap<JoinToken>,
     /// The id of the only host that may act for each instance. An entry remains after the host is revoked, so that an
     /// agent with the shared agent key cannot take over the instance.
-    pub(crate) owners: OrdMap<InstanceId, String>,
+    pub owners: OrdMap<InstanceId, String>,
     /// Whether the shared agent and proxy keys are rejected.
     pub shared_keys_disabled: bool,
     /// The key generation that controllers currently sign and encrypt with. The keys themselves are in the identity

@@ -11,7 +11,6 @@
 extern crate self as berth_model;
 
 #[cfg(test)]
-#[path = "../tests/sim/fixture.rs"]
 mod fixture;
 
 pub mod access;

@@ -157,7 +157,7 @@ impl Tables {
     }
 
     /// Records the result of a delivery attempt in the job run that is waiting for it, and returns that job.
-    pub(crate) fn record_attempt(
+    pub fn record_attempt(
         &mut self,
         origin: &Origin,
         token: &str,

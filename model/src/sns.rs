@@ -29,7 +29,7 @@ pub struct Tables {
     /// Topics, keyed by name.
     pub(crate) topics: NameMap<Arc<Topic>>,
     /// Subscriptions, keyed by ARN. A subscription's ARN starts with its topic's ARN.
-    pub(crate) subscriptions: NameMap<Arc<Subscription>>,
+    pub subscriptions: NameMap<Arc<Subscription>>,
 }
 
 /// An SNS topic.

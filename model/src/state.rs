@@ -68,20 +68,20 @@ pub struct State {
     pub(crate) restored_at: Option<crate::core::time::Timestamp>,
     /// Which workloads keep the access rules from before an upgrade.
     #[serde(default, skip_serializing_if = "Grace::is_pending")]
-    pub(crate) grace: Grace,
+    pub grace: Grace,
     /// The partition, region and account that appear in ARNs.
     pub(crate) scope: Scope,
     pub(crate) clusters: OrdMap<ClusterName, Cluster>,
     /// A quota outlives its cluster, because the cluster's own administrator may delete and recreate that.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) quotas: OrdMap<ClusterName, ClusterQuota>,
+    pub quotas: OrdMap<ClusterName, ClusterQuota>,
     #[serde(default, skip_serializing_if = "crate::ecs::quarantine::Tables::is_empty")]
-    pub(crate) quarantine: crate::ecs::quarantine::Tables,
+    pub quarantine: crate::ecs::quarantine::Tables,
     pub(crate) families: OrdMap<Family, u32>,
-    pub(crate) task_definitions: OrdMap<TaskDefinitionKey, Arc<TaskDefinition>>,
-    pub(crate) services: OrdMap<ServiceKey, Arc<Service>>,
-    pub(crate) instances: OrdMap<InstanceId, Arc<ContainerInstance>>,
-    pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
+    pub task_definitions: OrdMap<TaskDefinitionKey, Arc<TaskDefinition>>,
+    pub services: OrdMap<ServiceKey, Arc<Service>>,
+    pub instances: OrdMap<InstanceId, Arc<ContainerInstance>>,
+    pub tasks: OrdMap<TaskId, Arc<Task>>,
     #[serde(default)]
     pub(crate) capacity_providers: NameMap<CapacityProvider>,
     /// ECS account settings, keyed by principal and setting name. An empty principal holds the account-wide default.
@@ -89,13 +89,13 @@ pub struct State {
     pub(crate) account_settings: OrdMap<(String, String), String>,
     /// The tasks that are protected from scale-in, and when each protection expires.
     #[serde(default)]
-    pub(crate) protections: OrdMap<TaskId, Timestamp>,
+    pub protections: OrdMap<TaskId, Timestamp>,
     /// Systems Manager parameters, keyed by name.
     #[serde(default)]
     pub(crate) parameters: NameMap<Arc<Parameter>>,
     /// Secrets Manager secrets, keyed by name.
     #[serde(default)]
-    pub(crate) secrets: NameMap<Arc<Secret>>,
+    pub secrets: NameMap<Arc<Secret>>,
     /// Security groups, keyed by id.
     #[serde(default)]
     pub(crate) security_groups: NameMap<Arc<SecurityGroup>>,
@@ -116,24 +116,24 @@ pub struct State {
     pub(crate) autoscaling: application_autoscaling::Tables,
     /// CloudWatch alarms.
     #[serde(default, skip_serializing_if = "cloudwatch::Tables::is_empty")]
-    pub(crate) cloudwatch: cloudwatch::Tables,
+    pub cloudwatch: cloudwatch::Tables,
     /// The CodeDeploy tables.
     #[serde(default, skip_serializing_if = "codedeploy::Tables::is_empty")]
     pub(crate) codedeploy: codedeploy::Tables,
     #[serde(default, skip_serializing_if = "gateway::Tables::is_empty")]
-    pub(crate) gateways: gateway::Tables,
+    pub gateways: gateway::Tables,
     /// ACM certificates, keyed by id.
     #[serde(default, skip_serializing_if = "NameMap::is_empty")]
-    pub(crate) certificates: NameMap<Arc<Certificate>>,
+    pub certificates: NameMap<Arc<Certificate>>,
     /// Persistent volumes, keyed by cluster and name.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) volumes: OrdMap<(ClusterName, String), Arc<Volume>>,
+    pub volumes: OrdMap<(ClusterName, String), Arc<Volume>>,
     /// ECR repositories and images.
     #[serde(default, skip_serializing_if = "crate::ecr::Tables::is_empty")]
-    pub(crate) ecr: crate::ecr::Tables,
+    pub ecr: crate::ecr::Tables,
     /// Auto Scaling groups and their machines.
     #[serde(default, skip_serializing_if = "crate::autoscaling::Tables::is_empty")]
-    pub(crate) asg: crate::autoscaling::Tables,
+    pub asg: crate::autoscaling::Tables,
     #[serde(default, skip_serializing_if = "crate::ec2::launch_template::Tables::is_empty")]
     pub(crate) launch_templates: crate::ec2::launch_template::Tables,
     /// VPCs and their resources.
@@ -144,16 +144,16 @@ pub struct State {
     pub(crate) daemons: crate::ecs::daemon::Tables,
     /// CloudFormation stacks.
     #[serde(default, skip_serializing_if = "crate::cloudformation::Tables::is_empty")]
-    pub(crate) stacks: crate::cloudformation::Tables,
+    pub stacks: crate::cloudformation::Tables,
     /// The EventBridge tables, and the outbox of pending deliveries.
     #[serde(default, skip_serializing_if = "crate::events::Tables::is_empty")]
-    pub(crate) events: crate::events::Tables,
+    pub events: crate::events::Tables,
     /// EventBridge Scheduler schedules, and the runs of scheduled jobs.
     #[serde(default, skip_serializing_if = "crate::schedules::Tables::is_empty")]
-    pub(crate) schedules: crate::schedules::Tables,
+    pub schedules: crate::schedules::Tables,
     /// SNS topics and subscriptions.
     #[serde(default, skip_serializing_if = "crate::sns::Tables::is_empty")]
-    pub(crate) sns: crate::sns::Tables,
+    pub sns: crate::sns::Tables,
     #[serde(default, skip_serializing_if = "crate::guardduty::Tables::is_empty")]
     pub(crate) guardduty: crate::guardduty::Tables,
     #[serde(default, skip_serializing_if = "crate::placeholder::Tables::is_empty")]
@@ -162,8 +162,8 @@ pub struct State {
     pub(crate) ingress: crate::ingress::Tables,
     /// When each cluster, service or container instance became INACTIVE, and when each task stopped. The reaper deletes
     /// them after a retention period.
-    pub(crate) ended_at: OrdMap<EndedResource, Timestamp>,
-    pub(crate) history: Vector<HistoryEntry>,
+    pub ended_at: OrdMap<EndedResource, Timestamp>,
+    pub history: Vector<HistoryEntry>,
     /// The identity of this region. `None` for the installation's home region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) region: Option<Region>,
@@ -423,7 +423,7 @@ impl State {
         by_tasks.chain(by_services.map(|deployment| &deployment.task_definition)).chain(by_daemons).collect()
     }
 
-    pub(crate) fn put_task(&mut self, mut task: Task) {
+    pub fn put_task(&mut self, mut task: Task) {
         self.intern_task(&mut task);
         self.index.add(&task);
         self.update_usage(&task, Usage::add_task);
@@ -440,7 +440,7 @@ impl State {
         Some(task)
     }
 
-    pub(crate) fn put_service(&mut self, service: Service) {
+    pub fn put_service(&mut self, service: Service) {
         self.index.update_service(&service);
         self.services.insert(service.key.clone(), Arc::new(service));
     }
@@ -453,7 +453,7 @@ impl State {
         self.index.update_target_groups(key, None);
     }
 
-    pub(crate) fn put_instance(&mut self, instance: ContainerInstance) {
+    pub fn put_instance(&mut self, instance: ContainerInstance) {
         if let Some(old) = self.instances.get(&instance.id) {
             self.index.remove_instance(old);
         }

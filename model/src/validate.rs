@@ -71,7 +71,7 @@ pub(crate) fn required_text<'a>(what: &str, text: Option<&'a str>) -> Result<&'a
 }
 
 /// Rejects a list that is empty or longer than `limit`, with an error such as `Tasks cannot be empty.`
-pub(crate) fn check_names(what: &str, names: &[String], limit: usize) -> Result<(), ApiError> {
+pub fn check_names(what: &str, names: &[String], limit: usize) -> Result<(), ApiError> {
     if names.is_empty() {
         return Err(ApiError::invalid(format!("{what} cannot be empty.")));
     }

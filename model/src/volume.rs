@@ -21,7 +21,7 @@ pub mod validate;
 pub mod view;
 
 /// The feature level from which a volume checks its writers at placement, and a deleted volume leaves no trace.
-pub(crate) const WRITERS_LEVEL: u32 = 24;
+pub const WRITERS_LEVEL: u32 = 24;
 
 /// The capability attribute of container instances whose agents support persistent volumes.
 pub const CAPABILITY: &str = "berth.capability.persistent-volumes";

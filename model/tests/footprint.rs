@@ -10,7 +10,7 @@ use berth_model::ecs::command::TaskReport;
 use berth_model::ecs::task::{ContainerObservation, ContainerStatus, Health, Observed, TaskStatus};
 use berth_model::state::Installation;
 
-#[path = "sim/fixture.rs"]
+#[path = "../src/fixture.rs"]
 mod fixture;
 
 const SERVICES: usize = 20;

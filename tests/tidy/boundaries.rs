@@ -8,9 +8,10 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{PathUse, used_paths};
 
 /// The workspace crates that each crate may depend on. Every crate of the workspace must be listed here.
-pub(crate) const WORKSPACE: [(&str, &[&str]); 14] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 15] = [
     ("proto", &[]),
     ("model", &["berth-proto", "berth-yaml"]),
+    ("model/scheduler", &["berth-model", "berth-proto"]),
     ("process", &[]),
     ("driver", &["berth-process"]),
     ("yaml", &[]),
@@ -24,6 +25,7 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 14] = [
             "berth-model",
             "berth-process",
             "berth-proto",
+            "berth-scheduler",
             "berth-stack",
             "berth-yaml",
         ],
@@ -48,8 +50,9 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 14] = [
 ];
 
 /// The third-party crates that each crate must not depend on.
-const FORBIDDEN_DEPENDENCIES: [(&str, &[&str]); 3] = [
+const FORBIDDEN_DEPENDENCIES: [(&str, &[&str]); 4] = [
     ("model", &["tokio", "tonic", "openraft", "sled", "rand", "hyper", "bollard"]),
+    ("model/scheduler", &["tokio", "tonic", "openraft", "sled", "rand", "hyper", "bollard"]),
     ("ctl", &["openraft", "sled", "bollard"]),
     ("process", &["openraft", "sled", "bollard"]),
 ];
@@ -64,25 +67,24 @@ struct ImportRule {
 const NOT_IN_RECONCILERS: &[&str] =
     &["crate::api", "crate::session", "openraft", "sled", "tonic", "hyper", "std::net", "tokio::net"];
 
+const NOT_IN_PURE_CODE: &[&str] = &[
+    "tokio",
+    "std::fs",
+    "std::net",
+    "std::env",
+    "std::process",
+    "std::thread",
+    "std::time::Instant",
+    "std::time::SystemTime",
+    "std::collections::HashMap",
+    "std::collections::HashSet",
+];
+
 const IMPORT_RULES: &[ImportRule] = &[
     // Planners and `apply` must be deterministic to be replayed, so the model must not do I/O, read a clock or iterate
     // in random order.
-    ImportRule {
-        part: "model/src",
-        forbidden: &[
-            "tokio",
-            "std::fs",
-            "std::net",
-            "std::env",
-            "std::process",
-            "std::thread",
-            "std::time::Instant",
-            "std::time::SystemTime",
-            "std::collections::HashMap",
-            "std::collections::HashSet",
-        ],
-        except: &[],
-    },
+    ImportRule { part: "model/src", forbidden: NOT_IN_PURE_CODE, except: &[] },
+    ImportRule { part: "model/scheduler/src", forbidden: NOT_IN_PURE_CODE, except: &[] },
     ImportRule { part: "process/src", forbidden: &["berth_model", "berth_proto"], except: &[] },
     ImportRule {
         part: "controller/src/api",

@@ -2,11 +2,12 @@
 
 use berth_model::core::id::{ClusterName, Ids, InstanceId, ServiceKey};
 use berth_model::core::time::Timestamp;
-use berth_model::ecs::plan::rebalance::{Proposal, Scope, commands, propose};
 use berth_model::scheduling::validate;
 use berth_model::state::State;
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::scheduler_server::Scheduler;
+use berth_scheduler::explain::explain;
+use berth_scheduler::rebalance::{Proposal, Scope, commands, propose};
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
@@ -24,7 +25,7 @@ impl Scheduler for Handlers {
     fn explain(&self, request: Request<pb::ExplainRequest>) -> Reply<'_, pb::ExplainResponse> {
         self.decide(
             request,
-            |request, view, admission| Ok((validate::explain(request, view, admission)?, None)),
+            |request, view, admission| Ok((explain(request, view, admission)?, None)),
             |done| Ok(render::explanation(&done.subject, &done.view)),
         )
     }

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use berth_model::core::id::{DeploymentId, Region, ServiceKey};
 use berth_model::ecr::view::resolve;
-use berth_model::ecs::plan::prefetch::prefetch;
 use berth_model::ecs::service::Rollout;
 use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
+use berth_scheduler::prefetch::prefetch;
 use tokio::time::Instant;
 
 use super::registry::Registry;

@@ -210,6 +210,3 @@ impl<'a> Planner<'a> {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

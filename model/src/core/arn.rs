@@ -180,7 +180,7 @@ impl Scope {
 }
 
 /// Returns the resource type (`service` or `daemon`) and the user-visible name of a service.
-pub(crate) fn kind_and_name(key: &ServiceKey) -> (&'static str, &str) {
+pub fn kind_and_name(key: &ServiceKey) -> (&'static str, &str) {
     key.name.daemon().map_or_else(|| ("service", key.name.as_str()), |name| ("daemon", name))
 }
 

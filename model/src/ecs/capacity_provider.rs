@@ -13,7 +13,7 @@ use crate::ecs::task::{Queueing, Task};
 
 mod distribution;
 
-pub(crate) use distribution::Distribution;
+pub use distribution::Distribution;
 
 /// The built-in capacity providers, which every account has.
 pub const BUILT_IN: [&str; 2] = ["FARGATE", SPOT];
@@ -75,7 +75,7 @@ pub fn required_by(rules: &PlacementRules) -> Option<&str> {
 }
 
 /// Returns the queue settings for a task that starts waiting for capacity at `now`.
-pub(crate) fn queueing(now: Timestamp) -> Queueing {
+pub fn queueing(now: Timestamp) -> Queueing {
     Queueing { priority: 0, deadline: Some(now.plus(CAPACITY_TIMEOUT)), claimed_at: None }
 }
 

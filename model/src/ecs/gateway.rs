@@ -35,7 +35,7 @@ pub struct Tables {
     pub(crate) express: OrdMap<ServiceKey, Express>,
     /// The custom domains of services, by name.
     #[serde(default, skip_serializing_if = "NameMap::is_empty")]
-    pub(crate) domains: NameMap<Arc<Domain>>,
+    pub domains: NameMap<Arc<Domain>>,
     /// The routing settings of services' domains.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) routing: OrdMap<ServiceKey, Wire<DomainRouting>>,

@@ -3,7 +3,7 @@
 //!
 //! Both the interruption and the hours are instance attributes, so they need no other state. While [`INTERRUPTED`] is
 //! set, no Spot task is placed on the instance. Its existing Spot tasks stop within [`NOTICE`], during which services
-//! start their replacements first ([`crate::ecs::plan::interruption`]).
+//! start their replacements first (`berth_scheduler::interruption`).
 
 use std::str::FromStr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The planners of ECS.
+//! The planners of ECS that place no tasks. The others are in the crate `berth-scheduler`.
 
 use std::collections::BTreeMap;
 
@@ -10,27 +10,16 @@ use crate::ecs::task::{StopCode, Task};
 use crate::plan::Plan;
 use crate::state::State;
 
-mod deployment;
 pub mod disruption;
-pub mod drain;
-pub mod gpu;
 pub mod instance;
-pub mod interruption;
-pub mod placement;
-pub mod prefetch;
-pub mod queue;
-mod ranking;
 pub mod reaper;
-pub mod rebalance;
-pub mod scale_in;
-pub mod service;
 
 // === impl Plan ===
 
 impl Plan {
     /// Adds commands that stop these tasks, whether they are standalone or belong to services. The commands are grouped
     /// by service.
-    pub(crate) fn stop(&mut self, view: &State, tasks: &[&Task], code: StopCode, reason: &str) {
+    pub fn stop(&mut self, view: &State, tasks: &[&Task], code: StopCode, reason: &str) {
         let mut by_service: BTreeMap<Option<ServiceKey>, Vec<TaskId>> = BTreeMap::new();
         for task in tasks {
             by_service.entry(task.service()).or_default().push(task.id);

@@ -20,7 +20,7 @@ pub const LEVEL: u32 = 23;
 pub struct Tables {
     /// The lowest severity of a finding that causes a quarantine. `None` is off.
     pub(crate) severity: Option<u8>,
-    pub(crate) records: OrdMap<TaskId, Record>,
+    pub records: OrdMap<TaskId, Record>,
 }
 
 /// What became of a task that had a finding. It can outlive the task.
@@ -91,12 +91,12 @@ impl Tables {
 // === impl Record ===
 
 impl Record {
-    pub(crate) fn expires_at(&self) -> Timestamp {
+    pub fn expires_at(&self) -> Timestamp {
         self.updated_at.plus(Duration::from_secs(QUARANTINE_DAYS * 86_400))
     }
 
     /// Whether the record got `status` within the last hour.
-    pub(crate) fn is_recent(&self, status: Status, now: Timestamp) -> bool {
+    pub fn is_recent(&self, status: Status, now: Timestamp) -> bool {
         self.status == status && now.since(self.updated_at) < Duration::from_secs(3600)
     }
 }

@@ -131,7 +131,7 @@ impl Usage {
         self.0[resource as usize]
     }
 
-    pub(crate) fn add_task(&mut self, needs: &Requirements) {
+    pub fn add_task(&mut self, needs: &Requirements) {
         self.add_tasks(needs, 1);
     }
 
@@ -166,7 +166,7 @@ impl Budget {
     }
 
     /// Counts one more task if the quota has room for it, and returns whether it has.
-    pub(crate) fn admit(&mut self, needs: &Requirements) -> bool {
+    pub fn admit(&mut self, needs: &Requirements) -> bool {
         let has_room = self.excess(needs).is_none();
         if has_room {
             self.used.add_task(needs);
@@ -188,7 +188,7 @@ impl QuotaExcess {
     }
 
     /// Returns the service event. It begins like ECS's events about placement, which tools match on.
-    pub(crate) fn event(self, service: &str) -> String {
+    pub fn event(self, service: &str) -> String {
         format!(
             "(service {service}) was unable to place a task because {}. Stop other tasks, or ask an administrator to \
              raise the quota.",

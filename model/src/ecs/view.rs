@@ -10,14 +10,15 @@ pub mod capacity_provider;
 pub mod cluster;
 pub mod daemon;
 pub mod fargate;
-pub(crate) mod fault;
+pub mod fault;
 pub mod fit;
 pub mod gpu;
-pub(crate) mod launch;
+pub mod launch;
 pub mod name;
-pub(crate) mod quarantine;
+pub mod quarantine;
 pub mod room;
 pub mod service_group;
+pub mod strategy;
 pub mod task_count;
 
 // === impl State ===

@@ -103,8 +103,8 @@ fn record(context: &mut Context<'_>, instance: InstanceId, batch: (u64, u64), oc
     for occurrence in occurrences {
         let finding = store(context, occurrence);
         if let Some(task) = occurrence.task.filter(|_| finding.filter.is_none()) {
-            crate::ecs::apply::quarantine::consider(
-                context,
+            context.state.consider_quarantine(
+                context.now,
                 task,
                 finding.severity,
                 &finding.id,

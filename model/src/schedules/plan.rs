@@ -232,6 +232,3 @@ impl Round<'_> {
         false
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -17,9 +17,6 @@ use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::{Admission, check_names};
 
-pub use explain::{Explanation, explain};
-
-pub mod explain;
 pub mod quota;
 
 /// The result of validating a request that drains, interrupts or describes instances.
@@ -119,7 +116,7 @@ pub fn rebalance(
     Ok((cluster, Some(key)))
 }
 
-fn cluster(reference: &str, view: &State) -> Result<ClusterName, ApiError> {
+pub fn cluster(reference: &str, view: &State) -> Result<ClusterName, ApiError> {
     Ok(name::active_cluster(Some(reference).filter(|text| !text.is_empty()), view)?.name.clone())
 }
 

@@ -33,7 +33,7 @@ pub struct Installation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) initial_addressing: Option<InitialAddressing>,
     /// Access keys, keyed by id.
-    pub(crate) keys: NameMap<AccessKey>,
+    pub keys: NameMap<AccessKey>,
     /// IAM roles, keyed by name.
     #[serde(default, skip_serializing_if = "NameMap::is_empty")]
     pub(crate) roles: NameMap<Arc<Role>>,
@@ -51,7 +51,7 @@ pub struct Installation {
     pub(crate) access: access::Tables,
     /// Hosts and join tokens.
     #[serde(default, skip_serializing_if = "host::Tables::is_empty")]
-    pub(crate) hosts: host::Tables,
+    pub hosts: host::Tables,
     /// S3 buckets and objects.
     #[serde(default, skip_serializing_if = "s3::Tables::is_empty")]
     pub(crate) s3: s3::Tables,
@@ -72,7 +72,7 @@ pub struct Installation {
     pub(crate) reboot_window: Option<crate::core::wire::Wire<berth_proto::admin::v1::RebootWindow>>,
     /// The progress and the settings of messages about conditions.
     #[serde(default, skip_serializing_if = "crate::condition::Tables::is_empty")]
-    pub(crate) conditions: crate::condition::Tables,
+    pub conditions: crate::condition::Tables,
     /// When the newest command that changed the state was issued.
     #[serde(default)]
     pub(crate) newest: Timestamp,

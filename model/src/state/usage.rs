@@ -20,11 +20,7 @@ impl State {
     }
 
     /// Returns the limit that a new task of a service would exceed even if all of the service's tasks stopped first.
-    pub(crate) fn replacement_excess(
-        &self,
-        service: &ServiceKey,
-        needs: &Requirements,
-    ) -> Option<QuotaExcess> {
+    pub fn replacement_excess(&self, service: &ServiceKey, needs: &Requirements) -> Option<QuotaExcess> {
         let mut budget = self.budget(&service.cluster);
         budget.excess(needs)?;
         for task in self.tasks_of(service).filter(|task| self.is_counted(task)) {

@@ -1,7 +1,6 @@
 //! Tests that validation accepts and rejects the same requests as ECS. Requests are written as AWS JSON, because that
 //! is what users send.
 
-mod fixtures;
+#[allow(dead_code, reason = "the scheduler's tests include this file too")]
 pub(crate) mod json;
-mod random;
 pub(crate) mod world;

@@ -62,7 +62,7 @@ pub fn start_move(
 
 /// Returns the commands that move the volumes off `hosts`. A volume with a driver cannot be moved, so it stays, with
 /// the volumes that share a task with it.
-pub(crate) fn evacuate(hosts: &[InstanceId], view: &State, ids: &mut Ids) -> Result<Vec<Command>, ApiError> {
+pub fn evacuate(hosts: &[InstanceId], view: &State, ids: &mut Ids) -> Result<Vec<Command>, ApiError> {
     let mut targets = Targets::new(view, hosts);
     let mut moves: Vec<volume::Command> = Vec::new();
     for volume in view.volumes().filter(|volume| volume.host.is_some_and(|host| hosts.contains(&host))) {
@@ -301,6 +301,3 @@ fn command(volume: &Volume, action: Action) -> volume::Command {
 fn accept(command: volume::Command) -> Accepted<volume::Command> {
     Ok((command.clone(), Command::Volume(Box::new(command))))
 }
-
-#[cfg(test)]
-mod tests;

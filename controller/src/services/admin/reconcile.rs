@@ -35,8 +35,8 @@ pub(super) fn start_quarantine(context: &Context, shutdown: &Shutdown) -> Box<dy
 
 fn plan_quarantine(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
     let (silent, _) = (context.liveness)(view);
-    let mut plan = ecs::plan::service::quarantine::plan(view, &silent, now, &context.policy);
-    plan.merge(context.expire(|now| ecs::plan::service::quarantine::expire(view, now)));
+    let mut plan = berth_scheduler::service::quarantine::plan(view, &silent, now, &context.policy);
+    plan.merge(context.expire(|now| berth_scheduler::service::quarantine::expire(view, now)));
     plan
 }
 

@@ -175,7 +175,7 @@ fn is_live(status: ServiceStatus) -> bool {
 
 fn plan_service(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    let mut plan = ecs::plan::service::plan(view, key, now, &context.policy, &mut ids);
+    let mut plan = berth_scheduler::service::plan(view, key, now, &context.policy, &mut ids);
     let level = (context.view)().level();
     plan.commands = plan.commands.into_iter().map(|command| command.at_level(level)).collect();
     plan
@@ -183,7 +183,7 @@ fn plan_service(context: &Context, view: &State, key: &ServiceKey, now: Timestam
 
 fn plan_queue(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    ecs::plan::queue::plan(view, cluster, now, &mut ids)
+    berth_scheduler::queue::plan(view, cluster, now, &mut ids)
 }
 
 fn plan_instances(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
@@ -214,11 +214,11 @@ fn plan_outages(context: &Context, view: &State, _: &WholeRegion, now: Timestamp
     }
 
     let (silent, _) = (context.liveness)(view);
-    ecs::plan::service::outage::plan(view, &silent, now, &context.policy)
+    berth_scheduler::service::outage::plan(view, &silent, now, &context.policy)
 }
 
 fn plan_drains(_: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
-    let mut drains = ecs::plan::drain::plan(view, now);
-    drains.merge(ecs::plan::interruption::plan(view, now));
+    let mut drains = berth_scheduler::drain::plan(view, now);
+    drains.merge(berth_scheduler::interruption::plan(view, now));
     drains
 }

@@ -1,12 +1,13 @@
 //! The handlers of ECS tasks.
 
 use berth_model::command::Outcome;
-use berth_model::ecs::validate::task::{self as validate, Start};
+use berth_model::ecs::validate::task as validate;
 use berth_model::ecs::view::name;
 use berth_model::state::State;
 use berth_model::validate::MaybeAccepted;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::tasks_server::Tasks;
+use berth_scheduler::run_task::{self, Start};
 use tonic::Request;
 
 use super::render::{Tags, task as render};
@@ -17,7 +18,7 @@ impl Tasks for Handlers {
     fn run_task(&self, request: Request<pb::RunTaskRequest>) -> Reply<'_, pb::RunTaskResponse> {
         self.decide(
             request,
-            |request, view, admission| decision(validate::run(request, view, admission)?),
+            |request, view, admission| decision(run_task::run(request, view, admission)?),
             |done| {
                 let (tasks, failures) = started(&done);
                 Ok(pb::RunTaskResponse { tasks, failures })
@@ -28,7 +29,7 @@ impl Tasks for Handlers {
     fn start_task(&self, request: Request<pb::StartTaskRequest>) -> Reply<'_, pb::StartTaskResponse> {
         self.decide(
             request,
-            |request, view, admission| decision(validate::start(request, view, admission)?),
+            |request, view, admission| decision(run_task::start(request, view, admission)?),
             |done| {
                 let (tasks, failures) = started(&done);
                 Ok(pb::StartTaskResponse { tasks, failures })

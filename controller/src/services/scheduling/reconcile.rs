@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use berth_model::core::id::{ClusterName, Ids};
 use berth_model::core::time::Timestamp;
-use berth_model::ecs;
 use berth_model::plan::Plan;
 use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
@@ -39,5 +38,5 @@ fn clusters(view: &State) -> Vec<ClusterName> {
 
 fn plan_rebalance(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    ecs::plan::rebalance::plan(view, cluster, now, &context.policy, &mut ids)
+    berth_scheduler::rebalance::plan(view, cluster, now, &context.policy, &mut ids)
 }

@@ -4,12 +4,12 @@ use berth_model::core::id::{ClusterName, InstanceId};
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::ecs::placement::rejection::{InstanceRejection, PlacementFailure, Reason};
-use berth_model::ecs::plan::drain::{Blocker, Phase, progress};
-use berth_model::ecs::plan::queue::Position;
-use berth_model::ecs::plan::rebalance::{Move, Proposal};
-use berth_model::scheduling::validate::Explanation;
 use berth_model::state::State;
 use berth_proto::scheduler::v1 as pb;
+use berth_scheduler::drain::{Blocker, Phase, progress};
+use berth_scheduler::explain::Explanation;
+use berth_scheduler::queue::Position;
+use berth_scheduler::rebalance::{Move, Proposal};
 
 use crate::services::ecs::render::task::decision;
 

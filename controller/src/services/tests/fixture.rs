@@ -110,7 +110,7 @@ impl Controller {
         let now = Timestamp::from_unix_ms(NOW_MS);
         for _ in 0..10 {
             let key = self.service_named(name).key.clone();
-            let plan = berth_model::ecs::plan::service::plan(&self.view(), &key, now, &policy, &mut ids);
+            let plan = berth_scheduler::service::plan(&self.view(), &key, now, &policy, &mut ids);
             for command in plan.commands {
                 self.consensus.apply(command).expect("the command was planned on the current state");
             }

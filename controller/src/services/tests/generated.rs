@@ -89,10 +89,7 @@ async fn generated_requests_cause_no_panic_and_break_no_invariant() {
             let log: Vec<u8> =
                 run.controller.consensus.proposed().iter().flat_map(Envelope::encode).collect();
             std::fs::write(
-                format!(
-                    "{}/../model/tests/sim/recorded/{level}-all-services.log",
-                    env!("CARGO_MANIFEST_DIR")
-                ),
+                format!("{}/../model/tests/recorded/{level}-all-services.log", env!("CARGO_MANIFEST_DIR")),
                 log,
             )
             .unwrap();

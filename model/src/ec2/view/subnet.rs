@@ -14,7 +14,7 @@ use crate::ecs::placement::Constraint;
 use crate::state::State;
 
 /// The end of the text of [`explain`] if none of the subnets exists.
-pub(crate) const DELETED: &str = ", which was deleted";
+pub const DELETED: &str = ", which was deleted";
 
 /// Returns the placement constraint that a task's subnets imply. Returns `None` if the list has an id that Berth did
 /// not issue, unless it also has a user-created subnet.

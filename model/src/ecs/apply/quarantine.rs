@@ -8,6 +8,7 @@ use super::{service, task};
 use crate::apply::{APPLIED, Context, UNCHANGED};
 use crate::command::Reply;
 use crate::core::id::TaskId;
+use crate::core::time::Timestamp;
 use crate::ecs::command::StopTasks;
 use crate::ecs::limits::QUARANTINES_PER_HOUR;
 use crate::ecs::quarantine::{Command, Record, Status};
@@ -15,30 +16,7 @@ use crate::ecs::task::StopCode;
 use crate::ecs::view::quarantine::is_stopping;
 use crate::elbv2::TaskTargetStatus;
 use crate::events::inbox::{EventPayload, Kind};
-
-/// Hands a task to the planner if its finding is severe enough, and the task has no record yet.
-pub(crate) fn consider(
-    context: &mut Context<'_>,
-    id: TaskId,
-    severity: u8,
-    finding_id: &str,
-    finding_type: &str,
-) {
-    let tables = &context.state.quarantine;
-    let is_due = tables.severity.is_some_and(|lowest| severity >= lowest) && tables.status(id).is_none();
-    let Some(task) = context.state.task(id).filter(|_| is_due) else { return };
-    let record = Record {
-        cluster: task.cluster.clone(),
-        group: task.group.to_string(),
-        instance: task.instance,
-        finding_id: finding_id.to_owned(),
-        finding_type: finding_type.to_owned(),
-        status: Status::Pending,
-        reason: String::new(),
-        updated_at: context.now,
-    };
-    context.state.quarantine.records.insert(id, record);
-}
+use crate::state::State;
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     let state = &*context.state;
@@ -153,4 +131,33 @@ fn announce(context: &mut Context<'_>, id: TaskId, record: &Record) {
         detail: json!({"eventName": name, "findingId": finding_id, "group": group, "reason": reason})
             .to_string(),
     });
+}
+
+// === impl State ===
+
+impl State {
+    /// Hands a task to the planner if its finding is severe enough, and the task has no record yet.
+    pub fn consider_quarantine(
+        &mut self,
+        now: Timestamp,
+        id: TaskId,
+        severity: u8,
+        finding_id: &str,
+        finding_type: &str,
+    ) {
+        let tables = &self.quarantine;
+        let is_due = tables.severity.is_some_and(|lowest| severity >= lowest) && tables.status(id).is_none();
+        let Some(task) = self.task(id).filter(|_| is_due) else { return };
+        let record = Record {
+            cluster: task.cluster.clone(),
+            group: task.group.to_string(),
+            instance: task.instance,
+            finding_id: finding_id.to_owned(),
+            finding_type: finding_type.to_owned(),
+            status: Status::Pending,
+            reason: String::new(),
+            updated_at: now,
+        };
+        self.quarantine.records.insert(id, record);
+    }
 }

@@ -13,7 +13,7 @@ use crate::ecs::task::Task;
 type Item = pb::CapacityProviderStrategyItem;
 
 /// The number of tasks on each capacity provider of a strategy.
-pub(crate) struct Distribution<'a> {
+pub struct Distribution<'a> {
     items: &'a [Item],
     counts: Vec<i64>,
 }
@@ -22,7 +22,7 @@ pub(crate) struct Distribution<'a> {
 
 impl<'a> Distribution<'a> {
     /// Counts the existing tasks of each provider in the strategy.
-    pub(crate) fn new<'t>(items: &'a [Item], tasks: impl IntoIterator<Item = &'t Task>) -> Self {
+    pub fn new<'t>(items: &'a [Item], tasks: impl IntoIterator<Item = &'t Task>) -> Self {
         let mut counts = vec![0; items.len()];
         if !items.is_empty() {
             let position = |task: &Task| items.iter().position(|item| task.provider() == Some(name(item)));
@@ -32,7 +32,7 @@ impl<'a> Distribution<'a> {
     }
 
     /// Assigns one more task to a provider, and returns that provider. Returns `None` if the strategy is empty.
-    pub(crate) fn add(&mut self) -> Option<&'a str> {
+    pub fn add(&mut self) -> Option<&'a str> {
         let all = || 0..self.items.len();
         let below_base = all().find(|at| self.beyond_base(*at) < 0);
         let weighted = || {
@@ -47,7 +47,7 @@ impl<'a> Distribution<'a> {
 
     /// Removes a task from the provider that is furthest above its share. Only providers for which `can_spare` returns
     /// true are considered.
-    pub(crate) fn remove(&mut self, mut can_spare: impl FnMut(&str) -> bool) -> Option<&'a str> {
+    pub fn remove(&mut self, mut can_spare: impl FnMut(&str) -> bool) -> Option<&'a str> {
         let rank = |at: usize| {
             let is_beyond = self.beyond_base(at) > 0;
             (is_beyond, is_beyond && self.items[at].weight() == 0)

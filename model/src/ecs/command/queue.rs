@@ -45,7 +45,7 @@ pub struct QueuedPlacement {
 impl QueuedPlacement {
     /// Extracts the placement from a queued task, after a planner has set the chosen instance on its own copy of the
     /// task.
-    pub(crate) fn of(task: &Task) -> Self {
+    pub fn of(task: &Task) -> Self {
         let (gpu_ids, decision) = (task.scheduling.gpu_ids.clone(), task.scheduling.decision.clone());
         Self { task: task.id, instance: task.instance, gpu_ids, decision }
     }

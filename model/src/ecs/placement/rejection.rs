@@ -10,6 +10,10 @@ use crate::ecs::quota::QuotaExcess;
 use crate::ecs::resource::Shortage;
 use crate::volume::obstacle::Obstacle;
 
+mod describe;
+
+pub use describe::{Distance, Failure};
+
 /// A reason why an instance cannot run a task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Reason {

@@ -17,7 +17,7 @@ use crate::elbv2::TaskTargetStatus;
 use crate::state::{Installation, State};
 
 /// How often a planner that was refused asks again. What it waits for belongs to other keys, and does not wake it.
-pub(crate) const RECHECK: Duration = Duration::from_secs(1);
+pub const RECHECK: Duration = Duration::from_secs(1);
 
 /// How long a task without a health check must have run before another member of its group may rely on it.
 const UNCHECKED_WARM_UP: Duration = Duration::from_secs(10);

@@ -59,7 +59,7 @@ pub struct CountedFailure {
 // === impl Availability ===
 
 impl Availability {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }

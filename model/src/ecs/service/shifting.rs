@@ -60,7 +60,7 @@ impl Service {
     /// For each load balancer without an alternate target group, restores the last one that it had. This is needed
     /// because a rollback restores a revision's load balancers but keeps the current deployment strategy, which may
     /// need two target groups.
-    pub(crate) fn restore_pairs(&self, balancers: &mut [pb::LoadBalancer]) {
+    pub fn restore_pairs(&self, balancers: &mut [pb::LoadBalancer]) {
         for balancer in balancers.iter_mut().filter(|one| one.advanced_configuration.is_none()) {
             let targets = self.records.deployments.iter().rev().map(|record| record.target);
             let revisions = targets.filter_map(|id| self.records.revisions.get(&id));

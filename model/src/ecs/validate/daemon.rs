@@ -160,6 +160,3 @@ fn record(admission: &mut Admission) -> NewRecord {
 fn command(command: daemon::Command) -> Command {
     Command::Daemon(Box::new(command))
 }
-
-#[cfg(test)]
-mod tests;

@@ -27,14 +27,14 @@ const PLATFORM_VERSIONS: [&str; 3] = [fargate::LATEST, fargate::NEWEST_VERSION, 
 const OLD_VERSION: &str = "1.3.0";
 
 /// The launch settings in a request, before validation and defaults.
-pub(super) struct Launch<'a> {
-    pub(super) launch_type: Option<i32>,
-    pub(super) strategy: &'a [pb::CapacityProviderStrategyItem],
-    pub(super) platform_version: Option<&'a str>,
-    pub(super) network: Option<&'a pb::NetworkConfiguration>,
+pub struct Launch<'a> {
+    pub launch_type: Option<i32>,
+    pub strategy: &'a [pb::CapacityProviderStrategyItem],
+    pub platform_version: Option<&'a str>,
+    pub network: Option<&'a pb::NetworkConfiguration>,
     /// The cluster, whose default capacity provider strategy applies if the request has neither a launch type nor a
     /// strategy.
-    pub(super) cluster: &'a Cluster,
+    pub cluster: &'a Cluster,
 }
 
 /// The validated launch settings, with defaults applied.

@@ -109,7 +109,7 @@ pub fn list(request: &pb::ListServicesRequest, view: &State) -> ListResult<Servi
 }
 
 /// Finds the service that a request names, regardless of its status.
-pub(crate) fn find<'a>(
+pub fn find<'a>(
     cluster: Option<&str>,
     service: Option<&str>,
     view: &'a State,

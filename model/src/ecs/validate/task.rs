@@ -16,14 +16,9 @@ use crate::ecs::view::name;
 use crate::state::{State, TaskSet};
 use crate::validate::{Accepted, DescribeResult, ListResult, check_names};
 
-pub(crate) use start::with_placement;
-pub use start::{Start, run, start};
-
 mod overrides;
-mod queue;
-pub mod start;
-mod template;
-mod token;
+pub mod template;
+pub mod token;
 
 /// The maximum length of a stop reason, which must fit into an event. Source: ECS API, `StopTask.reason`.
 const REASON_LENGTH: usize = 1024;

@@ -1,6 +1,5 @@
 //! Tests the validation of ECS requests.
 
-mod capacity_provider;
 mod cluster;
 mod container_instance;
 mod express;
@@ -8,5 +7,4 @@ mod gateway;
 mod name;
 mod report;
 mod service;
-mod task;
 mod task_definition;

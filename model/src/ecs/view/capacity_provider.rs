@@ -176,7 +176,7 @@ pub(crate) fn has_capacity(view: &State, cluster: &ClusterName, name: &str) -> b
 
 /// Returns a hint for an unplaceable task that has no capacity provider strategy: one of the cluster's providers would
 /// have scaled out if the task had a strategy. Returns `None` if no provider has managed scaling.
-pub(crate) fn strategy_hint(view: &State, cluster: &ClusterName) -> Option<String> {
+pub fn strategy_hint(view: &State, cluster: &ClusterName) -> Option<String> {
     let names = available_in(view, view.cluster(cluster)?);
     let mut providers = names.iter().filter_map(|name| view.capacity_provider(name));
     let name = &providers.find(|provider| settings(provider).is_scaling)?.name;
@@ -229,12 +229,7 @@ pub fn rules_of<'a>(task: &'a Task, view: &'a State) -> Cow<'a, PlacementRules> 
 
 /// Returns whether a persistent volume binds a task to one instance, so that adding an instance cannot help to place
 /// it. `facts` holds the requirements derived from the task definition.
-pub(crate) fn is_pinned(
-    view: &State,
-    cluster: &ClusterName,
-    service: Option<&Service>,
-    facts: &Facts,
-) -> bool {
+pub fn is_pinned(view: &State, cluster: &ClusterName, service: Option<&Service>, facts: &Facts) -> bool {
     let claims = volume::view::claims(view, service, facts);
     claims.iter().any(|claim| view.volume(cluster, &claim.name).is_some_and(|volume| volume.host.is_some()))
 }
@@ -261,12 +256,12 @@ impl<'a> CapacitySource<'a> {
     }
 
     /// Returns whether the Auto Scaling group can still add instances to the cluster.
-    pub(crate) fn can_grow(self, view: &State, cluster: &ClusterName) -> bool {
+    pub fn can_grow(self, view: &State, cluster: &ClusterName) -> bool {
         self.growable_group(view, cluster).is_ok()
     }
 
     /// Returns the name for use in messages: `capacity provider NAME` or `Auto Scaling group NAME`.
-    pub(crate) fn name(self) -> String {
+    pub fn name(self) -> String {
         match self {
             Self::Provider(provider) => format!("capacity provider {}", provider.name),
             Self::Fargate(group) => format!("Auto Scaling group {}", group.name),
@@ -275,7 +270,7 @@ impl<'a> CapacitySource<'a> {
 
     /// Returns why no new instance is being added, as a sentence with a leading space. The string is empty if no reason
     /// is known.
-    pub(crate) fn blocked_reason(self, view: &State, cluster: &ClusterName) -> String {
+    pub fn blocked_reason(self, view: &State, cluster: &ClusterName) -> String {
         let failure = |group: &Group| {
             let backoff = view.asg().status(&group.name)?.launch_backoff.as_ref()?;
             Some(format!(" The group {} failed to launch an instance: {}", group.name, backoff.reason))

@@ -103,7 +103,7 @@ pub fn hosts<'a>(
 }
 
 /// Returns the container instances on which a service's tasks may be placed. See [`hosts`].
-pub(crate) fn hosts_of<'a>(
+pub fn hosts_of<'a>(
     view: &'a State,
     service: &'a Service,
 ) -> impl Iterator<Item = &'a Arc<ContainerInstance>> {

@@ -9,7 +9,7 @@ use crate::state::State;
 
 /// Returns whether a task depends on traffic between hosts: it has its own address, or its service is reached through a
 /// load balancer or by name, or uses Service Connect.
-pub(crate) fn uses_network(facts: &Facts, service: Option<&Service>) -> bool {
+pub fn uses_network(facts: &Facts, service: Option<&Service>) -> bool {
     let is_connected = |service: &Service| {
         !service.spec.load_balancers.is_empty()
             || !service.spec.service_registries.is_empty()
@@ -20,6 +20,6 @@ pub(crate) fn uses_network(facts: &Facts, service: Option<&Service>) -> bool {
 }
 
 /// Returns whether a task's constraints and volumes allow it on `host`, whatever the host's health and load.
-pub(crate) fn can_host(view: &State, conditions: &Conditions<'_>, host: &ContainerInstance) -> bool {
+pub fn can_host(view: &State, conditions: &Conditions<'_>, host: &ContainerInstance) -> bool {
     conditions.match_instance(view, host) && !conditions.is_misplaced_on(host)
 }

@@ -141,7 +141,7 @@ impl<'a> Conditions<'a> {
 
     /// Makes a fault of starts exclude an instance, and also a fault of the network if the task `uses_network`. Only the
     /// placer decides this, because it depends on the other instances.
-    pub(crate) fn reject_faulty_hosts(&mut self, uses_network: bool) {
+    pub fn reject_faulty_hosts(&mut self, uses_network: bool) {
         self.rejects_faults = Some(uses_network);
     }
 

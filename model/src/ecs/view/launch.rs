@@ -19,19 +19,16 @@ use crate::ecs::task::Task;
 use crate::state::State;
 
 /// The launch type, capacity provider strategy and placement rules of a deployment or a task set.
-pub(crate) struct LaunchSettings<'a> {
-    pub(crate) is_fargate: bool,
+pub struct LaunchSettings<'a> {
+    pub is_fargate: bool,
     /// The capacity provider strategy. Empty if a launch type is used instead.
-    pub(crate) strategy: &'a [pb::CapacityProviderStrategyItem],
+    pub strategy: &'a [pb::CapacityProviderStrategyItem],
     /// The placement rules, without the constraint of a capacity provider.
     rules: Cow<'a, PlacementRules>,
 }
 
 /// Returns the placement rules that a service has after a rollback to `revision`.
-pub(crate) fn reverted_rules<'a>(
-    service: &'a Service,
-    revision: &Wire<pb::Service>,
-) -> Cow<'a, PlacementRules> {
+pub fn reverted_rules<'a>(service: &'a Service, revision: &Wire<pb::Service>) -> Cow<'a, PlacementRules> {
     if !changes_providers(&service.spec, revision) {
         return Cow::Borrowed(&service.placement);
     }
@@ -47,7 +44,7 @@ pub(crate) fn reverted_rules<'a>(
 }
 
 /// Returns the placement rules of a task set.
-pub(crate) fn rules_of_set(service: &Service, set: &TaskSet) -> PlacementRules {
+pub fn rules_of_set(service: &Service, set: &TaskSet) -> PlacementRules {
     let mut rules = if is_fargate_set(set) { fargate::rules() } else { service.placement.clone() };
     let of_service = service.spec.network_configuration.as_ref();
     let own = subnet::constraint(set.spec.network_configuration.as_ref().or(of_service));
@@ -58,7 +55,7 @@ pub(crate) fn rules_of_set(service: &Service, set: &TaskSet) -> PlacementRules {
 }
 
 /// Restricts `rules` to the instances of the capacity provider `pool`, if there is one.
-pub(crate) fn restrict_to_pool<'a>(
+pub fn restrict_to_pool<'a>(
     mut rules: Cow<'a, PlacementRules>,
     pool: Option<&str>,
 ) -> Cow<'a, PlacementRules> {
@@ -69,7 +66,7 @@ pub(crate) fn restrict_to_pool<'a>(
 }
 
 /// Records a new task's capacity provider, and the launch type that the provider implies.
-pub(crate) fn assign(view: &State, task: &mut Task, provider: Option<&str>) {
+pub fn assign(view: &State, task: &mut Task, provider: Option<&str>) {
     let Some(provider) = provider else { return };
     let mut spec = task.spec.as_ref().map(Wire::to_owned_message).unwrap_or_default();
     spec.capacity_provider_name = Some(provider.to_owned());
@@ -80,7 +77,7 @@ pub(crate) fn assign(view: &State, task: &mut Task, provider: Option<&str>) {
 }
 
 /// Returns whether an instance belongs to the capacity provider `pool`. Every instance matches `None`.
-pub(crate) fn is_in_pool(instance: &ContainerInstance, pool: Option<&str>) -> bool {
+pub fn is_in_pool(instance: &ContainerInstance, pool: Option<&str>) -> bool {
     pool.is_none() || instance.attribute(capacity_provider::ATTRIBUTE) == pool
 }
 
@@ -98,7 +95,7 @@ fn task_set(service: &Service, id: DeploymentId) -> Option<&TaskSet> {
 
 impl<'a> LaunchSettings<'a> {
     /// Returns the launch settings of the deployment or task set `id`.
-    pub(crate) fn of(view: &State, service: &'a Service, id: DeploymentId) -> Self {
+    pub fn of(view: &State, service: &'a Service, id: DeploymentId) -> Self {
         let (is_fargate, rules) = match task_set(service, id) {
             Some(set) => (is_fargate_set(set), Cow::Owned(rules_of_set(service, set))),
             None => {
@@ -113,10 +110,7 @@ impl<'a> LaunchSettings<'a> {
     }
 
     /// Returns the capacity provider strategy of the deployment or task set `id`.
-    pub(crate) fn strategy_of(
-        service: &'a Service,
-        id: DeploymentId,
-    ) -> &'a [pb::CapacityProviderStrategyItem] {
+    pub fn strategy_of(service: &'a Service, id: DeploymentId) -> &'a [pb::CapacityProviderStrategyItem] {
         match task_set(service, id) {
             Some(set) => &set.spec.capacity_provider_strategy,
             None => &service.launch_spec(id).capacity_provider_strategy,
@@ -125,7 +119,7 @@ impl<'a> LaunchSettings<'a> {
 
     /// Returns the user-created capacity providers in the strategy, each of which has its own instances. If there are
     /// no such providers, returns a single `None`, which stands for all instances.
-    pub(crate) fn pools(&self) -> Vec<Option<&'a str>> {
+    pub fn pools(&self) -> Vec<Option<&'a str>> {
         if capacity_provider::is_custom(self.strategy) {
             self.strategy.iter().map(|item| Some(item.capacity_provider())).collect()
         } else {
@@ -134,7 +128,7 @@ impl<'a> LaunchSettings<'a> {
     }
 
     /// Returns the placement rules for a task in `pool`, which is one of [`Self::pools`].
-    pub(crate) fn rules(&self, pool: Option<&str>) -> Cow<'a, PlacementRules> {
+    pub fn rules(&self, pool: Option<&str>) -> Cow<'a, PlacementRules> {
         restrict_to_pool(self.rules.clone(), pool)
     }
 }

@@ -17,19 +17,19 @@ impl State {
 }
 
 /// Whether a task is quarantined, but its host has not reported that it has stopped.
-pub(crate) fn is_stopping(view: &State, id: TaskId) -> bool {
+pub fn is_stopping(view: &State, id: TaskId) -> bool {
     view.quarantine.is_quarantined(id) && view.task(id).is_some_and(|task| !task.is_stopped())
 }
 
 /// Whether the service planner is to start a replacement, and only then stop the task. The obstacles are checked again,
 /// because the service may have been changed so that its tasks stop first.
-pub(crate) fn is_replaced(view: &State, service: &Service, task: &Task) -> bool {
+pub fn is_replaced(view: &State, service: &Service, task: &Task) -> bool {
     view.quarantine.status(task.id) == Some(Status::Replacing)
         && overlap_obstacle(view, service, task).is_none()
 }
 
 /// Returns why a replacement may not run beside the task.
-pub(crate) fn overlap_obstacle(view: &State, service: &Service, task: &Task) -> Option<&'static str> {
+pub fn overlap_obstacle(view: &State, service: &Service, task: &Task) -> Option<&'static str> {
     let definition = view.task_definition(&task.definition);
     if service.settings.at_most_one || task.scheduling.is_fenced {
         Some("the service runs at most one task")

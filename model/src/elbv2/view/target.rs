@@ -104,7 +104,7 @@ impl Service {
     }
 
     /// Returns the ARNs of the target groups that the service or its task sets name, including alternate target groups.
-    pub(crate) fn target_groups(&self) -> impl Iterator<Item = &str> {
+    pub fn target_groups(&self) -> impl Iterator<Item = &str> {
         let of_sets = self.task_sets.iter().flat_map(|set| &set.spec.load_balancers);
         self.spec.load_balancers.iter().chain(of_sets).flat_map(|balancer| {
             let alternate = balancer.advanced_configuration.iter();

@@ -1,17 +1,17 @@
 //! A test state to validate requests against. It is built by applying commands, like a real state.
 
+use berth_model::command::{Command, Envelope, Outcome, Reply};
+use berth_model::core::error::ApiError;
+use berth_model::core::id::{Ids, InstanceId, TaskDefinitionKey};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs;
+use berth_model::elbv2::address::Pool;
+use berth_model::state::{Installation, invariant};
+use berth_model::validate::Admission;
 use berth_proto::ecs::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::json::message;
-use crate::command::{Command, Envelope, Outcome, Reply};
-use crate::core::error::ApiError;
-use crate::core::id::{Ids, InstanceId, TaskDefinitionKey};
-use crate::core::time::Timestamp;
-use crate::ecs;
-use crate::elbv2::address::Pool;
-use crate::state::{Installation, invariant};
-use crate::validate::Admission;
 
 /// The capability attributes that an agent with Docker advertises.
 const ATTRIBUTES: [&str; 9] = [

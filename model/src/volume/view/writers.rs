@@ -46,7 +46,7 @@ pub fn undeclared<'a>(view: &'a State, volume: &'a Volume) -> Vec<&'a ServiceNam
 /// Returns a task that must exit before `service` may start to write to the volume.
 ///
 /// Requests are validated too. This catches what they cannot: two requests at once, and an automatic rollback.
-pub(crate) fn rival<'a>(view: &'a State, volume: &'a Volume, service: &Service) -> Option<&'a Task> {
+pub fn rival<'a>(view: &'a State, volume: &'a Volume, service: &Service) -> Option<&'a Task> {
     let (admitted, own) = (volume.writers.as_ref()?, Writer::deployed(view, service));
     let is_rival = |task: &&Task| match task.service().and_then(|key| view.service(&key)) {
         Some(other) => {

@@ -21,7 +21,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         sleep_obstacle: view.sleep_obstacle(service).map(str::to_owned),
         capacity_obstacle: berth_model::ecs::view::room::obstacle(view, service).map(|it| it.to_string()),
         placement_failure: berth_model::ecs::view::room::placement_failure(view, service),
-        failing_check: berth_model::ecs::plan::service::causes::failing_check(view, service),
+        failing_check: berth_scheduler::service::causes::failing_check(view, service),
         ..summary(service, view, shown)
     }
 }

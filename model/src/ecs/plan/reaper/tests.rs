@@ -101,15 +101,17 @@ fn deleted_definitions_stay_as_long_as_anything_uses_them() {
     assert!(step(&mut machine).has_no_commands(), "the service uses it");
     machine.must_apply(Command::DeleteService(service_key("web")));
     assert!(step(&mut machine).has_no_commands());
-    let mut ids = crate::core::id::Ids::from_seed(1);
-    let retire = crate::ecs::plan::service::plan(
-        &machine.state,
-        &service_key("web"),
-        machine.now,
-        &policy(),
-        &mut ids,
-    );
-    retire.commands.into_iter().for_each(|command| drop(machine.must_apply(command)));
+    machine.must_apply(Command::AdvanceService(crate::ecs::command::AdvanceService {
+        key: service_key("web"),
+        generation: machine.state.service(&service_key("web")).unwrap().generation,
+        retire: true,
+        steady: false,
+        desired_count: None,
+        rollouts: Vec::new(),
+        ended: Vec::new(),
+        events: Vec::new(),
+        steps: Vec::new(),
+    }));
     step(&mut machine);
     assert!(machine.state.task_definition(&web.key).is_none());
 }

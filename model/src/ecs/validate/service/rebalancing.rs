@@ -7,8 +7,8 @@ use berth_proto::ecs::v1 as pb;
 use crate::core::enums::member;
 use crate::core::error::ApiError;
 use crate::core::wire::Wire;
-use crate::ecs::plan::rebalance::ineligibility_reason;
 use crate::ecs::service::Service;
+use crate::ecs::view::strategy::ineligibility_reason;
 
 /// Returns a new service with its rebalancing setting filled in. If the service cannot be rebalanced, the default is
 /// DISABLED and an explicit ENABLED is an error.

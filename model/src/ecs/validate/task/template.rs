@@ -30,37 +30,37 @@ const GROUP_LENGTH: usize = 255;
 const REFERENCE_LENGTH: usize = 1024;
 
 /// The request fields that RunTask and StartTask share.
-pub(super) struct TaskParams<'a> {
-    pub(super) task_definition: Option<&'a str>,
-    pub(super) launch: Launch<'a>,
-    pub(super) group: Option<&'a str>,
-    pub(super) started_by: Option<&'a str>,
+pub struct TaskParams<'a> {
+    pub task_definition: Option<&'a str>,
+    pub launch: Launch<'a>,
+    pub group: Option<&'a str>,
+    pub started_by: Option<&'a str>,
     /// The maximum length of `started_by`, in characters.
-    pub(super) started_by_length: usize,
-    pub(super) reference_id: Option<&'a str>,
-    pub(super) overrides: Option<&'a pb::TaskOverride>,
-    pub(super) tags: &'a [pb::Tag],
-    pub(super) propagate_tags: Option<i32>,
-    pub(super) managed_tags: Option<bool>,
-    pub(super) execute_command: Option<bool>,
-    pub(super) volumes: &'a [pb::TaskVolumeConfiguration],
-    pub(super) constraints: &'a [pb::PlacementConstraint],
-    pub(super) strategy: &'a [pb::PlacementStrategy],
+    pub started_by_length: usize,
+    pub reference_id: Option<&'a str>,
+    pub overrides: Option<&'a pb::TaskOverride>,
+    pub tags: &'a [pb::Tag],
+    pub propagate_tags: Option<i32>,
+    pub managed_tags: Option<bool>,
+    pub execute_command: Option<bool>,
+    pub volumes: &'a [pb::TaskVolumeConfiguration],
+    pub constraints: &'a [pb::PlacementConstraint],
+    pub strategy: &'a [pb::PlacementStrategy],
 }
 
 /// All properties of a new task except its id and instance.
-pub(super) struct Template<'a> {
-    pub(super) cluster: &'a ClusterName,
+pub struct Template<'a> {
+    pub cluster: &'a ClusterName,
     /// The requirements and settings derived from the task definition, with the overrides applied.
-    pub(super) facts: Facts,
-    pub(super) needs: Requirements,
-    pub(super) group: Arc<str>,
+    pub facts: Facts,
+    pub needs: Requirements,
+    pub group: Arc<str>,
     /// The placement rules, without the constraint that confines a task to its capacity provider.
-    pub(super) rules: PlacementRules,
-    pub(super) is_fargate: bool,
+    pub rules: PlacementRules,
+    pub is_fargate: bool,
     /// The capacity provider strategy that divides the tasks between providers. Empty if there is none.
     providers: Vec<pb::CapacityProviderStrategyItem>,
-    pub(super) definition: &'a TaskDefinition,
+    pub definition: &'a TaskDefinition,
     started_by: Option<Arc<str>>,
     overrides: Option<Wire<pb::TaskOverride>>,
     tags: Vec<Tag>,
@@ -78,7 +78,7 @@ pub(super) struct Template<'a> {
 // === impl TaskParams ===
 
 impl TaskParams<'_> {
-    pub(super) fn template<'a>(
+    pub fn template<'a>(
         &self,
         cluster: &'a ClusterName,
         view: &'a State,
@@ -173,17 +173,17 @@ fn check_size(facts: &Facts, sizes: Sizes) -> Result<(), ApiError> {
 
 impl Template<'_> {
     /// Returns a `Distribution`, which chooses the capacity provider for each successive task.
-    pub(super) fn division(&self) -> Distribution<'_> {
+    pub fn division(&self) -> Distribution<'_> {
         Distribution::new(&self.providers, [])
     }
 
     /// Returns the placement rules for a task that must run on the instances of the capacity provider `pool`.
-    pub(super) fn rules_in(&self, pool: Option<&str>) -> Cow<'_, PlacementRules> {
+    pub fn rules_in(&self, pool: Option<&str>) -> Cow<'_, PlacementRules> {
         restrict_to_pool(Cow::Borrowed(&self.rules), pool)
     }
 
     /// Builds a task that is assigned to a capacity provider, but not yet to an instance.
-    pub(super) fn unplaced(&self, id: TaskId, provider: Option<&str>, view: &State) -> Task {
+    pub fn unplaced(&self, id: TaskId, provider: Option<&str>, view: &State) -> Task {
         let mut task = self.task(id, InstanceId::UNPLACED, None);
         assign(view, &mut task, provider);
         if let Some(pool) = task.pool() {
@@ -193,7 +193,7 @@ impl Template<'_> {
         task
     }
 
-    pub(super) fn task(&self, id: TaskId, instance: InstanceId, decision: Option<Decision>) -> Task {
+    pub fn task(&self, id: TaskId, instance: InstanceId, decision: Option<Decision>) -> Task {
         let decision = decision.map(Arc::new);
         let retained = self.retained_volume.iter().map(|volume| {
             let name = task_volume_name(&id.to_string(), volume);

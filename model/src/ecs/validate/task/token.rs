@@ -23,7 +23,7 @@ const TOKEN_LENGTH: usize = 64;
 
 /// The identity of an idempotent RunTask call, from which its task ids are derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct IdempotencyKey {
+pub struct IdempotencyKey {
     /// A hash of the cluster, its region and the client token.
     token: u128,
     /// A hash of the request parameters. It forms the lower half of the id of every task that the call starts.
@@ -34,7 +34,7 @@ pub(super) struct IdempotencyKey {
 
 impl IdempotencyKey {
     /// Returns the hashes that identify a RunTask request and its retries, or `None` if it has no client token.
-    pub(super) fn of(
+    pub fn of(
         request: &pb::RunTaskRequest,
         cluster: &ClusterName,
         view: &State,
@@ -58,7 +58,7 @@ impl IdempotencyKey {
     }
 
     /// Returns the id of the task at index `place` in the call.
-    pub(super) fn id(self, place: usize) -> TaskId {
+    pub fn id(self, place: usize) -> TaskId {
         TaskId::new(self.id_upper_half(place) | self.parameters)
     }
 
@@ -71,7 +71,7 @@ impl IdempotencyKey {
 
     /// Returns the tasks that this call has already started, or a conflict error if the token was used with other
     /// parameters.
-    pub(super) fn started_tasks(self, view: &State, cluster: &ClusterName) -> Result<Vec<TaskId>, ApiError> {
+    pub fn started_tasks(self, view: &State, cluster: &ClusterName) -> Result<Vec<TaskId>, ApiError> {
         let of_place = |place: usize| {
             let first = self.id_upper_half(place);
             let range = TaskId::new(first)..=TaskId::new(first | u128::from(u64::MAX));

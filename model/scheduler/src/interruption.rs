@@ -1,0 +1,93 @@
+//! Plans Spot interruptions: starts and ends them according to an instance's Spot hours, and stops the FARGATE_SPOT
+//! tasks of interrupted instances.
+//!
+//! The service planner replaces a service's task first, and this planner stops the task in time for it to exit within
+//! the notice period. A standalone task has no replacement to wait for, so it is stopped at once and can use the notice
+//! period to shut down.
+
+use std::time::Duration;
+
+use berth_model::command::Command;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_model::ecs::interruption::{
+    HOURS, INTERRUPTED, Interruption, NOTICE, REASON, hours, is_task_interrupted,
+};
+use berth_model::ecs::limits::COMMANDS_PER_PLAN;
+use berth_model::ecs::task::{DesiredStatus, StopCode, Task};
+use berth_model::plan::Plan;
+use berth_model::state::State;
+
+/// The stop timeout of a container that does not set its own. Source: ECS agent, `ECS_CONTAINER_STOP_TIMEOUT`.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Starts and ends interruptions according to each instance's daily hours for Spot tasks. Also stops the Spot tasks
+/// that are due to stop on interrupted instances.
+pub fn plan(view: &State, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    for instance in view.instances().filter(|instance| instance.status != InstanceStatus::Inactive) {
+        follow_hours(instance, now, &mut plan);
+        if let Some(interruption) = Interruption::of(instance) {
+            end_tasks(view, instance, interruption, now, &mut plan);
+        }
+    }
+    if plan.commands.len() > COMMANDS_PER_PLAN {
+        plan.commands.truncate(COMMANDS_PER_PLAN);
+        plan.wake_at(now);
+    }
+    plan
+}
+
+fn follow_hours(instance: &ContainerInstance, now: Timestamp, plan: &mut Plan) {
+    let hours = hours(instance);
+    if let Some(hours) = hours {
+        plan.wake_at(hours.next_change(now));
+    }
+    let is_open = hours.is_none_or(|hours| hours.contains(now));
+    match Interruption::of(instance) {
+        None if !is_open => {
+            let interruption = Interruption { since: now, by_hours: true };
+            plan.notes.push(format!("{}: {HOURS} have ended", instance.id));
+            plan.commands.push(Command::PutAttributes(vec![(instance.id, interruption.attributes())]));
+        }
+        Some(Interruption { by_hours: true, .. }) if is_open => {
+            plan.notes.push(format!("{}: {HOURS} have started", instance.id));
+            plan.commands.push(Command::DeleteAttributes(vec![(instance.id, INTERRUPTED.to_owned())]));
+        }
+        _ => {}
+    }
+}
+
+fn end_tasks(
+    view: &State,
+    instance: &ContainerInstance,
+    interruption: Interruption,
+    now: Timestamp,
+    plan: &mut Plan,
+) {
+    let is_there = |task: &&Task| {
+        is_task_interrupted(task, instance) && !task.is_stopped() && task.desired == DesiredStatus::Running
+    };
+    let mut over = Vec::new();
+    for task in view.tasks_on(instance.id).map(AsRef::as_ref).filter(is_there) {
+        let is_replaced = task.service().is_some_and(|key| view.service(&key).is_some());
+        let last = interruption.since.plus(NOTICE - stop_timeout(view, task));
+        if is_replaced && last > now {
+            plan.wake_at(last);
+        } else {
+            over.push(task);
+        }
+    }
+    plan.stop(view, &over, StopCode::SpotInterruption, REASON);
+}
+
+/// Returns the longest stop timeout among a task's containers, capped at the notice period.
+fn stop_timeout(view: &State, task: &Task) -> Duration {
+    let definition = view.task_definition(&task.definition);
+    let containers = definition.iter().flat_map(|known| &known.definition.container_definitions);
+    let requested = containers.filter_map(|container| u64::try_from(container.stop_timeout?).ok()).max();
+    requested.map_or(STOP_TIMEOUT, Duration::from_secs).min(NOTICE)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,30 @@
+//! Berth's scheduler: decides which tasks start, on which hosts, and which tasks stop.
+//!
+//! * [`placement`] chooses the host for a task.
+//! * [`service`] keeps a service at its desired count, and deploys it.
+//! * [`queue`] places the jobs that wait for room, and [`run_task`] those that do not wait.
+//!
+//! Like the model, this crate does no I/O, reads no clock and draws no random number. A planner is a function from the
+//! state to commands, which the model's `apply` checks again.
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), warn(clippy::wildcard_enum_match_arm))]
+
+mod deployment;
+pub mod drain;
+pub mod explain;
+pub mod gpu;
+pub mod interruption;
+pub mod placement;
+pub mod prefetch;
+pub mod queue;
+mod ranking;
+pub mod rebalance;
+pub mod run_task;
+pub mod scale_in;
+pub mod service;
+
+#[cfg(test)]
+#[path = "../../src/fixture.rs"]
+mod fixture;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,492 @@
+//! The service planner: keeps each service at its desired count, with tasks of the right deployment on usable
+//! instances.
+//!
+//! One function of the view handles scaling, rolling deployments, deletion, and the replacement of tasks that crashed,
+//! are unhealthy, or are on a lost or DRAINING instance. All of these compare the actual tasks with the desired tasks.
+//! A plan never takes the healthy tasks below `minimumHealthyPercent` (the floor), or starts tasks above
+//! `maximumPercent` (the ceiling). See `deployment`.
+//!
+//! * Tasks on a lost instance count as absent and are not stopped, because their status is unknown. They count again
+//!   when the instance returns, but as healthy only after its agent has had time to report. Surplus tasks are then
+//!   stopped.
+//! * Tasks of a deployment that has ended are stopped, whatever the state of their instance.
+//! * A task that exits on its own is replaced once it is STOPPED, because that is when its crash is counted.
+//! * While new tasks wait for capacity that is expected to arrive, the tasks that they replace are not stopped (see
+//!   `place`).
+//! * The plan is empty when the service is in its desired state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use berth_model::command::Command;
+use berth_model::core::id::{DeploymentId, Ids, ServiceKey, TaskId};
+use berth_model::core::limits::TASKS_PER_COMMAND;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::capacity_provider::Distribution;
+use berth_model::ecs::command::{AdvanceService, RolloutStep, StopTasks};
+use berth_model::ecs::interruption;
+use berth_model::ecs::limits::COMMANDS_PER_PLAN;
+use berth_model::ecs::service::task_set::Controller;
+use berth_model::ecs::service::{
+    CRASH_LOOP_WINDOW, Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceStatus,
+};
+use berth_model::ecs::task::{DesiredStatus, StopCode, Task};
+use berth_model::plan::{Plan, Policy};
+use berth_model::state::State;
+
+use self::health::Readiness;
+use self::inventory::{Disposition, Inventory, LiveTask, earliest};
+use self::place::Shortfall;
+use super::deployment::{Counts, Starts};
+use super::scale_in::Order;
+
+mod alarms;
+mod backoff;
+pub mod causes;
+mod daemon;
+mod events;
+mod exclusive;
+mod faults;
+mod group;
+mod health;
+mod hooks;
+mod inventory;
+pub mod outage;
+mod place;
+mod placement_failure;
+pub mod quarantine;
+mod quota;
+mod rollout;
+mod routing;
+pub(super) mod start;
+mod task_sets;
+mod traffic_shift;
+
+/// The retry interval after a task could not be placed. An instance that gains capacity wakes the service's planner
+/// regardless.
+const PLACEMENT_RETRY: Duration = Duration::from_secs(10);
+
+/// The maximum number of tasks that one plan starts; the next plan continues. The limit is large enough to amortise the
+/// placer's setup, and small enough for the plan to be applied before the state changes much.
+const STARTS_PER_PLAN: u32 = 10_000;
+
+/// Plans the commands that bring one service to its desired state.
+pub fn plan(view: &State, key: &ServiceKey, now: Timestamp, policy: &Policy, ids: &mut Ids) -> Plan {
+    let Some(service) = view.service(key) else { return Plan::default() };
+    match (service.status, service.controller) {
+        (ServiceStatus::Active, Controller::Ecs) => {
+            let Some(target) = service.primary() else { return Plan::default() };
+            let primary = rollout::effective_deployment(service, target);
+            let mut round =
+                Planner { view, service, primary, target, now, policy, ids, plan: Plan::default() };
+            if service.is_daemon() {
+                round.plan_daemon();
+            } else {
+                round.plan_active();
+            }
+            bounded(round.plan, now)
+        }
+        (ServiceStatus::Active, Controller::External) => {
+            bounded(task_sets::plan(view, service, now, policy, ids), now)
+        }
+        (ServiceStatus::Draining, _) => bounded(plan_draining(view, service), now),
+        (ServiceStatus::Inactive, _) => Plan::default(),
+    }
+}
+
+/// Truncates a plan to `COMMANDS_PER_PLAN` commands, and schedules an immediate pass for the rest.
+fn bounded(mut plan: Plan, now: Timestamp) -> Plan {
+    if plan.commands.len() > COMMANDS_PER_PLAN {
+        plan.commands.truncate(COMMANDS_PER_PLAN);
+        plan.wake_at(now);
+    }
+    plan
+}
+
+/// Stops all tasks of a DRAINING (deleted) service, and retires the service once its only remaining tasks are on lost
+/// instances.
+fn plan_draining(view: &State, service: &Service) -> Plan {
+    let mut plan = Plan::default();
+    let (mut running, mut is_left) = (Vec::new(), false);
+    for task in view.tasks_of(&service.key).filter(|task| !task.is_stopped()) {
+        if task.desired == DesiredStatus::Running {
+            running.push(task.id);
+        }
+        is_left |= view.awaits_stop(task);
+    }
+    let last = service.primary().or_else(|| service.task_sets.first().map(|set| &set.deployment));
+    let reason = last.map_or_else(|| "Scaling activity".to_owned(), |last| events::scaling_reason(last.id));
+    push_stops(&mut plan, service, &running, &reason);
+    plan.commands.extend(hooks::stop_orphaned_tasks(view, service));
+    if !is_left && plan.commands.len() < COMMANDS_PER_PLAN {
+        plan.commands.push(Command::AdvanceService(AdvanceService { retire: true, ..advance(service) }));
+    }
+    plan
+}
+
+/// The state of one planning pass over an ACTIVE service.
+struct Planner<'a, 'b> {
+    view: &'a State,
+    service: &'a Service,
+    /// The deployment whose tasks the planner keeps at the desired count.
+    primary: &'a Deployment,
+    /// The deployment being rolled out. It is the same as `primary`, except while a lifecycle hook blocks the new tasks
+    /// from starting.
+    target: &'a Deployment,
+    now: Timestamp,
+    policy: &'b Policy,
+    ids: &'b mut Ids,
+    plan: Plan,
+}
+
+// === impl Planner ===
+
+impl<'a> Planner<'a, '_> {
+    fn plan_active(&mut self) {
+        // During a traffic shift, the old revision's tasks keep running and are planned separately, by `keep_previous_revision`.
+        // So count only the new revision's tasks here.
+        let only = self.keeps_old().then_some(self.primary.id);
+        let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, only);
+        let counts = census.counts(self.service);
+        self.stop_stray_hooks();
+        if self.plan_rollout(&census, &counts) {
+            return;
+        }
+        let (mut texts, steps, is_waiting) = self.start_and_stop_tasks(&census);
+        texts.extend(self.respect_group());
+        self.advance(&census, &counts, texts, steps, is_waiting);
+        self.keep_previous_revision();
+        let protections = census.live.iter();
+        let unprotected_at =
+            protections.filter_map(|present| self.view.protected_until(present.task.id, self.now)).min();
+        let changes_at = earliest(census.changes_at, unprotected_at);
+        self.plan.next_wake = earliest(self.plan.next_wake, changes_at);
+    }
+
+    /// Plans an ACTIVE DAEMON service. Its service deployment advances like any other, but the `daemon` module plans
+    /// its tasks.
+    fn plan_daemon(&mut self) {
+        let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, None);
+        let counts = census.counts(self.service);
+        self.stop_stray_hooks();
+        let is_first = self.primary.id == self.target.id;
+        // Other tasks may be unable to start on a host until a managed daemon runs there, so a managed daemon starts
+        // its tasks even after its deployment has failed.
+        let is_halted = self.primary.trouble.halted && self.service.key.name.daemon().is_none();
+        if self.plan_rollout(&census, &counts) || is_halted || (self.is_held() && is_first) {
+            return;
+        }
+        let end = if is_first && self.is_past_hooks() {
+            daemon::Completion::Reached(self.success())
+        } else {
+            daemon::Completion::Deferred
+        };
+        let plan = daemon::plan(self.view, self.service, self.primary, end, self.now, self.policy, self.ids);
+        self.plan.commands.extend(plan.commands);
+        self.plan.notes.extend(plan.notes);
+        self.plan.next_wake = earliest(self.plan.next_wake, plan.next_wake);
+    }
+
+    /// Starts and stops tasks according to the deployment's counts. Returns the service events and rollout steps to
+    /// record, and whether work is still pending.
+    fn start_and_stop_tasks(&mut self, inventory: &Inventory<'a>) -> (Vec<NewEvent>, Vec<RolloutStep>, bool) {
+        let counts = inventory.counts(self.service);
+        let (mut texts, mut steps) = (Vec::new(), Vec::new());
+        if self.stop_surplus_waiting(inventory) {
+            // Queued tasks were just stopped, so the task counts are out of date. End this pass, and let the next pass
+            // count again.
+            return (texts, steps, true);
+        }
+        if self.primary.trouble.halted {
+            push_stops(
+                &mut self.plan,
+                self.service,
+                &inventory.orphans,
+                &events::scaling_reason(self.primary.id),
+            );
+            return (texts, steps, false);
+        }
+        let is_serving =
+            |it: &LiveTask<'_>| it.disposition == Disposition::Old && it.readiness == Readiness::Healthy;
+        let replaces_healthy = self.service.desired_count > 0 && inventory.live.iter().any(is_serving);
+        let obstacle =
+            replaces_healthy.then(|| faults::start_obstacle(self.view, self.service, self.primary)).flatten();
+        let over_quota = self.quota_obstacle().filter(|_| replaces_healthy);
+        let is_obstructed = obstacle.is_some() || over_quota.is_some();
+        texts.extend(over_quota.map(|excess| self.await_quota(excess)));
+        texts.extend(obstacle.map(NewEvent::from));
+        if inventory.is_any_cut_off {
+            texts.push(faults::cut_off(self.service).into());
+        }
+        if self.awaits_predecessors(inventory, is_obstructed, &mut texts) {
+            return (texts, steps, true);
+        }
+        let mut starts = counts.starts();
+        if self.service.settings.at_most_one {
+            // An `atMostOne` service never starts a second task, even if auto scaling has raised its desired count
+            // above one.
+            starts.now = starts.now.min(u32::from(inventory.live.is_empty()));
+        }
+        if self.is_held() && self.primary.id == self.target.id {
+            // The deployment may not start tasks yet, and there is no earlier deployment whose tasks could be started
+            // instead.
+            starts = Starts { now: 0, blocked: 0 };
+        }
+        let shortfall = self.start(inventory, starts, &mut texts, &mut steps);
+        if shortfall.is_growing || is_obstructed {
+            let counts = Counts { min_healthy: counts.min_healthy.max(counts.desired), ..counts };
+            self.stop(inventory, &counts, Starts { blocked: 0, ..starts }, shortfall.unplaced);
+        } else {
+            self.stop(inventory, &counts, starts, shortfall.unplaced);
+        }
+
+        if self.plan.has_no_commands() && starts.blocked > 0 && inventory.is_idle() && !is_obstructed {
+            texts.push(events::stuck(self.service).into());
+        }
+        (texts, steps, starts.now > 0)
+    }
+
+    fn start(
+        &mut self,
+        inventory: &Inventory<'a>,
+        starts: Starts,
+        texts: &mut Vec<NewEvent>,
+        steps: &mut Vec<RolloutStep>,
+    ) -> Shortfall {
+        let mut count = starts.now;
+        let not_before = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now);
+        // The backoff applies only to replacements of failed tasks, not to tasks started because of a lost host or a
+        // higher desired count.
+        let next_attempt_at = not_before.filter(|_| inventory.crashed > 0);
+        if let Some(at) = next_attempt_at {
+            let waiting = count.min(inventory.crashed);
+            count -= waiting;
+            self.plan.wake_at(at);
+            if waiting > 0 {
+                self.plan
+                    .notes
+                    .push(format!("{waiting} tasks are in backoff after {} crashes", self.primary.crashes));
+                if self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD {
+                    texts.push(events::crash_loop(self.service));
+                }
+            }
+        }
+        if next_attempt_at != self.primary.trouble.next_attempt_at {
+            steps.push(RolloutStep::RetryAt(self.primary.id, next_attempt_at));
+            let notable = next_attempt_at.filter(|_| self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD);
+            texts.extend(
+                notable.map(|at| events::next_attempt(self.service, self.primary, at, self.now).into()),
+            );
+        }
+        if count > STARTS_PER_PLAN {
+            count = STARTS_PER_PLAN;
+            self.plan.wake_at(self.now);
+        }
+        if count == 0 && inventory.waiting().next().is_none() {
+            return Shortfall::default();
+        }
+        let Some(definition) = self.view.task_definition(&self.primary.task_definition) else {
+            self.plan
+                .notes
+                .push(format!("task definition {} no longer exists", self.primary.task_definition));
+            return Shortfall::default();
+        };
+        self.place(inventory, definition, count, texts)
+    }
+
+    fn stop(&mut self, inventory: &Inventory<'a>, counts: &Counts, starts: Starts, unplaced: u32) {
+        let mut stops = counts.stops(starts, unplaced);
+        if self.keeps_old_tasks() {
+            stops.old_healthy = stops.old_healthy.min(starts.blocked);
+        }
+        let mut chosen = inventory.orphans.clone();
+        let idle = |live_task: &&LiveTask<'_>| {
+            live_task.disposition != Disposition::Current && live_task.readiness == Readiness::Pending
+        };
+        chosen.extend(inventory.live.iter().filter(idle).map(|live_task| live_task.task.id));
+        let mut choose = |disposition: Disposition, count: u32, fits: fn(Readiness) -> bool| {
+            let fits = |live_task: &&LiveTask<'_>| {
+                live_task.disposition == disposition
+                    && fits(live_task.readiness)
+                    && (disposition != Disposition::Current || live_task.is_settled())
+            };
+            self.choose(inventory, count, fits, &mut chosen);
+        };
+        let is_shaky = |fitness| matches!(fitness, Readiness::Unhealthy | Readiness::Warming);
+        choose(Disposition::Old, stops.old_not_healthy, is_shaky);
+        choose(Disposition::Old, stops.old_healthy, |fitness| fitness == Readiness::Healthy);
+        choose(Disposition::Draining, stops.draining_not_healthy, is_shaky);
+        choose(Disposition::Draining, stops.draining_healthy, |fitness| fitness == Readiness::Healthy);
+        choose(Disposition::Current, stops.current_not_healthy, |fitness| fitness != Readiness::Healthy);
+        choose(Disposition::Current, stops.current_healthy, |fitness| fitness == Readiness::Healthy);
+        let (interrupted, chosen): (Vec<TaskId>, Vec<TaskId>) =
+            chosen.into_iter().partition(|id| inventory.interrupted.contains(id));
+        let interrupted: Vec<&Task> =
+            interrupted.iter().filter_map(|id| self.view.task(*id)).map(AsRef::as_ref).collect();
+        self.plan.stop(self.view, &interrupted, StopCode::SpotInterruption, interruption::REASON);
+        self.stop_replaced(inventory, &chosen);
+
+        let mut unhealthy = Vec::new();
+        self.choose(
+            inventory,
+            stops.unhealthy,
+            |live_task| live_task.disposition == Disposition::Unhealthy,
+            &mut unhealthy,
+        );
+        push_unhealthy_stops(&mut self.plan, self.view, self.service, &unhealthy);
+    }
+
+    /// Appends to `chosen` up to `count` tasks for which `fits` returns true, in scale-in order.
+    fn choose(
+        &mut self,
+        inventory: &Inventory<'a>,
+        count: u32,
+        fits: impl Fn(&&LiveTask<'a>) -> bool,
+        chosen: &mut Vec<TaskId>,
+    ) {
+        if count == 0 {
+            return;
+        }
+        let (view, seed, launching) = (self.view, self.ids.short(), self.launching());
+        let strategy = &self.service.placement.strategy;
+        let order = |provider: Option<&str>| {
+            let is_its =
+                |live_task: &&LiveTask<'a>| provider.is_none() || live_task.task.provider() == provider;
+            let counted = inventory.live.iter().filter(is_its).map(|live_task| live_task.task);
+            let candidates = inventory.live.iter().filter(is_its).filter(&fits);
+            let candidates = candidates.filter(|live_task| !self.is_protected(live_task));
+            Order::new(
+                view,
+                strategy,
+                seed,
+                counted,
+                candidates.map(|live_task| (live_task.task, live_task.condition(inventory))),
+            )
+        };
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let is_divided = launching.strategy.len() > 1
+            && inventory
+                .live
+                .iter()
+                .filter(&fits)
+                .all(|it| it.disposition == Disposition::Current && it.task.provider().is_some());
+        if !is_divided {
+            chosen.extend(order(None).take(count).map(|task| task.id));
+            return;
+        }
+        // Scale-in preserves the proportions of the capacity provider strategy.
+        let names = launching.strategy.iter().map(|item| item.capacity_provider());
+        let mut orders: BTreeMap<&str, _> = names.map(|name| (name, order(Some(name)).peekable())).collect();
+        let gone: BTreeSet<TaskId> = chosen.iter().copied().collect();
+        let mut division = Distribution::new(
+            launching.strategy,
+            inventory.current().filter(|task| !gone.contains(&task.id)),
+        );
+        for _ in 0..count {
+            let provider = division.remove(|name| orders.get_mut(name).is_some_and(|it| it.peek().is_some()));
+            chosen.extend(provider.and_then(|name| orders.get_mut(name)?.next()).map(|task| task.id));
+        }
+    }
+
+    /// Returns whether the task has scale-in protection, which keeps scale-in and deployments from stopping it. A task
+    /// that fails its health check or is on a DRAINING instance is not protected.
+    fn is_protected(&self, live_task: &LiveTask<'_>) -> bool {
+        let may_be = matches!(live_task.disposition, Disposition::Current | Disposition::Old);
+        may_be && self.view.protected_until(live_task.task.id, self.now).is_some()
+    }
+
+    /// Adds an `AdvanceService` command that records the deployment's progress and any new service events.
+    fn advance(
+        &mut self,
+        inventory: &Inventory<'_>,
+        counts: &Counts,
+        texts: Vec<NewEvent>,
+        steps: Vec<RolloutStep>,
+        is_waiting: bool,
+    ) {
+        let service = self.service;
+        let mut advance = AdvanceService { steps, ..advance(service) };
+        let is_settled = self.plan.has_no_commands() && inventory.is_converged(service.desired_count);
+        let is_final = self.primary.id == self.target.id && self.is_past_hooks();
+        let mut is_done = is_settled && is_final && !self.primary.trouble.halted;
+        let baking_until = self.baking_until(inventory);
+        if let Some(at) = self.unproven_until(inventory).max(baking_until).filter(|_| is_done) {
+            self.plan.wake_at(at);
+            is_done = false;
+        }
+        advance.steady = is_done;
+        let is_over = |deployment: &&Deployment| {
+            deployment.status != DeploymentStatus::Primary
+                && deployment.id != self.primary.id
+                && !self.keeps_old()
+                && (is_done || !inventory.deployments.contains(&deployment.id))
+        };
+        advance.ended = service.deployments.iter().filter(is_over).map(|deployment| deployment.id).collect();
+        let is_early = is_final && baking_until.is_none() && self.succeeds_early(inventory, counts);
+        let is_success = is_done || is_early;
+        if is_success && self.primary.rollout != Rollout::Completed && !self.primary.trouble.halted {
+            advance.rollouts.push(completed(self.primary.id));
+            advance.events.push(events::completed(service, self.primary.id).into());
+        } else if !is_success {
+            advance.rollouts.extend(self.rollout_state_change(inventory, &mut advance.steps, is_waiting));
+        }
+        if is_success {
+            advance.steps.extend(self.success());
+        }
+        if is_done && !service.steady {
+            advance.events.push(events::steady(service));
+        }
+        let is_new = |event: &NewEvent| events::is_new(service, self.primary, self.now, event.message());
+        advance.events.extend(texts.into_iter().filter(is_new));
+        let is_nothing = advance.rollouts.is_empty() && advance.ended.is_empty() && advance.events.is_empty();
+        if !(is_nothing && advance.steps.is_empty()) {
+            self.plan.commands.push(Command::AdvanceService(advance));
+        }
+    }
+
+    /// For a deployment in a crash loop, returns when its tasks will have run long enough to count as stable. Otherwise
+    /// returns `None`.
+    fn unproven_until(&self, inventory: &Inventory<'_>) -> Option<Timestamp> {
+        let in_loop = self.primary.crashes >= 2
+            && self.primary.last_crash_at.is_some_and(|at| self.now.since(at) < CRASH_LOOP_WINDOW);
+        inventory.stable_at.filter(|at| in_loop && *at > self.now)
+    }
+}
+
+fn completed(id: DeploymentId) -> (DeploymentId, Rollout, String) {
+    (id, Rollout::Completed, format!("ECS deployment {id} completed."))
+}
+
+fn advance(service: &Service) -> AdvanceService {
+    AdvanceService {
+        key: service.key.clone(),
+        generation: service.generation,
+        rollouts: Vec::new(),
+        ended: Vec::new(),
+        steady: false,
+        retire: false,
+        events: Vec::new(),
+        desired_count: None,
+        steps: Vec::new(),
+    }
+}
+
+fn push_stops(plan: &mut Plan, service: &Service, tasks: &[TaskId], reason: &str) {
+    for tasks in tasks.chunks(TASKS_PER_COMMAND) {
+        plan.commands.push(Command::StopTasks(StopTasks {
+            service: Some((service.key.clone(), service.generation)),
+            tasks: tasks.to_vec(),
+            code: StopCode::ServiceSchedulerInitiated,
+            reason: reason.to_owned(),
+        }));
+    }
+}
+
+fn push_unhealthy_stops(plan: &mut Plan, view: &State, service: &Service, tasks: &[TaskId]) {
+    for (reason, tasks) in causes::unhealthy_stops(view, service, tasks) {
+        push_stops(plan, service, &tasks, &reason);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,430 @@
+//! Plans DAEMON services, which run one task on every matching instance.
+//!
+//! An instance matches if it is ACTIVE and connected, and satisfies the task definition and the placement constraints.
+//! Free capacity does not matter, because the placer reserves it for daemons (see `placement::reserve`). Each
+//! instance is planned independently, except that the minimum healthy percentage over all instances limits how many old
+//! tasks a deployment stops. An instance never has more than one task: the old task stops before the new one starts.
+//!
+//! * On a DRAINING instance, the daemon task stays until all other tasks have stopped: it is the first to start and the
+//!   last to stop.
+//! * Nothing is planned for a lost instance, because the status of its task is unknown.
+//! * A task on an instance that no longer matches is stopped.
+//! * A managed daemon ([`berth_model::ecs::daemon`]) replaces at least one task at a time and waits for its bake time after
+//!   each batch. After a deployment that failed without a rollback, it replaces none but still fills vacant instances.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use berth_model::command::Command;
+use berth_model::core::id::{DeploymentId, Ids, InstanceId, TaskId};
+use berth_model::core::limits::TASKS_PER_COMMAND;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::capacity_provider::ATTRIBUTE;
+use berth_model::ecs::command::{AdvanceService, RolloutStep, StartTasks};
+use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_model::ecs::daemon::Settings;
+use berth_model::ecs::instance_health::FaultKind;
+use berth_model::ecs::placement::rejection::InstanceRejection;
+use berth_model::ecs::placement::{Decision, DecisionMethod, PlacementRules};
+use berth_model::ecs::service::{Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceAction};
+use berth_model::ecs::task::{DesiredStatus, Task, TaskStatus};
+use berth_model::ecs::task_definition::TaskDefinition;
+use berth_model::ecs::view::fit::{Conditions, Images};
+use berth_model::ecs::view::launch;
+use berth_model::plan::{Plan, Policy};
+use berth_model::state::State;
+
+use super::health::{HealthEvaluator, Readiness, started_at};
+use super::inventory::is_crash_of_last_round;
+use super::start::{PlacementResult, Template};
+use super::{
+    PLACEMENT_RETRY, backoff, completed, events, placement_failure, push_stops, push_unhealthy_stops,
+};
+use crate::gpu;
+use crate::placement::{CountScope, Placer, Rejections, Request};
+
+/// What happens to the deployment once every matching instance runs its daemon task.
+pub(super) enum Completion {
+    /// The deployment completes, because it is the one being rolled out. Holds the rollout step, if any, that marks the
+    /// service deployment as finished.
+    Reached(Option<RolloutStep>),
+    /// The deployment does not complete yet, because a lifecycle hook has not finished or the bake time has not
+    /// elapsed.
+    Deferred,
+}
+
+/// Plans one ACTIVE DAEMON service. `primary` is the deployment whose tasks should be running now.
+pub(super) fn plan(
+    view: &State,
+    service: &Service,
+    primary: &Deployment,
+    completion: Completion,
+    now: Timestamp,
+    policy: &Policy,
+    ids: &mut Ids,
+) -> Plan {
+    let Some(definition) = view.task_definition(&primary.task_definition) else {
+        let notes = vec![format!("task definition {} no longer exists", primary.task_definition)];
+        return Plan { notes, ..Plan::default() };
+    };
+    let mut round = Planner { view, service, primary, definition, now, policy, plan: Plan::default() };
+    let survey = round.inventory();
+    let mut texts = Vec::new();
+    round.start(&survey, ids, &mut texts);
+    let is_baking = round.is_baking();
+    round.stop(&survey, is_baking, &mut texts);
+    round.advance(&survey, if is_baking { Completion::Deferred } else { completion }, texts);
+    round.plan
+}
+
+/// The state of one planning pass over a DAEMON service.
+struct Planner<'a> {
+    view: &'a State,
+    service: &'a Service,
+    primary: &'a Deployment,
+    definition: &'a TaskDefinition,
+    now: Timestamp,
+    policy: &'a Policy,
+    plan: Plan,
+}
+
+/// A DAEMON service's instances and tasks, classified by the action that they need.
+#[derive(Default)]
+struct DaemonInventory {
+    /// The number of instances that should run the daemon.
+    matching: u32,
+    /// The number of matching instances with a healthy task of any deployment.
+    healthy: u32,
+    /// The number of instances that should run the daemon and have exactly one of its tasks, which is healthy and
+    /// belongs to the primary deployment.
+    settled: u32,
+    /// The matching instances that have no daemon task, so that one can be started.
+    vacant: Vec<InstanceId>,
+    /// The tasks of earlier deployments on matching instances, each with whether it is healthy.
+    old: Vec<(TaskId, bool)>,
+    /// The tasks to stop immediately.
+    surplus: Vec<TaskId>,
+    /// Tasks whose health check fails.
+    unhealthy: Vec<TaskId>,
+    /// Whether any task is stopping, or remains on a DRAINING instance only until the other tasks there have stopped.
+    is_leaving: bool,
+    /// The deployments that still have a task that has not stopped.
+    deployments: BTreeSet<DeploymentId>,
+    /// The instances whose daemon task failed in the latest batch of failures. The crash backoff applies to these
+    /// instances.
+    crashed: BTreeSet<InstanceId>,
+}
+
+/// The tasks of the service on one instance.
+#[derive(Default)]
+struct InstanceTasks<'a> {
+    current: Vec<(&'a Task, Readiness)>,
+    old: Vec<(&'a Task, Readiness)>,
+    /// Whether the instance has a daemon task that should stop but has not begun stopping.
+    is_occupied: bool,
+}
+
+// === impl Planner ===
+
+impl<'a> Planner<'a> {
+    fn images(&self) -> Images<'a> {
+        Images::of_deployment(self.view, self.service, self.primary)
+    }
+
+    fn inventory(&mut self) -> DaemonInventory {
+        let mut survey = DaemonInventory::default();
+        let mut by_instance = self.tasks(&mut survey);
+        let (facts, constraints) = (&self.definition.facts, &self.service.placement.constraints);
+        let any_image = Conditions::new(facts, constraints);
+        let own_images = Conditions::new(facts, constraints).with_images(self.view, self.images());
+        let can_run = self.view.instances_in(&self.service.key.cluster).any(|instance| {
+            instance.status == InstanceStatus::Active && own_images.match_instance(self.view, instance)
+        });
+        for instance in self.view.instances_in(&self.service.key.cluster) {
+            let here = by_instance.remove(&instance.id).unwrap_or_default();
+            // A tag that moves to another architecture must not stop a task that runs. Images that suit no instance
+            // are left to the placer, which reports them, so that the deployment does not succeed without tasks.
+            let conditions = if can_run && here.current.is_empty() { &own_images } else { &any_image };
+            let is_impaired = instance.health.impairment().is_some()
+                || (instance.health.fault(FaultKind::Starts).is_some()
+                    && here.wanted().any(Task::is_running));
+            match instance.placement_status() {
+                InstanceStatus::Active if !instance.connected => {}
+                // No replacement could start on an impaired instance, so its running task is kept until the instance
+                // recovers.
+                InstanceStatus::Active if is_impaired => {
+                    let running = u32::from(here.wanted().any(Task::is_running));
+                    survey.matching += running;
+                    survey.healthy += running;
+                    survey.settled += running;
+                }
+                InstanceStatus::Active if conditions.match_instance(self.view, instance) => {
+                    survey.matching += 1;
+                    survey.add(instance.id, &here);
+                }
+                InstanceStatus::Active => survey.surplus.extend(here.wanted().map(|task| task.id)),
+                InstanceStatus::Draining => self.classify_draining(instance, &here, &mut survey),
+                InstanceStatus::Inactive => {}
+            }
+        }
+        survey
+    }
+
+    /// Groups the service's unstopped tasks by instance, and records their deployments and recent crashes in `survey`.
+    fn tasks(&mut self, daemon_inventory: &mut DaemonInventory) -> BTreeMap<InstanceId, InstanceTasks<'a>> {
+        let examination = HealthEvaluator::new(self.view, self.service, self.now, self.policy);
+        let view = self.view;
+        let mut by_instance: BTreeMap<InstanceId, InstanceTasks<'a>> = BTreeMap::new();
+        for task in view.tasks_of(&self.service.key) {
+            if task.is_stopped() {
+                if is_crash_of_last_round(view, task, self.primary) {
+                    daemon_inventory.crashed.insert(task.instance);
+                }
+                continue;
+            }
+            let Some(instance) = view.instance(task.instance) else { continue };
+            daemon_inventory.deployments.extend(task.deployment());
+            let here = by_instance.entry(task.instance).or_default();
+            if task.desired == DesiredStatus::Stopped {
+                here.is_occupied |= task.observed.last_status <= TaskStatus::Running;
+                daemon_inventory.is_leaving |= view.awaits_stop(task);
+                continue;
+            }
+            let facts = view.task_definition(&task.definition).map(|definition| &definition.facts);
+            let verdict = examination.evaluate(task, facts, instance);
+            if let Some(at) = verdict.changes_at {
+                self.plan.wake_at(at);
+            }
+            let is_current = task.deployment() == Some(self.primary.id);
+            let list = if is_current { &mut here.current } else { &mut here.old };
+            list.push((task, verdict.readiness));
+        }
+        by_instance
+    }
+
+    /// Classifies the daemon's tasks on a DRAINING instance. They stop only once all non-daemon tasks there have
+    /// stopped.
+    fn classify_draining(
+        &self,
+        instance: &ContainerInstance,
+        instance_tasks: &InstanceTasks<'_>,
+        daemon_inventory: &mut DaemonInventory,
+    ) {
+        let is_daemon = |task: &Task| {
+            let service = task.service().and_then(|key| self.view.service(&key));
+            service.is_some_and(|service| service.is_daemon())
+        };
+        let mut others = self.view.tasks_on(instance.id).filter(|task| !task.is_stopped());
+        if others.any(|task| !is_daemon(task)) {
+            daemon_inventory.is_leaving |= instance_tasks.wanted().next().is_some();
+        } else {
+            daemon_inventory.surplus.extend(instance_tasks.wanted().map(|task| task.id));
+        }
+    }
+
+    fn start(&mut self, daemon_inventory: &DaemonInventory, ids: &mut Ids, texts: &mut Vec<NewEvent>) {
+        let mut vacant = daemon_inventory.vacant.clone();
+        if let Some(at) = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now) {
+            vacant.retain(|id| !daemon_inventory.crashed.contains(id));
+            let waiting = daemon_inventory.vacant.len() - vacant.len();
+            if waiting > 0 {
+                self.plan.wake_at(at);
+                self.plan
+                    .notes
+                    .push(format!("{waiting} tasks are in backoff after {} crashes", self.primary.crashes));
+                if self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD {
+                    texts.push(events::crash_loop(self.service));
+                }
+            }
+        }
+        let placed = self.place(&vacant, ids);
+        self.plan.commands.extend(placement_failure::to_record(self.service, &placed, self.now));
+        if let Some(refusals) = &placed.rejections {
+            self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
+            self.plan.notes.push(refusals.summary());
+            texts.push(
+                ServiceAction::TaskPlacementFailure.with(refusals.event(self.service.key.name.as_str())),
+            );
+        }
+        for tasks in placed.tasks.chunks(TASKS_PER_COMMAND) {
+            let service = Some((self.service.key.clone(), self.service.generation));
+            self.plan.commands.push(Command::StartTasks(StartTasks { service, tasks: tasks.to_vec() }));
+        }
+    }
+
+    fn place(&self, vacant: &[InstanceId], ids: &mut Ids) -> PlacementResult {
+        if vacant.is_empty() {
+            return PlacementResult::default();
+        }
+        // No placement rules are needed: the instances already match the constraints, and this planner itself ensures
+        // one task per instance.
+        let rules = PlacementRules::default();
+        let leaving = BTreeSet::new();
+        let mut placer = Placer::new(&Request {
+            view: self.view,
+            cluster: &self.service.key.cluster,
+            is_fargate: false,
+            rules: &rules,
+            facts: &self.definition.facts,
+            images: self.images(),
+            counted: CountScope::Service { key: &self.service.key, leaving: &leaving },
+            zone: None,
+            seed: 0,
+        });
+        let template = Template::new(self.service, self.primary, self.definition, self.now);
+        let (mut placed, mut refused): (_, Vec<InstanceRejection>) = (PlacementResult::default(), Vec::new());
+        for id in vacant {
+            match placer.place_on(*id, template.needs()) {
+                Ok(()) => placed.tasks.push(template.task(ids, *id, self.decision(*id))),
+                Err(rejection) => refused.push(rejection),
+            }
+        }
+        gpu::assign(self.view, &mut placed.tasks);
+        if self.service.key.name.daemon().is_some() {
+            for task in &mut placed.tasks {
+                let provider = self.view.instance(task.instance).and_then(|it| it.attribute(ATTRIBUTE));
+                launch::assign(self.view, task, provider);
+            }
+        }
+        placed.unplaced = u32::try_from(refused.len()).unwrap_or(u32::MAX);
+        placed.rejections = (!refused.is_empty()).then(|| Rejections::new(refused));
+        placed
+    }
+
+    fn decision(&self, id: InstanceId) -> Decision {
+        let zone = self.view.instance(id).map(|instance| instance.zone()).unwrap_or_default();
+        Decision::predetermined(DecisionMethod::Daemon, zone)
+    }
+
+    /// Returns whether a managed daemon's deployment is in its bake time, counted from the newest task's start.
+    /// Instances that joined after the deployment began are ignored, because a growing fleet would otherwise prolong
+    /// the bake time indefinitely.
+    fn is_baking(&mut self) -> bool {
+        let (view, key, primary) = (self.view, &self.service.key, self.primary);
+        let time = view.daemons().settings(key, primary.id).map(Settings::bake_time).unwrap_or_default();
+        if time.is_zero() || !self.service.records.current().is_some_and(|record| record.is_forward()) {
+            return false;
+        }
+        let counts = |task: &&Arc<Task>| {
+            task.deployment() == Some(primary.id)
+                && task.is_running()
+                && view.instance(task.instance).is_some_and(|it| it.registered_at <= primary.created_at)
+        };
+        let until = view.tasks_of(key).filter(counts).map(|task| started_at(task).plus(time)).max();
+        let Some(until) = until.filter(|until| *until > self.now) else { return false };
+        self.plan.wake_at(until);
+        true
+    }
+
+    fn stop(&mut self, daemon_inventory: &DaemonInventory, is_baking: bool, texts: &mut Vec<NewEvent>) {
+        let mut chosen = daemon_inventory.surplus.clone();
+        let mut floor = self.service.bounds.floor(daemon_inventory.matching);
+        if self.service.key.name.daemon().is_some() {
+            floor = floor.min(daemon_inventory.matching.saturating_sub(1));
+        }
+        let mut spare = daemon_inventory.healthy.saturating_sub(floor);
+        let mut is_held = false;
+        // Old tasks are kept if the quota would leave no room for any replacement.
+        let excess = self.view.replacement_excess(&self.service.key, &self.definition.facts.requirements());
+        if let Some(excess) = excess.filter(|_| !daemon_inventory.old.is_empty()) {
+            self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
+            texts
+                .push(ServiceAction::TaskPlacementFailure.with(excess.event(self.service.key.name.as_str())));
+        }
+        let is_paused = is_baking || self.primary.trouble.halted || excess.is_some();
+        for (id, is_healthy) in daemon_inventory.old.iter().filter(|_| !is_paused) {
+            if *is_healthy && spare == 0 {
+                is_held = true;
+                continue;
+            }
+            spare -= u32::from(*is_healthy);
+            chosen.push(*id);
+        }
+        let reason = events::scaling_reason(self.primary.id);
+        push_stops(&mut self.plan, self.service, &chosen, &reason);
+        push_unhealthy_stops(&mut self.plan, self.view, self.service, &daemon_inventory.unhealthy);
+        let nothing_comes =
+            daemon_inventory.vacant.is_empty() && !daemon_inventory.is_leaving && chosen.is_empty();
+        if is_held && nothing_comes && daemon_inventory.healthy == daemon_inventory.matching {
+            texts.push(events::stuck(self.service).into());
+        }
+    }
+
+    fn advance(&mut self, daemon_inventory: &DaemonInventory, completion: Completion, texts: Vec<NewEvent>) {
+        let service = self.service;
+        let is_done = self.plan.has_no_commands()
+            && daemon_inventory.settled == daemon_inventory.matching
+            && daemon_inventory.old.is_empty()
+            && !daemon_inventory.is_leaving;
+        let is_reached = is_done && matches!(completion, Completion::Reached(_));
+        let mut advance = AdvanceService { steady: is_reached, ..super::advance(service) };
+        let is_over = |deployment: &&Deployment| {
+            deployment.status != DeploymentStatus::Primary
+                && deployment.id != self.primary.id
+                && (is_done || !daemon_inventory.deployments.contains(&deployment.id))
+        };
+        advance.ended = service.deployments.iter().filter(is_over).map(|deployment| deployment.id).collect();
+        if is_reached && self.primary.rollout != Rollout::Completed {
+            advance.rollouts.push(completed(self.primary.id));
+            advance.events.push(events::completed(service, self.primary.id).into());
+        }
+        if is_reached && !service.steady {
+            advance.events.push(events::steady(service));
+        }
+        if let (true, Completion::Reached(Some(step))) = (is_done, completion) {
+            advance.steps.push(step);
+        }
+        advance.desired_count =
+            Some(daemon_inventory.matching).filter(|count| *count != service.desired_count);
+        let is_new = |event: &NewEvent| events::is_new(service, self.primary, self.now, event.message());
+        advance.events.extend(texts.into_iter().filter(is_new));
+        let is_nothing = advance.rollouts.is_empty()
+            && advance.ended.is_empty()
+            && advance.events.is_empty()
+            && advance.steps.is_empty()
+            && advance.desired_count.is_none();
+        if !is_nothing {
+            self.plan.commands.push(Command::AdvanceService(advance));
+        }
+    }
+}
+
+// === impl DaemonInventory ===
+
+impl DaemonInventory {
+    /// Decides which action an eligible instance and its daemon tasks need, and records them under that action.
+    fn add(&mut self, id: InstanceId, instance_tasks: &InstanceTasks<'_>) {
+        let is_healthy = |(_, fitness): &&(&Task, Readiness)| *fitness == Readiness::Healthy;
+        let healthy = instance_tasks.current.iter().chain(&instance_tasks.old).find(is_healthy);
+        self.healthy += u32::from(healthy.is_some());
+        // Keep the oldest task, since it has the longest record of working.
+        let keeper = instance_tasks.current.iter().min_by_key(|(task, _)| (task.created_at, task.id));
+        match keeper {
+            Some((keeper, fitness)) => {
+                let others = instance_tasks.wanted().filter(|task| task.id != keeper.id);
+                self.surplus.extend(others.map(|task| task.id));
+                match fitness {
+                    Readiness::Unhealthy => self.unhealthy.push(keeper.id),
+                    Readiness::Healthy => self.settled += u32::from(instance_tasks.wanted().count() == 1),
+                    Readiness::Pending | Readiness::Warming => {}
+                }
+            }
+            None if instance_tasks.old.is_empty() && !instance_tasks.is_occupied => self.vacant.push(id),
+            None => {
+                let old = instance_tasks
+                    .old
+                    .iter()
+                    .map(|(task, fitness)| (task.id, *fitness == Readiness::Healthy));
+                self.old.extend(old);
+            }
+        }
+    }
+}
+
+// === impl InstanceTasks ===
+
+impl<'a> InstanceTasks<'a> {
+    fn wanted(&self) -> impl Iterator<Item = &'a Task> + '_ {
+        self.current.iter().chain(&self.old).map(|(task, _)| *task)
+    }
+}

@@ -1,0 +1,194 @@
+//! Builds the texts of service events, and detects duplicate events. Source: ECS service event messages.
+
+use std::time::Duration;
+
+use berth_model::core::id::DeploymentId;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::capacity_provider::CAPACITY_TIMEOUT;
+use berth_model::ecs::service::rollout::TaskFailure;
+use berth_model::ecs::service::shifting::ALL;
+use berth_model::ecs::service::{Deployment, NewEvent, Service, ServiceAction};
+
+use crate::placement::dedup_key;
+
+/// The interval after which a service event is repeated if its condition persists. Source: ECS developer guide, service
+/// event messages.
+const REPEATED_AFTER: Duration = Duration::from_secs(6 * 3600);
+
+pub(super) fn steady(service: &Service) -> NewEvent {
+    ServiceAction::SteadyState.with(format!("(service {}) has reached a steady state.", service.key.name))
+}
+
+pub(super) fn completed(service: &Service, deployment: DeploymentId) -> String {
+    format!("(service {}) (deployment {deployment}) deployment completed.", service.key.name)
+}
+
+pub(super) fn stuck(service: &Service) -> String {
+    format!(
+        "(service {}) was unable to stop or start tasks during a deployment because of the service deployment \
+         configuration. Update the minimumHealthyPercent or maximumPercent value and try again.",
+        service.key.name
+    )
+}
+
+pub(super) fn crash_loop(service: &Service) -> NewEvent {
+    ServiceAction::TaskStartImpaired
+        .with(format!("(service {}) is unable to consistently start tasks successfully.", service.key.name))
+}
+
+/// Returns the service event for PROVISIONING tasks that wait for capacity. `why` is one or more full sentences.
+pub(super) fn waiting(service: &Service, supply: &str, why: &str) -> String {
+    format!("(service {}) is waiting for capacity from the {supply}. {why}", service.key.name)
+}
+
+pub(super) fn timed_out(service: &Service) -> NewEvent {
+    let (name, minutes) = (&service.key.name, CAPACITY_TIMEOUT.as_secs() / 60);
+    ServiceAction::TaskPlacementFailure
+        .with(format!("(service {name}) has stopped tasks that waited {minutes} minutes for capacity."))
+}
+
+/// The reason given when the circuit breaker fails a deployment. Source: ECS, `rolloutStateReason`.
+pub(super) const BREAKER: &str = "ECS deployment circuit breaker: tasks failed to start.";
+
+/// Returns the reason given when a firing alarm fails a deployment.
+pub(super) fn alarm(name: &str) -> String {
+    format!("alarm detected: {name} is in the state ALARM.")
+}
+
+/// Returns the service event with the warning that a deployment ignores its alarms. Without the warning, users would
+/// assume that the alarms protect the deployment.
+pub(super) fn alarms_ignored(service: &Service, deployment: DeploymentId, alarm: &str) -> String {
+    format!(
+        "(service {}) (deployment {deployment}) is ignoring its alarms: {alarm} was in the state ALARM when \
+         it started.",
+        service.key.name
+    )
+}
+
+/// Returns the service event for a deployment alarm that does not exist.
+pub(super) fn alarm_missing(service: &Service, deployment: DeploymentId, alarm: &str) -> String {
+    let name = &service.key.name;
+    format!(
+        "(service {name}) (deployment {deployment}) cannot watch the alarm {alarm:.255}: it does not exist."
+    )
+}
+
+/// Returns the reason given when a deployment cannot start because a listener rule already splits traffic between both
+/// target groups.
+pub(super) fn traffic_already_split(rule: &str, [one, other]: [&str; 2], share: u32) -> String {
+    let (left, right) = (percent(ALL - share), percent(share));
+    format!(
+        "the rule {rule} sends {left} % to {one} and {right} % to {other}. A deployment can only start when \
+         one of them receives all traffic."
+    )
+}
+
+/// Returns the service event for a traffic shift that is paused because a listener rule was changed externally.
+pub(super) fn weights_changed(
+    service: &Service,
+    deployment: DeploymentId,
+    rule: &str,
+    left: u32,
+    found: Result<u32, String>,
+) -> String {
+    let found = match found {
+        Ok(share) => format!("it now receives {} %", percent(share)),
+        Err(reason) => reason,
+    };
+    format!(
+        "(service {}) (deployment {deployment}) paused its traffic shift: the rule {rule} was set to send \
+         it {} %, but {found}. Restore the rule, or stop the deployment.",
+        service.key.name,
+        percent(left)
+    )
+}
+
+fn percent(share: u32) -> f64 {
+    f64::from(share) / 10.0
+}
+
+/// The reason given when a deployment fails because no instance could ever run its tasks.
+pub(super) const NO_SUITABLE_INSTANCE: &str =
+    "no container instance is large enough for a task, or has the attributes it requires.";
+
+/// Formats a failure reason as a `rolloutStateReason`: `NO_SUITABLE_INSTANCE` gets ECS's circuit breaker prefix, and other reasons
+/// are unchanged.
+pub(super) fn rollout_reason(reason: &str) -> String {
+    if reason == NO_SUITABLE_INSTANCE {
+        format!("ECS deployment circuit breaker: {reason}")
+    } else {
+        reason.to_owned()
+    }
+}
+
+pub(super) fn failed(service: &Service, deployment: DeploymentId, reason: &str) -> String {
+    let reason = reason.strip_prefix("ECS deployment circuit breaker: ").unwrap_or(reason);
+    format!("(service {}) (deployment {deployment}) deployment failed: {reason}", service.key.name)
+}
+
+/// Returns the service event that describes a deployment's first failed task, with its last log lines.
+pub(super) fn first_failure(service: &Service, deployment: DeploymentId, failure: &TaskFailure) -> String {
+    let lines = failure.last_log_lines.join(" | ");
+    let lines = if lines.is_empty() { lines } else { format!(" Last log lines: {lines}") };
+    let (name, task, reason) = (&service.key.name, failure.task, &failure.reason);
+    format!("(service {name}) (deployment {deployment}) first failure: (task {task}) {reason}.{lines}")
+}
+
+pub(super) fn rollback_failed(service: &Service, to: DeploymentId, reason: &str) -> String {
+    let reason = reason.strip_prefix("ECS deployment circuit breaker: ").unwrap_or(reason);
+    format!("(service {}) rollback to deployment {to} failed: {reason}", service.key.name)
+}
+
+pub(super) fn rolling_back(service: &Service, to: DeploymentId) -> String {
+    format!("(service {}) rolling back to deployment {to}.", service.key.name)
+}
+
+/// Returns the `rolloutStateReason` for the earlier deployment that a rollback puts back in progress.
+pub(super) fn rolling_back_reason(reason: &str, to: DeploymentId) -> String {
+    if reason == BREAKER || reason == NO_SUITABLE_INSTANCE {
+        format!("ECS deployment circuit breaker: rolling back to deploymentId {to}.")
+    } else {
+        format!("{reason} Rolling back to deploymentId {to}.")
+    }
+}
+
+/// Returns the service event that announces the next start attempt after several consecutive failures.
+pub(super) fn next_attempt(
+    service: &Service,
+    deployment: &Deployment,
+    at: Timestamp,
+    now: Timestamp,
+) -> String {
+    let seconds = at.since(now).as_secs() + 1;
+    let failures = deployment.crashes;
+    let reason = deployment.trouble.last_failure.as_ref().map_or("", |failure| &failure.reason);
+    format!(
+        "(service {}) starts the next tasks in {seconds} s, after {failures} failures in a row. Last failure: {reason}",
+        service.key.name
+    )
+}
+
+/// Returns the stop reason for a task that its service stops for scale-in or a deployment.
+pub(super) fn scaling_reason(deployment: DeploymentId) -> String {
+    format!("Scaling activity initiated by (deployment {deployment})")
+}
+
+/// Returns whether `event` should be recorded. It is a duplicate if an equivalent event was recorded within
+/// `REPEATED_AFTER`. Only events since the deployment began or the service was last steady are compared.
+///
+/// A repeat of the newest event is always a duplicate: `apply` would drop it, so the planner would propose it for ever.
+pub(super) fn is_new(service: &Service, primary: &Deployment, now: Timestamp, event: &str) -> bool {
+    if service.events.back().is_some_and(|newest| newest.message == event) {
+        return false;
+    }
+    let resolved = steady(service);
+    let said = dedup_key(event);
+    let recent = service
+        .events
+        .iter()
+        .rev()
+        .take_while(|earlier| earlier.message != resolved.message())
+        .take_while(|earlier| earlier.created_at >= primary.created_at)
+        .take_while(|earlier| now.since(earlier.created_at) < REPEATED_AFTER);
+    !recent.map(|earlier| dedup_key(&earlier.message)).any(|earlier| earlier == said)
+}

@@ -1,0 +1,166 @@
+//! Decides whether a service task counts as healthy, and when the result will change even without a new report.
+
+use std::cell::OnceCell;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::container_instance::ContainerInstance;
+use berth_model::ecs::instance_health::FaultKind;
+use berth_model::ecs::service::Service;
+use berth_model::ecs::task::{Health, Task, TaskStatus};
+use berth_model::ecs::task_definition::Facts;
+use berth_model::elbv2::TaskTargetStatus;
+use berth_model::plan::Policy;
+use berth_model::state::State;
+
+/// How long after a fault of the network failed load balancer checks are still blamed on it. With ELB's defaults, a
+/// target is healthy again after five checks that are 30 seconds apart.
+const NETWORK_RECOVERY: Duration = Duration::from_secs(180);
+
+/// How often the blame is reconsidered. It depends on other hosts, whose changes do not wake the service.
+const BLAME_RECHECK: Duration = Duration::from_secs(15);
+
+/// A service task's readiness to serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readiness {
+    /// The task is not RUNNING: it is still starting or already stopping.
+    Pending,
+    /// The task is RUNNING, but fails its health check.
+    Unhealthy,
+    /// The task is RUNNING, but is not yet known to be healthy.
+    Warming,
+    /// The task is RUNNING and healthy.
+    Healthy,
+}
+
+/// The inputs for evaluating the health of a service's tasks.
+pub(super) struct HealthEvaluator<'a> {
+    view: &'a State,
+    now: Timestamp,
+    policy: &'a Policy,
+    /// The health check grace period: the time after a task's start during which failed health checks are ignored.
+    grace: Duration,
+    /// The tasks' service. If it has load balancers, their health checks must pass as well.
+    service: &'a Service,
+    /// Whether at least half of the cluster's hosts have a fault of the network. Computed when first needed.
+    is_fault_widespread: OnceCell<bool>,
+}
+
+/// The result of evaluating a task's health, and the time at which it will change without a new report.
+pub(super) struct Verdict {
+    pub(super) readiness: Readiness,
+    /// Whether the task's instance has just reconnected, and the agent has not had time to report the task's status.
+    pub(super) is_settling: bool,
+    /// Whether the task fails only its load balancer's checks, and a fault of the network explains that.
+    pub(super) is_cut_off: bool,
+    pub(super) changes_at: Option<Timestamp>,
+}
+
+// === impl HealthEvaluator ===
+
+impl<'a> HealthEvaluator<'a> {
+    pub(super) fn new(view: &'a State, service: &'a Service, now: Timestamp, policy: &'a Policy) -> Self {
+        let grace = service.spec.health_check_grace_period_seconds.unwrap_or(0);
+        let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
+        Self { view, now, policy, grace, service, is_fault_widespread: OnceCell::new() }
+    }
+
+    /// Evaluates the health of a task on a connected instance.
+    pub(super) fn evaluate(
+        &self,
+        task: &Task,
+        facts: Option<&Facts>,
+        instance: &ContainerInstance,
+    ) -> Verdict {
+        let settles_at = instance.connected_at.plus(self.policy.healthy_after);
+        let is_settling = task.created_at < instance.connected_at && self.now < settles_at;
+        let (mut readiness, mut changes_at) = self.readiness(task, facts);
+        let is_cut_off = readiness == Readiness::Unhealthy
+            && task.observed.health != Health::Unhealthy
+            && self.blames_network(instance);
+        if is_cut_off {
+            (readiness, changes_at) = (Readiness::Warming, Some(self.now.plus(BLAME_RECHECK)));
+        }
+        if is_settling {
+            let readiness = match readiness {
+                Readiness::Healthy => Readiness::Warming,
+                Readiness::Pending | Readiness::Unhealthy | Readiness::Warming => readiness,
+            };
+            return Verdict { readiness, is_settling, is_cut_off, changes_at: Some(settles_at) };
+        }
+        Verdict { readiness, is_settling, is_cut_off, changes_at }
+    }
+
+    /// If the task's instance has just returned, returns the heartbeat timeout's worth of time before that. Tasks
+    /// from that period stop first, so that a short gap leaves the service with the tasks that it had.
+    pub(super) fn brief_loss(
+        &self,
+        task: &Task,
+        instance: &ContainerInstance,
+    ) -> Option<RangeInclusive<Timestamp>> {
+        let (returned_at, timeout) = (instance.connected_at, self.policy.instance_lost_after);
+        let is_recent = self.now < returned_at.plus(self.policy.healthy_after + timeout);
+        let from = returned_at.minus(timeout).max(task.created_at.plus(Duration::from_millis(1)));
+        (task.created_at < returned_at && is_recent).then_some(from..=returned_at)
+    }
+
+    /// Returns whether failed load balancer checks of a task on `instance` say nothing about the task. That is so if its
+    /// own host has a fault of the network, or if so many hosts have one that a majority of the checkers may be among
+    /// them.
+    fn blames_network(&self, instance: &ContainerInstance) -> bool {
+        let is_suspect = |host: &ContainerInstance| {
+            host.health.fault(FaultKind::Network).is_some()
+                || host.health.network_recovered_at.is_some_and(|at| self.now < at.plus(NETWORK_RECOVERY))
+        };
+        let is_widespread = || {
+            let (mut suspect, mut all) = (0_usize, 0_usize);
+            for host in self.view.instances_in(&instance.cluster).filter(|host| host.connected) {
+                suspect += usize::from(is_suspect(host));
+                all += 1;
+            }
+            suspect > 0 && 2 * suspect >= all
+        };
+        is_suspect(instance) || *self.is_fault_widespread.get_or_init(is_widespread)
+    }
+
+    /// Returns what the task's own checks say, whatever the state of its host.
+    pub(super) fn readiness(&self, task: &Task, facts: Option<&Facts>) -> (Readiness, Option<Timestamp>) {
+        if task.observed.last_status != TaskStatus::Running {
+            return (Readiness::Pending, None);
+        }
+        let started_at = started_at(task);
+        let is_checked = facts.is_some_and(Facts::has_health_check);
+        let is_ill = task.observed.health == Health::Unhealthy;
+        let is_balanced = self.service.balancers_of(task).next().is_some();
+        match task.standing.filter(|_| is_balanced) {
+            None | Some(TaskTargetStatus::Released) if is_balanced && !is_ill => {
+                return (Readiness::Warming, None);
+            }
+            Some(TaskTargetStatus::Unhealthy) => {
+                return self.until(started_at.plus(self.grace), Readiness::Unhealthy);
+            }
+            // Without a container health check, passing the load balancer's health check is enough.
+            Some(TaskTargetStatus::Healthy) if !is_checked => return (Readiness::Healthy, None),
+            None | Some(TaskTargetStatus::Healthy | TaskTargetStatus::Released) => {}
+        }
+        match task.observed.health {
+            Health::Healthy => (Readiness::Healthy, None),
+            Health::Unhealthy => self.until(started_at.plus(self.grace), Readiness::Unhealthy),
+            Health::Unknown if is_checked => (Readiness::Warming, None),
+            Health::Unknown => self.until(started_at.plus(self.policy.healthy_after), Readiness::Healthy),
+        }
+    }
+
+    /// Returns the task's readiness: `Warming` (not yet known to be healthy) until the time `at`, and `then`
+    /// afterwards.
+    fn until(&self, at: Timestamp, then: Readiness) -> (Readiness, Option<Timestamp>) {
+        if self.now < at { (Readiness::Warming, Some(at)) } else { (then, None) }
+    }
+}
+
+/// Returns when the task became RUNNING, but no earlier than its creation, because the reporting host's clock may be
+/// behind.
+pub(super) fn started_at(task: &Task) -> Timestamp {
+    task.observed.started_at.max(Some(task.created_at)).unwrap_or_default()
+}

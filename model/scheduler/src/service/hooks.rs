@@ -1,0 +1,251 @@
+//! Runs the lifecycle hooks of a service deployment's stage, one after another.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use berth_model::command::Command;
+use berth_model::core::id::TaskId;
+use berth_model::core::mask;
+use berth_model::ecs::capacity_provider::{self, Distribution};
+use berth_model::ecs::command::{AdvanceService, RolloutStep, StartTasks, StopTasks};
+use berth_model::ecs::limits::QUEUED_TASKS;
+use berth_model::ecs::placement::PlacementRules;
+use berth_model::ecs::service::rollout::{HookRun, HookStatus, ServiceDeployment, Stage};
+use berth_model::ecs::service::settings::{Hook, HookAction, HookTarget};
+use berth_model::ecs::service::{Deployment, Service};
+use berth_model::ecs::task::{DesiredStatus, Owner, Queueing, StopCode, Task};
+use berth_model::ecs::task_definition::TaskDefinition;
+use berth_model::ecs::view::capacity_provider::CapacitySource;
+use berth_model::ecs::view::fit::Images;
+use berth_model::ecs::view::launch::{self, LaunchSettings};
+use berth_model::state::State;
+
+use super::rollout::{outcome, release_container};
+use super::start::Template;
+use super::{PLACEMENT_RETRY, Planner, advance};
+use crate::placement::{CountScope, Placer, Request};
+
+/// Whether the lifecycle hooks of a stage allow the deployment to leave that stage.
+pub(super) enum Gate {
+    /// All hooks have passed, so the deployment may continue.
+    Open,
+    /// A hook is still pending, and the deployment can only wait for it.
+    Closed,
+    /// A hook is still pending, and a command for it was added to the plan.
+    Progressing,
+    /// A hook failed for the given reason, so the deployment cannot continue.
+    Failed(String),
+}
+
+/// Returns a command that stops leftover lifecycle hook tasks: those that timed out, or whose service deployment has
+/// ended or was superseded.
+pub(super) fn stop_orphaned_tasks(view: &State, service: &Service) -> Option<Command> {
+    let key = &service.key;
+    let open: BTreeSet<TaskId> = service.records.current().map(open_tasks).unwrap_or_default();
+    let is_stray = |task: &&Arc<Task>| {
+        task.desired == DesiredStatus::Running
+            && !task.is_stopped()
+            && task.awaited_by().as_ref() == Some(key)
+            && !open.contains(&task.id)
+    };
+    let group = group(service);
+    let tasks: Vec<TaskId> =
+        view.tasks_in_group(&key.cluster, &group).filter(is_stray).map(|task| task.id).collect();
+    let (code, reason) =
+        (StopCode::ServiceSchedulerInitiated, "No service deployment is waiting for this task");
+    let stop = StopTasks { service: None, tasks, code, reason: reason.to_owned() };
+    (!stop.tasks.is_empty()).then_some(Command::StopTasks(stop))
+}
+
+fn open_tasks(record: &ServiceDeployment) -> BTreeSet<TaskId> {
+    record.hooks.iter().filter(|run| !run.status.is_terminal()).filter_map(|run| run.task).collect()
+}
+
+fn group(service: &Service) -> String {
+    format!("hook:{}", service.key.name)
+}
+
+// === impl Planner ===
+
+impl Planner<'_, '_> {
+    pub(super) fn stop_stray_hooks(&mut self) {
+        self.plan.commands.extend(stop_orphaned_tasks(self.view, self.service));
+    }
+
+    /// Runs the lifecycle hooks of a stage. If several source revisions have tasks, the `ReconcileService` hooks run
+    /// before the `PreScaleUp` hooks.
+    pub(super) fn run_hooks(&mut self, record: &ServiceDeployment, stage: Stage) -> Gate {
+        if stage == Stage::PreScaleUp && record.sources.len() > 1 {
+            let reconciled = self.run_hooks(record, Stage::ReconcileService);
+            if !matches!(reconciled, Gate::Open) {
+                return reconciled;
+            }
+        }
+        let hooks = &self.service.settings.hooks;
+        for (at, hook) in (0..).zip(hooks).filter(|(_, hook)| hook.stages.contains(&stage)) {
+            let run = record.hooks_at(stage).find(|run| run.hook == at && run.share == record.shift.share);
+            let Some(run) = run else {
+                return self.begin(at, hook, (stage, record.shift.share));
+            };
+            match (run.status, run.on_timeout) {
+                (HookStatus::Succeeded, _) | (HookStatus::TimedOut, HookAction::Continue) => {}
+                (HookStatus::Failed, _) | (HookStatus::TimedOut, HookAction::RollBack) => {
+                    return Gate::Failed(failure(run, stage));
+                }
+                (HookStatus::AwaitingAction | HookStatus::InProgress, _) => {
+                    return self.check_hook(run, hook);
+                }
+            }
+        }
+        Gate::Open
+    }
+
+    fn begin(&mut self, at: u32, hook: &Hook, (stage, share): (Stage, u32)) -> Gate {
+        let run = HookRun {
+            id: self.ids.hook(),
+            hook: at,
+            stage,
+            share,
+            status: match hook.target {
+                HookTarget::Pause => HookStatus::AwaitingAction,
+                HookTarget::Webhook(_) | HookTarget::Task { .. } => HookStatus::InProgress,
+            },
+            reason: String::new(),
+            task: match hook.target {
+                HookTarget::Task { .. } => Some(self.ids.task()),
+                HookTarget::Pause | HookTarget::Webhook(_) => None,
+            },
+            began_at: self.now,
+            expires_at: self.now.plus(hook.timeout),
+            on_timeout: hook.on_timeout,
+            target_arn: mask::url(&hook.target_arn),
+        };
+        self.step(RolloutStep::BeginHook(run))
+    }
+
+    fn check_hook(&mut self, run: &HookRun, hook: &Hook) -> Gate {
+        if self.now >= run.expires_at {
+            let reason = format!("It took longer than {} minutes.", hook.timeout.as_secs() / 60);
+            return self.step(RolloutStep::EndHook { id: run.id, status: HookStatus::TimedOut, reason });
+        }
+        self.plan.wake_at(run.expires_at);
+        match (&hook.target, run.task) {
+            (HookTarget::Task { .. }, Some(id)) => self.check_hook_task(run, hook, id),
+            (HookTarget::Task { .. } | HookTarget::Pause | HookTarget::Webhook(_), _) => Gate::Closed,
+        }
+    }
+
+    /// Starts a hook's task under the id chosen earlier, or records the hook's result once the task has stopped.
+    fn check_hook_task(&mut self, run: &HookRun, hook: &Hook, id: TaskId) -> Gate {
+        let Some(task) = self.view.task(id) else { return self.start_hook(hook, id) };
+        if !task.is_stopped() {
+            return Gate::Closed;
+        }
+        let definition = self.view.task_definition(&task.definition);
+        let outcome = definition.map_or_else(
+            || Err("its task definition no longer exists".to_owned()),
+            |definition| outcome(task, &definition.facts),
+        );
+        let (status, reason) = match outcome {
+            Ok(()) => (HookStatus::Succeeded, String::new()),
+            Err(reason) => (HookStatus::Failed, format!("task {id}: {reason}")),
+        };
+        self.step(RolloutStep::EndHook { id: run.id, status, reason })
+    }
+
+    fn start_hook(&mut self, hook: &Hook, id: TaskId) -> Gate {
+        let key = match &hook.target {
+            HookTarget::Task { definition: Some(key), .. } => key,
+            HookTarget::Task { definition: None, .. } | HookTarget::Pause | HookTarget::Webhook(_) => {
+                &self.target.task_definition
+            }
+        };
+        let Some(definition) = self.view.task_definition(key).cloned() else {
+            return Gate::Failed(format!("The task definition {key} of a lifecycle hook no longer exists."));
+        };
+        if let HookTarget::Task { overrides, .. } = &hook.target
+            && let Some(name) = release_container(overrides.as_deref())
+            && !definition.facts.containers.iter().any(|it| it.name == name && it.essential)
+        {
+            return Gate::Failed(format!("{key} has no essential container {name} for the release command."));
+        }
+        let (view, cluster, group) = (self.view, &self.service.key.cluster, group(self.service));
+        let launching = LaunchSettings::of(view, self.service, self.target.id);
+        let pool = capacity_provider::pool(Distribution::new(launching.strategy, []).add());
+        let rules = launching.rules(pool);
+        let images = if definition.key == self.target.task_definition {
+            Images::of_deployment(view, self.service, self.target)
+        } else {
+            Images::of_definition(&definition)
+        };
+        let mut placer = Placer::new(&Request {
+            view,
+            cluster,
+            is_fargate: launching.is_fargate,
+            rules: &rules,
+            facts: &definition.facts,
+            images,
+            counted: CountScope::Group(&group),
+            zone: None,
+            seed: self.ids.short(),
+        });
+        let mut task = Task { id, ..self.hook_task(hook, &definition, self.target, &group) };
+        launch::assign(view, &mut task, pool);
+        match placer.decide(&definition.facts.one_off_requirements()) {
+            Ok((instance, decision)) => {
+                (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
+            }
+            // Queue the task without a deadline, because the hook's own timeout ends the wait.
+            Err(refusals)
+                if refusals.quota().is_none()
+                    && CapacitySource::of(view, cluster, launching.is_fargate, pool).is_some()
+                    && view.queued_in(cluster).count() < QUEUED_TASKS =>
+            {
+                task.scheduling.queue =
+                    Some(Queueing { deadline: None, ..capacity_provider::queueing(self.now) });
+            }
+            Err(refusals) => {
+                self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
+                self.plan.notes.push(format!("the task of a hook cannot be placed: {}", refusals.summary()));
+                if refusals.quota().is_some_and(|excess| self.announce_quota(excess)) {
+                    return Gate::Progressing;
+                }
+                return Gate::Closed;
+            }
+        }
+        task.scheduling.rules = (*rules != PlacementRules::default()).then(|| Arc::new((*rules).clone()));
+        self.plan.commands.push(Command::StartTasks(StartTasks { service: None, tasks: vec![task] }));
+        Gate::Progressing
+    }
+
+    fn hook_task(&self, hook: &Hook, definition: &TaskDefinition, target: &Deployment, group: &str) -> Task {
+        let mut task = Template::new(self.service, target, definition, self.now).into_task();
+        task.owner = Owner::Hook { service: self.service.key.name.clone() };
+        task.group = Arc::from(group);
+        task.scheduling.is_fenced = false;
+        task.needs = definition.facts.one_off_requirements();
+        task.held = task.needs.clone();
+        task.definition = definition.key.clone();
+        if definition.key != target.task_definition {
+            task.images = None;
+        }
+        if let HookTarget::Task { overrides, .. } = &hook.target {
+            task.overrides.clone_from(overrides);
+        }
+        task
+    }
+
+    fn step(&mut self, step: RolloutStep) -> Gate {
+        let advance = AdvanceService { steps: vec![step], ..advance(self.service) };
+        self.plan.commands.push(Command::AdvanceService(advance));
+        Gate::Progressing
+    }
+}
+
+fn failure(run: &HookRun, stage: Stage) -> String {
+    let verb = if run.status == HookStatus::TimedOut { "timed out" } else { "failed" };
+    let stage = stage.as_str();
+    let reason = &run.reason;
+    let target = if run.target_arn.is_empty() { "PAUSE" } else { &run.target_arn };
+    format!("Lifecycle hook {target} {verb} at {stage}: {reason}")
+}

@@ -1,0 +1,340 @@
+//! Counts a service's unstopped tasks, and classifies them by whether they stay or must be replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use berth_model::core::id::{DeploymentId, TaskDefinitionKey, TaskId};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::container_instance::InstanceStatus;
+use berth_model::ecs::instance_health::FaultKind;
+use berth_model::ecs::interruption;
+use berth_model::ecs::service::{Deployment, STABLE_RUN, Service};
+use berth_model::ecs::task::{DesiredStatus, Task, TaskStatus};
+use berth_model::ecs::task_definition::TaskDefinition;
+use berth_model::ecs::view::quarantine;
+use berth_model::plan::Policy;
+use berth_model::state::{EndedResource, State};
+
+use super::faults;
+use super::health::{HealthEvaluator, Readiness, started_at};
+use crate::deployment::Counts;
+use crate::scale_in::TaskCondition;
+
+/// A service's tasks, classified for one planning pass.
+#[derive(Default)]
+pub(super) struct Inventory<'a> {
+    /// The tasks that should be running and that are either on a connected instance or queued for an instance.
+    pub(super) live: Vec<LiveTask<'a>>,
+    /// The tasks that still have desired status RUNNING although their deployment has ended, including those on lost
+    /// instances.
+    pub(super) orphans: Vec<TaskId>,
+    /// The number of tasks that should stop, but are still PENDING or RUNNING on connected instances.
+    leaving: u32,
+    /// The deployments that still have a task that has not stopped.
+    pub(super) deployments: BTreeSet<DeploymentId>,
+    /// The number of the primary deployment's tasks that failed at or after its last recorded crash. The crash backoff
+    /// delays only this many replacement tasks; other tasks start at once.
+    pub(super) crashed: u32,
+    /// When every RUNNING task will have been running for at least `STABLE_RUN`.
+    pub(super) stable_at: Option<Timestamp>,
+    /// The FARGATE_SPOT tasks that must stop because their instance has a Spot interruption.
+    pub(super) interrupted: BTreeSet<TaskId>,
+    /// Whether a fault of the network makes some task fail its load balancer's checks.
+    pub(super) is_any_cut_off: bool,
+    /// The tasks that are replaced because of a fault of their host, each with its stop reason.
+    pub(super) evacuated: BTreeMap<TaskId, &'static str>,
+    /// Whether a host without faults suits the primary deployment's tasks. Computed when first needed.
+    has_sound_host: Option<bool>,
+    /// The tasks that are being moved: a replacement has already been started on another instance.
+    replaced: BTreeSet<TaskId>,
+    /// The period in which a host of the service was lost, if that was brief and has just ended.
+    brief_loss: Option<RangeInclusive<Timestamp>>,
+    /// The earliest time at which a task's health classification changes without a new report.
+    pub(super) changes_at: Option<Timestamp>,
+}
+
+/// A task that should run and is not on a lost instance, with its classification.
+pub(super) struct LiveTask<'a> {
+    pub(super) task: &'a Task,
+    pub(super) disposition: Disposition,
+    pub(super) readiness: Readiness,
+    is_on_draining: bool,
+    is_settling: bool,
+}
+
+/// Whether a service task stays, or why it must be replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Disposition {
+    /// The task belongs to the primary deployment and keeps running.
+    Current,
+    /// The task belongs to a deployment that is being replaced.
+    Old,
+    /// The task fails its health check, and is to be replaced within the same deployment.
+    Unhealthy,
+    /// The task's instance is DRAINING or interrupted, or the task is being moved. It is to be replaced within the same
+    /// deployment.
+    Draining,
+}
+
+// === impl Inventory ===
+
+impl<'a> Inventory<'a> {
+    /// Classifies all tasks of a service, or only those of the deployment `only`.
+    pub(super) fn collect(
+        view: &'a State,
+        service: &'a Service,
+        primary: &Deployment,
+        now: Timestamp,
+        policy: &Policy,
+        only: Option<DeploymentId>,
+    ) -> Self {
+        let mut census = Self::default();
+        let mut definitions = Definitions { view, cache: BTreeMap::new() };
+        let examination = HealthEvaluator::new(view, service, now, policy);
+        census.replaced = replaced(view, service);
+        let counts = |task: &&std::sync::Arc<Task>| only.is_none_or(|id| task.deployment() == Some(id));
+        for task in view.tasks_of(&service.key).filter(counts) {
+            if task.is_stopped() {
+                census.crashed += u32::from(is_crash_of_last_round(view, task, primary));
+            } else {
+                census.add(view, service, primary, task, &mut definitions, &examination);
+            }
+        }
+        census
+    }
+
+    fn add(
+        &mut self,
+        view: &'a State,
+        service: &Service,
+        primary: &Deployment,
+        task: &'a Task,
+        definitions: &mut Definitions<'a>,
+        health_evaluator: &HealthEvaluator<'_>,
+    ) {
+        let Some(deployment) = task.deployment() else { return };
+        self.deployments.insert(deployment);
+        let instance = view.instance(task.instance).filter(|instance| instance.connected);
+        if task.desired == DesiredStatus::Stopped {
+            self.leaving += u32::from(instance.is_some() && occupies(task));
+            self.crashed += u32::from(is_failure_of_last_round(task, primary));
+            return;
+        }
+        if service.deployment(deployment).is_none() {
+            self.leaving += u32::from(instance.is_some() && occupies(task));
+            self.orphans.push(task.id);
+            return;
+        }
+        if task.is_queued() {
+            let disposition = if deployment == primary.id { Disposition::Current } else { Disposition::Old };
+            let readiness = Readiness::Pending;
+            self.live.push(LiveTask {
+                task,
+                disposition,
+                readiness,
+                is_on_draining: false,
+                is_settling: false,
+            });
+            return;
+        }
+        // A task on a lost instance counts as absent, and is left alone because its status is unknown.
+        let Some(instance) = instance else { return };
+        let facts = definitions.get(&task.definition).map(|definition| &definition.facts);
+        let verdict = health_evaluator.evaluate(task, facts, instance);
+        self.changes_at = earliest(self.changes_at, verdict.changes_at);
+        self.brief_loss = self.brief_loss.take().or_else(|| health_evaluator.brief_loss(task, instance));
+        let is_interrupted = interruption::is_task_interrupted(task, instance);
+        if is_interrupted {
+            self.interrupted.insert(task.id);
+        }
+        // A hung container runtime neither starts containers nor runs their health checks, so a task that is still
+        // starting on that host would never become healthy.
+        let is_stuck = instance.health.checks.is_runtime_impaired
+            && matches!(verdict.readiness, Readiness::Pending | Readiness::Warming)
+            && verdict.changes_at.is_none();
+        self.is_any_cut_off |= verdict.is_cut_off;
+        let is_stranded = verdict.is_cut_off
+            && instance.health.fault(FaultKind::Network).is_some()
+            && *self.has_sound_host.get_or_insert_with(|| faults::has_sound_host(view, service, primary));
+        if deployment == primary.id && (is_stuck || is_stranded) {
+            let reason = if is_stuck { faults::HUNG_RUNTIME_REASON } else { faults::NETWORK_REASON };
+            self.evacuated.insert(task.id, reason);
+        }
+        let is_on_draining = is_interrupted
+            || is_stuck
+            || is_stranded
+            || instance.placement_status() != InstanceStatus::Active;
+        let disposition = match verdict.readiness {
+            _ if deployment != primary.id => Disposition::Old,
+            _ if is_on_draining || self.replaced.contains(&task.id) => Disposition::Draining,
+            Readiness::Unhealthy => Disposition::Unhealthy,
+            _ if quarantine::is_replaced(view, service, task) => Disposition::Draining,
+            Readiness::Pending | Readiness::Warming | Readiness::Healthy => Disposition::Current,
+        };
+        self.crashed +=
+            u32::from(disposition == Disposition::Unhealthy && is_failure_of_last_round(task, primary));
+        if task.observed.last_status == TaskStatus::Running {
+            self.stable_at = self.stable_at.max(Some(started_at(task).plus(STABLE_RUN)));
+        }
+        let (readiness, is_settling) = (verdict.readiness, verdict.is_settling);
+        self.live.push(LiveTask { task, disposition, readiness, is_on_draining, is_settling });
+    }
+
+    /// Returns the task counts from which the numbers of tasks to start and stop are computed.
+    pub(super) fn counts(&self, service: &Service) -> Counts {
+        let desired = service.desired_count;
+        let mut counts = Counts {
+            desired,
+            min_healthy: service.bounds.floor(desired),
+            max_running: service.bounds.ceiling(desired),
+            occupied: self.leaving,
+            leaving: self.leaving,
+            ..Counts::default()
+        };
+        for present in &self.live {
+            let occupies = u32::from(occupies(present.task));
+            counts.occupied += occupies;
+            let is_healthy = present.readiness == Readiness::Healthy;
+            match present.disposition {
+                Disposition::Current => {
+                    counts.current += 1;
+                    counts.current_settled += u32::from(!present.is_settling);
+                    counts.current_healthy += u32::from(is_healthy);
+                }
+                Disposition::Unhealthy => counts.unhealthy += 1,
+                Disposition::Old | Disposition::Draining if present.readiness == Readiness::Pending => {
+                    counts.leaving += occupies;
+                }
+                Disposition::Old if is_healthy => counts.old_healthy += 1,
+                Disposition::Old => counts.old_not_healthy += 1,
+                Disposition::Draining if is_healthy => counts.draining_healthy += 1,
+                Disposition::Draining => counts.draining_not_healthy += 1,
+            }
+        }
+        counts
+    }
+
+    /// Returns whether the service has exactly `desired` tasks, all healthy and of the primary deployment, and none
+    /// left to stop.
+    pub(super) fn is_converged(&self, desired: u32) -> bool {
+        let well = |live_task: &LiveTask<'_>| {
+            live_task.disposition == Disposition::Current
+                && live_task.readiness == Readiness::Healthy
+                && !live_task.is_settling
+        };
+        self.orphans.is_empty()
+            && self.leaving == 0
+            && u32::try_from(self.live.len()) == Ok(desired)
+            && self.live.iter().all(well)
+    }
+
+    /// Returns whether no task is starting, stopping or unhealthy, so that waiting would not unblock a deployment.
+    pub(super) fn is_idle(&self) -> bool {
+        self.leaving == 0 && self.live.iter().all(|present| present.readiness == Readiness::Healthy)
+    }
+
+    /// Returns the tasks of the primary deployment that do not need to be replaced.
+    pub(super) fn current(&self) -> impl Iterator<Item = &'a Task> {
+        self.live
+            .iter()
+            .filter(|present| present.disposition == Disposition::Current)
+            .map(|present| present.task)
+    }
+
+    /// Returns the tasks that are queued for an instance.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &'a Task> {
+        self.live.iter().map(|present| present.task).filter(|task| task.is_queued())
+    }
+
+    /// Returns the tasks that will be stopped, which the spread strategies ignore when placing their replacements.
+    pub(super) fn not_staying(&self) -> BTreeSet<TaskId> {
+        let going = self.live.iter().filter(|present| present.disposition != Disposition::Current);
+        going.map(|present| present.task.id).chain(self.orphans.iter().copied()).collect()
+    }
+}
+
+// === impl LiveTask ===
+
+impl LiveTask<'_> {
+    /// Returns the task's category, which determines how early scale-in stops it.
+    pub(super) fn condition(&self, inventory: &Inventory<'_>) -> TaskCondition {
+        let is_substitute =
+            inventory.brief_loss.as_ref().is_some_and(|it| it.contains(&self.task.created_at));
+        match self.readiness {
+            _ if self.is_on_draining => TaskCondition::Draining,
+            Readiness::Pending => TaskCondition::Pending,
+            Readiness::Unhealthy => TaskCondition::Unhealthy,
+            Readiness::Warming => TaskCondition::Warming,
+            Readiness::Healthy if is_substitute => TaskCondition::Substitute,
+            Readiness::Healthy => TaskCondition::Healthy,
+        }
+    }
+
+    /// Returns whether the task's status can be trusted for scale-in. The status is not trusted just after the instance
+    /// has reconnected, because the task may have died unnoticed.
+    pub(super) fn is_settled(&self) -> bool {
+        !self.is_settling
+    }
+}
+
+/// Returns the tasks that are being moved: those with a replacement that is reachable and should run.
+fn replaced(view: &State, service: &Service) -> BTreeSet<TaskId> {
+    if view.moved_in(&service.key.cluster).next().is_none() {
+        return BTreeSet::new();
+    }
+    // Select the replacement tasks first. There are few of them, so most tasks need no instance lookup.
+    let successors = view.tasks_of(&service.key).filter_map(|task| Some((task, task.scheduling.replaces?)));
+    let there = successors.filter(|(task, _)| {
+        task.desired == DesiredStatus::Running && !task.is_stopped() && view.is_reachable(task)
+    });
+    there.map(|(_, replaced)| replaced).collect()
+}
+
+/// Returns whether the task counts against `maximumPercent`. A task that should stop counts until its agent reports
+/// that it is stopping.
+fn occupies(task: &Task) -> bool {
+    task.observed.last_status <= TaskStatus::Running
+}
+
+/// Returns whether a stopped task crashed or failed its health checks in the primary deployment's latest round of
+/// crashes. Tasks that fail together count as one round.
+pub(super) fn is_crash_of_last_round(view: &State, task: &Task, primary: &Deployment) -> bool {
+    if is_failure_of_last_round(task, primary) {
+        return true;
+    }
+    if task.stop.is_some() || task.deployment() != Some(primary.id) {
+        return false;
+    }
+    let ended_at = view.ended_at.get(&EndedResource::Task(task.id)).copied();
+    primary.last_crash_at.is_some() && ended_at >= primary.last_crash_at
+}
+
+/// Returns whether the task was marked unhealthy in the primary deployment's latest round of failures. Tasks that fail
+/// together count as one round.
+fn is_failure_of_last_round(task: &Task, primary: &Deployment) -> bool {
+    task.deployment() == Some(primary.id)
+        && task.unhealthy_at.is_some()
+        && task.unhealthy_at >= primary.last_crash_at
+}
+
+pub(super) fn earliest(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        (one, other) => one.or(other),
+    }
+}
+
+/// A cache of task definition lookups, since many tasks share few definitions.
+struct Definitions<'a> {
+    view: &'a State,
+    cache: BTreeMap<&'a TaskDefinitionKey, Option<&'a TaskDefinition>>,
+}
+
+// === impl Definitions ===
+
+impl<'a> Definitions<'a> {
+    fn get(&mut self, key: &'a TaskDefinitionKey) -> Option<&'a TaskDefinition> {
+        let view = self.view;
+        *self.cache.entry(key).or_insert_with(|| view.task_definition(key).map(|definition| &**definition))
+    }
+}

@@ -1,0 +1,303 @@
+//! Places a deployment's tasks on the instances of their capacity providers.
+//!
+//! A task that fits nowhere waits in PROVISIONING if instances can be added for it (see [`CapacitySource`]). The waiting task
+//! counts as a pending task of the deployment. The service's own planner places it before any new task, and stops it if
+//! its deadline passes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use berth_model::command::Command;
+use berth_model::core::id::TaskId;
+use berth_model::core::limits::TASKS_PER_COMMAND;
+use berth_model::ec2::security_group::DEFAULT_GROUP;
+use berth_model::ecs::capacity_provider::{self, Distribution, pool};
+use berth_model::ecs::command::{PlaceTasks, QueuedPlacement, StartTasks, StopTasks};
+use berth_model::ecs::limits::QUEUED_TASKS;
+use berth_model::ecs::placement::PlacementRules;
+use berth_model::ecs::service::{NewEvent, ServiceAction};
+use berth_model::ecs::task::{StopCode, Task};
+use berth_model::ecs::task_definition::{Facts, TaskDefinition};
+use berth_model::ecs::view::capacity_provider::{CapacitySource, is_pinned, strategy_hint};
+use berth_model::ecs::view::fit::Images;
+use berth_model::ecs::view::launch::{self, LaunchSettings};
+
+use super::inventory::Inventory;
+use super::start::{PlacementResult, Template};
+use super::{PLACEMENT_RETRY, Planner, events, placement_failure, push_stops};
+use crate::gpu;
+use crate::placement::{CountScope, Placer, Rejections, Request};
+
+/// A summary of the tasks that a planning pass could not place.
+#[derive(Default)]
+pub(super) struct Shortfall {
+    /// The number of unplaced tasks, whether or not they are queued.
+    pub(super) unplaced: u32,
+    /// Whether some unplaced tasks wait for a capacity provider that can still scale out.
+    pub(super) is_growing: bool,
+    /// The number of tasks that this plan adds to the queue.
+    queued: usize,
+    /// The reasons why the first unplaced task fits on no instance.
+    rejections: Option<Rejections>,
+}
+
+/// The tasks that need an instance of one capacity provider.
+#[derive(Default)]
+pub(super) struct Demand<'a> {
+    /// The tasks that are already queued, oldest first.
+    pub(super) waiting: Vec<&'a Task>,
+    /// The tasks that this plan would create.
+    pub(super) new: Vec<Task>,
+}
+
+// === impl Planner ===
+
+impl<'a> Planner<'a, '_> {
+    pub(super) fn launching(&self) -> LaunchSettings<'a> {
+        LaunchSettings::of(self.view, self.service, self.primary.id)
+    }
+
+    /// Stops the waiting tasks that are no longer needed. Returns whether there were any.
+    pub(super) fn stop_surplus_waiting(&mut self, inventory: &Inventory<'a>) -> bool {
+        let (mut kept, mut dismissed): (Vec<&Task>, Vec<&Task>) = inventory
+            .waiting()
+            .partition(|task| task.deployment() == Some(self.primary.id) && !self.primary.trouble.halted);
+        if !kept.is_empty() {
+            let most = if self.service.settings.at_most_one { 1 } else { u32::MAX };
+            let desired = usize::try_from(self.service.desired_count.min(most)).unwrap_or(usize::MAX);
+            let surplus = inventory.current().count().saturating_sub(desired).min(kept.len());
+            // Stop the newest queued tasks first, preserving the proportions of the capacity provider strategy.
+            kept.sort_by_key(|task| task.created_at);
+            let mut by_provider: BTreeMap<Option<&str>, Vec<&Task>> = BTreeMap::new();
+            kept.into_iter().for_each(|task| by_provider.entry(task.provider()).or_default().push(task));
+            let mut division = Distribution::new(self.launching().strategy, inventory.current());
+            for _ in 0..surplus {
+                let provider =
+                    division.remove(|name| by_provider.get(&Some(name)).is_some_and(|it| !it.is_empty()));
+                dismissed.extend(by_provider.get_mut(&provider).and_then(Vec::pop));
+            }
+        }
+        let ids: Vec<TaskId> = dismissed.iter().map(|task| task.id).collect();
+        push_stops(&mut self.plan, self.service, &ids, &events::scaling_reason(self.primary.id));
+        !ids.is_empty()
+    }
+
+    /// Stops tasks that are surplus or have been replaced. One that leaves a faulty host gets that as its reason.
+    pub(super) fn stop_replaced(&mut self, inventory: &Inventory<'a>, tasks: &[TaskId]) {
+        let scaling = events::scaling_reason(self.primary.id);
+        let mut by_reason: BTreeMap<&str, Vec<TaskId>> = BTreeMap::new();
+        for id in tasks {
+            let reason = inventory.evacuated.get(id).copied().unwrap_or(scaling.as_str());
+            by_reason.entry(reason).or_default().push(*id);
+        }
+        for (reason, tasks) in by_reason {
+            push_stops(&mut self.plan, self.service, &tasks, reason);
+        }
+    }
+
+    /// Places the service's queued tasks and `count` new tasks.
+    pub(super) fn place(
+        &mut self,
+        inventory: &Inventory<'a>,
+        definition: &TaskDefinition,
+        count: u32,
+        texts: &mut Vec<NewEvent>,
+    ) -> Shortfall {
+        let (launching, leaving) = (self.launching(), inventory.not_staying());
+        let needs = definition.facts.requirements();
+        let (mut placed, mut shortfall) = (Vec::new(), Shortfall::default());
+        for (pool, mut demand) in self.demands(inventory, definition, count) {
+            let rules = launching.rules(pool);
+            let mut placer = self.placer(&launching, &rules, &definition.facts, &leaving);
+            let mut refusals = None;
+            let mut decide = || placer.decide(&needs).map_err(|refused| refusals = Some(refused)).ok();
+            let wanted = demand.waiting.len() + demand.new.len();
+            let places: Vec<_> = std::iter::from_fn(&mut decide).take(wanted).collect();
+            let old = places.len().min(demand.waiting.len());
+            let tasks = demand.waiting.drain(..old).cloned().chain(demand.new.drain(..places.len() - old));
+            placed.extend(tasks.zip(places).map(|(mut task, (instance, decision))| {
+                (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
+                task
+            }));
+            if let Some(refusals) = refusals {
+                self.leave_unplaced((pool, demand), refusals, &definition.facts, &mut shortfall, texts);
+            }
+        }
+        texts.extend(placed.first().and_then(|task| self.missing_security_groups(task)));
+        texts.extend(
+            placed.first().and_then(|task| super::causes::blocked_event(self.view, self.service, task)),
+        );
+        gpu::assign(self.view, &mut placed);
+        let (waited, new): (Vec<Task>, Vec<Task>) =
+            placed.into_iter().partition(|task| task.scheduling.queue.is_some());
+        for tasks in waited.chunks(TASKS_PER_COMMAND) {
+            let placings = tasks.iter().map(QueuedPlacement::of).collect();
+            self.plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: None }));
+        }
+        self.push_starts(new);
+        self.record_shortfall(&mut shortfall);
+        shortfall
+    }
+
+    /// Returns an event that names the task's security groups which do not exist. A group can be deleted while its
+    /// service has no tasks, and nothing else would show that its rules are gone.
+    fn missing_security_groups(&self, task: &Task) -> Option<NewEvent> {
+        let is_missing = |id: &&str| {
+            self.view.security_group(id).is_none()
+                && *id != DEFAULT_GROUP
+                && !berth_model::ec2::subnet::is_default(id)
+        };
+        let named = task.network.as_ref()?.security_groups.iter().map(String::as_str);
+        let missing = named.filter(is_missing).collect::<Vec<_>>().join(", ");
+        let name = &self.service.key.name;
+        (!missing.is_empty()).then(|| {
+            format!(
+                "(service {name}) names security groups that do not exist and restrict nothing: {missing}."
+            )
+            .into()
+        })
+    }
+
+    /// Groups the service's queued tasks and `count` new tasks by capacity provider.
+    pub(super) fn demands(
+        &mut self,
+        inventory: &Inventory<'a>,
+        definition: &TaskDefinition,
+        count: u32,
+    ) -> BTreeMap<Option<&'a str>, Demand<'a>> {
+        let mut demands: BTreeMap<Option<&'a str>, Demand<'a>> = BTreeMap::new();
+        let mut waiting: Vec<&'a Task> = inventory.current().filter(|task| task.is_queued()).collect();
+        waiting.sort_by_key(|task| task.created_at);
+        waiting.into_iter().for_each(|task| demands.entry(task.pool()).or_default().waiting.push(task));
+        let mut division = Distribution::new(self.launching().strategy, inventory.current());
+        // Tasks of the same capacity provider are cloned from one template, so that they share the template's heap
+        // allocations.
+        let mut templates: BTreeMap<Option<&str>, Task> = BTreeMap::new();
+        for _ in 0..count {
+            let provider = division.add();
+            let template = templates.entry(provider).or_insert_with(|| {
+                let mut task = Template::new(self.service, self.primary, definition, self.now).into_task();
+                launch::assign(self.view, &mut task, provider);
+                task
+            });
+            let task = Task { id: self.ids.task(), ..template.clone() };
+            demands.entry(pool(provider)).or_default().new.push(task);
+        }
+        demands
+    }
+
+    /// Handles tasks that fit on no instance: queues them if they may wait, stops those past their deadline, and adds a
+    /// service event with the reason.
+    pub(super) fn leave_unplaced(
+        &mut self,
+        (pool, demand): (Option<&str>, Demand<'a>),
+        rejections: Rejections,
+        facts: &Facts,
+        shortfall: &mut Shortfall,
+        texts: &mut Vec<NewEvent>,
+    ) {
+        let (view, service, cluster) = (self.view, self.service, &self.service.key.cluster);
+        let launching = self.launching();
+        let is_within_quota = rejections.quota().is_none();
+        let supply = CapacitySource::of(view, cluster, launching.is_fargate, pool);
+        let supply = supply.filter(|_| is_within_quota && !is_pinned(view, cluster, Some(service), facts));
+        let unplaced = demand.waiting.len() + demand.new.len();
+        shortfall.unplaced += u32::try_from(unplaced).unwrap_or(u32::MAX);
+        let obstacle = supply.map(|supply| supply.blocked_reason(view, cluster)).unwrap_or_default();
+        self.expire(&demand.waiting, &format!("{}{obstacle}", rejections.timeout_reason()), texts);
+        if let Some(supply) = supply {
+            let room = QUEUED_TASKS.saturating_sub(view.queued_in(cluster).count() + shortfall.queued);
+            let mut new = demand.new;
+            new.truncate(room);
+            // A task beyond the quota would wait until it timed out, and then count as a failed start.
+            let mut budget = rejections.budget();
+            demand.waiting.iter().for_each(|task| budget.used.add_task(&task.needs));
+            new.retain(|task| budget.admit(&task.needs));
+            new.iter_mut()
+                .for_each(|task| task.scheduling.queue = Some(capacity_provider::queueing(self.now)));
+            shortfall.queued += new.len();
+            shortfall.is_growing |= supply.can_grow(view, cluster);
+            self.push_starts(new);
+            texts.push(
+                events::waiting(service, &supply.name(), &format!("{}{obstacle}", rejections.cause())).into(),
+            );
+        } else {
+            let hint = strategy_hint(view, cluster)
+                .filter(|_| is_within_quota && pool.is_none() && !launching.is_fargate);
+            let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
+            texts.push(
+                ServiceAction::TaskPlacementFailure
+                    .with(format!("{}{hint}", rejections.event(service.key.name.as_str()))),
+            );
+        }
+        self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
+        self.plan.notes.push(rejections.summary());
+        shortfall.rejections.get_or_insert(rejections);
+    }
+
+    /// Stores on the service why its tasks could not be placed, or clears the stored reason if all were placed.
+    pub(super) fn record_shortfall(&mut self, shortfall: &mut Shortfall) {
+        let placed = PlacementResult {
+            tasks: Vec::new(),
+            unplaced: shortfall.unplaced,
+            rejections: shortfall.rejections.take(),
+        };
+        self.plan.commands.extend(placement_failure::to_record(self.service, &placed, self.now));
+    }
+
+    pub(super) fn placer<'p>(
+        &mut self,
+        launch_settings: &LaunchSettings<'_>,
+        rules: &'p PlacementRules,
+        facts: &'p Facts,
+        leaving: &'p BTreeSet<TaskId>,
+    ) -> Placer<'p>
+    where
+        'a: 'p,
+    {
+        Placer::new(&Request {
+            view: self.view,
+            cluster: &self.service.key.cluster,
+            is_fargate: launch_settings.is_fargate,
+            rules,
+            facts,
+            images: Images::of_deployment(self.view, self.service, self.primary),
+            counted: CountScope::Service { key: &self.service.key, leaving },
+            zone: None,
+            seed: self.ids.short(),
+        })
+    }
+
+    /// Stops the waiting tasks whose deadline has passed. Each counts as a task that failed to start.
+    fn expire(&mut self, waiting: &[&Task], reason: &str, texts: &mut Vec<NewEvent>) {
+        let mut overdue = Vec::new();
+        for task in waiting {
+            match task.scheduling.queue.and_then(|queue| queue.deadline) {
+                Some(deadline) if deadline <= self.now => overdue.push(task.id),
+                Some(deadline) => self.plan.wake_at(deadline),
+                None => {}
+            }
+        }
+        for tasks in overdue.chunks(TASKS_PER_COMMAND) {
+            let (code, reason) = (StopCode::TaskFailedToStart, reason.to_owned());
+            self.plan.commands.push(Command::StopTasks(StopTasks {
+                service: None,
+                tasks: tasks.to_vec(),
+                code,
+                reason,
+            }));
+        }
+        if !overdue.is_empty() {
+            texts.push(events::timed_out(self.service));
+        }
+    }
+
+    fn push_starts(&mut self, mut tasks: Vec<Task>) {
+        while !tasks.is_empty() {
+            let rest = tasks.split_off(tasks.len().min(TASKS_PER_COMMAND));
+            let service = Some((self.service.key.clone(), self.service.generation));
+            self.plan.commands.push(Command::StartTasks(StartTasks { service, tasks }));
+            tasks = rest;
+        }
+    }
+}

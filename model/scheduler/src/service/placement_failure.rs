@@ -1,0 +1,30 @@
+//! Stores on a service the reasons why its tasks could not be placed.
+
+use berth_model::command::Command;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::command::RecordPlacementFailure;
+use berth_model::ecs::service::Service;
+
+use super::start::PlacementResult;
+
+/// Returns the command that stores the result of a placement attempt on the service, or `None` if the stored result is
+/// unchanged.
+pub(super) fn to_record(
+    service: &Service,
+    placement_result: &PlacementResult,
+    now: Timestamp,
+) -> Option<Command> {
+    let refused = placement_result
+        .rejections
+        .as_ref()
+        .map(|refusals| refusals.recorded(now, placement_result.unplaced));
+    let is_known = match (&service.refused, &refused) {
+        (None, None) => true,
+        (Some(known), Some(refused)) => known.eq_ignoring_time(refused),
+        (Some(_), None) | (None, Some(_)) => false,
+    };
+    (!is_known).then(|| {
+        let (key, generation) = (service.key.clone(), service.generation);
+        Command::RecordRefusal(Box::new(RecordPlacementFailure { key, generation, refused }))
+    })
+}

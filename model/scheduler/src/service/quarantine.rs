@@ -1,0 +1,165 @@
+//! Decides whether and when a task with a finding is quarantined (ADR 83).
+//!
+//! A service's task is killed only while at least half of the desired tasks stay healthy without it. Otherwise its
+//! replacement starts first, and if that is impossible the quarantine is declined. A plan kills at most one running
+//! task of each group, so that two tasks never count each other as survivors.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use berth_model::command::Command;
+use berth_model::core::id::{ClusterName, InstanceId, TaskId};
+use berth_model::core::limits::TASKS_PER_COMMAND;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::limits::{QUARANTINES, QUARANTINES_PER_GROUP, QUARANTINES_PER_HOUR};
+use berth_model::ecs::placement::rejection::PlacementFailure;
+use berth_model::ecs::quarantine::{Command as Step, Record, Status};
+use berth_model::ecs::service::Service;
+use berth_model::ecs::task::Task;
+use berth_model::ecs::view::quarantine::overlap_obstacle;
+use berth_model::plan::{Plan, Policy};
+use berth_model::state::State;
+
+use super::health::{HealthEvaluator, Readiness};
+use super::routing::is_wanted;
+
+/// How long a task may wait for healthy tasks to take over.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// Plans the next step of a region's open records. `silent` has the connected instances that miss their heartbeats.
+pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp, policy: &Policy) -> Plan {
+    let mut groups: BTreeMap<(&ClusterName, &str), Vec<(TaskId, &Record)>> = BTreeMap::new();
+    for (id, record) in &view.quarantine.records {
+        groups.entry((&record.cluster, record.group.as_str())).or_default().push((*id, record));
+    }
+    let mut plan = Plan::default();
+    for mut records in groups.into_values() {
+        let recent = records.iter().filter(|(_, it)| it.is_recent(Status::Quarantined, now)).count();
+        records.retain(|(_, record)| record.status.is_open());
+        // A task that is being replaced goes first. Otherwise its replacement could be killed in its favour.
+        records.sort_by_key(|(_, record)| (record.status != Status::Replacing, record.updated_at));
+        let mut is_first = true;
+        for (id, record) in records {
+            let task = view.task(id).filter(|task| is_wanted(task));
+            let service = task.and_then(|task| view.service(&task.service()?));
+            let step = match task.zip(service) {
+                None => Some(Step::Kill { task: id, survivors: Vec::new() }),
+                Some((task, service)) if std::mem::take(&mut is_first) => {
+                    Case { view, service, task, silent, now, policy }.decide(record, recent)
+                }
+                Some(_) => None,
+            };
+            plan.commands.extend(step.map(Command::Quarantine));
+        }
+    }
+    super::bounded(plan, now)
+}
+
+/// Plans the release of stopped tasks whose records are too old or too many.
+pub fn expire(view: &State, now: Timestamp) -> Plan {
+    let is_over = |id: TaskId| view.task(id).is_none_or(|task| task.is_stopped());
+    let mut ended: Vec<_> =
+        view.quarantine.records.iter().filter(|(id, it)| !it.status.is_open() && is_over(**id)).collect();
+    // Declined records keep no containers, so they go first.
+    ended.sort_by_key(|(_, record)| (record.status == Status::Declined, Reverse(record.updated_at)));
+    let (mut by_group, mut kept, mut released) = (BTreeMap::new(), 0, Vec::new());
+    for (id, record) in ended {
+        let in_group = by_group.entry((&record.cluster, &record.group)).or_insert(0);
+        // The hourly limit counts these records, so other groups must not push them out.
+        let is_counted = record.is_recent(Status::Quarantined, now)
+            && view.task(*id).is_some_and(|task| task.service().is_some());
+        if now < record.expires_at()
+            && *in_group < QUARANTINES_PER_GROUP
+            && (kept < QUARANTINES || is_counted)
+        {
+            *in_group += 1;
+            kept += 1;
+        } else {
+            released.push(*id);
+        }
+    }
+    let first = released.chunks(TASKS_PER_COMMAND).take(1);
+    Plan {
+        commands: first.map(|ids| Command::Quarantine(Step::Release(ids.to_vec()))).collect(),
+        ..Plan::default()
+    }
+}
+
+/// A task with a finding that its service still wants.
+struct Case<'a> {
+    view: &'a State,
+    service: &'a Service,
+    task: &'a Task,
+    silent: &'a BTreeMap<InstanceId, Duration>,
+    now: Timestamp,
+    policy: &'a Policy,
+}
+
+// === impl Case ===
+
+impl Case<'_> {
+    /// `recent` is the number of the service's tasks that were quarantined within the last hour.
+    fn decide(&self, record: &Record, recent: usize) -> Option<Step> {
+        let (service, task) = (self.service, self.task.id);
+        let decline = |reason: String| Some(Step::Decline { task, reason });
+        if service.is_daemon() {
+            return decline("It is a daemon's only task on its host.".to_owned());
+        }
+        if record.status == Status::Pending && recent >= QUARANTINES_PER_HOUR {
+            return decline(format!(
+                "{recent} tasks of the service were quarantined within an hour, so replacing them does not help."
+            ));
+        }
+        if let Some(survivors) = self.survivors(&[Readiness::Healthy]) {
+            return Some(Step::Kill { task, survivors });
+        }
+        if self.now.since(record.updated_at) >= PATIENCE {
+            let cause = service
+                .refused
+                .as_ref()
+                .map(|it| format!(" No host can take a task ({}).", PlacementFailure::text(&it.groups)));
+            let minutes = PATIENCE.as_secs() / 60;
+            return decline(format!(
+                "The service needs it, and no replacement was healthy within {minutes} minutes.{}",
+                cause.unwrap_or_default()
+            ));
+        }
+        match overlap_obstacle(self.view, service, self.task) {
+            // Enough tasks are starting.
+            Some(_)
+                if self
+                    .survivors(&[Readiness::Healthy, Readiness::Warming, Readiness::Pending])
+                    .is_some() =>
+            {
+                None
+            }
+            Some(obstacle) => decline(format!(
+                "The service needs it, and a replacement cannot start beside it: {obstacle}."
+            )),
+            // The service planner would stop a task that is still starting at once.
+            None => {
+                (record.status == Status::Pending && self.task.is_running()).then_some(Step::Replace(task))
+            }
+        }
+    }
+
+    /// Returns enough other tasks of such readiness to keep the service up, if there are that many. Tasks of another
+    /// deployment do not count, because they may get no traffic.
+    fn survivors(&self, accepted: &[Readiness]) -> Option<Vec<TaskId>> {
+        let evaluator = HealthEvaluator::new(self.view, self.service, self.now, self.policy);
+        let facts = self.view.task_definition(&self.task.definition).map(|definition| &definition.facts);
+        let others = self.view.tasks_of(&self.service.key).filter(|other| {
+            let host = self.view.instance(other.instance);
+            let host = host.filter(|host| host.has_agent() && !self.silent.contains_key(&host.id));
+            other.id != self.task.id
+                && other.deployment() == self.task.deployment()
+                && is_wanted(other)
+                && host
+                    .is_some_and(|host| accepted.contains(&evaluator.evaluate(other, facts, host).readiness))
+        });
+        let needed = usize::try_from(self.service.desired_count.div_ceil(2).max(1)).unwrap_or(usize::MAX);
+        let survivors: Vec<TaskId> = others.map(|other| other.id).take(needed).collect();
+        (survivors.len() == needed).then_some(survivors)
+    }
+}

@@ -1,0 +1,428 @@
+//! Advances the service deployment in progress through its stages and lifecycle hooks, to completion or rollback.
+//!
+//! This runs before any task is started or stopped, so that a failed deployment starts no more tasks.
+
+use std::time::Duration;
+
+use berth_model::command::Command;
+use berth_model::core::id::{DeploymentId, TaskId};
+use berth_model::ecs::command::{AdvanceService, RolloutStep};
+use berth_model::ecs::resource::{Requirements, fits};
+use berth_model::ecs::service::rollout::{
+    Rollback, ServiceDeployment, ServiceDeploymentStatus, ServiceRevision, Stage, StopKind,
+};
+use berth_model::ecs::service::{Deployment, Rollout, STABLE_RUN, Service};
+use berth_model::ecs::task::StopCode;
+use berth_model::ecs::task_definition::Facts;
+use berth_model::ecs::view::capacity_provider::CapacitySource;
+use berth_model::ecs::view::fargate;
+use berth_model::ecs::view::launch::{LaunchSettings, is_in_pool};
+
+use super::alarms::Verdict;
+use super::health::{Readiness, started_at};
+use super::hooks::Gate;
+use super::inventory::{Disposition, Inventory};
+use super::{Planner, advance, causes, events};
+use crate::deployment::Counts;
+
+/// How long a deployment whose tasks fit on no instance waits for new instances before it is marked as failed.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The number of consecutive image pull failures after which a deployment is marked as failed, even without a circuit
+/// breaker.
+const PULL_FAILURES: u32 = 3;
+
+/// Returns the deployment whose tasks are kept running: the primary one, or the previous one while a lifecycle hook
+/// blocks the primary one from starting tasks.
+pub(super) fn effective_deployment<'a>(service: &'a Service, primary: &'a Deployment) -> &'a Deployment {
+    let is_held = service.records.current().is_some_and(|record| {
+        record.is_forward()
+            && record.shift.strategy.is_none()
+            && record.target == primary.id
+            && record.stage == Stage::PreScaleUp
+            && begins_with_hooks(service, record)
+    });
+    let before = service.deployments.iter().find(|deployment| deployment.id != primary.id);
+    before.filter(|_| is_held).unwrap_or(primary)
+}
+
+/// Returns whether lifecycle hooks must run before the target deployment starts any task.
+fn begins_with_hooks(service: &Service, record: &ServiceDeployment) -> bool {
+    let at = |stage| service.settings.hooks_at(stage).next().is_some();
+    at(Stage::PreScaleUp) || (record.sources.len() > 1 && at(Stage::ReconcileService))
+}
+
+// === impl Planner ===
+
+impl Planner<'_, '_> {
+    /// Returns the service deployment in progress, if any.
+    pub(super) fn record(&self) -> Option<&ServiceDeployment> {
+        self.service.records.current()
+    }
+
+    /// Returns whether the new deployment may not start tasks yet, because it is still in the `PreScaleUp` stage with
+    /// hooks or a traffic shift to prepare.
+    pub(super) fn is_held(&self) -> bool {
+        let before_start =
+            |record: &ServiceDeployment| record.is_forward() && record.stage == Stage::PreScaleUp;
+        self.record().is_some_and(|record| {
+            before_start(record) && (self.shifting().is_some() || begins_with_hooks(self.service, record))
+        })
+    }
+
+    /// Returns whether old tasks are kept running because a `PostScaleUp` hook or a traffic shift has yet to validate
+    /// their replacements. Even then, old tasks are stopped if they prevent new tasks from starting.
+    pub(super) fn keeps_old_tasks(&self) -> bool {
+        let has_hooks = || self.service.settings.hooks_at(Stage::PostScaleUp).next().is_some();
+        let is_on_its_way = |record: &ServiceDeployment| record.is_forward() && record.stage < Stage::CleanUp;
+        self.record().is_some_and(is_on_its_way) && (self.keeps_old() || has_hooks())
+    }
+
+    /// Advances the service deployment by one step. Returns true if the planning pass must end here, because further
+    /// planning depends on that step.
+    pub(super) fn plan_rollout(&mut self, inventory: &Inventory<'_>, counts: &Counts) -> bool {
+        let unhealthy = newly_unhealthy(inventory);
+        if !unhealthy.is_empty() {
+            let mut tasks = unhealthy.iter().filter_map(|id| self.view.task(*id));
+            // Treat a task as long-running once it has run for half of `STABLE_RUN`, the crash loop threshold. Using
+            // half leaves a margin, because `apply` measures the task's run time slightly later.
+            let is_late = self.record().is_some()
+                && tasks.any(|task| self.now.since(started_at(task)) >= STABLE_RUN / 2);
+            let step = if is_late { RolloutStep::UnhealthyLate } else { RolloutStep::Unhealthy };
+            let events = causes::unhealthy_events(self.view, self.service, &unhealthy);
+            let advance = AdvanceService { steps: vec![step(unhealthy)], events, ..advance(self.service) };
+            self.plan.commands.push(Command::AdvanceService(advance));
+            return true;
+        }
+        let Some(record) = self.record().cloned() else { return self.reroute(inventory) };
+        if self.assign_groups() || self.reroute(inventory) {
+            return true;
+        }
+        if let Some(back) = &record.rollback {
+            return self.plan_rollback(back, inventory);
+        }
+        if self.shifting().is_some()
+            && record.stage == Stage::CleanUp
+            && record.stop_requested != Some(StopKind::RollBack)
+        {
+            // The previous revision's tasks are already stopping, so return to that revision only if a user requests a
+            // rollback.
+            return false;
+        }
+        match record.stop_requested {
+            Some(StopKind::RollBack) => {
+                return self.fail_deployment("The service deployment was stopped with a rollback.", true);
+            }
+            Some(StopKind::Abort) => {
+                return self.fail_deployment("The service deployment was aborted.", false);
+            }
+            None => {}
+        }
+        let warning = match self.alarms() {
+            Verdict::Firing(alarm) => {
+                let goes_back = self.service.settings.alarms.as_ref().is_some_and(|alarms| alarms.rollback);
+                return self.fail_deployment(&events::alarm(&alarm), goes_back);
+            }
+            Verdict::Ignored(alarm) => Some(events::alarms_ignored(self.service, self.target.id, &alarm)),
+            Verdict::Missing(alarm) => Some(events::alarm_missing(self.service, self.target.id, &alarm)),
+            Verdict::Clear => None,
+        };
+        if let Some(text) = warning.filter(|text| events::is_new(self.service, self.target, self.now, text)) {
+            let advance = AdvanceService { events: vec![text.into()], ..advance(self.service) };
+            self.plan.commands.push(Command::AdvanceService(advance));
+            return true;
+        }
+        if let Some(breaker) = self.service.settings.breaker {
+            let threshold = breaker.threshold.of(self.service.desired_count);
+            if record.failures >= threshold || (record.failures > 0 && self.fits_nowhere(inventory)) {
+                return self.fail_deployment(events::BREAKER, breaker.rollback);
+            }
+            if breaker.reset_on_healthy_task && record.failures > 0 && has_recovered(inventory, &record, self)
+            {
+                return self.push_steps(vec![RolloutStep::ForgetFailures]);
+            }
+            if self.fits_nowhere(inventory) {
+                return self.fail_deployment(events::NO_SUITABLE_INSTANCE, breaker.rollback);
+            }
+            if let Some(reason) = self.quota_failure(inventory) {
+                return self.fail_deployment(&reason, breaker.rollback);
+            }
+        }
+        self.plan_stage(&record, counts)
+    }
+
+    /// Marks a rollback as failed if it cannot succeed, or if its task failures reach the circuit breaker's threshold.
+    /// Returns whether the rollback failed. The scheduler keeps starting the rollback's tasks regardless, because there
+    /// is no better revision to run.
+    fn plan_rollback(&mut self, back: &Rollback, inventory: &Inventory<'_>) -> bool {
+        let (service, target) = (self.service, self.target);
+        let threshold = service.settings.breaker.map(|breaker| breaker.threshold.of(service.desired_count));
+        let reason = if self.view.task_definition(&target.task_definition).is_none() {
+            Some(format!("the task definition {} no longer exists.", target.task_definition))
+        } else if threshold.is_some_and(|threshold| back.failures >= threshold) {
+            Some(events::BREAKER.to_owned())
+        } else if self.now.since(back.started_at) >= PLACEMENT_TIMEOUT {
+            self.failure_reason(inventory)
+        } else {
+            None
+        };
+        let Some(reason) = reason else { return false };
+        let mut advance = AdvanceService { steady: false, ..advance(service) };
+        advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(&reason)));
+        advance.events.push(events::rollback_failed(service, target.id, &reason).into());
+        let status = ServiceDeploymentStatus::RollbackFailed;
+        advance.steps.push(RolloutStep::End { status, reason });
+        self.plan.commands.push(Command::AdvanceService(advance));
+        true
+    }
+
+    fn plan_stage(&mut self, record: &ServiceDeployment, counts: &Counts) -> bool {
+        if let Some(shifting) = self.shifting() {
+            return self.plan_shift(record, shifting, counts);
+        }
+        match record.stage {
+            Stage::PreScaleUp => match self.run_hooks(record, Stage::PreScaleUp) {
+                Gate::Open => self.push_steps(vec![RolloutStep::Enter(Stage::ScaleUp)]),
+                Gate::Closed => false,
+                Gate::Progressing => true,
+                Gate::Failed(reason) => self.fail_deployment(&reason, true),
+            },
+            Stage::ScaleUp if self.keeps_old_tasks() && self.has_enough_healthy(counts) => {
+                self.push_steps(vec![RolloutStep::Enter(Stage::PostScaleUp)])
+            }
+            Stage::PostScaleUp => match self.run_hooks(record, Stage::PostScaleUp) {
+                Gate::Open => self.push_steps(vec![RolloutStep::Enter(Stage::CleanUp)]),
+                Gate::Closed => false,
+                Gate::Progressing => true,
+                Gate::Failed(reason) => self.fail_deployment(&reason, true),
+            },
+            Stage::ReconcileService
+            | Stage::ScaleUp
+            | Stage::TestTrafficShift
+            | Stage::PostTestTrafficShift
+            | Stage::PreProductionTrafficShift
+            | Stage::ProductionTrafficShift
+            | Stage::PostProductionTrafficShift
+            | Stage::BakeTime
+            | Stage::CleanUp => false,
+        }
+    }
+
+    /// Returns whether the primary deployment has enough healthy tasks to succeed.
+    pub(super) fn has_enough_healthy(&self, counts: &Counts) -> bool {
+        let early = self.service.settings.early_success;
+        let needed = early.map_or(counts.desired, |early| early.needed(counts.desired).min(counts.desired));
+        counts.current_healthy >= needed
+    }
+
+    /// Returns whether enough tasks are healthy for the deployment to count as successful before it finishes. This
+    /// applies only if the service has early success criteria.
+    pub(super) fn succeeds_early(&self, inventory: &Inventory<'_>, counts: &Counts) -> bool {
+        let Some(early) = self.service.settings.early_success else { return false };
+        let is_cleaned_up = || inventory.live.iter().all(|present| present.disposition != Disposition::Old);
+        counts.current_healthy >= early.needed(counts.desired)
+            && counts.current_healthy > 0
+            && self.is_past_hooks()
+            && (!early.after_cleanup || is_cleaned_up())
+    }
+
+    /// Returns whether the service deployment in progress has no lifecycle hooks left to wait for.
+    pub(super) fn is_past_hooks(&self) -> bool {
+        let forward = self.record().filter(|record| record.is_forward());
+        !self.is_held()
+            && forward.is_none_or(|record| record.stage == Stage::CleanUp || !self.keeps_old_tasks())
+    }
+
+    /// Returns the step that ends the service deployment (or its rollback) successfully, for use once the primary
+    /// deployment has finished.
+    pub(super) fn success(&self) -> Option<RolloutStep> {
+        let record = self.record()?;
+        let status = match record.rollback {
+            None if record.target == self.primary.id => ServiceDeploymentStatus::Successful,
+            None => return None,
+            Some(_) => ServiceDeploymentStatus::RollbackSuccessful,
+        };
+        let reason = record.rollback.as_ref().map(|rollback| rollback.reason.clone()).unwrap_or_default();
+        Some(RolloutStep::End { status, reason })
+    }
+
+    pub(super) fn push_steps(&mut self, steps: Vec<RolloutStep>) -> bool {
+        let advance = AdvanceService { steps, steady: false, ..advance(self.service) };
+        self.plan.commands.push(Command::AdvanceService(advance));
+        true
+    }
+
+    /// Fails the deployment, and rolls it back if `goes_back` is set and there is an earlier revision to return to.
+    pub(super) fn fail_deployment(&mut self, reason: &str, goes_back: bool) -> bool {
+        let (service, target) = (self.service, self.target);
+        let mut advance = AdvanceService { steady: false, ..advance(service) };
+        advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(reason)));
+        advance.events.push(events::failed(service, target.id, reason).into());
+        let first = self.record().and_then(|record| record.first_failure.clone());
+        advance
+            .events
+            .extend(first.map(|failure| events::first_failure(service, target.id, &failure).into()));
+        let said = self.record().and_then(|record| record.first_failure.as_ref());
+        let said =
+            said.map_or_else(|| reason.to_owned(), |failure| format!("{reason} First: {}", failure.reason));
+        let good = self
+            .previous_revision()
+            .or_else(|| service.records.last_good(target.id))
+            .filter(|_| goes_back)
+            .cloned();
+        let is_there = |good: &ServiceRevision| self.view.task_definition(&good.task_definition).is_some();
+        match good.as_ref().filter(|good| is_there(good)) {
+            Some(good) => {
+                let text = events::rolling_back_reason(reason, good.id);
+                advance.events.push(events::rolling_back(service, good.id).into());
+                advance.steps.push(RolloutStep::Say(said));
+                advance.steps.push(RolloutStep::RollBack { to: good.id, reason: text });
+                self.restore_traffic(good.id, advance);
+                return true;
+            }
+            None => {
+                let requested =
+                    self.record().is_some_and(|record| record.stop_requested == Some(StopKind::RollBack));
+                let status = if good.is_some() || requested {
+                    ServiceDeploymentStatus::RollbackFailed
+                } else {
+                    ServiceDeploymentStatus::Stopped
+                };
+                advance.steps.push(RolloutStep::Halt(target.id));
+                advance.steps.push(RolloutStep::End { status, reason: said });
+            }
+        }
+        self.plan.commands.push(Command::AdvanceService(advance));
+        true
+    }
+
+    /// Returns whether the deployment being rolled out has no tasks, and a task would not fit even on an empty
+    /// instance. Returns false if the cluster has no instances, or if the deployment is younger than `PLACEMENT_TIMEOUT`, since
+    /// more instances may still join.
+    fn fits_nowhere(&self, inventory: &Inventory<'_>) -> bool {
+        let is_due = self.now.since(self.target.created_at) >= PLACEMENT_TIMEOUT;
+        let is_missing = self.service.desired_count > 0
+            && !inventory.live.iter().any(|present| present.task.deployment() == Some(self.target.id));
+        if !is_due || !is_missing || self.is_held() {
+            return false;
+        }
+        let definition = self.view.task_definition(&self.target.task_definition);
+        definition.is_some_and(|definition| self.is_too_large(&definition.facts))
+    }
+
+    fn is_too_large(&self, facts: &Facts) -> bool {
+        let needs = facts.requirements();
+        let (view, cluster) = (self.view, &self.service.key.cluster);
+        let launching = LaunchSettings::of(view, self.service, self.target.id);
+        let (pools, is_fargate) = (launching.pools(), launching.is_fargate);
+        // Do not give up yet: the capacity provider may still add an instance that is large enough for the task.
+        if pools.iter().any(|pool| CapacitySource::of(view, cluster, is_fargate, *pool).is_some()) {
+            return false;
+        }
+        let instances = fargate::hosts(view, cluster, is_fargate).filter(|instance| instance.takes_tasks());
+        let mut instances = instances.filter(|it| pools.iter().any(|pool| is_in_pool(it, *pool))).peekable();
+        let could = |instance: &std::sync::Arc<berth_model::ecs::container_instance::ContainerInstance>| {
+            facts.required_attributes.iter().all(|name| instance.has_attribute(name))
+                && fits(&needs, &instance.capacity, &Requirements::default()).is_ok()
+        };
+        instances.peek().is_some() && !instances.any(could)
+    }
+
+    /// Returns a change of rollout state for an unfinished deployment without a circuit breaker: to FAILED if it cannot
+    /// succeed, or back to IN_PROGRESS if it has recovered.
+    pub(super) fn rollout_state_change(
+        &self,
+        inventory: &Inventory<'_>,
+        steps: &mut Vec<RolloutStep>,
+        is_waiting: bool,
+    ) -> Option<(DeploymentId, Rollout, String)> {
+        let deployment = self.target;
+        if deployment.trouble.halted || self.service.settings.breaker.is_some() {
+            return None;
+        }
+        let reason = self.failure_reason(inventory);
+        match (deployment.rollout, reason) {
+            (Rollout::InProgress, Some(reason)) => {
+                steps.push(RolloutStep::Say(reason.clone()));
+                let text = format!("ECS deployment {} failed: {reason}", deployment.id);
+                Some((deployment.id, Rollout::Failed, text))
+            }
+            (Rollout::Failed, None) if !is_waiting && deployment.failed_tasks == 0 => {
+                let text = format!("ECS deployment {} in progress.", deployment.id);
+                Some((deployment.id, Rollout::InProgress, text))
+            }
+            (Rollout::InProgress | Rollout::Completed | Rollout::Failed, _) => None,
+        }
+    }
+
+    /// Returns the reason why the deployment cannot succeed at present, if there is one. The scheduler keeps trying,
+    /// but reporting the reason lets clients stop waiting.
+    pub(super) fn failure_reason(&self, inventory: &Inventory<'_>) -> Option<String> {
+        let deployment = self.target;
+        if let Some(failure) = &deployment.trouble.last_failure {
+            let cannot_pull = ["CannotPull", "CannotCreateContainerError"];
+            let is_final = cannot_pull.iter().any(|name| failure.reason.starts_with(name));
+            if is_final && deployment.failed_tasks >= PULL_FAILURES.min(self.service.desired_count.max(1)) {
+                return Some(format!("tasks failed to start: (task {}) {}", failure.task, failure.reason));
+            }
+        }
+        self.fits_nowhere(inventory)
+            .then(|| events::NO_SUITABLE_INSTANCE.to_owned())
+            .or_else(|| self.quota_failure(inventory))
+    }
+}
+
+/// Returns the tasks that fail their health checks and have not yet been counted as failures.
+fn newly_unhealthy(inventory: &Inventory<'_>) -> Vec<TaskId> {
+    let unhealthy = inventory.live.iter().filter(|present| {
+        present.disposition == Disposition::Unhealthy
+            && present.readiness == Readiness::Unhealthy
+            && present.task.unhealthy_at.is_none()
+    });
+    unhealthy.map(|present| present.task.id).collect()
+}
+
+/// Returns whether a task that started after the last failure has become healthy. In a crash loop, the task must also
+/// have run for `STABLE_RUN`.
+fn has_recovered(inventory: &Inventory<'_>, record: &ServiceDeployment, planner: &Planner<'_, '_>) -> bool {
+    let in_loop = planner.target.crashes >= 2;
+    let is_proof = |task: &berth_model::ecs::task::Task| {
+        record.failed_at.is_none_or(|at| task.created_at >= at)
+            && (!in_loop || planner.now.since(started_at(task)) >= STABLE_RUN)
+    };
+    inventory.live.iter().any(|present| {
+        present.disposition == Disposition::Current
+            && present.readiness == Readiness::Healthy
+            && is_proof(present.task)
+    })
+}
+
+/// Returns the container in which a hook runs the service's release command, if it does.
+pub(super) fn release_container(overrides: Option<&berth_proto::ecs::v1::TaskOverride>) -> Option<&str> {
+    let mut all = overrides?.container_overrides.iter();
+    all.find(|it| it.environment.iter().any(|pair| pair.name() == "BERTH_RELEASE")).map(|it| it.name())
+}
+
+/// Returns the result of a lifecycle hook's stopped task: `Ok` if its essential containers exited with 0, and otherwise
+/// the reason for the failure.
+pub(super) fn outcome(task: &berth_model::ecs::task::Task, facts: &Facts) -> Result<(), String> {
+    let essential = |name: &str| facts.containers.iter().any(|known| known.name == name && known.essential);
+    // Only the container of a release command counts, because its sidecars are killed when it exits.
+    let release = release_container(task.overrides.as_deref());
+    let counts = |name: &str| essential(name) && release.is_none_or(|it| it == name);
+    let seen = task.observed.containers.iter().filter(|seen| counts(&seen.name));
+    let mut failed = seen.clone().filter(|seen| seen.exit_code != Some(0));
+    let ended = task.stop_reason().map(|stop| stop.code) == Some(StopCode::EssentialContainerExited);
+    match failed.next() {
+        None if ended && seen.count() > 0 => Ok(()),
+        None => Err(task.stop_reason().map_or_else(String::new, |stop| stop.reason.to_string())),
+        Some(seen) => {
+            let reason = task.stop_reason().map(|stop| stop.reason.to_string()).unwrap_or_default();
+            let code =
+                seen.exit_code.map_or_else(|| "no exit code".to_owned(), |code| format!("exit code {code}"));
+            let said = seen.last_log_lines.join(" | ");
+            let said = if said.is_empty() { said } else { format!("; last output: {said}") };
+            Err(format!("container {} exited with {code}: {reason}{said}", seen.name))
+        }
+    }
+}

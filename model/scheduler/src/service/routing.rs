@@ -1,0 +1,166 @@
+//! Keeps listener rules pointed at the target group that has the tasks of a service.
+//!
+//! A service with two target groups runs in one of them at a time. Every rule that forwards to either group is pointed
+//! at the group in use, whether or not the service names the rule. The exception is target groups that also have other
+//! targets. For those, only the rules that the service names are changed, and only during a deployment.
+
+use berth_model::ecs::command::AdvanceService;
+use berth_model::ecs::service::shifting::ALL;
+use berth_model::ecs::service::{Service, ServiceStatus};
+use berth_model::ecs::task::{DesiredStatus, Task};
+use berth_model::elbv2::view::weight::{self, Weights};
+use berth_proto::ecs::v1 as pb;
+
+use super::health::Readiness;
+use super::inventory::Inventory;
+use super::{Planner, advance};
+
+/// The two target groups and the listener rules of one of a service's load balancers.
+pub(super) struct TargetGroupPair<'a> {
+    pub(super) groups: [&'a str; 2],
+    pub(super) production: &'a str,
+    pub(super) test: Option<&'a str>,
+}
+
+pub(super) fn pair(given: &pb::LoadBalancer) -> Option<TargetGroupPair<'_>> {
+    let advanced = given.advanced_configuration.as_ref()?;
+    Some(TargetGroupPair {
+        groups: [given.target_group_arn(), advanced.alternate_target_group_arn()],
+        production: advanced.production_listener_rule(),
+        test: advanced.test_listener_rule.as_deref().filter(|arn| !arn.is_empty()),
+    })
+}
+
+pub(super) fn is_wanted(task: &Task) -> bool {
+    task.desired == DesiredStatus::Running && !task.is_stopped()
+}
+
+// === impl Planner ===
+
+impl Planner<'_, '_> {
+    /// Points listener rules at the target group that has the service's tasks, unless a deployment is shifting traffic.
+    /// Returns whether it planned a change.
+    pub(super) fn reroute(&mut self, inventory: &Inventory<'_>) -> bool {
+        let service = self.service;
+        // If the service has no deployment records, this planning pass covers a single deployment or task set, and
+        // cannot see the service's other tasks.
+        if self.keeps_old() || service.records.deployments.is_empty() {
+            return false;
+        }
+        let mut current = service.spec.load_balancers.clone();
+        if service.settings.shifting.is_some() {
+            service.restore_pairs(&mut current);
+        }
+        let revisions = service.deployments.iter().filter_map(|one| service.records.revisions.get(&one.id));
+        let deployed = revisions.flat_map(|revision| &revision.spec.load_balancers);
+        for pair in current.iter().chain(deployed).filter_map(pair) {
+            let Some(to) = self.destination(&pair, inventory) else { continue };
+            let mut weights = Weights::new(self.view);
+            let moved = self.route_all(&pair, to, &mut weights);
+            if moved == 0 || (self.record().is_none() && self.is_shared(&pair)) {
+                continue;
+            }
+            let (name, group) = (&service.key.name, pair.groups[to]);
+            let event = format!(
+                "(service {name}) moved {moved} listener rules to (target-group {group}), which has its tasks."
+            );
+            self.push_with_weights(
+                weights,
+                AdvanceService { events: vec![event.into()], ..advance(service) },
+            );
+            return true;
+        }
+        false
+    }
+
+    /// Returns the index of the target group that should receive all traffic now, or `None` if neither should.
+    fn destination(
+        &self,
+        target_group_pair: &TargetGroupPair<'_>,
+        inventory: &Inventory<'_>,
+    ) -> Option<usize> {
+        if self.primary.trouble.halted {
+            return self.occupied(target_group_pair);
+        }
+        let revision = self.service.records.revisions.get(&self.primary.id)?;
+        let own =
+            only(target_group_pair.groups.map(|group| revision.balancers().any(|(_, own)| own == group)))?;
+        let present = |at: usize| {
+            inventory.live.iter().filter(move |one| self.is_in(one.task, target_group_pair.groups[at]))
+        };
+        let healthy = |at| present(at).filter(|one| one.readiness == Readiness::Healthy).count();
+        // In a rolling deployment from one target group to the other, traffic moves once the new group has at least
+        // half of the healthy tasks.
+        (present(1 - own).next().is_none() || healthy(own) >= healthy(1 - own).max(1)).then_some(own)
+    }
+
+    /// If exactly one target group of the pair has targets, and they are all tasks of this service, returns that
+    /// group's index.
+    pub(super) fn only_occupied(&self, target_group_pair: &TargetGroupPair<'_>) -> Option<usize> {
+        self.occupied(target_group_pair).filter(|_| !self.is_shared(target_group_pair))
+    }
+
+    fn occupied(&self, target_group_pair: &TargetGroupPair<'_>) -> Option<usize> {
+        only(target_group_pair.groups.map(|group| {
+            let mut tasks = self.view.tasks_of(&self.service.key);
+            tasks.any(|task| is_wanted(task) && self.view.is_reachable(task) && self.is_in(task, group))
+        }))
+    }
+
+    fn is_in(&self, task: &Task, group: &str) -> bool {
+        self.service.balancers_of(task).any(|(_, own)| own == group)
+    }
+
+    /// Sends all traffic of the target group pair to the group at index `to`. Returns the number of listener rules
+    /// changed.
+    pub(super) fn route_all(
+        &self,
+        target_group_pair: &TargetGroupPair<'_>,
+        to: usize,
+        weights: &mut Weights<'_>,
+    ) -> usize {
+        let share = [0, ALL][to];
+        let mut rules = weight::rules_to(self.view, target_group_pair.groups);
+        rules.retain(|(_, found)| *found != share);
+        let rules = self.movable(target_group_pair, rules);
+        for (arn, _) in &rules {
+            weights.set(arn, target_group_pair.groups, share);
+        }
+        rules.len()
+    }
+
+    /// Returns the ARNs of the listener rules whose weights a deployment of the service shifts, each with the second
+    /// target group's share of the traffic.
+    pub(super) fn rules(&self, target_group_pair: &TargetGroupPair<'_>) -> Vec<(String, u32)> {
+        self.movable(target_group_pair, weight::rules_to(self.view, target_group_pair.groups))
+    }
+
+    fn movable(
+        &self,
+        target_group_pair: &TargetGroupPair<'_>,
+        mut rules: Vec<(String, u32)>,
+    ) -> Vec<(String, u32)> {
+        if !rules.is_empty() && self.is_shared(target_group_pair) {
+            let named = || target_group_pair.test.into_iter().chain([target_group_pair.production]);
+            rules.retain(|(arn, _)| named().any(|named| weight::is_same_rule(self.view, named, arn)));
+        }
+        rules
+    }
+
+    /// Returns whether either target group has manually registered targets, or is used by another service.
+    fn is_shared(&self, target_group_pair: &TargetGroupPair<'_>) -> bool {
+        let mut groups =
+            target_group_pair.groups.iter().filter_map(|arn| self.view.elb().group(arn, self.view.scope()));
+        let shares = |other: &Service| {
+            other.key != self.service.key
+                && other.status == ServiceStatus::Active
+                && other.target_groups().any(|group| target_group_pair.groups.contains(&group))
+        };
+        groups.any(|group| !group.targets.is_empty()) || self.view.services().any(|other| shares(other))
+    }
+}
+
+/// Returns the index of the true value if exactly one of the two is true.
+fn only([first, second]: [bool; 2]) -> Option<usize> {
+    (first != second).then_some(usize::from(second))
+}

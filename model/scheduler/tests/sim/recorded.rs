@@ -1,0 +1,89 @@
+//! Replays Raft logs written by older builds: this build must read and replay every recording in `recorded/`.
+//!
+//! Each replay must end in the state whose digest is in `NAME.digest`. A different digest means that `apply` treats old
+//! entries differently. Such a change needs a feature level instead. `tests/encoding.rs` checks that no field is lost.
+//!
+//! `BERTH_RECORD=19 cargo test --workspace --test sim recorded` writes `recorded/19.log` with the current types, and a
+//! digest for every recording that lacks one. Run it when the stored types have grown, and keep the older recordings.
+//! The controller's test of generated requests records the commands of the other services.
+
+use std::path::{Path, PathBuf};
+
+use berth_model::command::{Command, Envelope};
+use berth_model::state::{Installation, invariant};
+use serde::Deserialize as _;
+use serde::de::IgnoredAny;
+
+use crate::fixture::{START, cluster};
+use crate::world::World;
+use crate::{cloud_map, codedeploy_commands, load_balancers, scaling_commands};
+
+/// A seed whose run produces nearly every kind of command within its first few hundred entries.
+const SEED: u64 = 3;
+const COMMANDS: usize = 400;
+
+fn recordings_directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/recorded")
+}
+
+fn record() -> Vec<u8> {
+    let mut world = World::new(SEED);
+    world.run_fault_phase();
+    let first = std::iter::once(Command::CreateCluster(cluster()))
+        .chain(load_balancers::commands())
+        .chain(cloud_map::commands())
+        .chain(scaling_commands::commands())
+        .chain(codedeploy_commands::commands());
+    let first = first.map(|command| Envelope { command, issued_at: START, traceparent: None });
+    let entries = first.chain(world.log.into_iter().take(COMMANDS));
+    entries.flat_map(|entry| entry.encode()).collect()
+}
+
+/// Decodes a recording, whose entries follow each other without a separator.
+fn read(bytes: &[u8]) -> Vec<Envelope> {
+    let mut entries = Vec::new();
+    let mut splitter = rmp_serde::Deserializer::new(bytes);
+    while !splitter.get_ref().is_empty() {
+        entries.push(
+            Envelope::decode(splitter.get_ref()).expect("this build can decode the entries of older builds"),
+        );
+        IgnoredAny::deserialize(&mut splitter).expect("the entry was just decoded");
+    }
+    entries
+}
+
+#[test]
+fn recorded_logs_of_older_builds_are_replayed() {
+    if let Some(name) = std::env::var_os("BERTH_RECORD") {
+        let path = recordings_directory().join(name).with_extension("log");
+        std::fs::create_dir_all(recordings_directory()).unwrap();
+        std::fs::write(path, record()).unwrap();
+    }
+    let recordings = std::fs::read_dir(recordings_directory()).unwrap().map(|file| file.unwrap().path());
+    let mut count = 0;
+    for path in recordings.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
+        count += 1;
+        let entries = read(&std::fs::read(&path).unwrap());
+        let mut state = Installation::default();
+        for (revision, entry) in (1..).zip(&entries) {
+            state.apply(revision, entry);
+            let violations = invariant::check(&state);
+            assert!(violations.is_empty(), "{} at {revision}: {violations:?}", path.display());
+        }
+        let (digest, file) = (
+            format!(
+                "{:032x}
+",
+                state.digest()
+            ),
+            path.with_extension("digest"),
+        );
+        if std::env::var_os("BERTH_RECORD").is_some() && !file.exists() {
+            std::fs::write(&file, &digest).unwrap();
+        }
+        let recorded = std::fs::read_to_string(&file).expect("every recording has a digest");
+        assert_eq!(digest, recorded, "{} is replayed to another state", path.display());
+        assert!(state.tasks().count() > 0, "{}", path.display());
+    }
+    assert!(count > 0, "there are no recordings");
+}
