@@ -16,6 +16,8 @@ use berth_model::state::State;
 
 use crate::fixture::SeededRng;
 
+const SLOW_PULL: Duration = Duration::from_secs(30);
+
 /// The simulated behaviour of the tasks of a task definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Behaviour {
@@ -26,6 +28,10 @@ pub(crate) enum Behaviour {
     NeverHealthy,
     /// Runs briefly and exits with this code.
     Exits(i32),
+    /// Healthy, but a host's first pull of the image takes [`SLOW_PULL`].
+    SlowPull,
+    /// Runs for this many seconds.
+    Job(u64),
 }
 
 /// A simulated host, with its agent and its tasks.
@@ -38,11 +44,17 @@ pub(crate) struct Agent {
     pub(crate) tasks: BTreeMap<TaskId, LocalTask>,
     /// The next dynamic host port that the simulated container runtime assigns.
     next_port: u16,
+    /// When each slow image is, or will be, on the host.
+    pulled_at: BTreeMap<TaskDefinitionKey, Timestamp>,
+    /// Whether the host lacks the login for the images of jobs.
+    pub(crate) fails_jobs: bool,
 }
 
 /// The agent's local state of a task.
 pub(crate) struct LocalTask {
     pub(crate) observed: Observed,
+    pub(crate) definition: TaskDefinitionKey,
+    pub(crate) memory_mib: u32,
     behaviour: Behaviour,
     is_checked: bool,
     /// When the task next changes status spontaneously, if it will.
@@ -56,7 +68,15 @@ pub(crate) struct LocalTask {
 impl Agent {
     pub(crate) fn new(offer: ContainerInstance) -> Self {
         let never = Timestamp::from_unix_ms(0);
-        Self { offer, partitioned_until: never, off_until: never, tasks: BTreeMap::new(), next_port: 32_768 }
+        Self {
+            offer,
+            partitioned_until: never,
+            off_until: never,
+            tasks: BTreeMap::new(),
+            next_port: 32_768,
+            pulled_at: BTreeMap::new(),
+            fails_jobs: false,
+        }
     }
 
     pub(crate) fn id(&self) -> InstanceId {
@@ -92,14 +112,24 @@ impl Agent {
             let should_run = task.desired == DesiredStatus::Running;
             let local = self.tasks.entry(task.id).or_insert_with(|| {
                 let facts = state.task_definition(&task.definition).map(|definition| &definition.facts);
+                let behaviour = match (task.awaited_by(), fates.get(&task.definition)) {
+                    (Some(_), _) => Behaviour::Exits(i32::from(seeded_rng.percent(20))),
+                    (None, Some(Behaviour::Job(_))) if self.fails_jobs => Behaviour::FailsToStart,
+                    (None, fate) => fate.copied().unwrap_or(Behaviour::Healthy),
+                };
+                let pulled_at = match behaviour {
+                    Behaviour::SlowPull => now.max(
+                        *self.pulled_at.entry(task.definition.clone()).or_insert_with(|| now.plus(SLOW_PULL)),
+                    ),
+                    _ => now,
+                };
                 LocalTask {
                     observed: Observed::default(),
-                    behaviour: match task.awaited_by() {
-                        Some(_) => Behaviour::Exits(i32::from(seeded_rng.percent(20))),
-                        None => fates.get(&task.definition).copied().unwrap_or(Behaviour::Healthy),
-                    },
+                    definition: task.definition.clone(),
+                    memory_mib: task.needs.memory_mib,
+                    behaviour,
                     is_checked: facts.is_some_and(|facts| facts.has_health_check()),
-                    next_at: Some(now.plus(Duration::from_millis(200 + seeded_rng.below(2500)))),
+                    next_at: Some(pulled_at.plus(Duration::from_millis(200 + seeded_rng.below(2500)))),
                     is_unreported: false,
                 }
             });
@@ -154,7 +184,7 @@ impl LocalTask {
         self.next_at = None;
     }
 
-    fn stop(&mut self, now: Timestamp) {
+    pub(crate) fn stop(&mut self, now: Timestamp) {
         self.change(|observed| {
             observed.last_status = TaskStatus::Stopped;
             observed.stopped_at = Some(now);
@@ -187,6 +217,7 @@ impl LocalTask {
                 self.next_at = match fate {
                     Behaviour::Crashes => after(500 + seeded_rng.below(8000)),
                     Behaviour::Exits(_) => after(200 + seeded_rng.below(2000)),
+                    Behaviour::Job(seconds) => after(1000 * seconds),
                     _ if self.is_checked => after(1000 + seeded_rng.below(2000)),
                     _ => None,
                 };

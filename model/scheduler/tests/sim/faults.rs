@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    fn new_record(&mut self) -> NewRecord {
+    pub(crate) fn new_record(&mut self) -> NewRecord {
         NewRecord { id: self.rng.ids().service_deployment(), images: Default::default() }
     }
 
@@ -287,7 +287,7 @@ impl World {
         }
     }
 
-    fn update(&mut self, key: ServiceKey, change: impl FnOnce(&mut ServiceUpdate)) {
+    pub(crate) fn update(&mut self, key: ServiceKey, change: impl FnOnce(&mut ServiceUpdate)) {
         let generation = self.state.service(&key).map_or(0, |service| service.generation);
         let mut update = ServiceUpdate {
             key,

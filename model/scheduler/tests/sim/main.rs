@@ -13,12 +13,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 mod agent;
+mod availability;
 mod capacity_providers;
 mod cloud_map;
 mod codedeploy_commands;
 mod faults;
 #[path = "../../../src/fixture.rs"]
 mod fixture;
+mod full_fleet;
 mod load_balancers;
 mod oracle;
 mod queue;
@@ -26,11 +28,13 @@ mod recorded;
 mod scaling_commands;
 mod world;
 
+use full_fleet::FullFleet;
 use world::World;
 
 const DEFAULT_SEEDS: u64 = 200;
+const DEFAULT_FULL_FLEETS: u64 = 40;
 
-fn seeds() -> Range<u64> {
+fn seeds(default: u64) -> Range<u64> {
     let requested =
         std::env::var_os("BERTH_SEEDS").and_then(|text| text.into_string().ok()).unwrap_or_default();
     match requested.split_once("..") {
@@ -38,7 +42,7 @@ fn seeds() -> Range<u64> {
             from.parse().expect("BERTH_SEEDS is N or FROM..TO")
                 ..to.parse().expect("BERTH_SEEDS is N or FROM..TO")
         }
-        None if requested.is_empty() => 0..DEFAULT_SEEDS,
+        None if requested.is_empty() => 0..default,
         None => 0..requested.parse().expect("BERTH_SEEDS is N or FROM..TO"),
     }
 }
@@ -52,12 +56,21 @@ fn run(seed: u64) {
 
 #[test]
 fn everything_converges_once_the_faults_stop() {
+    for_each_seed(DEFAULT_SEEDS, run);
+}
+
+#[test]
+fn the_oracles_find_outages_on_a_full_fleet() {
+    assert!(seeds(DEFAULT_FULL_FLEETS).any(|seed| !FullFleet::new(seed).run().is_empty()));
+}
+
+fn for_each_seed(default: u64, run: fn(u64)) {
     // Each run is single-threaded and independent of the others, so seeds can run in parallel.
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let failed = AtomicU64::new(u64::MAX);
     std::thread::scope(|scope| {
         for first in 0..threads {
-            let (mut seeds, failed) = (seeds().skip(first).step_by(threads), &failed);
+            let (mut seeds, failed) = (seeds(default).skip(first).step_by(threads), &failed);
             let fails = |seed: &u64| catch_unwind(AssertUnwindSafe(|| run(*seed))).is_err();
             scope.spawn(move || seeds.find(fails).map(|seed| failed.fetch_min(seed, Ordering::Relaxed)));
         }

@@ -12,10 +12,10 @@ use berth_model::state::{State, invariant};
 use crate::fixture;
 use crate::world::World;
 
-/// Asserts that the state is consistent and that no host is overcommitted. Checking every two simulated seconds is
+/// Asserts that the state is consistent and that no host is overcommitted. Checking every few simulated seconds is
 /// enough, because a violation persists. A revision that was already checked is skipped.
 pub(crate) fn check_state(world: &mut World) {
-    if world.now.unix_ms() % 2000 != 0 || world.checked == Some(world.revision) {
+    if world.now.unix_ms() % world.check_interval_ms != 0 || world.checked == Some(world.revision) {
         return;
     }
     world.checked = Some(world.revision);
@@ -66,7 +66,9 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
     let healthy: Vec<&&Task> =
         tasks.iter().filter(|task| is_healthy(state, service, task, now, policy)).collect();
     let left = healthy.iter().filter(|task| !stopped.contains(&task.id)).count();
-    let floor = size(service.bounds.floor(service.desired_count));
+    // The writer of a volume stops before its replacement starts, whatever its percentages.
+    let is_writer = tasks.iter().any(|task| !task.scheduling.volumes.is_empty());
+    let floor = if is_writer { 0 } else { size(service.bounds.floor(service.desired_count)) };
     assert!(left >= floor.min(healthy.len()), "{key}: {left} of {} left, {floor} needed", healthy.len());
 
     for id in stopped {

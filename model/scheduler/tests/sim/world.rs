@@ -37,6 +37,7 @@ pub(crate) struct World {
     pub(crate) revision: u64,
     /// The last state revision whose invariants the simulation checked.
     pub(crate) checked: Option<u64>,
+    pub(crate) check_interval_ms: i64,
     pub(crate) now: Timestamp,
     pub(crate) policy: Policy,
     pub(crate) agents: BTreeMap<InstanceId, Agent>,
@@ -66,6 +67,13 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
+        let mut world = Self::empty(seed);
+        world.populate();
+        world
+    }
+
+    /// Creates a cluster without hosts or services.
+    pub(crate) fn empty(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed);
         let policy = Policy {
             healthy_after: Duration::from_secs(1 + rng.below(5)),
@@ -95,10 +103,11 @@ impl World {
             drops_wakes: false,
             has_providers: seed % 4 == 2,
             checked: None,
+            check_interval_ms: 2000,
             rebalance_at: START,
             queue_at: None,
         };
-        world.populate();
+        world.must_apply(Command::RaiseLevel(berth_model::level::SUPPORTED));
         world
     }
 
@@ -158,7 +167,7 @@ impl World {
         *wake = at.min(*wake);
     }
 
-    fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.now = self.now.plus(TICK);
         self.step_agents();
         self.plan_instances();
