@@ -73,6 +73,9 @@ impl State {
 impl Context<'_> {
     /// Emits a command's EventBridge events if it succeeded, and collects the list of resources that it changed.
     fn finish(&mut self, reply: Reply, before: Option<EcsSnapshot>) -> Applied {
+        if reply.is_ok() {
+            crate::ecs::apply::room::trim(self);
+        }
         if let Some(before) = before.filter(|_| reply.is_ok()) {
             before.emit(self);
         }

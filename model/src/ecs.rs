@@ -23,6 +23,7 @@ pub mod plan;
 pub mod quarantine;
 pub mod quota;
 pub mod resource;
+pub mod room;
 pub mod service;
 pub mod service_group;
 pub mod task;

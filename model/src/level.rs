@@ -12,11 +12,11 @@ use berth_proto::ecs::v1 as pb;
 use crate::acm;
 use crate::command::Command;
 use crate::ec2::network::BEHIND_NAT;
-use crate::ecs::boot;
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable, TaskSetChange};
 use crate::ecs::placement::Decision;
 use crate::ecs::service::event::ACTION_LEVEL;
+use crate::ecs::{boot, room};
 use crate::servicediscovery::view::{access_log, alias};
 use crate::state::Installation;
 
@@ -24,7 +24,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 27;
+pub const SUPPORTED: u32 = 28;
 
 // === impl Installation ===
 
@@ -146,6 +146,15 @@ impl Command {
     /// Returns the lowest feature level at which the command may be written to the log.
     pub fn level(&self) -> u32 {
         match self {
+            Self::StartTasks(start) if start.tasks.iter().any(|task| task.scheduling.is_standby) => {
+                room::LEVEL
+            }
+            Self::CreateService(service) if service.settings.rolling_update.is_some() => room::LEVEL,
+            Self::UpdateService(update)
+                if update.settings.as_ref().is_some_and(|it| it.rolling_update.is_some()) =>
+            {
+                room::LEVEL
+            }
             // The settings that `IgnoreHardening` admits can be stored only after it.
             Self::Placeholder(_) | Self::Access(crate::access::Command::IgnoreHardening(_)) => {
                 crate::placeholder::LEVEL

@@ -21,7 +21,7 @@ pub struct Plan {
     pub notes: Vec<String>,
 }
 
-/// The planner settings that operators can configure.
+/// The settings of the planners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// How long a task without a health check has to be RUNNING before it counts as healthy. ECS waits 40 s.
@@ -41,6 +41,8 @@ pub struct Policy {
     pub rebalance_after: Duration,
     /// The maximum number of tasks per cluster that rebalancing moves at the same time.
     pub rebalance_moves: u32,
+    /// The installation's feature level, which a region's state does not show.
+    pub level: u32,
 }
 
 // === impl Plan ===
@@ -79,6 +81,7 @@ impl Default for Policy {
             crash_backoff_cap: Duration::from_secs(300),
             rebalance_after: Duration::from_secs(15),
             rebalance_moves: 10,
+            level: 0,
         }
     }
 }

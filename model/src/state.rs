@@ -90,6 +90,9 @@ pub struct State {
     /// The tasks that are protected from scale-in, and when each protection expires.
     #[serde(default)]
     pub protections: OrdMap<TaskId, Timestamp>,
+    /// The room that services keep for their missing tasks, oldest first.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) kept_room: OrdMap<ServiceKey, Vector<crate::ecs::room::KeptRoom>>,
     /// Systems Manager parameters, keyed by name.
     #[serde(default)]
     pub(crate) parameters: NameMap<Arc<Parameter>>,
@@ -219,6 +222,7 @@ impl State {
             services: _,
             tasks: _,
             protections: _,
+            kept_room: _,
             ended_at: _,
             history: _,
             // These fields are metadata, and hold no resources.

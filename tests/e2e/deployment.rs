@@ -30,14 +30,14 @@ async fn a_rolling_update_never_has_fewer_healthy_tasks_than_the_minimum() {
     let probe = fleet.probe("web");
     fleet.register("web", "2", &[("DRAIN_MS", "200")]).await.unwrap();
     fleet.deploy_newest("web").await.unwrap();
-    until("the rollout completes", LATER, async || {
+    Box::pin(until("the rollout completes", LATER, async || {
         let service = fleet.api().service("web").await?;
         ensure!(service.deployments.len() == 1, "{} deployments", service.deployments.len());
         let tasks = fleet.running("web", 6).await?;
         let old = tasks.iter().filter(|task| !task.task_definition_arn().ends_with(":2")).count();
         ensure!(old == 0, "{old} tasks of the old revision");
         Ok(())
-    })
+    }))
     .await;
     let seen = probe.results();
     assert!(seen.min_healthy >= 3, "at least 50 % of 6 have to answer: {seen:?}");

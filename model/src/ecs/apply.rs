@@ -9,6 +9,7 @@ use crate::core::id::{ClusterName, InstanceId, ServiceKey};
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
 
+pub(crate) mod backoff;
 pub(crate) mod capacity_provider;
 pub(crate) mod cluster;
 pub(crate) mod container_instance;
@@ -20,6 +21,7 @@ pub(crate) mod queue;
 pub(crate) mod report;
 mod restart;
 pub(crate) mod rollout;
+pub(crate) mod room;
 pub(crate) mod service;
 pub(crate) mod tag;
 pub(crate) mod task;

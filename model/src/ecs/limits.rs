@@ -137,3 +137,9 @@ pub const QUARANTINES: usize = 200;
 
 /// The number of days after which a quarantined task is released.
 pub const QUARANTINE_DAYS: u64 = 7;
+
+/// The most hosts that try to start one queued task. After that many failures, the task stops.
+pub const START_ATTEMPTS: usize = 4;
+
+/// The longest `delaySeconds` and `monitorSeconds` of `rollingUpdate`. A longer time is rejected.
+pub const ROLLING_UPDATE_SECONDS: u32 = 86_400;

@@ -141,7 +141,7 @@ impl Usage {
         }
     }
 
-    pub(crate) fn remove_task(&mut self, needs: &Requirements) {
+    pub fn remove_task(&mut self, needs: &Requirements) {
         for (used, resource) in self.0.iter_mut().zip(QuotaResource::ALL) {
             *used = used.saturating_sub(resource.charge(needs).into());
         }

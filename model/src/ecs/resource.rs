@@ -219,6 +219,13 @@ impl Requirements {
         }
     }
 
+    /// Returns the part of these resources that `less` does not cover.
+    pub fn minus(&self, less: &Self) -> Self {
+        let mut rest = self.clone();
+        rest.subtract(less);
+        rest
+    }
+
     /// Returns whether no resources at all are required.
     pub fn is_empty(&self) -> bool {
         self.cpu_units == 0

@@ -21,12 +21,13 @@ use crate::ecs::resource::Requirements;
 use crate::ecs::task_definition::Facts;
 use crate::elbv2::TaskTargetStatus;
 
+pub mod host_fault;
 mod scheduling;
 mod status;
 pub mod step;
 pub mod tags;
 
-pub use scheduling::{Queueing, Scheduling};
+pub use scheduling::{FailedStart, Queueing, Scheduling};
 
 /// One run of a task definition on one container instance. A task never moves: its replacement is a new task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -292,6 +293,16 @@ impl Task {
         !self.is_placed() && !self.is_stopped()
     }
 
+    /// Returns whether the task waits on its host for its predecessor to stop.
+    pub fn is_standing_by(&self) -> bool {
+        self.scheduling.is_standby && self.shown_desired() == DesiredStatus::Running
+    }
+
+    /// Returns whether the task stands by, and its host has its images and has checked its secrets.
+    pub fn is_prepared(&self) -> bool {
+        self.is_standing_by() && self.observed.last_status == TaskStatus::Pending
+    }
+
     /// Returns whether the task belongs in its agent's manifest (the set of tasks that the agent should run). A task
     /// stays there until it is STOPPED.
     pub fn is_on_manifest(&self) -> bool {
@@ -342,7 +353,7 @@ impl Task {
     /// Returns the resources that the task reserves after the report `observed`: all of `needs` until a container
     /// stops, then the share of the remaining containers. Host ports that the container runtime chose are included.
     pub fn held_after(&self, facts: &Facts, observed: &Observed) -> Requirements {
-        if observed.last_status == TaskStatus::Stopped {
+        if observed.last_status == TaskStatus::Stopped || self.scheduling.is_standby {
             return Requirements::default();
         }
         let stopped = |name: &str| {
@@ -380,6 +391,15 @@ impl Task {
 }
 
 // === impl Observed ===
+
+impl Observed {
+    /// Returns whether any container has run, even if the task never reached RUNNING.
+    pub fn has_run(&self) -> bool {
+        let has_run =
+            |it: &ContainerObservation| it.exit_code.is_some() || it.last_status == ContainerStatus::Running;
+        self.started_at.is_some() || self.containers.iter().any(has_run)
+    }
+}
 
 impl Default for Observed {
     /// Returns the state of a task before its agent's first report.

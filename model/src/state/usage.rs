@@ -54,7 +54,7 @@ impl State {
     }
 
     /// Tasks on a lost instance do not count, so that a cluster at its quota can replace them.
-    pub(crate) fn is_counted(&self, task: &Task) -> bool {
-        task.is_placed() && !task.is_stopped() && self.is_reachable(task)
+    pub fn is_counted(&self, task: &Task) -> bool {
+        task.is_placed() && !task.is_stopped() && !task.scheduling.is_standby && self.is_reachable(task)
     }
 }

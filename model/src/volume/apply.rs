@@ -8,7 +8,7 @@ use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, InstanceId, Revision, ServiceKey};
-use crate::ecs::apply::task;
+use crate::ecs::apply::{backoff, room, task};
 use crate::ecs::command::StopTasks;
 use crate::ecs::task::{StopCode, Task};
 use crate::volume::limits::VOLUME_COPY_ATTEMPTS;
@@ -196,6 +196,9 @@ fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
         }
         Step::Finish(_) if operation.kind == Kind::Delete => return remove(context, &volume),
         Step::Finish(warning) => {
+            if matches!(operation.kind, Kind::Restore | Kind::Move) {
+                start_afresh(context, &volume);
+            }
             (operation.phase, operation.message) = (Phase::Succeeded, warning.clone());
             report_change(context, &volume, format!("{kind} succeeded. {warning}").trim_end());
         }
@@ -233,6 +236,7 @@ fn release(context: &mut Context<'_>, mut volume: Volume, host: Option<InstanceI
     }
     let volume = Volume { host, epoch: context.revision, has_data: false, is_host_chosen: true, ..volume };
     let to = host.map(|host| format!(" to container instance {host}")).unwrap_or_default();
+    start_afresh(context, &volume);
     report_change(context, &volume, &format!("was released{to}"));
     put(context, volume);
 }
@@ -241,12 +245,28 @@ fn adopt(context: &mut Context<'_>, volume: Volume, host: InstanceId, source: &S
     stop_users(context, &volume, format!("A newer copy of volume {} was found.", volume.name));
     let volume =
         Volume { host: Some(host), source: source.clone(), epoch, has_data: true, operation: None, ..volume };
+    start_afresh(context, &volume);
     report_change(
         context,
         &volume,
         &format!("is bound to container instance {host}, which has the newest copy"),
     );
     put(context, volume);
+}
+
+/// Lets the services of a volume that has other data or another host start at once, and on that host.
+fn start_afresh(context: &mut Context<'_>, volume: &Volume) {
+    if context.shared.level < crate::ecs::room::LEVEL {
+        return;
+    }
+    let services = view::mounting_services(context.state, volume).map(|(service, _)| service.key.clone());
+    for key in services.collect::<Vec<_>>() {
+        backoff::forget_failures(context, &key);
+        if let Some(host) = volume.host {
+            room::follow_volume(context.state, &key, host);
+        }
+    }
+    backoff::end_in(context, &volume.cluster);
 }
 
 fn stop_users(context: &mut Context<'_>, volume: &Volume, reason: String) {

@@ -144,7 +144,7 @@ impl World {
         let steps = [Steps::AtOnce, Steps::Canary { share: 100, pause }, Steps::Linear { share: 400, pause }];
         let shifting = ShiftStrategy { steps: *self.rng.pick(&steps), bake: pause };
         let shifting = (self.rng.percent(25) && name != WITH_PORT).then_some(shifting);
-        DeploymentSettings { breaker, early_success, hooks, alarms: None, shifting, at_most_one: false }
+        DeploymentSettings { breaker, early_success, hooks, alarms: None, shifting, ..Default::default() }
     }
 
     fn any_hook(&mut self) -> Hook {

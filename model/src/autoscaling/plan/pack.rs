@@ -12,6 +12,7 @@ use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 use crate::ecs::task_definition::Facts;
 use crate::ecs::view::capacity_provider::rules_of;
 use crate::ecs::view::fit::{Conditions, Images, InstanceLoad};
+use crate::ecs::view::kept_room;
 use crate::state::State;
 
 /// The maximum number of task kinds (sets of identical tasks) considered when filling one new machine. The limit bounds
@@ -82,6 +83,9 @@ impl<'a> Bin<'a> {
     pub(super) fn new(view: &State, instance: &'a ContainerInstance) -> Self {
         let mut held = instance.held.clone();
         view.tasks_on(instance.id).filter(|task| is_ending(task)).for_each(|task| held.subtract(&task.held));
+        // A service with queued tasks can place them in its own kept room.
+        let kept = kept_room::on(view, Some(instance.id)).into_iter();
+        kept.filter(|it| it.service.refused.is_none()).for_each(|it| held.add(&it.room));
         for daemon in view.daemons_in(&instance.cluster) {
             let definition =
                 daemon.primary().and_then(|primary| view.task_definition(&primary.task_definition));

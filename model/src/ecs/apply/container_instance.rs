@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::backoff;
 use super::task;
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
@@ -85,6 +86,7 @@ fn reregister(context: &mut Context<'_>, known: &ContainerInstance, offer: &Cont
         renewed.connected_at = context.now;
         announce(context, &renewed, "is back", true);
         context.wake_services_on(renewed.id);
+        backoff::end_in(context, &renewed.cluster);
     }
     renewed.version += 1;
     context.instance_changed(renewed.id, renewed.cluster.clone(), true);
@@ -189,6 +191,9 @@ pub(crate) fn set_connected(context: &mut Context<'_>, id: InstanceId, connected
     let instance = ContainerInstance { connected, ..instance.clone() };
     context.state.put_instance(instance.clone());
     announce(context, &instance, if connected { "is back" } else { "is lost" }, connected);
+    if connected {
+        backoff::end_in(context, &instance.cluster);
+    }
     context.wake_services_on(id);
     context.wake_daemons(&instance.cluster);
     APPLIED
@@ -258,6 +263,7 @@ pub(crate) fn set_faults(context: &mut Context<'_>, id: InstanceId, faults: &[Fa
 fn announce_health(context: &mut Context<'_>, instance: &ContainerInstance) {
     let faults = instance.health.fault_messages();
     let what = if faults.is_empty() {
+        backoff::end_in(context, &instance.cluster);
         "is healthy again".to_owned()
     } else {
         format!("is IMPAIRED: {}", faults.join("; "))

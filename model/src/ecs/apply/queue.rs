@@ -5,17 +5,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::task::{add, check_queue_limit, enqueue, placement_obstacles};
+use super::report::update_task_counts;
+use super::service;
+use super::task::{add, check_queue_limit, enqueue, tasks_event};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::command::{Outcome, RejectedTask, Rejection, Reply};
 use crate::core::error::ApiError;
 use crate::core::id::TaskId;
 use crate::core::limits::TASKS_PER_COMMAND;
 use crate::ecs::command::{PlaceTasks, QueueTasks, QueuedPlacement};
+use crate::ecs::limits::START_ATTEMPTS;
 use crate::ecs::placement::rejection::Reason;
-use crate::ecs::task::Task;
-use crate::ecs::view::capacity_provider::rules_of;
-use crate::ecs::view::fit::Conditions;
+use crate::ecs::room;
+use crate::ecs::task::{DesiredStatus, FailedStart, Observed, StopCode, Task, TaskStatus};
+use crate::ecs::view::placement::{obstacles, untried_hosts};
 
 pub(crate) fn queue(context: &mut Context<'_>, queue: &QueueTasks) -> Reply {
     let cluster = &queue.cluster;
@@ -53,17 +56,14 @@ pub(crate) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
     let mut refused = Vec::new();
     for placing in &place.placings {
         let Some(task) = placed(context, placing) else { continue };
-        let definition = context.state.task_definition(&task.definition).cloned();
-        let rules = rules_of(&task, context.state).into_owned();
-        let service = task.service().and_then(|key| context.state.service(&key)).map(AsRef::as_ref);
-        let conditions = definition.as_ref().map(|known| {
-            let facts = &known.facts;
-            Conditions::new(facts, &rules.constraints).in_state(context.state, &task.cluster, service, facts)
-        });
-        let reasons = placement_obstacles(context.state, &task, conditions.as_ref());
+        let reasons = obstacles(context.state, &task, None);
         if reasons.is_empty() {
             context.state.remove_task(task.id);
-            add(context, &task);
+            if task.scheduling.is_standby {
+                end_standby(context, task);
+            } else {
+                add(context, &task);
+            }
             continue;
         }
         let shortages = reasons.iter().filter_map(Reason::shortage).collect();
@@ -71,6 +71,64 @@ pub(crate) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
     }
     claim(context, place.claim);
     Ok(Outcome::Started { refused })
+}
+
+/// Gives a standby task its resources, volumes and address. Its observed state stays, because its agent does not report
+/// that again. After a restore of the controllers from a backup, the task may even be running already.
+fn end_standby(context: &mut Context<'_>, mut task: Task) {
+    leave_host(context, &task);
+    task.scheduling.is_standby = false;
+    add(context, &task);
+    if let Some(key) = task.service() {
+        service::record_event(context, &key, &tasks_event(key.name.as_str(), "started", "", &[task.id]));
+    }
+    let last_status = task.observed.last_status.max(TaskStatus::Pending);
+    if let Some(host) = context.state.instances.get_mut(&task.instance) {
+        update_task_counts(Arc::make_mut(host), TaskStatus::Pending, last_status);
+    }
+    if let Some(stored) = context.state.tasks.get_mut(&task.id) {
+        Arc::make_mut(stored).observed = Observed { last_status, ..task.observed };
+    }
+}
+
+/// Returns a job to the queue if it failed before any container ran, and another host could run it. Returns whether the
+/// report is dealt with. Reports that such a job is stopping are dropped, so that no client takes it for finished.
+pub(super) fn retry(context: &mut Context<'_>, known: &Task, observed: &Observed) -> bool {
+    let Some(stop) = observed.stop.as_ref().filter(|stop| stop.code == StopCode::TaskFailedToStart) else {
+        return false;
+    };
+    let may_retry = context.shared.level >= room::LEVEL
+        && known.deployment().is_none()
+        && known.scheduling.queue.is_some()
+        && known.scheduling.volumes.is_empty()
+        && known.scheduling.failed_starts.len() + 1 < START_ATTEMPTS
+        && known.shown_desired() == DesiredStatus::Running
+        && !known.observed.has_run()
+        && !observed.has_run()
+        && untried_hosts(context.state, known).iter().any(|host| host.id != known.instance);
+    if may_retry && observed.last_status == TaskStatus::Stopped {
+        let message = format!("task {} failed to start on {}: {}", known.id, known.instance, stop.reason);
+        context.record_event(&known.cluster, None, "task", known.id.to_string(), message);
+        leave_host(context, known);
+        context.state.remove_task(known.id);
+        let mut task = Task { version: known.version + 1, ..known.clone() };
+        task.scheduling.interface = None;
+        let failure = FailedStart { host: known.instance, reason: Arc::clone(&stop.reason), at: context.now };
+        task.scheduling.failed_starts.push(failure);
+        enqueue(context, &task);
+    }
+    may_retry
+}
+
+/// Takes a task out of its host's counts.
+fn leave_host(context: &mut Context<'_>, task: &Task) {
+    let Some(host) = context.state.instances.get_mut(&task.instance).map(Arc::make_mut) else { return };
+    host.held.subtract(&task.held);
+    update_task_counts(host, task.observed.last_status, TaskStatus::Stopped);
+    host.version += 1;
+    let cluster = host.cluster.clone();
+    context.manifest_changed(task.instance);
+    context.instance_changed(task.instance, cluster, !task.held.is_empty());
 }
 
 /// Records that instances are reserved for a queued task.
@@ -89,9 +147,13 @@ fn claim(context: &mut Context<'_>, claim: Option<TaskId>) {
     context.task_changed(&task);
 }
 
-/// Returns a copy of a queued task with its placement applied, or `None` if the task has left the queue.
+/// Returns a copy of a queued or standby task with its placement applied, or `None` if the task waits no longer.
 fn placed(context: &Context<'_>, queued_placement: &QueuedPlacement) -> Option<Task> {
-    let known = context.state.task(queued_placement.task).filter(|task| task.is_queued())?;
+    let known = context.state.task(queued_placement.task).filter(|task| {
+        let is_untried = task.scheduling.failed_starts.iter().all(|it| it.host != queued_placement.instance);
+        (task.is_queued() && is_untried)
+            || (task.is_standing_by() && task.instance == queued_placement.instance)
+    })?;
     let mut task = (**known).clone();
     task.instance = queued_placement.instance;
     task.scheduling.gpu_ids.clone_from(&queued_placement.gpu_ids);

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{restart, rollout};
+use super::{queue, restart, rollout, room};
 use crate::apply::{Context, UNCHANGED, gone};
 use crate::command::{Outcome, Reply};
 use crate::core::id::InstanceId;
@@ -13,6 +13,7 @@ use crate::core::time::Timestamp;
 use crate::ecs::command::TaskReport;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::quota::Usage;
+use crate::ecs::room::LEVEL;
 use crate::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
 use crate::state::EndedResource;
 
@@ -54,11 +55,22 @@ fn observe(
     }
     let mut task = (*known).clone();
     task.observed = merged(&known, &report.observed, context.now);
+    if queue::retry(context, &known, &task.observed) {
+        return true;
+    }
+    if let Some(first) = known.scheduling.failed_starts.first().filter(|_| known.observed.stop.is_none())
+        && let Some(stop) = &mut task.observed.stop
+        && stop.code == StopCode::TaskFailedToStart
+        && stop.reason != first.reason
+    {
+        stop.reason = format!("{} (earlier, on {}: {})", stop.reason, first.host, first.reason).into();
+    }
     let definition = context.state.task_definition(&task.definition).cloned();
     task.held = match &definition {
         Some(definition) => known.held_after(&definition.facts, &task.observed),
         None => crate::ecs::resource::Requirements::default(),
     };
+    room::note_report(context, &known, &mut task);
     task.version += 1;
     if task.is_stopped() && task.stop_reason().is_none() {
         task.observed.stop = Some(default_stop_reason(&task.observed, context.now));
@@ -163,7 +175,9 @@ fn record_transition(context: &mut Context<'_>, before: &Task, after: &Task) {
         let reason = after.stop_reason().map_or("", |stop| &stop.reason);
         let message = format!("task {} is STOPPED: {reason}", after.id);
         context.record_event(&after.cluster, service.as_ref(), "task", after.id.to_string(), message);
-        if before.desired == DesiredStatus::Running && !restart::has_completed(context.state, after) {
+        if context.shared.level >= LEVEL && after.was_ended_by_host() {
+            super::backoff::end_in(context, &after.cluster);
+        } else if before.desired == DesiredStatus::Running && !restart::has_completed(context.state, after) {
             rollout::record_crash(context, after);
         }
     }

@@ -5,6 +5,8 @@ use super::rollout::failure_of;
 use super::service::record_event;
 use crate::apply::Context;
 use crate::change::Change;
+use crate::core::id::ServiceKey;
+use crate::ecs::room;
 use crate::ecs::task::{DesiredStatus, StopCode, Task, TaskStatus};
 use crate::state::State;
 
@@ -26,6 +28,9 @@ pub(super) fn record_exit(context: &mut Context<'_>, before: &Task, after: &Task
     }
     let Some(exit) = exit(context.state, after) else { return };
     let Some(key) = after.service() else { return };
+    if context.shared.level >= room::LEVEL && is_exempt(context.state, &key, after) {
+        return;
+    }
     let now = context.now;
     let Ok(service) = context.service_mut(&key) else { return };
     let attempts = service.spec.restart_policy.and_then(|policy| policy.max_attempts);
@@ -55,6 +60,17 @@ pub(super) fn record_exit(context: &mut Context<'_>, before: &Task, after: &Task
         record_event(context, &key, &message);
     }
     context.changed(Change::Service(key));
+}
+
+/// Returns whether a task's end uses up no attempt. If a new version that cannot start lowered the desired count, the
+/// version that still serves would be stopped. A host's crash counts only for a task that must never run twice.
+fn is_exempt(state: &State, key: &ServiceKey, task: &Task) -> bool {
+    let attempts = state.service(key).and_then(|service| service.spec.restart_policy?.max_attempts);
+    let is_older_running =
+        || state.tasks_of(key).any(|it| it.is_running() && it.deployment() != task.deployment());
+    task.scheduling.is_standby
+        || (task.was_ended_by_host() && attempts != Some(0))
+        || (!task.observed.has_run() && is_older_running())
 }
 
 /// Classifies the unrequested exit of a task whose service has a restart policy. Returns `None` if the container

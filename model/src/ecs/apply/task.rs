@@ -2,24 +2,23 @@
 
 use std::sync::Arc;
 
-use super::{quarantine, rollout, service};
+use super::{quarantine, rollout, room, service};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::command::{Outcome, RejectedTask, Rejection, Reply};
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{ClusterName, InstanceId, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
-use crate::ec2::network::VPC_CAPABILITY;
 use crate::ec2::view::{network, vpc};
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{StartTasks, StopTasks, TaskNote, TaskProtection};
 use crate::ecs::limits::{QUEUED_TASKS, TASK_NOTE_BYTES, TASKS_PER_EVENT};
 use crate::ecs::placement::rejection::Reason;
 use crate::ecs::quota::Usage;
-use crate::ecs::resource::{Requirements, Shortage};
+use crate::ecs::resource::Requirements;
 use crate::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
 use crate::ecs::view::capacity_provider::rules_of;
-use crate::ecs::view::fit::{Conditions, InstanceLoad};
-use crate::ecs::view::gpu;
+use crate::ecs::view::fit::Conditions;
+use crate::ecs::view::placement::obstacles_under;
 use crate::state::{EndedResource, State};
 use crate::volume;
 
@@ -82,7 +81,9 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
                 context.instance_changed(task.instance, task.cluster.clone(), true);
             }
         }
-        let message = tasks_event(key.name.as_str(), "started", "", &started);
+        let is_standby = start.tasks.iter().all(|task| task.scheduling.is_standby);
+        let verb = if is_standby { "begun to prepare" } else { "started" };
+        let message = tasks_event(key.name.as_str(), verb, "", &started);
         service::record_event(context, key, &message);
     }
     Ok(Outcome::Started { refused })
@@ -113,7 +114,8 @@ fn start_batch(
         if context.state.tasks.contains_key(&task.id) {
             continue;
         }
-        let reasons = placement_obstacles(context.state, task, conditions.as_ref());
+        let leaving = task.scheduling.predecessor.and_then(|id| context.state.task(id)).map(AsRef::as_ref);
+        let reasons = obstacles_under(context.state, task, leaving, conditions.as_ref());
         if reasons.is_empty() {
             started.push(task.id);
             if let Some(conditions) = &mut conditions {
@@ -132,49 +134,18 @@ fn start_batch(
     }
 }
 
-/// Returns the reasons why a task cannot run on the instance chosen for it. This is the final check: it runs in
-/// `apply`, where the state cannot change concurrently.
-pub(super) fn placement_obstacles(
-    state: &State,
-    task: &Task,
-    conditions: Option<&Conditions<'_>>,
-) -> Vec<Reason> {
-    let lender = task.scheduling.decision.as_ref().and_then(|decision| decision.lender.as_ref());
-    let cluster = lender.unwrap_or(&task.cluster);
-    let instance = state.instance(task.instance).filter(|instance| instance.cluster == *cluster);
-    let (Some(instance), Some(conditions)) = (instance, conditions) else { return vec![Reason::Missing] };
-    let same_group = |other: &&Arc<Task>| {
-        !other.is_stopped() && other.group == task.group && other.cluster == task.cluster
-    };
-    let group =
-        if conditions.is_distinct() { state.tasks_on(task.instance).filter(same_group).count() } else { 0 };
-    let group = u32::try_from(group).unwrap_or(u32::MAX);
-    let mut reasons =
-        conditions.reasons(&InstanceLoad { group, ..InstanceLoad::of(state, instance) }, &task.needs);
-    if let Some(excess) = state.budget(&task.cluster).excess(&task.needs) {
-        reasons.insert(0, Reason::Quota(excess));
-    }
-    if instance.predates_vpcs() && network::needs_vpc_support(state, task) {
-        reasons.push(Reason::Attribute(VPC_CAPABILITY.to_owned()));
-    }
-    let gpus = &task.scheduling.gpu_ids;
-    if reasons.is_empty() && !gpus.is_empty() {
-        let free = gpu::free(state, task.instance);
-        let free = gpus.iter().filter(|gpu| free.contains(gpu)).count();
-        if free < gpus.len() {
-            let free = u32::try_from(free).unwrap_or(u32::MAX);
-            reasons.push(Reason::Short(Shortage::Gpu { needed: task.needs.gpus, free }));
-        }
-    }
-    reasons
-}
-
 pub(super) fn add(context: &mut Context<'_>, task: &Task) {
     let mut task = task.clone();
-    task.held = task.needs.clone();
-    volume::apply::attach(context, &mut task);
-    attach_to_subnet(context.state, &mut task);
     (task.desired, task.stop, task.observed) = (DesiredStatus::Running, None, Observed::default());
+    if task.scheduling.is_standby {
+        (task.held, task.observed.last_status) = (Requirements::default(), TaskStatus::Provisioning);
+        room::keep(context, &task);
+    } else {
+        task.held = task.needs.clone();
+        volume::apply::attach(context, &mut task);
+        attach_to_subnet(context.state, &mut task);
+        room::take(context, &task);
+    }
     if let Some(instance) = context.state.instances.get_mut(&task.instance) {
         let instance = Arc::make_mut(instance);
         instance.held.add(&task.held);
@@ -183,7 +154,8 @@ pub(super) fn add(context: &mut Context<'_>, task: &Task) {
     }
     context.manifest_changed(task.instance);
     context.task_changed(&task);
-    let message = format!("task {} of {} was placed on {}", task.id, task.definition, task.instance);
+    let verb = if task.scheduling.is_standby { "is being prepared" } else { "was placed" };
+    let message = format!("task {} of {} {verb} on {}", task.id, task.definition, task.instance);
     context.record_event(&task.cluster, task.service().as_ref(), "task", task.id.to_string(), message);
     context.state.put_task(task);
 }
@@ -281,7 +253,7 @@ pub(crate) fn require_running(context: &Context<'_>, tasks: &[TaskId]) -> Reply 
 
 /// Formats a service event such as `(service web) has started 2 tasks: (task A) (task B).` Source: ECS service event
 /// messages.
-fn tasks_event(service: &str, verb: &str, kind: &str, tasks: &[TaskId]) -> String {
+pub(super) fn tasks_event(service: &str, verb: &str, kind: &str, tasks: &[TaskId]) -> String {
     let listed = tasks.iter().take(TASKS_PER_EVENT);
     let mut list: Vec<String> = listed.map(|id| format!("(task {id})")).collect();
     if tasks.len() > list.len() {

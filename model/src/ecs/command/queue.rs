@@ -17,7 +17,8 @@ pub struct QueueTasks {
     pub tasks: Vec<Task>,
 }
 
-/// Places queued tasks on instances. A task that does not fit any more is rejected individually and stays queued.
+/// Places queued tasks on instances, and starts standby tasks on theirs. A task that does not fit any more is rejected
+/// individually, and goes on waiting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlaceTasks {
     /// The placements, in queue order. At most [`crate::core::limits::TASKS_PER_COMMAND`].

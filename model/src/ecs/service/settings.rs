@@ -31,6 +31,19 @@ pub struct DeploymentSettings {
     /// If true, the service never runs two tasks at once, even when a host is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_one: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rolling_update: Option<RollingUpdate>,
+}
+
+/// The pace of a rolling deployment, within its percentages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RollingUpdate {
+    /// The most tasks that are replaced at a time. 0 sets no limit.
+    pub parallelism: u32,
+    /// The wait after each batch but the last.
+    pub delay: Duration,
+    /// How long a new task must run before it counts as healthy.
+    pub monitor: Duration,
 }
 
 /// The CloudWatch alarms that fail a deployment when they fire.

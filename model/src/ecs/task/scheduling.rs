@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::TaskId;
+use crate::core::id::{InstanceId, TaskId};
 use crate::core::time::Timestamp;
 use crate::ec2::network::Interface;
 use crate::ecs::placement::{Decision, PlacementRules};
@@ -40,6 +40,23 @@ pub struct Scheduling {
     /// The task's network interface in a VPC. `None` for an ordinary task in the default VPC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<Arc<Interface>>,
+    /// The task that has to stop before this one starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub predecessor: Option<TaskId>,
+    /// Whether the host only prepares the task. A standby task has no containers, resources, volumes or address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_standby: bool,
+    /// The failures after which the task went back into the queue, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_starts: Vec<FailedStart>,
+}
+
+/// A host's failure to start a queued task. The task never returns to that host, whose agent knows it as stopped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedStart {
+    pub host: InstanceId,
+    pub reason: Arc<str>,
+    pub at: Timestamp,
 }
 
 /// The settings and state of a task that may wait in the queue for placement.

@@ -13,6 +13,9 @@ impl Task {
         if self.is_draining_traffic() {
             return TaskStatus::Deactivating;
         }
+        if self.scheduling.is_standby && seen.last_status == TaskStatus::Pending {
+            return TaskStatus::Provisioning;
+        }
         if self.network.is_none() {
             return seen.last_status;
         }

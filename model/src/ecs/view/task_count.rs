@@ -157,7 +157,7 @@ fn unreplaced_among<'a>(view: &State, tasks: &[&'a Task], desired: u32) -> Vec<&
 
 /// Returns whether a task's desired status is RUNNING and the task is running or pending.
 fn is_active(task: &Task) -> bool {
-    task.is_running() || task.is_pending()
+    task.is_running() || (task.is_pending() && !task.scheduling.is_standby)
 }
 
 /// Returns the time at which a task's instance was lost, or `None` if it is not lost.

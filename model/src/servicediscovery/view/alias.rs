@@ -62,7 +62,10 @@ pub(super) fn entries<'a>(
 ) -> Vec<(&'a SecurityGroup, wire::AliasedService)> {
     let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
     let mut replicas = Vec::from_iter(view.tasks_of(&service.key).filter(|task| {
-        service.desired_count > 1 && task.desired == DesiredStatus::Running && !task.is_stopped()
+        service.desired_count > 1
+            && task.desired == DesiredStatus::Running
+            && !task.is_stopped()
+            && !task.scheduling.is_standby
     }));
     replicas.sort_by_key(|task| (task.created_at, task.id));
     let entry = wire::AliasedService {

@@ -11,6 +11,7 @@ use crate::ecs::resource::Requirements;
 use crate::ecs::service::Service;
 use crate::ecs::task_definition::Facts;
 use crate::ecs::view::fit::{Conditions, Images, InstanceLoad};
+use crate::ecs::view::kept_room;
 use crate::ecs::view::service_group;
 use crate::state::State;
 use crate::volume::{CAPABILITY, view};
@@ -90,7 +91,13 @@ impl<'a> Targets<'a> {
         instance: &ContainerInstance,
         services: &[&Service],
     ) -> Result<Requirements, Reason> {
-        let mut held = self.reserved.get(&instance.id).unwrap_or(&instance.held).clone();
+        let mut held = self.reserved.get(&instance.id).cloned().unwrap_or_else(|| {
+            let mut held = instance.held.clone();
+            let kept = kept_room::on(self.view, Some(instance.id)).into_iter();
+            kept.filter(|kept| services.iter().all(|it| it.key != kept.service.key))
+                .for_each(|it| held.add(&it.room));
+            held
+        });
         let mut add = |facts: &Facts, constraints, images: Images<'_>| {
             let needs = facts.requirements();
             let situation = InstanceLoad { reserved: &held, ..InstanceLoad::of(self.view, instance) };

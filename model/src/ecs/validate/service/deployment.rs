@@ -1,11 +1,16 @@
 //! Validates a service's deployment configuration: percentages, circuit breaker, alarms and hooks.
 
+use std::time::Duration;
+
 use berth_proto::ecs::v1 as pb;
 
 use super::{hook, strategy};
 use crate::core::enums::member;
 use crate::core::error::ApiError;
-use crate::ecs::service::settings::{Alarms, CircuitBreaker, DeploymentSettings, EarlySuccess, Threshold};
+use crate::ecs::limits::ROLLING_UPDATE_SECONDS;
+use crate::ecs::service::settings::{
+    Alarms, CircuitBreaker, DeploymentSettings, EarlySuccess, RollingUpdate, Threshold,
+};
 use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{DeploymentBounds, Service};
 use crate::state::State;
@@ -42,6 +47,10 @@ pub(super) fn parse(
         if let Some(at_most_one) = given.at_most_one {
             settings.at_most_one = at_most_one;
             echo.at_most_one = at_most_one.then_some(true);
+        }
+        if let Some(pace) = given.rolling_update {
+            echo.rolling_update = Some(pace).filter(|it| *it != pb::RollingUpdate::default());
+            settings.rolling_update = echo.rolling_update.map(rolling_update).transpose()?;
         }
         if let Some(early) = &given.early_success_criteria {
             settings.early_success = early_success(early)?;
@@ -82,6 +91,23 @@ impl ParsedConfiguration {
         }
         Ok(())
     }
+}
+
+fn rolling_update(given: pb::RollingUpdate) -> Result<RollingUpdate, ApiError> {
+    let time = |member: &str, seconds: i32| {
+        let seconds = u32::try_from(seconds).ok().filter(|it| *it <= ROLLING_UPDATE_SECONDS);
+        seconds.map(|it| Duration::from_secs(it.into())).ok_or_else(|| {
+            ApiError::invalid(format!(
+                "{member} of rollingUpdate must be between 0 and {ROLLING_UPDATE_SECONDS}."
+            ))
+        })
+    };
+    Ok(RollingUpdate {
+        parallelism: u32::try_from(given.parallelism())
+            .map_err(|_| ApiError::invalid("parallelism of rollingUpdate must not be negative."))?,
+        delay: time("delaySeconds", given.delay_seconds())?,
+        monitor: time("monitorSeconds", given.monitor_seconds())?,
+    })
 }
 
 fn parse_breaker(given: &pb::DeploymentCircuitBreaker) -> Result<Option<CircuitBreaker>, ApiError> {
