@@ -254,6 +254,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let stateful =
         [berth_model::volume::CAPABILITY, berth_model::ecs::lease::CAPABILITY, volume::LAUNCH_CAPABILITY];
     host.capabilities.extend(stateful.map(str::to_owned));
+    host.capabilities.push(berth_model::ecs::room::STANDBY_CAPABILITY.to_owned());
     host.capabilities
         .extend((!runtime.is_simulated()).then(|| berth_model::volume::BACKUP_CAPABILITY.to_owned()));
     let inventory = Inventory { detected, ..Inventory::new(&options.declared, &host) };

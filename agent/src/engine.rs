@@ -181,6 +181,11 @@ impl EventLoop {
         for id in difference.stopped {
             self.advance_with(&id, |task, _| task.stop());
         }
+        for (id, desired) in desired_set.tasks.iter().filter(|(_, task)| !task.is_standby && !task.stopped) {
+            if self.tasks.get(id).is_some_and(|task| task.desired().is_standby) {
+                self.advance_with(id, |task, now| task.end_standby(desired.clone(), now));
+            }
+        }
         for id in difference.removed {
             self.update_task(&id, |task, _| task.set_manifest_status(ManifestStatus::Orphan));
             self.forget_if_finished(&id);

@@ -15,6 +15,8 @@ pub struct DesiredTask {
     pub arn: String,
     /// Whether the task's desired status is stopped.
     pub stopped: bool,
+    /// Whether the task is only to be prepared, because the task that it replaces has to stop first.
+    pub is_standby: bool,
     /// The task definition with its overrides.
     pub definition: Arc<Definition>,
     pub cluster: String,
@@ -99,11 +101,12 @@ impl DesiredTask {
     /// Converts a task from a controller's manifest message.
     #[must_use]
     pub fn from_message(message: wire::ManifestTask, interner: &Interner) -> Self {
-        let stopped = message.desired_status() == wire::DesiredTaskStatus::Stopped;
+        let stopped = message.desired_status() == wire::DesiredTaskStatus::Stopped && !message.standby;
         Self {
             id: message.task_id,
             arn: message.task_arn,
             stopped,
+            is_standby: message.standby,
             definition: interner.intern(message.task_definition.unwrap_or_default(), message.overrides),
             cluster: message.cluster,
             group: message.group,
@@ -127,8 +130,11 @@ impl DesiredTask {
     /// Converts the task to the protobuf message that the agent stores on disk.
     #[must_use]
     pub fn to_message(&self) -> wire::ManifestTask {
-        let status =
-            if self.stopped { wire::DesiredTaskStatus::Stopped } else { wire::DesiredTaskStatus::Running };
+        let status = if self.stopped || self.is_standby {
+            wire::DesiredTaskStatus::Stopped
+        } else {
+            wire::DesiredTaskStatus::Running
+        };
         wire::ManifestTask {
             task_id: self.id.clone(),
             task_arn: self.arn.clone(),
@@ -140,6 +146,7 @@ impl DesiredTask {
             traceparent: self.traceparent.clone(),
             gpu_ids: self.gpu_ids.clone(),
             volumes: self.volumes.clone(),
+            standby: self.is_standby,
             fenced: self.is_fenced,
             security_groups: self.security_groups.clone(),
             interface: self.interface.clone(),

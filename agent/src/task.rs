@@ -8,6 +8,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use berth_model::ecs::resource::Requirements;
+use berth_model::ecs::task::host_fault;
 use berth_model::ecs::task::step::{self, Action, DesiredStatus, Stage, Step, StopCause, next_step};
 use berth_proto::ecs::v1 as ecs;
 
@@ -18,6 +19,7 @@ pub mod container;
 pub mod hooks;
 mod report;
 mod restore;
+mod standby;
 
 pub use container::Container;
 pub use report::{timestamp, unix_ms};
@@ -252,9 +254,11 @@ impl Task {
                 }
                 Step::Stop(cause) => self.record_cause(cause, now_ms),
                 Step::Finish => self.finish(now_ms),
-                // Until the task's resources are reserved, only the actions that stop it may run.
-                Step::Act(_) if !self.is_admitted && self.stopping.is_none() => break,
-                Step::Act(acts) => {
+                Step::Act(mut acts) => {
+                    acts.retain(|(_, action)| self.may_begin(*action));
+                    if acts.is_empty() {
+                        break;
+                    }
                     for (at, action) in acts {
                         self.begin(at, action, now_ms);
                         if action != Action::Discard {
@@ -277,6 +281,7 @@ impl Task {
     pub fn pulled(&mut self, at: usize, image: runtime::Image, now_ms: i64) {
         self.times.pull_stopped = Some(now_ms);
         self.update(at, |container| container.pulled(image));
+        self.is_dirty |= self.desired.is_standby;
     }
 
     /// Records that a container was created.
@@ -409,11 +414,9 @@ impl Task {
     /// Returns the stop reason for an exit: the outage that caused it, or else `own`.
     fn exit_reason(&self, own: &str) -> String {
         match self.outage {
-            Some(Outage::Host) => "The task's host restarted",
-            Some(Outage::Runtime) => "Docker restarted on the task's host, without live-restore",
-            Some(Outage::Lease) => {
-                "The task's host could not renew its lease with the controllers, and stopped the task because of atMostOne"
-            }
+            Some(Outage::Host) => host_fault::HOST_RESTARTED,
+            Some(Outage::Runtime) => host_fault::RUNTIME_RESTARTED,
+            Some(Outage::Lease) => host_fault::LEASE_EXPIRED,
             None => own,
         }
         .to_owned()

@@ -19,7 +19,11 @@ impl EventLoop {
     /// Reserves a task's resources if they are free. Otherwise the task waits, and fails after the admission timeout.
     pub(super) fn admit(&mut self, id: &str) {
         let Some(task) = self.tasks.get(id) else { return };
-        if task.is_admitted() || task.is_stopping() || task.desired().definition.invalid_reason.is_some() {
+        if task.is_admitted()
+            || task.desired().is_standby
+            || task.is_stopping()
+            || task.desired().definition.invalid_reason.is_some()
+        {
             self.waiting.remove(id);
             return;
         }

@@ -71,6 +71,7 @@ pub(super) fn reconstruct(
         id: id.to_owned(),
         arn: of_label(label::TASK_ARN),
         stopped: false,
+        is_standby: false,
         definition: Arc::new(Definition::of_orphan(&of_label(label::FAMILY), revision, names)),
         cluster: of_label(label::CLUSTER),
         group: String::new(),

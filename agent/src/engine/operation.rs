@@ -23,6 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::Instrument as _;
 
 use self::kind::{CREATE, NETWORK, OperationKind, PULL, START, VOLUME, go_duration};
+use self::prerequisites::Prerequisites;
 use super::{Options, Parts, runtime_backoff};
 use crate::controllers::Controllers;
 use crate::dns::Dns;
@@ -48,9 +49,10 @@ mod kind;
 mod launch;
 mod listening;
 mod log_tail;
+mod prerequisites;
 
 pub(super) use launch::has_port_ranges;
-use launch::{Launcher, Ports, Prerequisites, host_bindings};
+use launch::{Launcher, Ports, host_bindings};
 
 /// The maximum number of concurrent container inspections.
 const INSPECT_CONCURRENCY: usize = 16;
@@ -245,7 +247,8 @@ impl Operator {
         // Continue the trace of the API call that started the task, so that it covers the launch of its containers.
         telemetry::set_parent(&span, &task.desired().traceparent);
         let subject = Launcher { operator: self.clone(), id, index, span: span.clone() };
-        let operation = match action {
+        let standby = (action == Action::Pull && task.desired().is_standby).then(|| subject.clone());
+        let mut operation = match action {
             Action::Pull if task.desired().builtin_images.contains(definition.image()) => {
                 let policy = definition.docker_options.as_ref().map(|options| options.pull_policy());
                 subject.pull_builtin(definition.image().to_owned(), policy.unwrap_or_default()).boxed()
@@ -268,14 +271,7 @@ impl Operator {
                     files: self.files.as_deref(),
                 };
                 let launch = hooks::launch(task, index, surroundings)?;
-                let needs = Prerequisites {
-                    secrets: hooks::secrets::are_needed(definition),
-                    router: hooks::firelens::of_router(task, index),
-                    log: logs::options::awslogs_configuration(definition).map(|log| {
-                        logs::options::stream(&subject.id, definition.name(), &log.options)
-                            .unwrap_or_default()
-                    }),
-                };
+                let needs = Prerequisites::of(task, index)?;
                 match hooks::volumes::of_task(task, &self.instance_id, &self.file_systems) {
                     Ok(volumes) => subject.create(task.desired().clone(), launch, volumes, needs).boxed(),
                     Err(reason) => std::future::ready(subject.failure(action, reason)).boxed(),
@@ -306,6 +302,10 @@ impl Operator {
             }
             Action::Discard => return None,
         };
+        if let Some(standby) = standby {
+            let needs = Prerequisites::of(task, index)?;
+            operation = standby.prepare(operation, definition.name().to_owned(), needs).boxed();
+        }
         Some(operation.instrument(span).boxed())
     }
 

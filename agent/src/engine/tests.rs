@@ -5,3 +5,4 @@ mod failure;
 mod host;
 mod lifecycle;
 mod resources;
+mod standby;

@@ -60,6 +60,8 @@ impl Task {
             "STOPPING"
         } else if self.times.started.is_some() {
             "RUNNING"
+        } else if self.is_preparing() {
+            "PROVISIONING"
         } else {
             "PENDING"
         }

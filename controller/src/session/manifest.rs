@@ -17,7 +17,15 @@ use berth_proto::agent::v1::controller_message::Message;
 #[derive(Debug, Default)]
 pub(super) struct SentManifest {
     generation: Generation,
-    tasks: BTreeMap<TaskId, DesiredStatus>,
+    tasks: BTreeMap<TaskId, Order>,
+}
+
+/// What an agent is to do with a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Order {
+    Prepare,
+    Run,
+    Stop,
 }
 
 // === impl SentManifest ===
@@ -117,18 +125,22 @@ pub(super) fn generation(state: &State, instance: InstanceId) -> Generation {
     state.instance(instance).map_or(0, |instance| instance.manifest_generation)
 }
 
-fn desired(state: &State, instance: InstanceId) -> BTreeMap<TaskId, DesiredStatus> {
-    state
-        .tasks_on(instance)
-        .filter(|task| task.is_on_manifest())
-        .map(|task| (task.id, task.desired_for_agent()))
-        .collect()
+fn desired(state: &State, instance: InstanceId) -> BTreeMap<TaskId, Order> {
+    state.tasks_on(instance).filter(|task| task.is_on_manifest()).map(|task| (task.id, order(task))).collect()
+}
+
+fn order(task: &Task) -> Order {
+    match task.desired_for_agent() {
+        DesiredStatus::Running if task.scheduling.is_standby => Order::Prepare,
+        DesiredStatus::Running => Order::Run,
+        DesiredStatus::Stopped => Order::Stop,
+    }
 }
 
 fn render(state: &State, task: &Task) -> pb::ManifestTask {
-    let desired_status = match task.desired_for_agent() {
-        DesiredStatus::Running => pb::DesiredTaskStatus::Running,
-        DesiredStatus::Stopped => pb::DesiredTaskStatus::Stopped,
+    let desired_status = match order(task) {
+        Order::Run => pb::DesiredTaskStatus::Running,
+        Order::Prepare | Order::Stop => pb::DesiredTaskStatus::Stopped,
     };
     let definition = state.task_definition(&task.definition).map(|definition| {
         let mut message = definition.definition.to_owned_message();
@@ -152,6 +164,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
     let builtin_images = images.filter(|image| resolve(image, state).is_some()).map(str::to_owned).collect();
     pb::ManifestTask {
         builtin_images,
+        standby: order(task) == Order::Prepare,
         task_id: task.id.to_string(),
         task_arn: state.scope().task(&task.cluster, task.id),
         desired_status: desired_status.into(),

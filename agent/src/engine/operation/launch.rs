@@ -12,6 +12,7 @@ use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::prerequisites::Prerequisites;
 use super::{CREATE, CreatedContainer, NETWORK, Operator, Outcome, PULL, START, VOLUME};
 use crate::definition::Definition;
 use crate::firelens;
@@ -31,26 +32,17 @@ const NO_FILES: &str = "\
     ResourceInitializationError: cannot provide files to containers: this instance has no tmpfs, or its \
      container engine is remote";
 /// The error when a container cannot be created because the agent has no disk space to record it.
-const DISK_FULL: &str = "ResourceInitializationError: the disk with the agent's data directory is full";
+pub(super) const DISK_FULL: &str =
+    "ResourceInitializationError: the disk with the agent's data directory is full";
 const PORT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The container that a pull, create or start operation acts on.
+#[derive(Clone)]
 pub(super) struct Launcher {
     pub(super) operator: Arc<Operator>,
     pub(super) id: String,
     pub(super) index: usize,
     pub(super) span: tracing::Span,
-}
-
-/// The preparations that a container needs before it is created.
-pub(super) struct Prerequisites {
-    /// Whether the container refers to secrets or files that must be fetched from a controller.
-    pub(super) secrets: bool,
-    /// The FireLens configuration, if the container is its task's log router.
-    pub(super) router: Option<Router>,
-    /// The log stream name, if the container logs to the controllers. Empty if the stream will be named after the
-    /// container's runtime id.
-    pub(super) log: Option<String>,
 }
 
 /// The information about a container's ports that is available before it starts.
@@ -352,7 +344,7 @@ impl Launcher {
     }
 
     /// Fetches the secrets of one of the task's containers from a controller.
-    async fn secrets(&self, container: &str) -> Result<wire::GetContainerSecretsResponse, String> {
+    pub(super) async fn secrets(&self, container: &str) -> Result<wire::GetContainerSecretsResponse, String> {
         let question = wire::GetContainerSecretsRequest {
             container_instance_id: self.operator.instance_id.clone(),
             task_id: self.id.clone(),
@@ -441,7 +433,7 @@ impl Launcher {
     }
 
     /// Opens the container's log stream on the controllers. Does nothing if this agent does not ship logs.
-    async fn open_log(&self, container: &str, stream: String) -> Result<(), String> {
+    pub(super) async fn open_log(&self, container: &str, stream: String) -> Result<(), String> {
         let request = wire::OpenContainerLogRequest {
             container_instance_id: self.operator.instance_id.clone(),
             task_id: self.id.clone(),
