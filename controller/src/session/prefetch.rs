@@ -12,7 +12,7 @@ use berth_model::ecr::view::resolve;
 use berth_model::ecs::service::Rollout;
 use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
-use berth_scheduler::prefetch::prefetch;
+use berth_scheduler::prefetch::{prefetch, volume_move};
 use tokio::time::Instant;
 
 use super::registry::Registry;
@@ -24,8 +24,8 @@ pub(super) type Key = (Option<Region>, ServiceKey);
 /// The queue of deployments for which agents get prefetch hints.
 #[derive(Debug, Default)]
 pub(super) struct Hints {
-    /// For each service, the newest deployment for which an image prefetch hint was scheduled.
-    seen: BTreeMap<Key, DeploymentId>,
+    /// For each service, the newest deployment and volume move for which an image prefetch hint was scheduled.
+    seen: BTreeMap<Key, (Option<DeploymentId>, Option<u64>)>,
     /// The services whose image prefetch hints are waiting to be sent, each with its due time, earliest first.
     due: VecDeque<(Instant, Key)>,
 }
@@ -33,18 +33,19 @@ pub(super) struct Hints {
 // === impl Hints ===
 
 impl Hints {
-    /// Schedules an image prefetch hint for agents if the changed service has started a new deployment.
+    /// Schedules an image prefetch hint for agents if the changed service has started a deployment or a move.
     pub(super) fn schedule(&mut self, view: &State, service: &ServiceKey) {
-        let primary = view.service(service).and_then(|service| service.primary());
-        let Some(primary) = primary.filter(|primary| primary.rollout == Rollout::InProgress) else { return };
+        let Some(known) = view.service(service) else { return };
+        let deployment = known.primary().filter(|it| it.rollout == Rollout::InProgress).map(|it| it.id);
+        let occasion = (deployment, volume_move(view, known).map(|operation| operation.id));
         let key = (view.region().cloned(), service.clone());
-        if self.seen.get(&key) == Some(&primary.id) {
+        if occasion == (None, None) || self.seen.get(&key) == Some(&occasion) {
             return;
         }
         if self.seen.len() >= TRACKED_PREFETCHES {
             self.seen.clear();
         }
-        self.seen.insert(key.clone(), primary.id);
+        self.seen.insert(key.clone(), occasion);
         self.due.push_back((Instant::now() + PREFETCH_DELAY, key));
     }
 

@@ -78,38 +78,23 @@ impl Counts {
         Starts { now: wanted.min(room), blocked: wanted.saturating_sub(room_soon) }
     }
 
-    /// Computes how many tasks to stop. `starts` is the result of [`Self::starts`], and `unplaced` is the number of
-    /// those tasks that fit on no instance.
-    pub(super) fn stops(&self, starts: Starts, unplaced: u32) -> Stops {
+    /// Computes how many tasks the service can do without. `waiting` new tasks cannot start until others stop, so that
+    /// many unhealthy tasks make way for them. Any other task makes way only for a prepared replacement, which
+    /// `service::stop_first` plans.
+    pub(super) fn stops(&self, waiting: u32) -> Stops {
         let mut healthy = self.current_healthy + self.old_healthy + self.draining_healthy;
-        let mut blocked = starts.blocked;
         let mut stops = Stops::default();
 
-        // Old tasks that are not known to be healthy may be the only ones serving. Stop them only once other tasks
-        // satisfy `minimumHealthyPercent`, or to make room for a replacement within `maximumPercent`.
-        let needed = self.min_healthy.saturating_sub(healthy);
-        stops.old_not_healthy =
-            self.old_not_healthy.saturating_sub(needed).max(self.old_not_healthy.min(blocked));
-        blocked = blocked.saturating_sub(stops.old_not_healthy);
-
-        // Unhealthy and draining tasks are stopped only once their replacements are healthy. If a replacement fits on
-        // no instance, an unhealthy task is stopped early to make room. A draining task is not, because the replacement
-        // cannot use a DRAINING instance.
+        // Tasks that are not known to be healthy may be the only ones serving.
         let needed = self.desired.saturating_sub(healthy);
+        stops.old_not_healthy = self.old_not_healthy.saturating_sub(needed);
         let spare = (self.unhealthy + self.draining_not_healthy).saturating_sub(needed);
-        stops.unhealthy = self.unhealthy.min(spare.max(blocked.saturating_add(unplaced)));
-        blocked = blocked.saturating_sub(stops.unhealthy);
-        let spare = spare.saturating_sub(stops.unhealthy);
-        stops.draining_not_healthy = self.draining_not_healthy.min(spare.max(blocked));
-        blocked = blocked.saturating_sub(stops.draining_not_healthy);
+        stops.unhealthy = self.unhealthy.min(spare.max(waiting.saturating_sub(stops.old_not_healthy)));
+        stops.draining_not_healthy = self.draining_not_healthy.min(spare.saturating_sub(stops.unhealthy));
 
-        stops.old_healthy = self.old_healthy.min(healthy.saturating_sub(self.min_healthy));
+        stops.old_healthy = self.old_healthy.min(healthy.saturating_sub(self.desired));
         healthy -= stops.old_healthy;
-        blocked = blocked.saturating_sub(stops.old_healthy);
-
-        let replaced = healthy.saturating_sub(self.desired.max(self.min_healthy));
-        let spared = healthy.saturating_sub(self.min_healthy).min(blocked);
-        stops.draining_healthy = self.draining_healthy.min(replaced.max(spared));
+        stops.draining_healthy = self.draining_healthy.min(healthy.saturating_sub(self.desired));
         healthy -= stops.draining_healthy;
 
         let surplus = self.current_settled.saturating_sub(self.desired);

@@ -26,6 +26,8 @@ use berth_proto::scheduler::v1::{ExplainRequest, explain_request};
 use crate::placement::{CountScope, Placer, Rejections, Request};
 use crate::queue::{self, Position};
 
+mod holders;
+
 /// An explanation of why a task was placed on its instance, or why it cannot be placed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
@@ -59,7 +61,7 @@ pub fn explain(
         Some(explain_request::Subject::Service(reference)) => {
             let key = name::service(reference, &cluster, view)?;
             let service = view.service(&key).ok_or_else(ApiError::service_not_found)?;
-            of_service(view, service)
+            of_service(view, service, admission.now)
         }
         Some(explain_request::Subject::Task(reference)) => {
             let id = name::task(reference, &cluster, view)?;
@@ -80,7 +82,7 @@ pub fn explain(
     }
 }
 
-fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> {
+fn of_service(view: &State, service: &Service, now: Timestamp) -> Result<Explanation, ApiError> {
     let (Some(primary), ServiceStatus::Active) = (service.primary(), service.status) else {
         return Err(ApiError::service_not_active());
     };
@@ -100,6 +102,18 @@ fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> 
         format!("{running} of {} tasks are running and {pending} are pending. ", service.desired_count);
     if lost > 0 {
         summary.push_str(&format!("{lost} are on lost instances. "));
+    }
+    let standbys = tasks.iter().filter(|task| task.is_standing_by()).count();
+    if standbys > 0 {
+        summary.push_str(&format!(
+            "{standbys} are being prepared, and start once the tasks that they replace have stopped. "
+        ));
+    }
+    if let Some(at) = primary.trouble.next_attempt_at.filter(|at| *at > now) {
+        let (failures, seconds) = (primary.crashes, at.since(now).as_secs());
+        summary.push_str(&format!(
+            "Its tasks failed {failures} times in a row, and its backoff ends in {seconds} s. "
+        ));
     }
     summary.push_str(&match (&service.refused, service.is_daemon(), response.chosen) {
         _ if !queued.is_empty() => {
@@ -137,7 +151,8 @@ fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, Api
     let decision = task.scheduling.decision.clone();
     let Some(definition) = view.task_definition(&task.definition) else {
         // The task definition was deleted, so no identical task can be placed. Explain only this task's placement.
-        let response = TrialPlacement { chosen: None, instance_results: Rejections::default() };
+        let response =
+            TrialPlacement { chosen: None, instance_results: Rejections::default(), holders: String::new() };
         return Ok(Explanation {
             decision,
             ..response.explanation(&task.cluster, describe_placement(view, task), None)
@@ -190,7 +205,11 @@ fn describe_queued(
     });
     let status = task.observed.last_status.as_str();
     let mut text = format!("The task is {status} and is waiting for capacity{}. ", place.unwrap_or_default());
+    for failure in &task.scheduling.failed_starts {
+        text.push_str(&format!("It failed to start on {} ({}). ", failure.host, failure.reason));
+    }
     text.push_str(&match response.chosen {
+        Some(_) if !task.scheduling.failed_starts.is_empty() => "It waits for another instance.".to_owned(),
         Some(instance) => format!("It fits on {instance}."),
         None => format!("No instance can run it now: {}.", response.text()),
     });
@@ -254,6 +273,12 @@ fn location(view: &State, task: &Task) -> String {
         _ if task.desired == DesiredStatus::Stopped => {
             task.stop_reason().map(|stop| format!("stopping: {}", stop.reason))
         }
+        _ if task.is_prepared() => {
+            Some("prepared, and waiting for the task that it replaces to stop".to_owned())
+        }
+        _ if task.is_standing_by() => {
+            Some("pulling its images while the task that it replaces runs".to_owned())
+        }
         TaskStatus::Pending if task.observed.report_version == 0 => {
             Some("the instance's agent has not reported it yet".to_owned())
         }
@@ -281,6 +306,8 @@ fn location(view: &State, task: &Task) -> String {
 struct TrialPlacement {
     chosen: Option<InstanceId>,
     instance_results: Rejections,
+    /// Who holds the room that the task lacks. Empty, or starts with a space.
+    holders: String,
 }
 
 fn for_service(
@@ -308,7 +335,13 @@ fn for_service(
 fn try_placement(request: &Request<'_>, needs: &Requirements) -> TrialPlacement {
     let mut placer = Placer::new(request);
     let instance_results = placer.reasons_by_instance(needs);
-    TrialPlacement { chosen: placer.place(needs).ok(), instance_results }
+    let chosen = placer.place(needs).ok();
+    let holders = if chosen.is_some() {
+        String::new()
+    } else {
+        holders::describe(request, placer.claims(), &instance_results)
+    };
+    TrialPlacement { chosen, instance_results, holders }
 }
 
 // === impl TrialPlacement ===
@@ -341,7 +374,7 @@ impl TrialPlacement {
     ) -> Explanation {
         Explanation {
             cluster: cluster.clone(),
-            summary,
+            summary: summary + &self.holders,
             chosen: self.chosen,
             groups: self.instance_results.groups(),
             instance_results: self.instance_results.iter().cloned().collect(),

@@ -1,6 +1,7 @@
 //! Berth's scheduler: decides which tasks start, on which hosts, and which tasks stop.
 //!
 //! * [`placement`] chooses the host for a task.
+//! * [`claims`] says who owns the free room of each host.
 //! * [`service`] keeps a service at its desired count, and deploys it.
 //! * [`queue`] places the jobs that wait for room, and [`run_task`] those that do not wait.
 //!
@@ -9,8 +10,10 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::wildcard_enum_match_arm))]
 
+mod claims;
 mod deployment;
 pub mod drain;
+mod eligibility;
 pub mod explain;
 pub mod gpu;
 pub mod interruption;

@@ -33,16 +33,18 @@ use berth_model::ecs::view::strategy::effective_strategies;
 use berth_model::state::State;
 
 use super::ranking::{Prefer, Ranking, Score};
+use crate::claims::{self, Claim};
 
 pub use berth_model::ecs::placement::rejection::{Failure, InstanceRejection, Reason};
 pub use explain::Rejections;
 pub(super) use explain::dedup_key;
 use ranked::RankedCandidates;
 
+mod daemons;
 mod explain;
 mod ranked;
-mod reserve;
 mod share;
+mod successor;
 mod trouble;
 
 /// The inputs of a [`Placer`].
@@ -94,20 +96,22 @@ pub struct Placer<'a> {
     ranked: Option<RankedCandidates<'a>>,
     /// The cluster's quota and usage, including the tasks placed during this plan.
     budget: Budget,
+    /// The claims that come before the tasks being placed.
+    claims: Vec<Claim<'a>>,
 }
 
 /// An instance, with the tasks that have been placed on it during this plan.
 struct Candidate<'a> {
     instance: &'a ContainerInstance,
-    /// The resources reserved on the instance, including those for daemons and for tasks placed during this plan.
+    /// The resources reserved on the instance, including claims and the tasks placed during this plan.
     /// `None` while they equal the reservations in the replicated state.
     held: Option<Box<Requirements>>,
     /// The number of tasks placed on the instance during this plan.
     placed: u32,
     /// How many of the `placed` tasks belong to a task group other than the one being placed.
     foreign: u32,
-    /// Whether the instance is reserved for another queued task.
-    is_reserved: bool,
+    /// Whether the instance is passed over, because it has failed to start such a job.
+    is_excluded: bool,
     /// Whether a task of the service has just failed to start on the instance.
     has_failed: bool,
     /// The instance's sort key for the `random` strategy; the instance with the lowest key is chosen. After a
@@ -153,7 +157,7 @@ impl<'a> Placer<'a> {
                 held: None,
                 placed: 0,
                 foreign: 0,
-                is_reserved: false,
+                is_excluded: false,
                 has_failed: false,
                 turn: interval(request.seed, instance.id, 0),
                 staying: 0,
@@ -161,12 +165,18 @@ impl<'a> Placer<'a> {
                 awaits: None,
             })
             .collect();
-        reserve::reserve_for_daemons(request, &mut candidates);
         let service = match request.counted {
             CountScope::Service { key, .. } => view.service(key).map(AsRef::as_ref),
             CountScope::Group(_) => None,
         };
+        // An instance may be borrowed from another cluster, whose daemons and claims then apply to it.
+        let mut clusters: Vec<&ClusterName> = candidates.iter().map(|one| &one.instance.cluster).collect();
+        clusters.push(request.cluster);
+        clusters.sort_unstable();
+        clusters.dedup();
+        daemons::await_all(request, &clusters, &mut candidates);
         let mut placer = Self {
+            claims: Vec::new(),
             request: *request,
             strategy: effective_strategies(&request.rules.strategy),
             conditions: Conditions::new(request.facts, &request.rules.constraints)
@@ -177,6 +187,7 @@ impl<'a> Placer<'a> {
             ranked: None,
             budget: view.budget(request.cluster),
         };
+        claims::before(view, &clusters, service).into_iter().for_each(|claim| placer.respect(claim));
         placer.avoid_faults(service);
         if let Some(service) = service {
             placer.avoid_failed_starts(service);
@@ -289,7 +300,7 @@ impl<'a> Placer<'a> {
         self.budget.used.add_task(needs);
         let candidate = &mut self.candidates[at];
         let instance = candidate.instance;
-        candidate.held.get_or_insert_with(|| Box::new(instance.held.clone())).add(needs);
+        candidate.held_mut().add(needs);
         candidate.placed += 1;
         candidate.turn += interval(self.request.seed, instance.id, candidate.placed);
         candidate.staying += 1;
@@ -297,7 +308,7 @@ impl<'a> Placer<'a> {
     }
 
     fn count(&mut self, task: &Task, stays: bool) {
-        if task.is_stopped() {
+        if task.is_stopped() || (task.scheduling.is_standby && !task.is_standing_by()) {
             return;
         }
         let Some(at) = self.find(task.instance) else { return };
@@ -345,7 +356,7 @@ impl<'a> Placer<'a> {
         let candidate = &self.candidates[at];
         match self.conditions.first_reason(&self.situation(candidate), &ranked_candidates.needs) {
             Some(reason) => ranked_candidates.count_rejected(&reason),
-            None if candidate.is_reserved => ranked_candidates.count_reserved(),
+            None if candidate.is_excluded => ranked_candidates.count_excluded(),
             None => ranked_candidates.ranking.push(ranked_candidates.cells[at], self.score(candidate), at),
         }
     }
@@ -376,10 +387,16 @@ impl<'a> Placer<'a> {
 
     fn reasons(&self, candidate: &Candidate<'a>, needs: &Requirements) -> Vec<Reason> {
         let mut reasons = self.conditions.reasons(&self.situation(candidate), needs);
-        if let Some(excess) = self.budget.excess(needs) {
+        if let Some(excess) = self.reported_budget(needs).excess(needs) {
             reasons.insert(0, Reason::Quota(excess));
         }
         reasons
+    }
+
+    /// Leaves claims out of the usage if the task exceeds the quota without them, so that messages match `berth cluster quota`.
+    fn reported_budget(&self, needs: &Requirements) -> Budget {
+        let stored = self.request.view.budget(self.request.cluster);
+        if stored.excess(needs).is_some() { stored } else { self.budget }
     }
 
     fn rejections(&self, needs: &Requirements) -> Rejections {
@@ -389,7 +406,7 @@ impl<'a> Placer<'a> {
         });
         Rejections::new(refused.collect())
             .with_provider(required_by(self.request.rules))
-            .with_budget(self.budget, needs)
+            .with_budget(self.reported_budget(needs), needs)
     }
 }
 
@@ -420,6 +437,10 @@ fn free(offered: u32, held: u32) -> u64 {
 impl Candidate<'_> {
     fn held(&self) -> &Requirements {
         self.held.as_deref().unwrap_or(&self.instance.held)
+    }
+
+    fn held_mut(&mut self) -> &mut Requirements {
+        self.held.get_or_insert_with(|| Box::new(self.instance.held.clone()))
     }
 
     /// Returns the number of running and pending tasks on the instance, including those placed during this plan.

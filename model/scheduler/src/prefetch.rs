@@ -14,6 +14,7 @@ use berth_model::ecs::view::fargate;
 use berth_model::ecs::view::fit::{Conditions, Images};
 use berth_model::ecs::view::launch::{LaunchSettings, is_in_pool};
 use berth_model::state::State;
+use berth_model::volume;
 
 /// The number of hosts that prefetch images for each task still to be placed.
 const HOSTS_PER_TASK: usize = 3;
@@ -31,8 +32,12 @@ pub struct Prefetch {
 /// is in progress, or if all its tasks are placed, since a host with a task pulls the images anyway.
 ///
 /// Any host that may receive one of the remaining tasks prefetches, up to `HOSTS_PER_TASK` hosts per task. In a large
-/// fleet, hosts that already run the service are preferred.
+/// fleet, hosts that already run the service are preferred. While a volume moves, only its new host prefetches.
 pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
+    if let Some(operation) = volume_move(view, service) {
+        let images = images(view.task_definition(&service.task_definition)?);
+        return Some(Prefetch { images, instances: vec![operation.to] });
+    }
     let primary = service.primary().filter(|primary| primary.rollout == Rollout::InProgress)?;
     let is_placed =
         |task: &&Arc<Task>| task.deployment() == Some(primary.id) && task.is_placed() && !task.is_stopped();
@@ -62,6 +67,13 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     let instances =
         running.chain(everywhere).filter(|id| seen.insert(*id) && may_run(id)).take(most).collect();
     Some(Prefetch { images: images(definition), instances })
+}
+
+/// Returns the operation that is taking one of the service's volumes to another host.
+pub fn volume_move<'a>(view: &'a State, service: &Service) -> Option<&'a volume::Operation> {
+    volume::view::claims_of(view, service).iter().find_map(|claim| {
+        view.volume(&service.key.cluster, &claim.name)?.active_operation().filter(|it| it.from != Some(it.to))
+    })
 }
 
 /// Returns the distinct image references of the task definition that can be prefetched.

@@ -12,7 +12,7 @@
 //!   reserved instances doubles as the claim ages, up to half of the instances that could take the task. See [`claim`].
 //! * A task that still does not fit at its deadline is stopped, with a reason that names the closest matching instance.
 //!
-//! The queue does not delay services, or calls that do not request queueing. A service places its own waiting tasks.
+//! The claims of services come before all of these (see [`crate::claims`]). A service places its own waiting tasks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,12 +31,16 @@ use self::kinds::Placers;
 use self::order::QueueOrder;
 use super::gpu;
 
+mod bad_hosts;
 mod claim;
 mod kinds;
 mod order;
 
 /// How long a queued task must wait before instances can be reserved for it.
 pub const CLAIM_DELAY: Duration = Duration::from_secs(60);
+
+/// How often the queue plans while a service's claim or a host's failure holds a task back.
+const RECHECK: Duration = Duration::from_secs(2);
 
 /// A task's position in its cluster's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +61,7 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, ids: &mut Ids) 
     }
     let mut round = Planner {
         now,
-        kinds: Placers::new(view, cluster, ids.short()),
+        kinds: Placers::new(view, cluster, ids.short(), now),
         placed: Vec::new(),
         overdue: Vec::new(),
         claimed: BTreeSet::new(),
@@ -111,7 +115,7 @@ pub fn position(view: &State, task: &Task, now: Timestamp) -> Option<Position> {
         line.count(next);
     }
     let reserved_instances =
-        claim::reserved_instances(task, now, &mut Placers::new(view, &task.cluster, 0)).len();
+        claim::reserved_instances(task, now, &mut Placers::new(view, &task.cluster, 0, now)).len();
     Some(Position { before: before?, waiting, reserved_instances })
 }
 
@@ -152,14 +156,14 @@ impl<'a> Planner<'a> {
             self.claim = self.claim.or(self.overtaken);
             return true;
         }
-        if deadline(task).is_some_and(|at| at <= self.now) {
+        if deadline(task).is_some_and(|at| at <= self.now) || self.kinds.is_out_of_hosts(task) {
             self.overdue.push(task);
             return false;
         }
         let kept = claim::reserved_instances(task, self.now, &mut self.kinds);
         if !kept.is_empty() {
             self.claimed.insert(priority(task));
-            self.kinds.reserve(kept);
+            self.kinds.claim(task, kept);
         } else if self.overtaken.is_none()
             && !self.claimed.contains(&priority(task))
             && claim::is_due(task, self.now, &mut self.kinds)
@@ -170,6 +174,9 @@ impl<'a> Planner<'a> {
     }
 
     fn finish(mut self, view: &State, plan: &mut Plan) {
+        if self.kinds.needs_recheck() {
+            plan.wake_at(self.now.plus(RECHECK));
+        }
         gpu::assign(view, &mut self.placed);
         let placings: Vec<QueuedPlacement> = self.placed.iter().map(QueuedPlacement::of).collect();
         if !placings.is_empty() {

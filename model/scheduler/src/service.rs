@@ -6,6 +6,8 @@
 //! A plan never takes the healthy tasks below `minimumHealthyPercent` (the floor), or starts tasks above
 //! `maximumPercent` (the ceiling). See `deployment`.
 //!
+//! * A task that serves stops only once its replacement is healthy or, where it must stop first, prepared (see
+//!   `stop_first`).
 //! * Tasks on a lost instance count as absent and are not stopped, because their status is unknown. They count again
 //!   when the instance returns, but as healthy only after its agent has had time to report. Surplus tasks are then
 //!   stopped.
@@ -15,22 +17,19 @@
 //!   `place`).
 //! * The plan is empty when the service is in its desired state.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use berth_model::command::Command;
 use berth_model::core::id::{DeploymentId, Ids, ServiceKey, TaskId};
 use berth_model::core::limits::TASKS_PER_COMMAND;
 use berth_model::core::time::Timestamp;
-use berth_model::ecs::capacity_provider::Distribution;
 use berth_model::ecs::command::{AdvanceService, RolloutStep, StopTasks};
-use berth_model::ecs::interruption;
 use berth_model::ecs::limits::COMMANDS_PER_PLAN;
 use berth_model::ecs::service::task_set::Controller;
 use berth_model::ecs::service::{
     CRASH_LOOP_WINDOW, Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceStatus,
 };
-use berth_model::ecs::task::{DesiredStatus, StopCode, Task};
+use berth_model::ecs::task::{DesiredStatus, StopCode};
 use berth_model::plan::{Plan, Policy};
 use berth_model::state::State;
 
@@ -38,7 +37,6 @@ use self::health::Readiness;
 use self::inventory::{Disposition, Inventory, LiveTask, earliest};
 use self::place::Shortfall;
 use super::deployment::{Counts, Starts};
-use super::scale_in::Order;
 
 mod alarms;
 mod backoff;
@@ -46,6 +44,7 @@ pub mod causes;
 mod daemon;
 mod events;
 mod exclusive;
+mod fallback;
 mod faults;
 mod group;
 mod health;
@@ -58,7 +57,10 @@ pub mod quarantine;
 mod quota;
 mod rollout;
 mod routing;
+mod standby;
 pub(super) mod start;
+mod stop;
+mod stop_first;
 mod task_sets;
 mod traffic_shift;
 
@@ -147,9 +149,9 @@ impl<'a> Planner<'a, '_> {
         // So count only the new revision's tasks here.
         let only = self.keeps_old().then_some(self.primary.id);
         let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, only);
-        let counts = census.counts(self.service);
+        let counts = census.counts();
         self.stop_stray_hooks();
-        if self.plan_rollout(&census, &counts) {
+        if self.plan_rollout(&census, &counts) || self.fall_back(&census) {
             return;
         }
         let (mut texts, steps, is_waiting) = self.start_and_stop_tasks(&census);
@@ -167,13 +169,18 @@ impl<'a> Planner<'a, '_> {
     /// its tasks.
     fn plan_daemon(&mut self) {
         let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, None);
-        let counts = census.counts(self.service);
+        let counts = census.counts();
         self.stop_stray_hooks();
         let is_first = self.primary.id == self.target.id;
         // Other tasks may be unable to start on a host until a managed daemon runs there, so a managed daemon starts
         // its tasks even after its deployment has failed.
         let is_halted = self.primary.trouble.halted && self.service.key.name.daemon().is_none();
-        if self.plan_rollout(&census, &counts) || is_halted || (self.is_held() && is_first) {
+        if self.plan_rollout(&census, &counts)
+            || self.advance_standbys(&census, u32::MAX)
+            || self.report_daemon_failure()
+            || is_halted
+            || (self.is_held() && is_first)
+        {
             return;
         }
         let end = if is_first && self.is_past_hooks() {
@@ -190,11 +197,16 @@ impl<'a> Planner<'a, '_> {
     /// Starts and stops tasks according to the deployment's counts. Returns the service events and rollout steps to
     /// record, and whether work is still pending.
     fn start_and_stop_tasks(&mut self, inventory: &Inventory<'a>) -> (Vec<NewEvent>, Vec<RolloutStep>, bool) {
-        let counts = inventory.counts(self.service);
+        let counts = inventory.counts();
         let (mut texts, mut steps) = (Vec::new(), Vec::new());
         if self.stop_surplus_waiting(inventory) {
             // Queued tasks were just stopped, so the task counts are out of date. End this pass, and let the next pass
             // count again.
+            return (texts, steps, true);
+        }
+        let awaits_exit = self.awaits_exit(inventory, &mut texts);
+        let slots = if awaits_exit { 0 } else { counts.max_running.saturating_sub(counts.occupied) };
+        if self.advance_standbys(inventory, slots) {
             return (texts, steps, true);
         }
         if self.primary.trouble.halted {
@@ -218,42 +230,52 @@ impl<'a> Planner<'a, '_> {
         if inventory.is_any_cut_off {
             texts.push(faults::cut_off(self.service).into());
         }
-        if self.awaits_predecessors(inventory, is_obstructed, &mut texts) {
-            return (texts, steps, true);
-        }
-        let mut starts = counts.starts();
-        if self.service.settings.at_most_one {
-            // An `atMostOne` service never starts a second task, even if auto scaling has raised its desired count
-            // above one.
-            starts.now = starts.now.min(u32::from(inventory.live.is_empty()));
-        }
-        if self.is_held() && self.primary.id == self.target.id {
-            // The deployment may not start tasks yet, and there is no earlier deployment whose tasks could be started
-            // instead.
+        let mut starts = standby::remaining_starts(self.view, inventory, counts.starts());
+        if awaits_exit || (self.is_held() && self.primary.id == self.target.id) {
+            // A deployment that a hook holds back is the primary one only if there is no earlier one to start tasks of.
             starts = Starts { now: 0, blocked: 0 };
         }
-        let shortfall = self.start(inventory, starts, &mut texts, &mut steps);
-        if shortfall.is_growing || is_obstructed {
-            let counts = Counts { min_healthy: counts.min_healthy.max(counts.desired), ..counts };
-            self.stop(inventory, &counts, Starts { blocked: 0, ..starts }, shortfall.unplaced);
-        } else {
-            self.stop(inventory, &counts, starts, shortfall.unplaced);
+        // A task that was queued to get a new instance for a stop-first replacement is above the ceiling.
+        let may_place =
+            !awaits_exit && (counts.occupied <= counts.max_running || counts.max_running > counts.desired);
+        let count = self.apply_backoff(inventory, starts.now, &mut texts, &mut steps);
+        let mut shortfall =
+            if may_place { self.start(inventory, count, &mut texts) } else { Shortfall::default() };
+        let keeps_all = shortfall.is_growing || is_obstructed;
+        let has_stopped = self.stop_surplus(
+            inventory,
+            &counts,
+            if keeps_all { 0 } else { starts.blocked },
+            shortfall.unplaced,
+        );
+        if !(keeps_all || has_stopped || awaits_exit) {
+            let queued = if may_place { 0 } else { inventory.waiting().count() as u32 };
+            self.stop_first(
+                inventory,
+                Starts { blocked: starts.blocked + queued, ..starts },
+                &mut shortfall,
+                &mut texts,
+            );
         }
-
-        if self.plan.has_no_commands() && starts.blocked > 0 && inventory.is_idle() && !is_obstructed {
+        if shortfall.is_known {
+            self.record_shortfall(&mut shortfall);
+        }
+        let is_stuck =
+            starts.blocked > 0 && inventory.is_idle() && !is_obstructed && self.plan.next_wake.is_none();
+        if self.plan.has_no_commands() && is_stuck {
             texts.push(events::stuck(self.service).into());
         }
-        (texts, steps, starts.now > 0)
+        (texts, steps, starts.now > 0 || awaits_exit || shortfall.unplaced > 0)
     }
 
-    fn start(
+    /// Returns how many of `count` tasks may start now, and records when the others will.
+    fn apply_backoff(
         &mut self,
         inventory: &Inventory<'a>,
-        starts: Starts,
+        mut count: u32,
         texts: &mut Vec<NewEvent>,
         steps: &mut Vec<RolloutStep>,
-    ) -> Shortfall {
-        let mut count = starts.now;
+    ) -> u32 {
         let not_before = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now);
         // The backoff applies only to replacements of failed tasks, not to tasks started because of a lost host or a
         // higher desired count.
@@ -278,6 +300,10 @@ impl<'a> Planner<'a, '_> {
                 notable.map(|at| events::next_attempt(self.service, self.primary, at, self.now).into()),
             );
         }
+        count
+    }
+
+    fn start(&mut self, inventory: &Inventory<'a>, mut count: u32, texts: &mut Vec<NewEvent>) -> Shortfall {
         if count > STARTS_PER_PLAN {
             count = STARTS_PER_PLAN;
             self.plan.wake_at(self.now);
@@ -292,107 +318,6 @@ impl<'a> Planner<'a, '_> {
             return Shortfall::default();
         };
         self.place(inventory, definition, count, texts)
-    }
-
-    fn stop(&mut self, inventory: &Inventory<'a>, counts: &Counts, starts: Starts, unplaced: u32) {
-        let mut stops = counts.stops(starts, unplaced);
-        if self.keeps_old_tasks() {
-            stops.old_healthy = stops.old_healthy.min(starts.blocked);
-        }
-        let mut chosen = inventory.orphans.clone();
-        let idle = |live_task: &&LiveTask<'_>| {
-            live_task.disposition != Disposition::Current && live_task.readiness == Readiness::Pending
-        };
-        chosen.extend(inventory.live.iter().filter(idle).map(|live_task| live_task.task.id));
-        let mut choose = |disposition: Disposition, count: u32, fits: fn(Readiness) -> bool| {
-            let fits = |live_task: &&LiveTask<'_>| {
-                live_task.disposition == disposition
-                    && fits(live_task.readiness)
-                    && (disposition != Disposition::Current || live_task.is_settled())
-            };
-            self.choose(inventory, count, fits, &mut chosen);
-        };
-        let is_shaky = |fitness| matches!(fitness, Readiness::Unhealthy | Readiness::Warming);
-        choose(Disposition::Old, stops.old_not_healthy, is_shaky);
-        choose(Disposition::Old, stops.old_healthy, |fitness| fitness == Readiness::Healthy);
-        choose(Disposition::Draining, stops.draining_not_healthy, is_shaky);
-        choose(Disposition::Draining, stops.draining_healthy, |fitness| fitness == Readiness::Healthy);
-        choose(Disposition::Current, stops.current_not_healthy, |fitness| fitness != Readiness::Healthy);
-        choose(Disposition::Current, stops.current_healthy, |fitness| fitness == Readiness::Healthy);
-        let (interrupted, chosen): (Vec<TaskId>, Vec<TaskId>) =
-            chosen.into_iter().partition(|id| inventory.interrupted.contains(id));
-        let interrupted: Vec<&Task> =
-            interrupted.iter().filter_map(|id| self.view.task(*id)).map(AsRef::as_ref).collect();
-        self.plan.stop(self.view, &interrupted, StopCode::SpotInterruption, interruption::REASON);
-        self.stop_replaced(inventory, &chosen);
-
-        let mut unhealthy = Vec::new();
-        self.choose(
-            inventory,
-            stops.unhealthy,
-            |live_task| live_task.disposition == Disposition::Unhealthy,
-            &mut unhealthy,
-        );
-        push_unhealthy_stops(&mut self.plan, self.view, self.service, &unhealthy);
-    }
-
-    /// Appends to `chosen` up to `count` tasks for which `fits` returns true, in scale-in order.
-    fn choose(
-        &mut self,
-        inventory: &Inventory<'a>,
-        count: u32,
-        fits: impl Fn(&&LiveTask<'a>) -> bool,
-        chosen: &mut Vec<TaskId>,
-    ) {
-        if count == 0 {
-            return;
-        }
-        let (view, seed, launching) = (self.view, self.ids.short(), self.launching());
-        let strategy = &self.service.placement.strategy;
-        let order = |provider: Option<&str>| {
-            let is_its =
-                |live_task: &&LiveTask<'a>| provider.is_none() || live_task.task.provider() == provider;
-            let counted = inventory.live.iter().filter(is_its).map(|live_task| live_task.task);
-            let candidates = inventory.live.iter().filter(is_its).filter(&fits);
-            let candidates = candidates.filter(|live_task| !self.is_protected(live_task));
-            Order::new(
-                view,
-                strategy,
-                seed,
-                counted,
-                candidates.map(|live_task| (live_task.task, live_task.condition(inventory))),
-            )
-        };
-        let count = usize::try_from(count).unwrap_or(usize::MAX);
-        let is_divided = launching.strategy.len() > 1
-            && inventory
-                .live
-                .iter()
-                .filter(&fits)
-                .all(|it| it.disposition == Disposition::Current && it.task.provider().is_some());
-        if !is_divided {
-            chosen.extend(order(None).take(count).map(|task| task.id));
-            return;
-        }
-        // Scale-in preserves the proportions of the capacity provider strategy.
-        let names = launching.strategy.iter().map(|item| item.capacity_provider());
-        let mut orders: BTreeMap<&str, _> = names.map(|name| (name, order(Some(name)).peekable())).collect();
-        let gone: BTreeSet<TaskId> = chosen.iter().copied().collect();
-        let mut division = Distribution::new(
-            launching.strategy,
-            inventory.current().filter(|task| !gone.contains(&task.id)),
-        );
-        for _ in 0..count {
-            let provider = division.remove(|name| orders.get_mut(name).is_some_and(|it| it.peek().is_some()));
-            chosen.extend(provider.and_then(|name| orders.get_mut(name)?.next()).map(|task| task.id));
-        }
-    }
-
-    /// Returns whether the task has scale-in protection, which keeps scale-in and deployments from stopping it. A task
-    /// that fails its health check or is on a DRAINING instance is not protected.
-    fn is_protected(&self, live_task: &LiveTask<'_>) -> bool {
-        let may_be = matches!(live_task.disposition, Disposition::Current | Disposition::Old);
-        may_be && self.view.protected_until(live_task.task.id, self.now).is_some()
     }
 
     /// Adds an `AdvanceService` command that records the deployment's progress and any new service events.

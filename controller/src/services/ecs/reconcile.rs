@@ -11,7 +11,7 @@ use berth_model::ecs::container_instance::InstanceStatus;
 use berth_model::ecs::interruption::{self, HOURS, INTERRUPTED};
 use berth_model::ecs::service::ServiceStatus;
 use berth_model::ecs::view::fargate;
-use berth_model::plan::Plan;
+use berth_model::plan::{Plan, Policy};
 use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
@@ -175,8 +175,9 @@ fn is_live(status: ServiceStatus) -> bool {
 
 fn plan_service(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    let mut plan = berth_scheduler::service::plan(view, key, now, &context.policy, &mut ids);
     let level = (context.view)().level();
+    let policy = Policy { level, ..Policy::clone(&context.policy) };
+    let mut plan = berth_scheduler::service::plan(view, key, now, &policy, &mut ids);
     plan.commands = plan.commands.into_iter().map(|command| command.at_level(level)).collect();
     plan
 }

@@ -38,16 +38,14 @@ fn rolling_deployments_start_and_stop_tasks_as_ecs_documents() {
             0,
             1,
         ),
-        // Minimum 50%, maximum 100%: half of the old tasks stop first to make room.
-        (Counts { occupied: 4, old_healthy: 4, ..counts(4, 2, 4) }, 0, 4, 2),
+        // Minimum 50%, maximum 100%: the old tasks stay until their replacements are prepared.
+        (Counts { occupied: 4, old_healthy: 4, ..counts(4, 2, 4) }, 0, 4, 0),
         // Two old tasks are already stopping and will free room, so no further task has to stop.
         (Counts { occupied: 4, leaving: 2, old_healthy: 2, ..counts(4, 2, 4) }, 0, 2, 0),
         (Counts { occupied: 2, old_healthy: 2, ..counts(4, 2, 4) }, 2, 2, 0),
         // Minimum 100%, maximum 150%: two tasks are replaced at a time.
         (Counts { occupied: 4, old_healthy: 4, ..counts(4, 4, 6) }, 2, 2, 0),
         (current(2, Counts { occupied: 6, old_healthy: 4, ..counts(4, 4, 6) }), 0, 2, 2),
-        // Minimum 0%, maximum 100%: all old tasks stop at once.
-        (Counts { occupied: 4, old_healthy: 4, ..counts(4, 0, 4) }, 0, 4, 4),
         // Minimum 100%, maximum 100%: no task can start or stop, so the deployment is stuck.
         (Counts { occupied: 4, old_healthy: 4, ..counts(4, 4, 4) }, 0, 4, 0),
         // Scaling to zero stops every task, whatever the percentages.
@@ -57,7 +55,7 @@ fn rolling_deployments_start_and_stop_tasks_as_ecs_documents() {
         let starts = row.starts();
         assert_eq!(starts, Starts { now, blocked }, "{row:?}");
         let expected = Stops { old_healthy, ..Stops::default() };
-        assert_eq!(row.stops(starts, 0), expected, "{row:?}");
+        assert_eq!(row.stops(starts.blocked), expected, "{row:?}");
     }
 }
 
@@ -65,32 +63,32 @@ fn rolling_deployments_start_and_stop_tasks_as_ecs_documents() {
 fn replacements_start_first_if_the_ceiling_allows() {
     let unhealthy = Counts { occupied: 4, unhealthy: 1, ..current(3, counts(4, 4, 8)) };
     assert_eq!(unhealthy.starts(), Starts { now: 1, blocked: 0 });
-    assert_eq!(unhealthy.stops(unhealthy.starts(), 0), Stops::default());
+    assert_eq!(unhealthy.stops(unhealthy.starts().blocked), Stops::default());
     let replaced = Counts { occupied: 5, unhealthy: 1, ..current(4, counts(4, 4, 8)) };
-    assert_eq!(replaced.stops(replaced.starts(), 0).unhealthy, 1);
+    assert_eq!(replaced.stops(replaced.starts().blocked).unhealthy, 1);
 
     let draining = Counts { occupied: 4, draining_healthy: 2, ..current(2, counts(4, 2, 8)) };
     assert_eq!(draining.starts(), Starts { now: 2, blocked: 0 });
-    assert_eq!(draining.stops(draining.starts(), 0), Stops::default());
+    assert_eq!(draining.stops(draining.starts().blocked), Stops::default());
     let replaced = Counts { occupied: 6, draining_healthy: 2, ..current(4, counts(4, 2, 8)) };
-    assert_eq!(replaced.stops(replaced.starts(), 0).draining_healthy, 2);
+    assert_eq!(replaced.stops(replaced.starts().blocked).draining_healthy, 2);
 }
 
 #[test]
-fn tasks_stop_first_if_the_ceiling_leaves_no_room() {
+fn only_unhealthy_tasks_stop_unprepared_if_the_ceiling_leaves_no_room() {
     let unhealthy = Counts { occupied: 4, unhealthy: 1, ..current(3, counts(4, 4, 4)) };
-    assert_eq!(unhealthy.stops(unhealthy.starts(), 0).unhealthy, 1);
+    assert_eq!(unhealthy.stops(unhealthy.starts().blocked).unhealthy, 1);
     let draining = Counts { occupied: 4, draining_healthy: 2, ..current(2, counts(4, 3, 4)) };
-    assert_eq!(draining.stops(draining.starts(), 0).draining_healthy, 1);
+    assert_eq!(draining.stops(draining.starts().blocked).draining_healthy, 0);
     let held = Counts { occupied: 4, draining_healthy: 2, ..current(2, counts(4, 4, 4)) };
-    assert_eq!(held.stops(held.starts(), 0), Stops::default());
+    assert_eq!(held.stops(held.starts().blocked), Stops::default());
 }
 
 #[test]
 fn an_unhealthy_task_stops_for_a_replacement_that_cannot_be_placed() {
     let row = Counts { occupied: 4, unhealthy: 2, ..current(2, counts(4, 2, 8)) };
-    assert_eq!(row.stops(row.starts(), 0).unhealthy, 0);
-    assert_eq!(row.stops(row.starts(), 1).unhealthy, 1);
+    assert_eq!(row.stops(row.starts().blocked).unhealthy, 0);
+    assert_eq!(row.stops(1).unhealthy, 1);
 }
 
 #[test]
@@ -98,9 +96,9 @@ fn unconfirmed_tasks_do_not_count_as_surplus() {
     // There are six tasks and four are desired, but two are unconfirmed because their instance has only just
     // reconnected.
     let row = Counts { current: 6, current_settled: 4, current_healthy: 4, occupied: 6, ..counts(4, 4, 8) };
-    assert_eq!(row.stops(row.starts(), 0), Stops::default());
+    assert_eq!(row.stops(row.starts().blocked), Stops::default());
     let settled = Counts { current_settled: 6, current_healthy: 6, ..row };
-    assert_eq!(settled.stops(settled.starts(), 0).current_healthy, 2);
+    assert_eq!(settled.stops(settled.starts().blocked).current_healthy, 2);
 }
 
 fn any_counts() -> impl proptest::strategy::Strategy<Value = Counts> {
@@ -150,7 +148,7 @@ proptest! {
             prop_assert!(counts.occupied + starts.now <= counts.max_running);
             prop_assert!(counts.current + starts.now <= counts.desired);
         }
-        let stops = counts.stops(starts, unplaced);
+        let stops = counts.stops(starts.blocked + unplaced);
         prop_assert!(stops.old_not_healthy <= counts.old_not_healthy && stops.old_healthy <= counts.old_healthy);
         prop_assert!(stops.unhealthy <= counts.unhealthy);
         prop_assert!(stops.draining_not_healthy <= counts.draining_not_healthy);

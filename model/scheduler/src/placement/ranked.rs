@@ -11,8 +11,8 @@ use berth_model::ecs::resource::Requirements;
 use super::Reason;
 use crate::ranking::{CellId, Ranking};
 
-/// The filter reason for an instance that fits the task but is reserved for a queued task.
-const RESERVED_REASON: &str = "reserved for a queued task";
+/// The filter reason for an instance that fits the task but has failed to start such a job.
+const EXCLUDED_REASON: &str = "failed to start such a task";
 
 pub(super) struct RankedCandidates<'a> {
     pub(super) needs: Requirements,
@@ -34,8 +34,8 @@ impl<'a> RankedCandidates<'a> {
         *self.rejected.entry(reason.label()).or_default() += 1;
     }
 
-    pub(super) fn count_reserved(&mut self) {
-        *self.rejected.entry(RESERVED_REASON.to_owned()).or_default() += 1;
+    pub(super) fn count_excluded(&mut self) {
+        *self.rejected.entry(EXCLUDED_REASON.to_owned()).or_default() += 1;
     }
 
     /// Returns the number of candidate instances that cannot take the task.

@@ -8,19 +8,20 @@ use berth_model::ecs::resource::Requirements;
 use berth_model::ecs::task::Task;
 use berth_model::ecs::view::fit::InstanceLoad;
 
+use super::CountScope;
 use super::{InstanceRejection, Placer};
+use crate::claims::Claim;
 
 // === impl Placer ===
 
-impl Placer<'_> {
+impl<'a> Placer<'a> {
     /// Records a task that a different `Placer` placed on instance `id`. `same_group` says whether that task is in the
     /// task group being placed here.
     pub(crate) fn record_placement(&mut self, id: InstanceId, needs: &Requirements, same_group: bool) {
         self.budget.used.add_task(needs);
         let Some(at) = self.find(id) else { return };
         let candidate = &mut self.candidates[at];
-        let instance = candidate.instance;
-        candidate.held.get_or_insert_with(|| Box::new(instance.held.clone())).add(needs);
+        candidate.held_mut().add(needs);
         candidate.placed += 1;
         candidate.foreign += u32::from(!same_group);
         candidate.group += u32::from(same_group);
@@ -28,10 +29,29 @@ impl Placer<'_> {
         self.ranked = None;
     }
 
-    /// Excludes the instances in `kept` from further placements.
-    pub(crate) fn reserve(&mut self, kept: &BTreeSet<InstanceId>) {
+    /// Leaves the room of a claim free.
+    pub(crate) fn respect(&mut self, claim: Claim<'a>) {
+        if claim.service.is_some_and(|service| service.key.cluster == *self.request.cluster) {
+            claim.quota.iter().for_each(|needs| self.budget.used.add_task(needs));
+        }
+        let Some(at) = self.find(claim.host) else { return };
+        let room = match self.request.counted {
+            CountScope::Service { .. } => claim.firm.clone(),
+            CountScope::Group(_) => claim.room.clone(),
+        };
+        self.candidates[at].held_mut().add(&room);
+        self.claims.push(Claim { room, ..claim });
+        self.ranked = None;
+    }
+
+    /// Returns the claims that this placer respects, each with the room that it leaves free.
+    pub(crate) fn claims(&self) -> &[Claim<'a>] {
+        &self.claims
+    }
+
+    pub(crate) fn exclude(&mut self, hosts: &BTreeSet<InstanceId>) {
         for candidate in &mut self.candidates {
-            candidate.is_reserved = kept.contains(&candidate.instance.id);
+            candidate.is_excluded = hosts.contains(&candidate.instance.id);
         }
         self.ranked = None;
     }
@@ -44,7 +64,7 @@ impl Placer<'_> {
             return Vec::new();
         }
         let mut nearest = Vec::new();
-        for candidate in &self.candidates {
+        for candidate in self.candidates.iter().filter(|it| !it.is_excluded) {
             let id = candidate.instance.id;
             let mut held = candidate.held().clone();
             let tasks = self.request.view.tasks_on(id).filter(|task| leaves(task));

@@ -2,16 +2,22 @@
 //! instances, so each is told of every placement that the others make.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use berth_model::core::id::{ClusterName, InstanceId, TaskDefinitionKey};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::ecs::placement::{Decision, PlacementRules};
 use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::{Owner, Task};
+use berth_model::ecs::task::{FailedStart, Owner, Task};
 use berth_model::ecs::view::capacity_provider::CapacitySource;
 use berth_model::ecs::view::fargate;
 use berth_model::ecs::view::fit::Images;
+use berth_model::ecs::view::placement::untried_hosts;
 use berth_model::state::State;
 
+use super::bad_hosts::BadHosts;
+use crate::claims::Claim;
 use crate::placement::{CountScope, Placer, Request};
 
 /// The queued tasks seen so far in a planning pass, grouped into kinds with identical placement needs. Each kind has
@@ -20,7 +26,9 @@ pub(super) struct Placers<'a> {
     view: &'a State,
     cluster: &'a ClusterName,
     seed: u64,
-    reserved: BTreeSet<InstanceId>,
+    /// The claims of the queued tasks seen so far.
+    claims: Vec<Claim<'a>>,
+    bad_hosts: BadHosts<'a>,
     /// The requirements, instance and group of each task placed so far. Replayed into placers that are created later.
     placed: Vec<(&'a Requirements, InstanceId, &'a str)>,
     /// The classes of queued tasks that are identical for placement, keyed by task definition and group. Classes with
@@ -33,6 +41,7 @@ struct TaskKind<'a> {
     needs: &'a Requirements,
     rules: &'a PlacementRules,
     is_fargate: bool,
+    failed_starts: &'a [FailedStart],
     placer: Placer<'a>,
     /// Set once a task of this kind fails to fit. Later ones cannot fit either, because placements only use up
     /// resources.
@@ -46,8 +55,16 @@ static NO_RULES: PlacementRules = PlacementRules { constraints: Vec::new(), stra
 // === impl Placers ===
 
 impl<'a> Placers<'a> {
-    pub(super) fn new(view: &'a State, cluster: &'a ClusterName, seed: u64) -> Self {
-        Self { view, cluster, seed, reserved: BTreeSet::new(), placed: Vec::new(), known: BTreeMap::new() }
+    pub(super) fn new(view: &'a State, cluster: &'a ClusterName, seed: u64, now: Timestamp) -> Self {
+        Self {
+            view,
+            cluster,
+            seed,
+            claims: Vec::new(),
+            bad_hosts: BadHosts::new(view, cluster, now),
+            placed: Vec::new(),
+            known: BTreeMap::new(),
+        }
     }
 
     /// Chooses an instance for the task, and records the placement in every placer.
@@ -83,16 +100,36 @@ impl<'a> Placers<'a> {
         kind.nearest.get_or_insert_with(|| kind.placer.nearest(kind.needs, leaves))
     }
 
-    /// Adds these instances to the reserved set, which later placements skip.
-    pub(super) fn reserve(&mut self, kept: BTreeSet<InstanceId>) {
-        self.reserved.extend(kept);
-        for kind in self.known.values_mut().flatten() {
-            kind.placer.reserve(&self.reserved);
+    /// Makes later placements leave room for the task on each of these instances.
+    pub(super) fn claim(&mut self, task: &Task, hosts: BTreeSet<InstanceId>) {
+        for claim in hosts.into_iter().map(|host| Claim::against_jobs(host, task.needs.clone())) {
+            self.known.values_mut().flatten().for_each(|kind| kind.placer.respect(claim.clone()));
+            self.claims.push(claim);
         }
+    }
+
+    /// Returns whether a task may be waiting for something whose end does not wake the queue: a service's claim, or the
+    /// time for which a host is passed over.
+    pub(super) fn needs_recheck(&self) -> bool {
+        let mut waiting = self.known.values().flatten().filter(|kind| kind.is_rejected);
+        waiting.any(|kind| {
+            !self.bad_hosts.is_empty() || kind.placer.claims().iter().any(|it| it.service.is_some())
+        })
+    }
+
+    /// Returns whether a task went back into the queue, and the hosts that it has not tried have left since.
+    pub(super) fn is_out_of_hosts(&self, task: &Task) -> bool {
+        let is_away = |host: &Arc<ContainerInstance>| !host.takes_tasks();
+        !task.scheduling.failed_starts.is_empty()
+            && !fargate::hosts(self.view, self.cluster, fargate::is_fargate_task(task)).any(is_away)
+            && untried_hosts(self.view, task).is_empty()
     }
 
     /// Returns the stop reason for a task that timed out in the queue.
     pub(super) fn timeout(&mut self, task: &'a Task) -> Option<String> {
+        if let Some(failure) = task.scheduling.failed_starts.last() {
+            return Some(failure.reason.to_string());
+        }
         let supply = CapacitySource::of_task(self.view, task);
         let obstacle =
             supply.map(|supply| supply.blocked_reason(self.view, self.cluster)).unwrap_or_default();
@@ -120,9 +157,8 @@ impl<'a> Placers<'a> {
             zone: None,
             seed: self.seed,
         });
-        if !self.reserved.is_empty() {
-            placer.reserve(&self.reserved);
-        }
+        self.claims.iter().for_each(|claim| placer.respect(claim.clone()));
+        placer.exclude(&self.bad_hosts.of(self.view, task));
         for (needs, instance, group) in &self.placed {
             placer.record_placement(*instance, needs, *group == &*task.group);
         }
@@ -132,6 +168,7 @@ impl<'a> Placers<'a> {
             rules,
             is_fargate,
             placer,
+            failed_starts: &task.scheduling.failed_starts,
             is_rejected: false,
             nearest: None,
         });
@@ -144,6 +181,11 @@ impl<'a> Placers<'a> {
 impl TaskKind<'_> {
     fn matches(&self, task: &Task) -> bool {
         self.is_fargate == fargate::is_fargate_task(task)
+            && self.failed_starts.iter().map(|it| it.host).eq(task
+                .scheduling
+                .failed_starts
+                .iter()
+                .map(|it| it.host))
             && self.needs == &task.needs
             && self.rules == task.scheduling.rules.as_deref().unwrap_or(&NO_RULES)
     }

@@ -354,7 +354,7 @@ proptest! {
         let claims = state.queued_in(&CLUSTER.into()).any(|task| {
             task.scheduling.queue.is_some_and(|queue| queue.claimed_at.is_some())
         });
-        let mut kinds = Placers::new(state, &world.machine.state.cluster(&CLUSTER.into()).expect("the cluster exists").name, 0);
+        let mut kinds = Placers::new(state, &world.machine.state.cluster(&CLUSTER.into()).expect("the cluster exists").name, 0, crate::fixture::START);
         for task in state.queued_in(&CLUSTER.into()) {
             prop_assert!(claims || kinds.place(task).is_none(), "{} would fit", task.id);
         }

@@ -1,9 +1,9 @@
 //! Plans DAEMON services, which run one task on every matching instance.
 //!
 //! An instance matches if it is ACTIVE and connected, and satisfies the task definition and the placement constraints.
-//! Free capacity does not matter, because the placer reserves it for daemons (see `placement::reserve`). Each
+//! Free capacity does not matter, because daemons claim theirs (see `claims`). Each
 //! instance is planned independently, except that the minimum healthy percentage over all instances limits how many old
-//! tasks a deployment stops. An instance never has more than one task: the old task stops before the new one starts.
+//! tasks a deployment stops. An instance never runs two tasks: the old one stops once the new one is prepared.
 //!
 //! * On a DRAINING instance, the daemon task stays until all other tasks have stopped: it is the first to start and the
 //!   last to stop.
@@ -35,7 +35,8 @@ use berth_model::plan::{Plan, Policy};
 use berth_model::state::State;
 
 use super::health::{HealthEvaluator, Readiness, started_at};
-use super::inventory::is_crash_of_last_round;
+use super::inventory::{is_crash_of_last_round, is_taking_over, pace_of};
+use super::standby::{can_prepare, stand_by};
 use super::start::{PlacementResult, Template};
 use super::{
     PLACEMENT_RETRY, backoff, completed, events, placement_failure, push_stops, push_unhealthy_stops,
@@ -70,9 +71,9 @@ pub(super) fn plan(
     let mut round = Planner { view, service, primary, definition, now, policy, plan: Plan::default() };
     let survey = round.inventory();
     let mut texts = Vec::new();
-    round.start(&survey, ids, &mut texts);
     let is_baking = round.is_baking();
-    round.stop(&survey, is_baking, &mut texts);
+    let outgoing = round.stop(&survey, is_baking, &mut texts);
+    round.start(&survey, outgoing, ids, &mut texts);
     round.advance(&survey, if is_baking { Completion::Deferred } else { completion }, texts);
     round.plan
 }
@@ -102,6 +103,8 @@ struct DaemonInventory {
     vacant: Vec<InstanceId>,
     /// The tasks of earlier deployments on matching instances, each with whether it is healthy.
     old: Vec<(TaskId, bool)>,
+    /// The instances with a standby task, and whether that task is prepared.
+    standbys: BTreeMap<InstanceId, bool>,
     /// The tasks to stop immediately.
     surplus: Vec<TaskId>,
     /// Tasks whose health check fails.
@@ -185,6 +188,13 @@ impl<'a> Planner<'a> {
             let Some(instance) = view.instance(task.instance) else { continue };
             daemon_inventory.deployments.extend(task.deployment());
             let here = by_instance.entry(task.instance).or_default();
+            if task.scheduling.is_standby {
+                if task.desired == DesiredStatus::Running {
+                    here.is_occupied = true;
+                    daemon_inventory.standbys.insert(task.instance, task.is_prepared());
+                }
+                continue;
+            }
             if task.desired == DesiredStatus::Stopped {
                 here.is_occupied |= task.observed.last_status <= TaskStatus::Running;
                 daemon_inventory.is_leaving |= view.awaits_stop(task);
@@ -222,11 +232,18 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn start(&mut self, daemon_inventory: &DaemonInventory, ids: &mut Ids, texts: &mut Vec<NewEvent>) {
-        let mut vacant = daemon_inventory.vacant.clone();
+    /// Starts tasks on the vacant instances, and prepares the replacements of the `outgoing` tasks.
+    fn start(
+        &mut self,
+        daemon_inventory: &DaemonInventory,
+        outgoing: Vec<&'a Task>,
+        ids: &mut Ids,
+        texts: &mut Vec<NewEvent>,
+    ) {
+        let mut vacant: Vec<_> = daemon_inventory.vacant.iter().map(|id| (*id, None)).collect();
+        vacant.extend(outgoing.into_iter().map(|old| (old.instance, Some(old))));
         if let Some(at) = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now) {
-            vacant.retain(|id| !daemon_inventory.crashed.contains(id));
-            let waiting = daemon_inventory.vacant.len() - vacant.len();
+            let waiting = vacant.extract_if(.., |(id, _)| daemon_inventory.crashed.contains(id)).count();
             if waiting > 0 {
                 self.plan.wake_at(at);
                 self.plan
@@ -252,7 +269,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn place(&self, vacant: &[InstanceId], ids: &mut Ids) -> PlacementResult {
+    fn place(&mut self, vacant: &[(InstanceId, Option<&Task>)], ids: &mut Ids) -> PlacementResult {
         if vacant.is_empty() {
             return PlacementResult::default();
         }
@@ -273,13 +290,24 @@ impl<'a> Planner<'a> {
         });
         let template = Template::new(self.service, self.primary, self.definition, self.now);
         let (mut placed, mut refused): (_, Vec<InstanceRejection>) = (PlacementResult::default(), Vec::new());
-        for id in vacant {
-            match placer.place_on(*id, template.needs()) {
-                Ok(()) => placed.tasks.push(template.task(ids, *id, self.decision(*id))),
-                Err(rejection) => refused.push(rejection),
+        let (mut standbys, mut unprepared) = (Vec::new(), Vec::new());
+        for &(id, old) in vacant {
+            let result = match old {
+                Some(old) => placer.place_after(old, template.needs()),
+                None => placer.place_on(id, template.needs()),
+            };
+            match (result.map(|()| template.task(ids, id, self.decision(id))), old) {
+                (Ok(task), None) => placed.tasks.push(task),
+                (Ok(task), Some(old)) if can_prepare(self.view, self.policy, id) => {
+                    standbys.push(stand_by(task, old))
+                }
+                (Ok(_), Some(old)) => unprepared.push(old.id),
+                (Err(rejection), _) => refused.push(rejection),
             }
         }
+        push_stops(&mut self.plan, self.service, &unprepared, &events::scaling_reason(self.primary.id));
         gpu::assign(self.view, &mut placed.tasks);
+        placed.tasks.extend(standbys);
         if self.service.key.name.daemon().is_some() {
             for task in &mut placed.tasks {
                 let provider = self.view.instance(task.instance).and_then(|it| it.attribute(ATTRIBUTE));
@@ -302,6 +330,7 @@ impl<'a> Planner<'a> {
     fn is_baking(&mut self) -> bool {
         let (view, key, primary) = (self.view, &self.service.key, self.primary);
         let time = view.daemons().settings(key, primary.id).map(Settings::bake_time).unwrap_or_default();
+        let time = pace_of(self.service, primary).map_or(time, |pace| pace.delay.max(pace.monitor));
         if time.is_zero() || !self.service.records.current().is_some_and(|record| record.is_forward()) {
             return false;
         }
@@ -316,11 +345,20 @@ impl<'a> Planner<'a> {
         true
     }
 
-    fn stop(&mut self, daemon_inventory: &DaemonInventory, is_baking: bool, texts: &mut Vec<NewEvent>) {
+    /// Stops the tasks that are surplus, or whose replacements are prepared. Returns the tasks that are next in turn.
+    fn stop(
+        &mut self,
+        daemon_inventory: &DaemonInventory,
+        is_baking: bool,
+        texts: &mut Vec<NewEvent>,
+    ) -> Vec<&'a Task> {
         let mut chosen = daemon_inventory.surplus.clone();
         let mut floor = self.service.bounds.floor(daemon_inventory.matching);
         if self.service.key.name.daemon().is_some() {
             floor = floor.min(daemon_inventory.matching.saturating_sub(1));
+        }
+        if let Some(pace) = self.service.settings.rolling_update.filter(|pace| pace.parallelism > 0) {
+            floor = floor.max(daemon_inventory.matching.saturating_sub(pace.parallelism));
         }
         let mut spare = daemon_inventory.healthy.saturating_sub(floor);
         let mut is_held = false;
@@ -332,22 +370,35 @@ impl<'a> Planner<'a> {
                 .push(ServiceAction::TaskPlacementFailure.with(excess.event(self.service.key.name.as_str())));
         }
         let is_paused = is_baking || self.primary.trouble.halted || excess.is_some();
-        for (id, is_healthy) in daemon_inventory.old.iter().filter(|_| !is_paused) {
-            if *is_healthy && spare == 0 {
+        let (view, mut outgoing) = (self.view, Vec::new());
+        let old = daemon_inventory.old.iter().filter(|_| !is_paused);
+        let mut old: Vec<_> =
+            old.filter_map(|(id, is_healthy)| Some((&**view.task(*id)?, *is_healthy))).collect();
+        old.sort_by_key(|(task, _)| !daemon_inventory.standbys.contains_key(&task.instance));
+        for (task, is_healthy) in old {
+            if is_healthy && spare == 0 {
                 is_held = true;
                 continue;
             }
-            spare -= u32::from(*is_healthy);
-            chosen.push(*id);
+            spare -= u32::from(is_healthy);
+            match daemon_inventory.standbys.get(&task.instance) {
+                None if task.is_running() || is_taking_over(task) => outgoing.push(task),
+                None | Some(true) => chosen.push(task.id),
+                Some(false) => {}
+            }
         }
         let reason = events::scaling_reason(self.primary.id);
         push_stops(&mut self.plan, self.service, &chosen, &reason);
         push_unhealthy_stops(&mut self.plan, self.view, self.service, &daemon_inventory.unhealthy);
-        let nothing_comes =
-            daemon_inventory.vacant.is_empty() && !daemon_inventory.is_leaving && chosen.is_empty();
+        let nothing_comes = daemon_inventory.vacant.is_empty()
+            && !daemon_inventory.is_leaving
+            && chosen.is_empty()
+            && outgoing.is_empty()
+            && daemon_inventory.standbys.is_empty();
         if is_held && nothing_comes && daemon_inventory.healthy == daemon_inventory.matching {
             texts.push(events::stuck(self.service).into());
         }
+        outgoing
     }
 
     fn advance(&mut self, daemon_inventory: &DaemonInventory, completion: Completion, texts: Vec<NewEvent>) {

@@ -1,13 +1,11 @@
 //! Relates the faults of hosts to a service: whether a better host exists, and whether a deployment must wait.
 
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use berth_model::ecs::instance_health::FaultKind;
 use berth_model::ecs::service::{Deployment, Service};
 use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::fault::can_host;
-use berth_model::ecs::view::fit::{Conditions, Images};
-use berth_model::ecs::view::launch::{LaunchSettings, is_in_pool};
 use berth_model::state::State;
+
+use crate::eligibility::suitable_hosts;
 
 /// The stop reason for a task that could not finish starting, because its host's container runtime hangs.
 pub(super) const HUNG_RUNTIME_REASON: &str = "The container runtime of the task's host is not responding";
@@ -49,30 +47,4 @@ pub(super) fn cut_off(service: &Service) -> String {
          do not count as failed. Run `berth doctor` for the cause.",
         service.key.name
     )
-}
-
-/// Returns the ACTIVE, connected hosts that the deployment's constraints and volumes allow, whatever their health.
-fn suitable_hosts<'a>(
-    view: &'a State,
-    service: &'a Service,
-    deployment: &Deployment,
-) -> Vec<&'a ContainerInstance> {
-    let Some(definition) = view.task_definition(&deployment.task_definition) else { return Vec::new() };
-    let (facts, cluster) = (&definition.facts, &service.key.cluster);
-    let launching = LaunchSettings::of(view, service, deployment.id);
-    let (pools, rules) = (launching.pools(), launching.rules(None));
-    let conditions = Conditions::new(facts, &rules.constraints)
-        .with_images(view, Images::of_deployment(view, service, deployment))
-        .in_state(view, cluster, Some(service), facts);
-    let mut suitable: Vec<&ContainerInstance> = Vec::new();
-    for host in fargate::hosts(view, cluster, launching.is_fargate) {
-        if host.status == InstanceStatus::Active
-            && host.has_agent()
-            && pools.iter().any(|pool| is_in_pool(host, *pool))
-            && can_host(view, &conditions, host)
-        {
-            suitable.push(host);
-        }
-    }
-    suitable
 }

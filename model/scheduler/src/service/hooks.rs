@@ -195,14 +195,16 @@ impl Planner<'_, '_> {
             Ok((instance, decision)) => {
                 (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
             }
-            // Queue the task without a deadline, because the hook's own timeout ends the wait.
+            // Queue the task without a deadline, because the hook's own timeout ends the wait. It claims room at
+            // once, or a backlog of jobs would hold the deployment up.
             Err(refusals)
                 if refusals.quota().is_none()
-                    && CapacitySource::of(view, cluster, launching.is_fargate, pool).is_some()
+                    && (CapacitySource::of(view, cluster, launching.is_fargate, pool).is_some()
+                        || view.queued_in(cluster).next().is_some())
                     && view.queued_in(cluster).count() < QUEUED_TASKS =>
             {
                 task.scheduling.queue =
-                    Some(Queueing { deadline: None, ..capacity_provider::queueing(self.now) });
+                    Some(Queueing { priority: i32::MAX, deadline: None, claimed_at: Some(self.now) });
             }
             Err(refusals) => {
                 self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));

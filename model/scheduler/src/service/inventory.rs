@@ -8,6 +8,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::ecs::container_instance::InstanceStatus;
 use berth_model::ecs::instance_health::FaultKind;
 use berth_model::ecs::interruption;
+use berth_model::ecs::service::settings::RollingUpdate;
 use berth_model::ecs::service::{Deployment, STABLE_RUN, Service};
 use berth_model::ecs::task::{DesiredStatus, Task, TaskStatus};
 use berth_model::ecs::task_definition::TaskDefinition;
@@ -18,6 +19,7 @@ use berth_model::state::{EndedResource, State};
 use super::faults;
 use super::health::{HealthEvaluator, Readiness, started_at};
 use crate::deployment::Counts;
+use crate::eligibility::{Bounds, bounds};
 use crate::scale_in::TaskCondition;
 
 /// A service's tasks, classified for one planning pass.
@@ -25,6 +27,11 @@ use crate::scale_in::TaskCondition;
 pub(super) struct Inventory<'a> {
     /// The tasks that should be running and that are either on a connected instance or queued for an instance.
     pub(super) live: Vec<LiveTask<'a>>,
+    /// The tasks that wait on a host for their predecessors to stop. They are in no other list or count.
+    pub(super) standbys: Vec<&'a Task>,
+    pub(super) bounds: Bounds,
+    /// Whether a task is on its way to STOPPED, and still holds room.
+    pub(super) is_any_stopping: bool,
     /// The tasks that still have desired status RUNNING although their deployment has ended, including those on lost
     /// instances.
     pub(super) orphans: Vec<TaskId>,
@@ -88,7 +95,7 @@ impl<'a> Inventory<'a> {
         policy: &Policy,
         only: Option<DeploymentId>,
     ) -> Self {
-        let mut census = Self::default();
+        let mut census = Self { bounds: bounds(view, service, primary), ..Self::default() };
         let mut definitions = Definitions { view, cache: BTreeMap::new() };
         let examination = HealthEvaluator::new(view, service, now, policy);
         census.replaced = replaced(view, service);
@@ -100,7 +107,22 @@ impl<'a> Inventory<'a> {
                 census.add(view, service, primary, task, &mut definitions, &examination);
             }
         }
+        census.pace(service, primary, now);
         census
+    }
+
+    /// Obeys the times of `rollingUpdate`, by not counting a new task as healthy until they have passed.
+    fn pace(&mut self, service: &Service, primary: &Deployment, now: Timestamp) {
+        let Some(pace) = pace_of(service, primary) else { return };
+        let is_last_batch = self.current().count() >= self.bounds.desired as usize;
+        let time = if is_last_batch { pace.monitor } else { pace.monitor.max(pace.delay) };
+        for live in self.live.iter_mut().filter(|it| it.disposition == Disposition::Current) {
+            let until = started_at(live.task).plus(time);
+            if live.readiness == Readiness::Healthy && until > now {
+                live.readiness = Readiness::Warming;
+                self.changes_at = earliest(self.changes_at, Some(until));
+            }
+        }
     }
 
     fn add(
@@ -114,6 +136,12 @@ impl<'a> Inventory<'a> {
     ) {
         let Some(deployment) = task.deployment() else { return };
         self.deployments.insert(deployment);
+        if task.scheduling.is_standby {
+            // A standby task that is failing stays in the list until it is STOPPED, which is when its backoff begins.
+            self.standbys.extend((task.desired == DesiredStatus::Running).then_some(task));
+            return;
+        }
+        self.is_any_stopping |= task.shown_desired() == DesiredStatus::Stopped && view.awaits_stop(task);
         let instance = view.instance(task.instance).filter(|instance| instance.connected);
         if task.desired == DesiredStatus::Stopped {
             self.leaving += u32::from(instance.is_some() && occupies(task));
@@ -176,17 +204,21 @@ impl<'a> Inventory<'a> {
         if task.observed.last_status == TaskStatus::Running {
             self.stable_at = self.stable_at.max(Some(started_at(task).plus(STABLE_RUN)));
         }
-        let (readiness, is_settling) = (verdict.readiness, verdict.is_settling);
+        // A writer that is just restarting has no stand-in either.
+        let is_awaited = is_taking_over(task) || (self.bounds.is_exclusive && task.is_pending());
+        let is_kept = disposition != Disposition::Current && !is_stuck && is_awaited;
+        let (readiness, is_settling) =
+            (if is_kept { Readiness::Warming } else { verdict.readiness }, verdict.is_settling);
         self.live.push(LiveTask { task, disposition, readiness, is_on_draining, is_settling });
     }
 
     /// Returns the task counts from which the numbers of tasks to start and stop are computed.
-    pub(super) fn counts(&self, service: &Service) -> Counts {
-        let desired = service.desired_count;
+    pub(super) fn counts(&self) -> Counts {
+        let Bounds { desired, floor, ceiling, .. } = self.bounds;
         let mut counts = Counts {
             desired,
-            min_healthy: service.bounds.floor(desired),
-            max_running: service.bounds.ceiling(desired),
+            min_healthy: floor,
+            max_running: ceiling,
             occupied: self.leaving,
             leaving: self.leaving,
             ..Counts::default()
@@ -223,6 +255,7 @@ impl<'a> Inventory<'a> {
                 && !live_task.is_settling
         };
         self.orphans.is_empty()
+            && self.standbys.is_empty()
             && self.leaving == 0
             && u32::try_from(self.live.len()) == Ok(desired)
             && self.live.iter().all(well)
@@ -230,7 +263,9 @@ impl<'a> Inventory<'a> {
 
     /// Returns whether no task is starting, stopping or unhealthy, so that waiting would not unblock a deployment.
     pub(super) fn is_idle(&self) -> bool {
-        self.leaving == 0 && self.live.iter().all(|present| present.readiness == Readiness::Healthy)
+        self.leaving == 0
+            && self.standbys.is_empty()
+            && self.live.iter().all(|present| present.readiness == Readiness::Healthy)
     }
 
     /// Returns the tasks of the primary deployment that do not need to be replaced.
@@ -277,6 +312,21 @@ impl LiveTask<'_> {
     }
 }
 
+/// Returns the service's `rollingUpdate` while `primary` replaces an earlier revision. A rollback is not slowed down.
+pub(super) fn pace_of(service: &Service, primary: &Deployment) -> Option<RollingUpdate> {
+    let record = service.records.current()?;
+    service
+        .settings
+        .rolling_update
+        .filter(|_| record.is_forward() && record.target == primary.id && !record.sources.is_empty())
+}
+
+/// Returns whether a task is starting in the place of one that has stopped for it. A newer deployment treats such a task
+/// as serving, or the service would lack it for the whole of the next pull.
+pub(super) fn is_taking_over(task: &Task) -> bool {
+    task.scheduling.predecessor.is_some() && task.is_pending()
+}
+
 /// Returns the tasks that are being moved: those with a replacement that is reachable and should run.
 fn replaced(view: &State, service: &Service) -> BTreeSet<TaskId> {
     if view.moved_in(&service.key.cluster).next().is_none() {
@@ -302,7 +352,7 @@ pub(super) fn is_crash_of_last_round(view: &State, task: &Task, primary: &Deploy
     if is_failure_of_last_round(task, primary) {
         return true;
     }
-    if task.stop.is_some() || task.deployment() != Some(primary.id) {
+    if task.stop.is_some() || task.was_ended_by_host() || task.deployment() != Some(primary.id) {
         return false;
     }
     let ended_at = view.ended_at.get(&EndedResource::Task(task.id)).copied();

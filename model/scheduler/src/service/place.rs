@@ -31,6 +31,8 @@ use crate::placement::{CountScope, Placer, Rejections, Request};
 /// A summary of the tasks that a planning pass could not place.
 #[derive(Default)]
 pub(super) struct Shortfall {
+    /// Whether the pass tried to place tasks. If not, the stored reasons of the last attempt stay.
+    pub(super) is_known: bool,
     /// The number of unplaced tasks, whether or not they are queued.
     pub(super) unplaced: u32,
     /// Whether some unplaced tasks wait for a capacity provider that can still scale out.
@@ -135,7 +137,7 @@ impl<'a> Planner<'a, '_> {
             self.plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: None }));
         }
         self.push_starts(new);
-        self.record_shortfall(&mut shortfall);
+        shortfall.is_known = true;
         shortfall
     }
 
@@ -169,7 +171,8 @@ impl<'a> Planner<'a, '_> {
         let mut waiting: Vec<&'a Task> = inventory.current().filter(|task| task.is_queued()).collect();
         waiting.sort_by_key(|task| task.created_at);
         waiting.into_iter().for_each(|task| demands.entry(task.pool()).or_default().waiting.push(task));
-        let mut division = Distribution::new(self.launching().strategy, inventory.current());
+        let counted = inventory.current().chain(inventory.standbys.iter().copied());
+        let mut division = Distribution::new(self.launching().strategy, counted);
         // Tasks of the same capacity provider are cloned from one template, so that they share the template's heap
         // allocations.
         let mut templates: BTreeMap<Option<&str>, Task> = BTreeMap::new();
@@ -292,7 +295,7 @@ impl<'a> Planner<'a, '_> {
         }
     }
 
-    fn push_starts(&mut self, mut tasks: Vec<Task>) {
+    pub(super) fn push_starts(&mut self, mut tasks: Vec<Task>) {
         while !tasks.is_empty() {
             let rest = tasks.split_off(tasks.len().min(TASKS_PER_COMMAND));
             let service = Some((self.service.key.clone(), self.service.generation));

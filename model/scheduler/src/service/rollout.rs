@@ -358,17 +358,22 @@ impl Planner<'_, '_> {
     /// Returns the reason why the deployment cannot succeed at present, if there is one. The scheduler keeps trying,
     /// but reporting the reason lets clients stop waiting.
     pub(super) fn failure_reason(&self, inventory: &Inventory<'_>) -> Option<String> {
-        let deployment = self.target;
-        if let Some(failure) = &deployment.trouble.last_failure {
-            let cannot_pull = ["CannotPull", "CannotCreateContainerError"];
-            let is_final = cannot_pull.iter().any(|name| failure.reason.starts_with(name));
-            if is_final && deployment.failed_tasks >= PULL_FAILURES.min(self.service.desired_count.max(1)) {
-                return Some(format!("tasks failed to start: (task {}) {}", failure.task, failure.reason));
-            }
-        }
-        self.fits_nowhere(inventory)
-            .then(|| events::NO_SUITABLE_INSTANCE.to_owned())
+        self.start_failure()
+            .or_else(|| self.fits_nowhere(inventory).then(|| events::NO_SUITABLE_INSTANCE.to_owned()))
             .or_else(|| self.quota_failure(inventory))
+    }
+
+    /// Returns the last failure of the deployment's tasks, if they lack something that another attempt will not bring.
+    pub(super) fn start_failure(&self) -> Option<String> {
+        let failure = self.target.trouble.last_failure.as_ref()?;
+        let is_final =
+            ["CannotPull", "CannotCreateContainerError"].iter().any(|name| failure.reason.starts_with(name))
+                || failure
+                    .reason
+                    .contains("unable to pull secrets or registry auth: execution resource retrieval failed")
+                || self.view.task(failure.task).is_some_and(|task| task.scheduling.is_standby);
+        (is_final && self.target.failed_tasks >= PULL_FAILURES.min(self.service.desired_count.max(1)))
+            .then(|| format!("tasks failed to start: (task {}) {}", failure.task, failure.reason))
     }
 }
 

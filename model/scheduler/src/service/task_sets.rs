@@ -110,7 +110,7 @@ impl Planner<'_, '_> {
             self.policy,
             Some(self.primary.id),
         );
-        if self.plan_rollout(&census, &census.counts(self.service)) {
+        if self.plan_rollout(&census, &census.counts()) {
             return false;
         }
         let (texts, steps, _) = self.start_and_stop_tasks(&census);

@@ -35,7 +35,9 @@ mod restart;
 mod rollback;
 mod rolling;
 mod rollout;
+mod room;
 mod routing;
+mod standby;
 mod task_sets;
 mod traffic_shift;
 
@@ -106,6 +108,10 @@ impl World {
             .collect();
         for (id, should_run) in tasks {
             match should_run {
+                true if self.task(id).is_prepared() => {}
+                true if self.task(id).is_standing_by() => {
+                    self.machine.observe(id, |seen| seen.last_status = TaskStatus::Pending)
+                }
                 true if self.task(id).observed.last_status < TaskStatus::Running => self.machine.run(id),
                 true => {}
                 false => self.machine.end(id),

@@ -26,6 +26,7 @@ use crate::tests::world::{World, verdict, with};
 mod groups;
 mod hosts;
 mod replacement;
+mod room;
 mod writers;
 
 /// A test cluster with three instances, the service planner, and simulated agents that start and stop tasks when the

@@ -56,6 +56,8 @@ pub(crate) struct LocalTask {
     pub(crate) definition: TaskDefinitionKey,
     pub(crate) memory_mib: u32,
     behaviour: Behaviour,
+    /// Whether the task is only being prepared.
+    pub(crate) is_standby: bool,
     is_checked: bool,
     /// When the task next changes status spontaneously, if it will.
     next_at: Option<Timestamp>,
@@ -66,7 +68,8 @@ pub(crate) struct LocalTask {
 // === impl Agent ===
 
 impl Agent {
-    pub(crate) fn new(offer: ContainerInstance) -> Self {
+    pub(crate) fn new(mut offer: ContainerInstance) -> Self {
+        offer.attributes.put(berth_model::ecs::room::STANDBY_CAPABILITY, None);
         let never = Timestamp::from_unix_ms(0);
         Self {
             offer,
@@ -96,6 +99,8 @@ impl Agent {
         self.off_until = until;
         for local in self.tasks.values_mut().filter(|local| local.observed.last_status < TaskStatus::Stopped)
         {
+            let reason = berth_model::ecs::task::host_fault::HOST_RESTARTED.into();
+            local.observed.stop = Some(Stop { code: StopCode::EssentialContainerExited, reason, at: now });
             local.stop(now);
         }
     }
@@ -124,7 +129,11 @@ impl Agent {
                     _ => now,
                 };
                 LocalTask {
-                    observed: Observed::default(),
+                    observed: Observed {
+                        last_status: task.observed.last_status.min(TaskStatus::Pending),
+                        ..Observed::default()
+                    },
+                    is_standby: task.scheduling.is_standby,
                     definition: task.definition.clone(),
                     memory_mib: task.needs.memory_mib,
                     behaviour,
@@ -133,6 +142,11 @@ impl Agent {
                     is_unreported: false,
                 }
             });
+            if local.is_standby && !task.scheduling.is_standby {
+                local.is_standby = false;
+                local.observed.last_status = local.observed.last_status.max(TaskStatus::Pending);
+                local.next_at.get_or_insert_with(|| now.plus(Duration::from_millis(500)));
+            }
             match local.observed.last_status {
                 TaskStatus::Stopped | TaskStatus::Stopping => {}
                 TaskStatus::Running if !should_run => {
@@ -144,7 +158,8 @@ impl Agent {
             }
         }
         let known: Vec<TaskId> = self.tasks.keys().copied().collect();
-        for id in known.into_iter().filter(|id| state.task(*id).is_none()) {
+        for id in known.into_iter().filter(|id| state.task(*id).is_none_or(|it| it.instance != self.offer.id))
+        {
             self.tasks.remove(&id);
         }
     }
@@ -202,11 +217,14 @@ impl LocalTask {
                 self.change(|observed| observed.last_status = TaskStatus::Activating);
                 self.next_at = after(5_000 + seeded_rng.below(15_000));
             }
-            (TaskStatus::Pending, Behaviour::FailsToStart) => {
+            (TaskStatus::Provisioning | TaskStatus::Pending, Behaviour::FailsToStart) => {
                 let reason = "CannotPullContainerError: no such image".into();
                 let stop = Stop { code: StopCode::TaskFailedToStart, reason, at: now };
                 self.change(|observed| observed.stop = Some(stop));
                 self.stop(now);
+            }
+            (TaskStatus::Provisioning, _) => {
+                self.change(|observed| observed.last_status = TaskStatus::Pending)
             }
             (TaskStatus::Pending | TaskStatus::Activating, fate) => {
                 self.change(|observed| {
@@ -238,13 +256,9 @@ impl LocalTask {
                 self.change(|observed| observed.health = Health::Healthy);
             }
             (TaskStatus::Running | TaskStatus::Stopping, _) => self.stop(now),
-            (
-                TaskStatus::Provisioning
-                | TaskStatus::Deactivating
-                | TaskStatus::Deprovisioning
-                | TaskStatus::Stopped,
-                _,
-            ) => self.next_at = None,
+            (TaskStatus::Deactivating | TaskStatus::Deprovisioning | TaskStatus::Stopped, _) => {
+                self.next_at = None
+            }
         }
     }
 }

@@ -210,7 +210,8 @@ impl Observer {
 /// Returns the app's tasks that use memory on the host.
 fn containers<'a>(host: &'a Agent, app: &'a App) -> impl Iterator<Item = (&'a TaskId, &'a LocalTask)> {
     host.tasks.iter().filter(|(_, task)| {
-        (TaskStatus::Pending..TaskStatus::Stopped).contains(&task.observed.last_status)
+        task.observed.last_status < TaskStatus::Stopped
+            && !task.is_standby
             && task.definition.family.as_str() == app.name
     })
 }

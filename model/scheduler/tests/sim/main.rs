@@ -32,7 +32,7 @@ use full_fleet::FullFleet;
 use world::World;
 
 const DEFAULT_SEEDS: u64 = 200;
-const DEFAULT_FULL_FLEETS: u64 = 40;
+const DEFAULT_FULL_FLEETS: u64 = 24;
 
 fn seeds(default: u64) -> Range<u64> {
     let requested =
@@ -60,8 +60,21 @@ fn everything_converges_once_the_faults_stop() {
 }
 
 #[test]
-fn the_oracles_find_outages_on_a_full_fleet() {
-    assert!(seeds(DEFAULT_FULL_FLEETS).any(|seed| !FullFleet::new(seed).run().is_empty()));
+fn services_stay_up_on_a_full_fleet() {
+    for_each_seed(DEFAULT_FULL_FLEETS, |seed| {
+        let violations = FullFleet::new(seed).run();
+        assert!(violations.is_empty(), "seed {seed}: {violations:#?}");
+    });
+}
+
+#[test]
+fn the_oracles_detect_stops_without_preparation() {
+    let is_found = |seed| {
+        let mut fleet = FullFleet::new(seed);
+        fleet.world.policy.level = 0;
+        fleet.run().contains_key(&availability::Rule::Gap)
+    };
+    assert!((0..5).any(is_found));
 }
 
 fn for_each_seed(default: u64, run: fn(u64)) {

@@ -45,20 +45,20 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
         return check_daemon(state, service, plan);
     }
     if service.status != ServiceStatus::Active {
-        assert_eq!(starts(plan), 0, "{key} is not wanted");
+        assert_eq!(starts(state, plan), 0, "{key} is not wanted");
         return;
     }
     let tasks: Vec<&Task> = state
         .tasks_of(key)
         .map(|task| &**task)
-        .filter(|task| state.is_reachable(task) || task.is_queued())
+        .filter(|task| state.is_reachable(task) && !task.scheduling.is_standby)
         .collect();
     let occupied = tasks.iter().filter(|task| task.observed.last_status <= TaskStatus::Running).count();
     let ceiling = size(service.bounds.ceiling(service.desired_count));
     // A traffic-shifting deployment temporarily runs both revisions at full size, so the maximum does not apply to it.
     let is_bound = service.records.current().is_none_or(|record| record.shift.strategy.is_none());
     assert!(
-        starts(plan) == 0 || !is_bound || occupied + starts(plan) <= ceiling,
+        starts(state, plan) == 0 || !is_bound || occupied + starts(state, plan) <= ceiling,
         "{key}: {occupied} of {ceiling}, {plan:?}"
     );
 
@@ -75,7 +75,7 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
         let task = state.task(id).expect("the plan stops only existing tasks");
         let is_over = task.deployment().is_none_or(|id| service.deployment(id).is_none());
         assert!(
-            state.is_reachable(task) || task.is_queued() || is_over,
+            state.is_reachable(task) || task.is_queued() || task.scheduling.is_standby || is_over,
             "{id} is lost, and its deployment is not over"
         );
     }
@@ -89,7 +89,9 @@ fn check_daemon(state: &State, service: &Service, plan: &Plan) {
         assert!(instance.takes_tasks(), "{} on {instance:?}", service.key);
         let here =
             state.tasks_on(task.instance).filter(|other| other.service().as_ref() == Some(&service.key));
-        let occupied = here.filter(|other| other.observed.last_status <= TaskStatus::Running).count();
+        let occupied = here
+            .filter(|other| !other.scheduling.is_standby && other.observed.last_status <= TaskStatus::Running)
+            .count();
         assert_eq!(occupied, 0, "{} has one on {} already", service.key, task.instance);
     }
 }
@@ -103,7 +105,7 @@ pub(crate) fn check_moves(state: &State, plan: &Plan) {
         let service = state.service(&key).expect("the task's service exists");
         let tasks = state.tasks_of(&key).filter(|task| task.observed.last_status <= TaskStatus::Running);
         let ceiling = size(service.bounds.ceiling(service.desired_count));
-        let reachable = tasks.filter(|task| state.is_reachable(task)).count();
+        let reachable = tasks.filter(|task| state.is_reachable(task) && !task.scheduling.is_standby).count();
         assert!(
             service.steady && reachable + start.tasks.len() <= ceiling,
             "{key}: {reachable} of {ceiling}"
@@ -112,27 +114,40 @@ pub(crate) fn check_moves(state: &State, plan: &Plan) {
     }
 }
 
-/// Asserts that a plan places only queued tasks, and only on instances that accept tasks.
+/// Asserts that a plan places only queued and standby tasks, and only on instances that accept tasks.
 pub(crate) fn check_queue(state: &State, plan: &Plan) {
     let placings = plan.commands.iter().flat_map(|command| match command {
         Command::PlaceTasks(place) => place.placings.as_slice(),
         _ => &[],
     });
     for placing in placings {
-        assert!(state.task(placing.task).is_some_and(|task| task.is_queued()), "{placing:?}");
+        assert!(
+            state.task(placing.task).is_some_and(|task| task.is_queued() || task.is_standing_by()),
+            "{placing:?}"
+        );
         assert!(state.instance(placing.instance).is_some_and(|on| on.takes_tasks()), "{placing:?}");
     }
 }
 
 fn started(plan: &Plan) -> impl Iterator<Item = &Task> {
-    plan.commands.iter().flat_map(|command| match command {
-        Command::StartTasks(start) => start.tasks.as_slice(),
-        _ => &[],
-    })
+    plan.commands
+        .iter()
+        .flat_map(|command| match command {
+            Command::StartTasks(start) => start.tasks.as_slice(),
+            _ => &[],
+        })
+        .filter(|task| !task.scheduling.is_standby)
 }
 
-fn starts(plan: &Plan) -> usize {
-    started(plan).filter(|task| task.service().is_some()).count()
+/// Counts the new tasks that get a host, and the standby tasks that start.
+fn starts(state: &State, plan: &Plan) -> usize {
+    let placed = plan.commands.iter().map(|command| match command {
+        Command::PlaceTasks(place) => {
+            place.placings.iter().filter_map(|it| state.task(it.task)).filter(|it| it.is_placed()).count()
+        }
+        _ => 0,
+    });
+    started(plan).filter(|task| task.service().is_some() && task.is_placed()).count() + placed.sum::<usize>()
 }
 
 fn stops(command: &Command) -> Option<Vec<berth_model::core::id::TaskId>> {
@@ -179,6 +194,7 @@ pub(crate) fn check_recovered(world: &mut World) {
             berth_scheduler::service::plan(&world.state, key, world.now, &world.policy, world.rng.ids());
         assert_eq!(plan, Plan::default(), "{key} wants something");
     }
+    assert!(berth_model::ecs::view::kept_room::on(&world.state, None).is_empty(), "room is kept for no task");
     let cluster = fixture::CLUSTER.into();
     let waiting: Vec<&Task> = world.state.queued_in(&cluster).map(|task| &**task).collect();
     assert!(waiting.is_empty(), "nothing is in the way of what still waits: {waiting:?}");

@@ -83,6 +83,7 @@ impl World {
             retention: Duration::from_secs(*rng.pick(&[90, 3600])),
             crash_backoff_cap: Duration::from_secs(20),
             rebalance_after: Duration::from_secs(1 + rng.below(6)),
+            level: berth_model::level::SUPPORTED,
             ..Policy::default()
         };
         let machine = Machine::new();

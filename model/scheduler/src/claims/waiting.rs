@@ -1,0 +1,190 @@
+//! The claims of services whose last placement failed: in which order they come, and on which hosts they wait.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+
+use berth_model::core::id::{InstanceId, ServiceKey};
+use berth_model::ecs::container_instance::ContainerInstance;
+use berth_model::ecs::placement::rejection::{InstanceRejection, Reason};
+use berth_model::ecs::resource::{Requirements, fits};
+use berth_model::ecs::service::{Deployment, Service};
+use berth_model::ecs::task::DesiredStatus;
+use berth_model::ecs::task_definition::Facts;
+use berth_model::ecs::view::capacity_provider::is_pinned;
+use berth_model::ecs::view::fit::Conditions;
+use berth_model::state::State;
+
+use super::{Claim, List, Rank};
+use crate::eligibility::{bounds, usable_hosts};
+
+/// The most waiting services that hold room at a time. Each costs every placement a pass over the hosts.
+const WAITING_SERVICES: usize = 32;
+
+/// What a service lacks.
+struct Demand<'a> {
+    service: &'a Service,
+    deployment: &'a Deployment,
+    facts: &'a Facts,
+    rank: Rank,
+    /// The share of the desired tasks that the service has, in thousandths.
+    present_share: u64,
+    count: u32,
+}
+
+/// What a service has on one host.
+#[derive(Default)]
+struct Presence {
+    tasks: u32,
+    /// The room that its next task takes over: kept room, or that of a task which may stop first.
+    reusable: Option<Requirements>,
+}
+
+// === impl Demand ===
+
+impl<'a> Demand<'a> {
+    fn of(view: &'a State, service: &'a Service) -> Option<Self> {
+        let unstable = || Some(&service.task_sets.iter().find(|set| !set.stable)?.deployment);
+        let deployment = service.primary().or_else(unstable).filter(|it| !it.trouble.halted)?;
+        let facts = &view.task_definition(&deployment.task_definition)?.facts;
+        let (mut present, mut staying) = (0, 0);
+        for task in view.tasks_of(&service.key).filter(|task| task.shown_desired() == DesiredStatus::Running)
+        {
+            let Some(host) = view.instance(task.instance).filter(|host| host.connected) else { continue };
+            present += u32::from(!task.scheduling.is_standby);
+            staying += u32::from(task.deployment() == Some(deployment.id) && host.takes_tasks());
+        }
+        let desired = service.desired_count;
+        let (rank, count) = match desired.saturating_sub(present) {
+            0 => (Rank::Extra, desired.saturating_sub(staying)),
+            missing if is_pinned(view, &service.key.cluster, Some(service), facts) => (Rank::Tied, missing),
+            missing => (Rank::Missing, missing),
+        };
+        let count = count.min(service.refused.as_ref().map_or(0, |refused| refused.unplaced));
+        let present_share = 1000 * u64::from(present.min(desired)) / u64::from(desired.max(1));
+        Some(Self { service, deployment, facts, rank, present_share, count })
+    }
+
+    /// A service that is down comes before one that lacks one task of many.
+    fn order(&self) -> (Rank, u64, &'a ServiceKey) {
+        (self.rank, self.present_share, &self.service.key)
+    }
+}
+
+// === impl List ===
+
+impl<'a> List<'a, '_> {
+    pub(super) fn add_waiting_before(&mut self, service: Option<&'a Service>) {
+        let view = self.view;
+        let others = self.clusters.iter().flat_map(|cluster| view.services_in(cluster));
+        let others = others.filter(|it| {
+            it.refused.is_some() && !it.is_daemon() && service.is_none_or(|own| own.key != it.key)
+        });
+        let mut demands: Vec<_> =
+            others.filter_map(|it| Demand::of(view, it)).filter(|it| it.count > 0).collect();
+        if demands.is_empty() {
+            return;
+        }
+        let own = service.and_then(|service| Demand::of(view, service));
+        demands.retain(|demand| own.as_ref().is_none_or(|own| demand.order() < own.order()));
+        demands.sort_by_key(Demand::order);
+        let (mut holders, mut largest_gap) = (0, self.largest_gap());
+        for demand in demands {
+            if holders < WAITING_SERVICES && self.add_demand(&demand, largest_gap) {
+                (holders, largest_gap) = (holders + 1, self.largest_gap());
+            }
+        }
+    }
+
+    /// Returns the most CPU and the most memory that any host could give to a further claim.
+    fn largest_gap(&self) -> (u32, u32) {
+        let hosts = self.clusters.iter().flat_map(|cluster| self.view.instances_in(cluster));
+        hosts.filter(|host| host.takes_tasks()).fold((0, 0), |(cpu, memory), host| {
+            let taken = self.taken_without_jobs(host);
+            (
+                cpu.max(host.capacity.cpu_units.saturating_sub(taken.cpu_units)),
+                memory.max(host.capacity.memory_mib.saturating_sub(taken.memory_mib)),
+            )
+        })
+    }
+
+    /// Claims room on the hosts that are closest to having it. Returns whether there was any.
+    fn add_demand(&mut self, demand: &Demand<'a>, (most_cpu, most_memory): (u32, u32)) -> bool {
+        let (service, needs) = (demand.service, demand.facts.requirements());
+        let mut presences = self.presences(demand);
+        if (needs.cpu_units > most_cpu || needs.memory_mib > most_memory)
+            && presences.values().all(|it| it.reusable.is_none())
+        {
+            return false;
+        }
+        let is_distinct = Conditions::new(demand.facts, &service.placement.constraints).is_distinct();
+        let mut hosts = usable_hosts(self.view, service, demand.deployment);
+        hosts.retain(|host| !is_distinct || presences.get(&host.id).is_none_or(|it| it.tasks == 0));
+        let mut reusable: Vec<_> =
+            hosts.iter().map(|host| presences.remove(&host.id).and_then(|it| it.reusable)).collect();
+        let room = |reusable: &Option<Requirements>| {
+            reusable.as_ref().map_or_else(|| needs.clone(), |it| needs.minus(it))
+        };
+        let entry = |list: &Self, at: usize, reusable: &Option<Requirements>| {
+            let lack = list.lack(hosts[at], &room(reusable))?;
+            Some(Reverse((!lack.reasons.is_empty(), reusable.is_none(), lack.distance(), at)))
+        };
+        let mut nearest: BinaryHeap<_> =
+            (0..hosts.len()).filter_map(|at| entry(self, at, &reusable[at])).collect();
+        let (mut budget, first, mut awaits_jobs) =
+            (self.budget_without_jobs(&service.key.cluster), self.claims.len(), false);
+        for _ in 0..demand.count {
+            let Some(Reverse((is_short, is_added, _, at))) = nearest.pop() else { break };
+            if is_added && !budget.admit(&needs) {
+                break;
+            }
+            if let Some(claim) = self.grant(demand.rank, service, hosts[at], room(&reusable[at].take())) {
+                claim.quota = is_added.then(|| needs.clone());
+            }
+            awaits_jobs |= is_short;
+            nearest.extend(entry(self, at, &None).filter(|_| !is_distinct));
+        }
+        let chosen: Vec<InstanceId> = self.claims[first..].iter().map(|claim| claim.host).collect();
+        // Nobody knows which jobs end first, or whether they end, so new jobs leave the room free on the other hosts too.
+        for Reverse((.., at)) in nearest.into_iter().filter(|_| awaits_jobs) {
+            if !chosen.contains(&hosts[at].id) {
+                let claim = Claim::against_jobs(hosts[at].id, room(&reusable[at]));
+                self.claims.push(Claim { rank: demand.rank, service: Some(service), ..claim });
+            }
+        }
+        !chosen.is_empty()
+    }
+
+    /// Returns what a host lacks for `room` now, or `None` if the end of its jobs would not cure that.
+    fn lack(&self, host: &ContainerInstance, room: &Requirements) -> Option<InstanceRejection> {
+        fits(room, &host.capacity, &self.taken_without_jobs(host)).ok()?;
+        let shortages = fits(room, &host.capacity, &self.taken(host)).err().unwrap_or_default();
+        Some(InstanceRejection {
+            instance: host.id,
+            reasons: shortages.into_iter().map(Reason::Short).collect(),
+        })
+    }
+
+    fn presences(&self, demand: &Demand<'a>) -> BTreeMap<InstanceId, Presence> {
+        let service = demand.service;
+        let may_stop_first =
+            demand.rank == Rank::Extra && bounds(self.view, service, demand.deployment).may_stop_first();
+        let mut presences: BTreeMap<InstanceId, Presence> = BTreeMap::new();
+        for task in
+            self.view.tasks_of(&service.key).filter(|task| task.shown_desired() == DesiredStatus::Running)
+        {
+            let presence = presences.entry(task.instance).or_default();
+            if may_stop_first && task.deployment() != Some(demand.deployment.id) {
+                presence.reusable = Some(task.held.clone());
+            } else {
+                presence.tasks += 1;
+            }
+        }
+        let kept = self.claims.iter().take_while(|claim| claim.rank <= Rank::Kept);
+        for claim in
+            kept.filter(|it| it.rank == Rank::Kept && it.service.is_some_and(|it| std::ptr::eq(it, service)))
+        {
+            presences.entry(claim.host).or_default().reusable = Some(claim.room.clone());
+        }
+        presences
+    }
+}

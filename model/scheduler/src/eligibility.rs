@@ -1,0 +1,87 @@
+//! What a deployment may use: which hosts, and how many tasks more or fewer than desired.
+
+use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_model::ecs::service::{Deployment, Service};
+use berth_model::ecs::view::fargate;
+use berth_model::ecs::view::fault::{can_host, uses_network};
+use berth_model::ecs::view::fit::{Conditions, Images};
+use berth_model::ecs::view::launch::{LaunchSettings, is_in_pool};
+use berth_model::state::State;
+use berth_model::volume;
+
+/// The numbers of tasks between which a service stays while its tasks are replaced.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Bounds {
+    pub(crate) desired: u32,
+    pub(crate) floor: u32,
+    pub(crate) ceiling: u32,
+    /// Whether a task must have exited before its replacement starts: it writes to a volume, or has `atMostOne`.
+    pub(crate) is_exclusive: bool,
+}
+
+pub(crate) fn bounds(view: &State, service: &Service, deployment: &Deployment) -> Bounds {
+    let writes = view.task_definition(&deployment.task_definition).is_some_and(|definition| {
+        volume::view::claims(view, Some(service), &definition.facts).iter().any(|claim| claim.is_writable)
+    });
+    let is_exclusive = writes || service.settings.at_most_one;
+    // Auto scaling may have raised the desired count of an `atMostOne` service.
+    let desired = service.desired_count.min(if service.settings.at_most_one { 1 } else { u32::MAX });
+    let batch = service.settings.rolling_update.map(|it| it.parallelism).filter(|count| *count > 0);
+    let (mut floor, mut ceiling) = (service.bounds.floor(desired), service.bounds.ceiling(desired));
+    if is_exclusive {
+        (floor, ceiling) = (floor.min(desired.saturating_sub(batch.unwrap_or(1))), desired);
+    }
+    if let Some(batch) = batch {
+        (floor, ceiling) =
+            (floor.max(desired.saturating_sub(batch)), ceiling.min(desired.saturating_add(batch)));
+    }
+    Bounds { desired, floor, ceiling, is_exclusive }
+}
+
+/// Returns the ACTIVE, connected hosts that the deployment's constraints and volumes allow, whatever their health.
+pub(crate) fn suitable_hosts<'a>(
+    view: &'a State,
+    service: &'a Service,
+    deployment: &Deployment,
+) -> Vec<&'a ContainerInstance> {
+    let Some(definition) = view.task_definition(&deployment.task_definition) else { return Vec::new() };
+    let (facts, cluster) = (&definition.facts, &service.key.cluster);
+    let launching = LaunchSettings::of(view, service, deployment.id);
+    let (pools, rules) = (launching.pools(), launching.rules(None));
+    let conditions = Conditions::new(facts, &rules.constraints)
+        .with_images(view, Images::of_deployment(view, service, deployment))
+        .in_state(view, cluster, Some(service), facts);
+    let mut suitable: Vec<&ContainerInstance> = Vec::new();
+    for host in fargate::hosts(view, cluster, launching.is_fargate) {
+        if host.status == InstanceStatus::Active
+            && host.has_agent()
+            && pools.iter().any(|pool| is_in_pool(host, *pool))
+            && can_host(view, &conditions, host)
+        {
+            suitable.push(host);
+        }
+    }
+    suitable
+}
+
+/// Returns the suitable hosts that the placer would use now. It takes one with a fault only if all have one.
+pub(crate) fn usable_hosts<'a>(
+    view: &'a State,
+    service: &'a Service,
+    deployment: &Deployment,
+) -> Vec<&'a ContainerInstance> {
+    let definition = view.task_definition(&deployment.task_definition);
+    let uses_network = definition.is_some_and(|it| uses_network(&it.facts, Some(service)));
+    let hosts = suitable_hosts(view, service, deployment).into_iter().filter(|host| host.takes_tasks());
+    let (sound, faulty): (Vec<_>, Vec<_>) =
+        hosts.partition(|host| host.health.deterrent(uses_network).is_none());
+    if sound.is_empty() { faulty } else { sound }
+}
+
+// === impl Bounds ===
+
+impl Bounds {
+    pub(crate) fn may_stop_first(self) -> bool {
+        self.floor < self.desired
+    }
+}

@@ -1,0 +1,106 @@
+//! Follows standby tasks: starts those whose predecessors have stopped, and dismisses those that will not be needed or
+//! could not start.
+
+use std::collections::BTreeSet;
+
+use berth_model::command::Command;
+use berth_model::core::id::{InstanceId, TaskId};
+use berth_model::core::limits::TASKS_PER_COMMAND;
+use berth_model::ecs::command::{PlaceTasks, QueuedPlacement};
+use berth_model::ecs::placement::rejection::Reason;
+use berth_model::ecs::room;
+use berth_model::ecs::task::{DesiredStatus, Task};
+use berth_model::ecs::view::placement::obstacles;
+use berth_model::plan::Policy;
+use berth_model::state::State;
+use berth_model::volume::obstacle::Obstacle;
+
+use super::inventory::Inventory;
+use super::{Planner, events, push_stops};
+use crate::deployment::Starts;
+use crate::gpu;
+
+/// Returns whether a host can prepare a task. During an upgrade, the old task stops as soon as the new one has room.
+pub(super) fn can_prepare(view: &State, policy: &Policy, host: InstanceId) -> bool {
+    policy.level >= room::LEVEL
+        && view.instance(host).is_some_and(|it| it.attributes.has(room::STANDBY_CAPABILITY))
+}
+
+pub(super) fn stand_by(mut task: Task, predecessor: &Task) -> Task {
+    (task.scheduling.predecessor, task.scheduling.is_standby) = (Some(predecessor.id), true);
+    task
+}
+
+/// Takes the standby tasks out of the numbers of tasks to start. Each gets the slot that its predecessor leaves.
+pub(super) fn remaining_starts(view: &State, inventory: &Inventory<'_>, starts: Starts) -> Starts {
+    if inventory.standbys.is_empty() {
+        return starts;
+    }
+    let (counts, all) = (inventory.counts(), inventory.standbys.len() as u32);
+    let due = inventory.standbys.iter().filter(|task| is_due(view, task)).count() as u32;
+    let uncovered = counts.desired.saturating_sub(counts.current + all);
+    Starts {
+        now: starts.now.saturating_sub(due).min(uncovered),
+        blocked: starts.blocked.saturating_sub(all - due),
+    }
+}
+
+/// Returns the task that a standby task still waits for.
+fn predecessor<'a>(view: &'a State, standby: &Task) -> Option<&'a Task> {
+    let task = view.task(standby.scheduling.predecessor?)?;
+    (!task.is_stopped() && view.awaits_stop(task)).then_some(task)
+}
+
+/// Returns whether the predecessor of a standby task serves no longer.
+fn is_due(view: &State, standby: &Task) -> bool {
+    predecessor(view, standby).is_none_or(|task| task.shown_desired() == DesiredStatus::Stopped)
+}
+
+// === impl Planner ===
+
+impl<'a> Planner<'a, '_> {
+    /// Starts up to `slots` standby tasks, or dismisses some. Returns whether it did, which ends the planning pass.
+    pub(super) fn advance_standbys(&mut self, inventory: &Inventory<'a>, slots: u32) -> bool {
+        if inventory.standbys.is_empty() {
+            return false;
+        }
+        let view = self.view;
+        let current: BTreeSet<TaskId> = inventory.current().map(|task| task.id).collect();
+        let desired = if self.service.is_daemon() { usize::MAX } else { inventory.bounds.desired as usize };
+        let mut wanted = desired.saturating_sub(current.len());
+        let (mut started, mut dismissed, mut standbys) = (Vec::new(), Vec::new(), inventory.standbys.clone());
+        standbys.retain(|task| task.is_standing_by() || !view.is_reachable(task));
+        standbys.sort_by_key(|task| !is_due(view, task));
+        for task in standbys {
+            let predecessor = predecessor(view, task);
+            let obstacles = obstacles(view, task, predecessor);
+            let is_passing = |reason: &Reason| {
+                inventory.is_any_stopping && matches!(reason, Reason::Volume(_, Obstacle::Writer(_)))
+            };
+            let is_deployed = task.deployment() == Some(self.primary.id) && !self.primary.trouble.halted;
+            // Once its predecessor is stopping, a prepared task is the quickest way back, whatever was deployed since.
+            let is_needed = wanted > 0
+                && (is_deployed || (task.is_prepared() && is_due(view, task)))
+                && predecessor.is_none_or(|it| !current.contains(&it.id));
+            let has_slot = started.len() < slots as usize;
+            if !is_needed
+                || !obstacles.iter().all(is_passing)
+                || (predecessor.is_none() && !has_slot && !inventory.is_any_stopping)
+            {
+                dismissed.push(task.id);
+                continue;
+            }
+            wanted -= 1;
+            if predecessor.is_none() && obstacles.is_empty() && has_slot {
+                started.push(task.clone());
+            }
+        }
+        push_stops(&mut self.plan, self.service, &dismissed, &events::scaling_reason(self.primary.id));
+        gpu::assign(view, &mut started);
+        for tasks in started.chunks(TASKS_PER_COMMAND) {
+            let placings = tasks.iter().map(QueuedPlacement::of).collect();
+            self.plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: None }));
+        }
+        !(started.is_empty() && dismissed.is_empty())
+    }
+}

@@ -1,0 +1,173 @@
+//! Replaces the tasks that must stop before their replacements can start (ADR 98).
+//!
+//! The replacement is placed as a standby task, which has its room kept and pulls its images. The old task stops only once
+//! that task is prepared, and within the service's floor. If the preparation fails, the old task keeps running.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use berth_model::core::id::TaskId;
+use berth_model::ecs::service::NewEvent;
+use berth_model::ecs::task::Task;
+
+use super::health::Readiness;
+use super::inventory::{Disposition, Inventory, LiveTask};
+use super::place::Shortfall;
+use super::standby::{can_prepare, stand_by};
+use super::{Planner, backoff};
+use crate::deployment::Starts;
+
+/// The most old tasks for which one plan looks for a replacement's place. Each costs a pass over the hosts.
+const ATTEMPTS_PER_PLAN: usize = 200;
+
+/// How many more tasks may stop before the service reaches its floor.
+#[derive(Clone, Copy)]
+struct Allowance {
+    healthy: u32,
+    /// Also counts old tasks of unknown health, which are probably serving.
+    serving: u32,
+}
+
+// === impl Allowance ===
+
+impl Allowance {
+    /// Returns what is left once the task has stopped, or `None` if the task must not stop.
+    fn after(self, task: &LiveTask<'_>) -> Option<Self> {
+        let (healthy, serving) = match task.readiness {
+            Readiness::Healthy => (1, 1),
+            Readiness::Warming => (0, 1),
+            Readiness::Pending | Readiness::Unhealthy => (0, 0),
+        };
+        Some(Self {
+            healthy: self.healthy.checked_sub(healthy)?,
+            serving: self.serving.checked_sub(serving)?,
+        })
+    }
+}
+
+// === impl Planner ===
+
+impl<'a> Planner<'a, '_> {
+    pub(super) fn stop_first(
+        &mut self,
+        inventory: &Inventory<'a>,
+        starts: Starts,
+        shortfall: &mut Shortfall,
+        texts: &mut Vec<NewEvent>,
+    ) {
+        if starts.blocked == 0 && shortfall.unplaced == 0 && inventory.standbys.is_empty() {
+            return;
+        }
+        let counts = inventory.counts();
+        let is_starting =
+            inventory.current().filter(|task| task.is_placed()).count() as u32 > counts.current_healthy;
+        let is_moving = is_starting || starts.now > shortfall.unplaced || inventory.is_any_stopping;
+        // Tasks that start first will free the ceiling by themselves, and a task that stops may free the room.
+        let blocked = if is_moving && counts.max_running > counts.desired { 0 } else { starts.blocked };
+        let unplaced =
+            if inventory.is_any_stopping || self.keeps_old_tasks() { 0 } else { shortfall.unplaced };
+
+        let outgoing = self.outgoing(inventory);
+        let healthy = counts.current_healthy + counts.old_healthy + counts.draining_healthy;
+        let serving =
+            healthy + outgoing.iter().filter(|it| it.readiness == Readiness::Warming).count() as u32;
+        // Old tasks that never become healthy must not block their own fix.
+        let is_deadlocked = !is_moving && counts.occupied >= counts.max_running;
+        let mut allowance = Allowance {
+            healthy: healthy.saturating_sub(counts.min_healthy),
+            serving: serving.saturating_sub(counts.min_healthy).max(is_deadlocked.into()),
+        };
+        let successors: BTreeMap<Option<TaskId>, &Task> =
+            inventory.standbys.iter().map(|task| (task.scheduling.predecessor, *task)).collect();
+        let (mut stops, mut unprepared) = (Vec::new(), Vec::new());
+        for old in outgoing {
+            match (successors.get(&Some(old.task.id)), allowance.after(old)) {
+                (None, _) => unprepared.push(old),
+                (Some(successor), Some(rest)) => {
+                    allowance = rest;
+                    stops.extend(successor.is_prepared().then_some(old.task.id));
+                }
+                (Some(_), None) => {}
+            }
+        }
+        unprepared.retain(|old| allowance.after(old).is_some());
+        let is_backing_off =
+            inventory.crashed > 0 && backoff::not_before(self.primary, self.policy) > Some(self.now);
+        // A second placer would not know of the tasks that this pass has placed, so those go into the state first.
+        if blocked + unplaced > 0 && !unprepared.is_empty() && !is_backing_off && self.plan.has_no_commands()
+        {
+            stops.extend(self.prepare(
+                inventory,
+                blocked + unplaced,
+                (unprepared, allowance),
+                shortfall,
+                texts,
+            ));
+        }
+        self.stop(inventory, stops);
+    }
+
+    /// Returns the tasks that are to be replaced, in scale-in order.
+    fn outgoing<'i>(&mut self, inventory: &'i Inventory<'a>) -> Vec<&'i LiveTask<'a>> {
+        let is_outgoing =
+            |it: &&LiveTask<'_>| it.disposition != Disposition::Current && it.readiness != Readiness::Pending;
+        let by_id: BTreeMap<TaskId, _> =
+            inventory.live.iter().filter(is_outgoing).map(|it| (it.task.id, it)).collect();
+        let mut order = Vec::new();
+        self.choose(inventory, by_id.len() as u32, is_outgoing, &mut order);
+        order.iter().filter_map(|id| by_id.get(id).copied()).collect()
+    }
+
+    /// Places standby tasks for up to `count` of the `old` tasks. Returns the tasks to stop at once.
+    fn prepare(
+        &mut self,
+        inventory: &Inventory<'a>,
+        count: u32,
+        (mut old, mut allowance): (Vec<&LiveTask<'a>>, Allowance),
+        shortfall: &mut Shortfall,
+        texts: &mut Vec<NewEvent>,
+    ) -> Vec<TaskId> {
+        let Some(definition) = self.view.task_definition(&self.primary.task_definition) else {
+            return Vec::new();
+        };
+        let (launching, leaving, needs) =
+            (self.launching(), inventory.not_staying(), definition.facts.requirements());
+        let (mut standbys, mut stops, was_refused) = (Vec::new(), Vec::new(), shortfall.unplaced > 0);
+        old.truncate(ATTEMPTS_PER_PLAN);
+        shortfall.is_known = true;
+        let count = count.min(old.len() as u32).saturating_sub(inventory.waiting().count() as u32);
+        for (pool, mut demand) in self.demands(inventory, definition, count) {
+            for queued in &demand.waiting {
+                let mut task = Task { id: self.ids.task(), created_at: self.now, ..Task::clone(queued) };
+                task.scheduling.queue = None;
+                demand.new.push(task);
+            }
+            let rules = launching.rules(pool);
+            let mut placer = self.placer(&launching, &rules, &definition.facts, &leaving);
+            let (mut refusals, wanted) = (None, demand.new.len());
+            old.retain(|old| {
+                let Some(rest) = allowance.after(old).filter(|_| !demand.new.is_empty()) else { return true };
+                let placed =
+                    placer.decide_after(old.task, &needs).map_err(|refused| refusals = Some(refused));
+                let Ok((instance, decision)) = placed else { return true };
+                allowance = rest;
+                match demand.new.pop().filter(|_| can_prepare(self.view, self.policy, instance)) {
+                    Some(mut task) => {
+                        (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
+                        standbys.push(stand_by(task, old.task));
+                        // The standby task takes the place of one that was queued for a new instance.
+                        stops.extend(demand.waiting.pop().map(|queued| queued.id));
+                    }
+                    None => stops.push(old.task.id),
+                }
+                false
+            });
+            if let Some(refusals) = refusals.filter(|_| demand.new.len() == wanted && !was_refused) {
+                demand.new.truncate(demand.waiting.is_empty().into());
+                self.leave_unplaced((pool, demand), refusals, &definition.facts, shortfall, texts);
+            }
+        }
+        self.push_starts(standbys);
+        stops
+    }
+}
