@@ -27,6 +27,7 @@ mod ports;
 mod release;
 mod routing;
 mod sleep;
+mod update_config;
 mod volumes;
 
 use container::Report;

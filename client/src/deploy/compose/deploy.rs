@@ -44,7 +44,7 @@ pub(super) fn map(scope: &mut Scope<'_>, desired_service: &mut DesiredService) {
     // The result must not change with the active profiles.
     desired_service.may_be_called = entries(scope.services()).count() + scope.project.disabled.len() > 1;
     request.placement_constraints = placement(scope);
-    request.deployment_configuration = update(scope, desired_service.is_one_shot);
+    request.deployment_configuration = super::update_config::map(scope, desired_service.is_one_shot);
 }
 
 /// Adds a note about services that have no `restart` and may be one-off jobs. Berth restarts them when they exit,
@@ -112,28 +112,6 @@ fn restart(scope: &mut Scope<'_>) -> Option<ecs::ServiceRestartPolicy> {
         return None;
     }
     Some(ecs::ServiceRestartPolicy { only_on_failure: Some(true), max_attempts })
-}
-
-fn update(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<ecs::DeploymentConfiguration> {
-    let given = &scope.value["deploy"]["update_config"];
-    scope.check_keys(
-        "deploy.update_config.",
-        given,
-        &["order", "failure_action"],
-        &["parallelism", "delay", "monitor", "max_failure_ratio"],
-    );
-    let mut configuration = ecs::DeploymentConfiguration::default();
-    let is_exclusive = super::host_ports::applies(scope)
-        || scope.value["network_mode"] == "host"
-        || scope.value["deploy"]["placement"]["max_replicas_per_node"] == 1;
-    if given["order"] == "stop-first" || is_one_shot || is_exclusive {
-        (configuration.minimum_healthy_percent, configuration.maximum_percent) = (Some(0), Some(100));
-    }
-    if let Some(action @ ("pause" | "rollback")) = given["failure_action"].as_str() {
-        let breaker = configuration.deployment_circuit_breaker.get_or_insert_default();
-        (breaker.enable, breaker.rollback) = (Some(true), Some(action == "rollback"));
-    }
-    Some(configuration).filter(|it| *it != ecs::DeploymentConfiguration::default())
 }
 
 fn placement(scope: &mut Scope<'_>) -> Vec<ecs::PlacementConstraint> {

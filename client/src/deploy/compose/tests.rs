@@ -6,6 +6,7 @@ use crate::image::{Architecture, Dockerfile};
 
 mod files;
 mod storage;
+mod update_config;
 
 fn read_for(yaml: &str, target: &Target) -> Result<Manifest, Vec<String>> {
     let dir = tempfile::tempdir().unwrap();
