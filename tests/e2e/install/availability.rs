@@ -1,11 +1,11 @@
-//! Ingress, reboots, a small disk and the Patroni example. The steps are in the scripts of `availability/`.
+//! Ingress, reboots, a small disk, a full fleet and the Patroni example. The steps are in the scripts of `availability/`.
 #![expect(clippy::print_stderr, reason = "the scripts report the figures of docs/performance.md")]
 
 use std::path::Path;
 use std::process::Command;
 
 use berth_tests::harness::command::output;
-use berth_tests::harness::requirement::{require_named, require_seaweed};
+use berth_tests::harness::requirement::{require_named, require_registry, require_seaweed};
 use berth_tests::harness::site::{Site, System, require_system};
 use berth_tests::harness::software::{PATRONI, SHOP, require_software};
 use berth_tests::harness::{binary, require_shell_image};
@@ -50,6 +50,19 @@ async fn a_small_disk_outlasts_endless_logs_and_200_builds() {
     let site = step("boot", async || Site::boot(&disk, 1).await).await;
     step("load the image", async || site.load_images(&["berth-shell:1"])).await;
     play(&site, "small_disk.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_on_a_full_fleet_outlasts_bad_deployments_and_power_cuts() {
+    let Some(registry) = require_registry() else { return };
+    let Some(site) = super::boot(System::Debian12, &[]).await else { return };
+    step("install", async || {
+        std::fs::copy(registry, site.shared().join("docker-registry"))?;
+        site.install("m1 m2 m3 --zone m1,m2,m3")?;
+        healthy(&site).await
+    })
+    .await;
+    play(&site, "full_fleet.py").await;
 }
 
 /// `steps` names functions of `three_hosts.py`.
