@@ -14,6 +14,7 @@ mod events;
 mod failover;
 mod footprint;
 mod gauge;
+mod image_change;
 mod install;
 mod isolation;
 mod launch;
@@ -120,6 +121,9 @@ async fn main() -> Result<()> {
     }
     if is_wanted("database") && require_hosts() {
         Box::pin(backup::measure_database()).await;
+    }
+    if is_wanted("image-change") {
+        image_change::measure(gauge).await;
     }
     if is_wanted("monitoring") {
         Box::pin(monitoring::measure()).await;
