@@ -174,17 +174,28 @@ impl<'a> List<'a, '_> {
         let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints)
             .with_images(view, Images::of_service(view, daemon));
         let (mut covered, mut held) = (BTreeSet::new(), BTreeMap::<InstanceId, Requirements>::new());
+        let mut serving = BTreeSet::new();
         for task in view.tasks_of(&daemon.key).filter(|task| !task.is_stopped()) {
             let stays = task.deployment() == Some(primary.id) || primary.trouble.halted;
             if stays && task.shown_desired() == DesiredStatus::Running {
                 covered.insert(task.instance);
             } else {
+                serving.extend(task.is_running().then_some(task.instance));
                 held.entry(task.instance).or_default().add(&task.held);
             }
         }
         for host in view.instances_in(&daemon.key.cluster) {
             if !covered.contains(&host.id) && host.takes_tasks() && conditions.match_instance(view, host) {
-                self.grant(Rank::Tied, daemon, host, needs.minus(&held.remove(&host.id).unwrap_or_default()));
+                let room = needs.minus(&held.remove(&host.id).unwrap_or_default());
+                if !serving.contains(&host.id) {
+                    self.grant(Rank::Tied, daemon, host, room);
+                } else if !room.is_empty()
+                    && fits(&room, &host.capacity, &self.taken_without_jobs(host)).is_ok()
+                {
+                    // The deployment of a larger version may never reach this host, so no service waits for it.
+                    let claim = Claim::against_jobs(host.id, room);
+                    self.claims.push(Claim { rank: Rank::Extra, service: Some(daemon), ..claim });
+                }
             }
         }
     }

@@ -71,8 +71,19 @@ impl<'a> Planner<'a, '_> {
         let (mut started, mut dismissed, mut standbys) = (Vec::new(), Vec::new(), inventory.standbys.clone());
         standbys.retain(|task| task.is_standing_by() || !view.is_reachable(task));
         standbys.sort_by_key(|task| !is_due(view, task));
+        let mut present = inventory.live.len() + standbys.iter().filter(|task| is_due(view, task)).count();
+        let lacks_room = self.service.refused.is_some() && !self.service.is_daemon();
         for task in standbys {
-            let predecessor = predecessor(view, task);
+            let mut predecessor = predecessor(view, task);
+            // A task that fits beside its predecessor must not sit on the room while the service lacks a task.
+            if lacks_room
+                && present < desired
+                && started.len() < slots as usize
+                && !is_due(view, task)
+                && obstacles(view, task, None).is_empty()
+            {
+                (predecessor, present) = (None, present + 1);
+            }
             let obstacles = obstacles(view, task, predecessor);
             let is_passing = |reason: &Reason| {
                 inventory.is_any_stopping && matches!(reason, Reason::Volume(_, Obstacle::Writer(_)))

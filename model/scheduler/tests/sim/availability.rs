@@ -168,8 +168,14 @@ impl Observer {
                 Kind::OnePerHost | Kind::Daemon => own.next().is_none(),
                 Kind::Writer => history.home == Some(host.id()),
             };
-            let used: u32 =
-                apps.iter().flat_map(|it| containers(host, it)).map(|(_, it)| it.memory_mib).sum();
+            let used_by = |other: &App| {
+                // A writer owns its room even while it cannot use it.
+                let is_home = self.histories.get(other.name).is_some_and(|it| it.home == Some(host.id()));
+                let (count, used) = containers(host, other)
+                    .fold((0, 0), |(count, used), (_, it)| (count + 1, used + it.memory_mib));
+                used + if is_home { other.count.saturating_sub(count) * other.memory_mib } else { 0 }
+            };
+            let used: u32 = apps.iter().map(used_by).sum();
             is_allowed
                 && self.is_usable(world, host)
                 && used + app.memory_mib <= host.offer.capacity.memory_mib
@@ -202,7 +208,15 @@ impl Observer {
             let events = service.into_iter().flat_map(|it| it.events.iter().rev().take(8));
             let events: Vec<_> =
                 events.map(|it| format!("{:?} {}", it.created_at.since(START), it.message)).collect();
-            format!("{name} at {:?}, after: {}", world.now.since(START), events.join(" | "))
+            let kept = berth_model::ecs::view::kept_room::on(&world.state, None).into_iter();
+            let kept: Vec<_> = kept
+                .map(|it| (it.host.number(), &it.service.key.name, it.room.memory_mib, it.standby.is_some()))
+                .collect();
+            format!(
+                "{name} at {:?}, with room kept for {kept:?}, after: {}",
+                world.now.since(START),
+                events.join(" | ")
+            )
         });
     }
 }

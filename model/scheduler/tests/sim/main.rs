@@ -67,6 +67,15 @@ fn services_stay_up_on_a_full_fleet() {
     });
 }
 
+/// These seeds once left room unused: for a daemon's deployment, a larger revision or a standby task. The others kept a
+/// database on a missing image, and gave a standby task's room away.
+#[test]
+fn services_stay_up_in_rare_cases() {
+    for seed in [1053, 1803, 2245, 2535, 3058] {
+        assert_eq!(FullFleet::new(seed).run(), Default::default(), "seed {seed}");
+    }
+}
+
 #[test]
 fn the_oracles_detect_stops_without_preparation() {
     let is_found = |seed| {

@@ -6,8 +6,10 @@ use std::collections::BTreeSet;
 use crate::apply::Context;
 use crate::change::Change;
 use crate::core::id::{InstanceId, ServiceKey};
+use crate::ecs::resource::fits;
 use crate::ecs::room::{KeptRoom, LEVEL};
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
+use crate::ecs::view::kept_room;
 use crate::state::State;
 
 /// Keeps the room of a service's task on the first report that shows the task ending.
@@ -58,14 +60,22 @@ pub(super) fn take(context: &mut Context<'_>, task: &Task) {
     }
 }
 
-/// Moves a service's room to the new host of its volume.
+/// Moves a service's room to the new host of its volume, as far as that host has free room that nobody keeps.
 pub(crate) fn follow_volume(state: &mut State, key: &ServiceKey, host: InstanceId) {
-    if let Some(entries) = state.kept_room.get_mut(key) {
-        entries.iter_mut().for_each(|entry| entry.host = host);
+    let Some(instance) = state.instance(host).cloned() else { return };
+    let mut taken = instance.held.clone();
+    kept_room::on(state, Some(host)).iter().for_each(|kept| taken.add(&kept.room));
+    let Some(entries) = state.kept_room.get_mut(key) else { return };
+    for entry in std::mem::take(entries) {
+        if entry.host == host
+            || fits(&entry.room, &instance.capacity, &taken).inspect(|()| taken.add(&entry.room)).is_ok()
+        {
+            entries.push_back(KeptRoom { host, ..entry });
+        }
     }
 }
 
-/// Frees the room that the services which a command has changed need no longer.
+/// Frees the room that the services which a command has changed need no longer, or cannot use.
 pub(crate) fn trim(context: &mut Context<'_>) {
     let mut keys = BTreeSet::new();
     for change in &context.changes {
@@ -89,7 +99,9 @@ pub(crate) fn trim(context: &mut Context<'_>) {
             let is_vacant = !succeeded.contains(&entry.task)
                 && !task
                     .is_some_and(|task| task.scheduling.is_standby && has_predecessor(context.state, task));
-            if is_standing_by || (is_vacant && missing > 0) {
+            if is_standing_by
+                || (is_vacant && missing > 0 && kept_room::is_usable(context.state, &key, &entry))
+            {
                 missing -= usize::from(!is_standing_by);
                 context.state.kept_room.entry(key.clone()).or_default().push_front(entry);
             } else if let Some(host) = context.state.instance(entry.host) {

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::id::{InstanceId, TaskId};
+use crate::core::id::{InstanceId, ServiceKey, TaskId};
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::resource::{Requirements, fits};
+use crate::ecs::room::KeptRoom;
 use crate::ecs::service::Service;
+use crate::ecs::view::capacity_provider::is_pinned;
 use crate::ecs::view::fit::Conditions;
 use crate::state::State;
 
@@ -29,9 +31,6 @@ pub fn on(view: &State, only: Option<InstanceId>) -> Vec<Kept<'_>> {
             let Some((service, host)) = view.service(key).zip(view.instance(entry.host)) else { continue };
             let task = view.task(entry.task);
             let standby = task.filter(|task| task.is_standing_by()).map(|task| task.id);
-            if standby.is_none() && !can_return(view, service, host) {
-                continue;
-            }
             let previous = match task {
                 Some(task) if task.scheduling.is_standby => {
                     task.scheduling.predecessor.and_then(|id| view.task(id))
@@ -57,11 +56,29 @@ pub fn on(view: &State, only: Option<InstanceId>) -> Vec<Kept<'_>> {
     all.into_iter().map(|(.., kept)| kept).collect()
 }
 
+/// Returns whether the service could start a task in this room.
+pub(crate) fn is_usable(view: &State, key: &ServiceKey, entry: &KeptRoom) -> bool {
+    view.service(key).zip(view.instance(entry.host)).is_some_and(|(service, host)| {
+        can_return(view, service, host) && !has_outgrown(view, service, &entry.room)
+    })
+}
+
 /// Returns whether some revision that the service runs or deploys suits the host.
 fn can_return(view: &State, service: &Service, host: &ContainerInstance) -> bool {
     let deployments = service.deployments.iter().chain(service.task_sets.iter().map(|set| &set.deployment));
     deployments.filter_map(|it| view.task_definition(&it.task_definition)).any(|definition| {
         fits(&definition.facts.requirements(), &host.capacity, &Requirements::default()).is_ok()
             && Conditions::new(&definition.facts, &service.placement.constraints).match_instance(view, host)
+    })
+}
+
+/// Returns whether the service waits to place a revision that is too large for the room. A service that a volume ties to
+/// the host keeps the room all the same, and so does one that has just gone down and may be rolled back.
+fn has_outgrown(view: &State, service: &Service, room: &Requirements) -> bool {
+    let definition = view.task_definition(&service.task_definition).filter(|_| service.refused.is_some());
+    definition.is_some_and(|definition| {
+        !definition.facts.requirements().minus(room).is_empty()
+            && !is_pinned(view, &service.key.cluster, Some(service), &definition.facts)
+            && (service.deployments.len() == 1 || view.tasks_of(&service.key).any(|task| task.is_running()))
     })
 }
