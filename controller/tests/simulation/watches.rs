@@ -27,7 +27,8 @@ type Copies = RefCell<Vec<(WatchResourcesResponse, Resources)>>;
 #[test]
 fn a_watchers_copy_is_the_state_at_every_revision() {
     run_each(seeds(1), |seed| {
-        simulate(seed, Setup::new(3), async |world| {
+        // A controller that restarts from a snapshot has no history before it, and rightly expires the first cursor.
+        simulate(seed, Setup { snapshot_entries: 20_000, ..Setup::new(3) }, async |world| {
             world.await_voters().await;
             let (copies, channels) = (Copies::default(), [0, 1, 2].map(|number| world.channel(number)));
             let faults = async {

@@ -55,6 +55,8 @@ pub(crate) struct Setup {
     pub(crate) drivers: Drivers,
     /// Whether the identity file has a key rotation prepared.
     pub(crate) is_rotating: bool,
+    /// The default is small, so that snapshots are made, sent and installed.
+    pub(crate) snapshot_entries: u64,
 }
 
 struct Shared {
@@ -153,7 +155,13 @@ fn connector() -> Connector {
 
 impl Setup {
     pub(crate) fn new(controllers: usize) -> Self {
-        Self { controllers, config: Config::default(), drivers: Drivers::default(), is_rotating: false }
+        Self {
+            controllers,
+            config: Config::default(),
+            drivers: Drivers::default(),
+            is_rotating: false,
+            snapshot_entries: 150,
+        }
     }
 }
 
@@ -184,8 +192,7 @@ impl World {
             bootstrap: number == 0,
             join: others.map(address).collect(),
             regions: vec![SECOND_REGION.to_owned()],
-            // The snapshot threshold is small, so that snapshots are made, sent and installed.
-            snapshot_entries: 150,
+            snapshot_entries: self.0.setup.snapshot_entries,
             ..self.0.setup.config.clone()
         };
         let (machine, shutdown) = (&self.0.machines[number], Shutdown::new());
