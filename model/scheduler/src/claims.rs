@@ -10,7 +10,7 @@ use berth_model::core::id::{ClusterName, InstanceId};
 use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::ecs::quota::Budget;
 use berth_model::ecs::resource::{Requirements, fits};
-use berth_model::ecs::service::Service;
+use berth_model::ecs::service::{Rollout, Service};
 use berth_model::ecs::task::DesiredStatus;
 use berth_model::ecs::view::fit::{Conditions, Images};
 use berth_model::ecs::view::kept_room;
@@ -174,6 +174,8 @@ impl<'a> List<'a, '_> {
         let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints)
             .with_images(view, Images::of_service(view, daemon));
         let (mut covered, mut held) = (BTreeSet::new(), BTreeMap::<InstanceId, Requirements>::new());
+        let previous = daemon.records.last_good(primary.id).filter(|_| primary.rollout != Rollout::Completed);
+        let previous = previous.and_then(|revision| view.task_definition(&revision.task_definition));
         let mut serving = BTreeSet::new();
         for task in view.tasks_of(&daemon.key).filter(|task| !task.is_stopped()) {
             let stays = task.deployment() == Some(primary.id) || primary.trouble.halted;
@@ -188,7 +190,12 @@ impl<'a> List<'a, '_> {
             if !covered.contains(&host.id) && host.takes_tasks() && conditions.match_instance(view, host) {
                 let room = needs.minus(&held.remove(&host.id).unwrap_or_default());
                 if !serving.contains(&host.id) {
-                    self.grant(Rank::Tied, daemon, host, room);
+                    if self.grant(Rank::Tied, daemon, host, room).is_none()
+                        && let Some(previous) = previous
+                    {
+                        // The new version is too large for this host, which must still have room after a rollback.
+                        self.grant(Rank::Tied, daemon, host, previous.facts.requirements());
+                    }
                 } else if !room.is_empty()
                     && fits(&room, &host.capacity, &self.taken_without_jobs(host)).is_ok()
                 {

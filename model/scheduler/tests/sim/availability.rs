@@ -169,11 +169,12 @@ impl Observer {
                 Kind::Writer => history.home == Some(host.id()),
             };
             let used_by = |other: &App| {
-                // A writer owns its room even while it cannot use it.
-                let is_home = self.histories.get(other.name).is_some_and(|it| it.home == Some(host.id()));
+                // A writer or a daemon owns its room even while it cannot use it.
+                let is_home = (other.kind == Kind::Daemon && app.kind != Kind::Daemon)
+                    || self.histories.get(other.name).is_some_and(|it| it.home == Some(host.id()));
                 let (count, used) = containers(host, other)
                     .fold((0, 0), |(count, used), (_, it)| (count + 1, used + it.memory_mib));
-                used + if is_home { other.count.saturating_sub(count) * other.memory_mib } else { 0 }
+                used + if is_home { other.count.max(1).saturating_sub(count) * other.memory_mib } else { 0 }
             };
             let used: u32 = apps.iter().map(used_by).sum();
             is_allowed
