@@ -1,13 +1,18 @@
 #!/usr/bin/env bash
-# Prints the path of a program that tests need. If it is not on PATH, installs it from conda-forge into the build cache:
-#   conda-program.sh PACKAGE[=VERSION] PROGRAM
+# Prints the path of a program that tests need. Unless PATH has that version, installs it from conda-forge into the build cache:
+#   conda-program.sh PACKAGE=VERSION PROGRAM
 # Installing needs micromamba, mamba or conda.
 set -euo pipefail
 [ $# = 2 ] || { sed -n '2,4p' "$0" >&2; exit 2; }
 PACKAGE=$1
 PROGRAM=$2
 
-if command -v "$PROGRAM"; then exit 0; fi
+# SeaweedFS has only a subcommand for its version.
+version() { { "$PROGRAM" --version || "$PROGRAM" version; } 2>&1 </dev/null | grep -oE '[0-9]+(\.[0-9]+)+'; }
+if command -v "$PROGRAM" >/dev/null && grep -qxF "${PACKAGE#*=}" <(version); then
+    command -v "$PROGRAM"
+    exit
+fi
 
 cd "$(dirname "$0")/.."
 FOLDER=$(realpath -m "${BERTH_CACHE:-${CARGO_TARGET_DIR:-target}}/conda-${PACKAGE/=/-}")
@@ -17,7 +22,7 @@ exec 9>"$FOLDER.lock"
 flock 9
 if [ ! -e "$FOLDER/installed" ]; then
     conda=$(command -v micromamba || command -v mamba || command -v conda) || {
-        echo "conda-program.sh: $PROGRAM is not on PATH, and there is no micromamba, mamba or conda to install it" >&2
+        echo "conda-program.sh: ${PACKAGE/=/ } is not on PATH, and there is no micromamba, mamba or conda to install it" >&2
         exit 1
     }
     rm -rf "$FOLDER"

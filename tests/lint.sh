@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Lints and type-checks the Python, shell, JavaScript and workflow files that are not in tests/lint/exempt.txt.
 # Checks the licences and sources of the Rust dependencies against deny.toml, and the sensor's objects against their source.
-# The tools are installed into the build cache. If that fails, their checks are skipped, except under CI=true.
+# Each tool runs in its pinned version, because others report other things. If that cannot be installed, its check is skipped, except under CI=true.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -9,10 +9,7 @@ CACHE=$(realpath -m "${BERTH_CACHE:-${CARGO_TARGET_DIR:-target}}")
 MODULES=$CACHE/node-linters/node_modules
 status=0
 
-unavailable() {
-    echo "lint: skipped: $*" >&2
-    [ "${CI:-}" != true ] || status=1
-}
+unavailable() { tests/skip.sh "$@" || status=1; }
 
 # `check PATTERN COMMAND...`: runs the command on the files that match a Perl regular expression.
 check() {
@@ -26,7 +23,7 @@ check() {
 
 install_node_linters() (
     local folder=${MODULES%/*}
-    mkdir -p "$folder" && exec 9>"$folder.lock" && flock 9 || exit
+    command -v node >/dev/null && mkdir -p "$folder" && exec 9>"$folder.lock" && flock 9 || exit
     cmp -s tests/lint/package-lock.json "$folder/installed" && exit
     cp tests/lint/package{,-lock}.json "$folder" && cd "$folder" &&
         npm ci --engine-strict --ignore-scripts --no-audit --no-fund --loglevel error >&2 && cp package-lock.json installed
@@ -50,7 +47,7 @@ tsc() {
 
 deploy/sensor.sh check || status=1
 
-sources=$(git ls-files --cached --others --exclude-standard) || { unavailable "not a git repository"; exit "$status"; }
+sources=$(git ls-files --cached --others --exclude-standard) || { unavailable "the lints of scripts need a Git repository"; exit "$status"; }
 
 if venv=$(deploy/venv.sh python-linters tests/lint/requirements.txt); then
     check '\.py$' "$venv/bin/ruff" check --quiet --no-cache
@@ -59,23 +56,23 @@ else
     unavailable "ruff and mypy could not be installed; they need python3-venv"
 fi
 
-if shellcheck=$(deploy/conda-program.sh shellcheck=0.11.0 shellcheck || deploy/fetch.sh shellcheck shellcheck); then
+if shellcheck=$(deploy/conda-program.sh shellcheck=0.11.0 shellcheck); then
     check '\.sh$' "$shellcheck" --external-sources
 else
-    unavailable "shellcheck could not be installed"
+    unavailable "shellcheck needs its pinned version on PATH, or micromamba"
 fi
 
 if actionlint=$(deploy/conda-program.sh actionlint=1.7.12 actionlint); then
     check '^\.github/workflows/.*\.yml$' "$actionlint" -shellcheck "${shellcheck:-}"
 else
-    unavailable "actionlint could not be installed"
+    unavailable "actionlint needs its pinned version on PATH, or micromamba"
 fi
 
-# Advisories are left to `cargo deny check`: they need the network, and change without a change to the code.
+# Advisories are left to `make advisories`: they need the network, and change without a change to the code.
 if deny=$(deploy/conda-program.sh cargo-deny=0.19.0 cargo-deny); then
     "$deny" --locked check --allow duplicate licenses bans sources || status=1
 else
-    unavailable "cargo-deny could not be installed"
+    unavailable "cargo-deny needs its pinned version on PATH, or micromamba"
 fi
 
 if install_node_linters; then

@@ -2,6 +2,7 @@
 # Signs a release whose CLI is a script, and checks that install.sh installs it, and nothing that was cut or changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+hash curl ssh-keygen || exec tests/skip.sh "release_test.sh needs curl and ssh-keygen"
 DIR=$(mktemp -d)
 trap 'rm -rf "$DIR"' EXIT
 VERSION=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs formatting, lints, the build and the tests, quickest first. Ends with the duration of each step, the slowest tests,
-# the causes of failures, and the line `N passed, N failed, N skipped`.
+# what was skipped, the causes of failures, and the line `N passed, N failed, N skipped`.
 #   run.sh                         the quick tier of tiers.txt
 #   run.sh --all                   every tier, continuing an unfinished run
 #   run.sh --tier TIER             one tier
@@ -12,7 +12,9 @@ set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
 STEPS=$(mktemp)
-trap 'rm -f "$STEPS"' EXIT
+BERTH_SKIP_LIST=$(mktemp)
+export BERTH_SKIP_LIST
+trap 'rm -f "$STEPS" "$BERTH_SKIP_LIST"' EXIT
 
 # `step NAME COMMAND...`: stops the run if the command fails.
 step() {
@@ -23,17 +25,20 @@ step() {
     printf '%7d s  %s\n' $((SECONDS - began)) "$name" >>"$STEPS"
 }
 
+# `has_pinned PROGRAM`. Without rustup, Rust may have another version, with other warnings and another format.
+has_pinned() {
+    grep -qF "channel = \"$(rustc --version | cut -d ' ' -f 2)\"" rust-toolchain.toml && [ -x "$(rustc --print sysroot)/bin/$1" ] && return
+    tests/skip.sh "$1 is not installed in the version of rust-toolchain.toml" || exit
+    return 1
+}
+
 # One compilation produces lints, binaries and tests.
-export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/rustc.sh
-if [ ! -x "$(rustc --print sysroot)/bin/clippy-driver" ]; then
-    echo "clippy is not installed: run 'rustup component add clippy'" >&2
-    exit 1
-fi
+if has_pinned clippy-driver; then export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/rustc.sh; fi
 
 targets=(--all-targets)
 case "${1:-} ${2:-}" in
 ' ' | '--all '* | '--tier quick')
-    step formatting cargo fmt --all --check
+    if has_pinned rustfmt; then step formatting cargo fmt --all --check; fi
     step 'licences, and Python, shell and JavaScript lints' tests/lint.sh
     ;;
 '--test '*) targets=(--bins --test "$2") ;;
@@ -42,4 +47,4 @@ tests/dependencies.sh restore
 step 'Rust lints and build' cargo build --locked --workspace --profile test "${targets[@]}"
 [ "${1:-}" = --test ] || tests/dependencies.sh keep
 printf '\n== tests\n'
-python3 tests/runner.py --steps "$STEPS" "$@"
+python3 tests/runner.py --steps "$STEPS" --skips "$BERTH_SKIP_LIST" "$@"

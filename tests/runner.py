@@ -145,7 +145,7 @@ def run(job: Job) -> Outcome:
         failed = 1
         output += f"\n---- {job.name.replace(' ', '_')} stdout ----\nthread main panicked at exit: status {status}\n{output[-2000:]}\nfailures:\n"
     # A test that skips itself returns normally, so it was counted as passed.
-    return Outcome(job, output, seconds, passed - len(skipped), failed, skipped + [f"ignored: a test of {job.name}"] * ignored)
+    return Outcome(job, output, seconds, max(0, passed - len(skipped)), failed, skipped + [f"ignored: a test of {job.name}"] * ignored)
 
 
 def report(outcome: Outcome) -> Outcome:
@@ -275,15 +275,16 @@ def run_chosen(arguments: argparse.Namespace, entries: list[Entry]) -> list[Outc
     return run_all(longest_first(dict.fromkeys(chosen), jobs))
 
 
-def summarise(outcomes: list[Outcome], steps: str, seconds: float) -> None:
+def summarise(outcomes: list[Outcome], steps: str, skipped_steps: list[str], seconds: float) -> None:
     print("\n== the slowest jobs")
     for outcome in [outcome for outcome in outcomes if outcome.job.binary not in IDLE_BINARIES][:20]:
         print(f"{outcome.seconds:7.1f} s  {outcome.job.name}")
     print(f"\n== steps\n{steps}", end="")
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     print(f"{seconds:7.0f} s  tests ({usage.ru_utime + usage.ru_stime:.0f} s of CPU time in their own processes)\n")
-    skipped = [line for outcome in outcomes for line in outcome.skipped]
-    print(*(outcome.note for outcome in outcomes if outcome.note), *sorted(set(skipped)), sep="\n", flush=True)
+    skipped = skipped_steps + [line for outcome in outcomes for line in outcome.skipped]
+    left_out = ["== left out", *sorted(set(skipped))] if skipped else []
+    print(*(outcome.note for outcome in outcomes if outcome.note), *left_out, sep="\n", flush=True)
     failures = "".join(outcome.output for outcome in outcomes if outcome.failed)
     subprocess.run(["awk", "-f", TESTS / "failures.awk"], input=failures, text=True, check=True)
     passed, failed = sum(outcome.passed for outcome in outcomes), sum(outcome.failed for outcome in outcomes)
@@ -297,7 +298,8 @@ def main() -> int:
     parser.add_argument("--slice", help="run the slice with this number, or `commit` for the one that the commit decides")
     parser.add_argument("--all", action="store_true", help="run every job that has not passed since the last complete run")
     parser.add_argument("--test", help="run only tests of this test binary, such as e2e")
-    parser.add_argument("--steps", type=Path, help="a file with the durations of earlier steps, for the summary")
+    parser.add_argument("--steps", type=Path, default=os.devnull, help="a file with the durations of earlier steps, for the summary")
+    parser.add_argument("--skips", type=Path, default=os.devnull, help="a file with what earlier steps skipped, for the summary")
     parser.add_argument("names", nargs="*", help="run only the tests whose names contain one of these")
     arguments = parser.parse_args()
     try:
@@ -312,7 +314,7 @@ def main() -> int:
         # A name selects only some tests of a binary that is one job.
         seconds = {outcome.job.name: outcome.seconds for outcome in complete if outcome.job.test or not arguments.names}
         tiers.LIST.write_text(tiers.with_durations(tiers.LIST.read_text(), seconds))
-    summarise(outcomes, arguments.steps.read_text() if arguments.steps else "", time.monotonic() - began)
+    summarise(outcomes, arguments.steps.read_text(), arguments.skips.read_text().splitlines(), time.monotonic() - began)
     return 1 if any(outcome.failed for outcome in outcomes) else 0
 
 

@@ -4,9 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if ! buf=$(deploy/conda-program.sh buf=1.66.0 buf); then
-    echo "skipped: buf could not be installed" >&2
-    [ "${CI:-}" != true ] && [ $# = 0 ]
-    exit
+    [ $# = 0 ] || exit 1
+    exec tests/skip.sh "schema_test.sh needs the pinned version of buf on PATH, or micromamba"
 fi
 # Marking a method as idempotent changes neither the wire nor the stubs that protoc's gRPC plugins write.
 RULES='{"version": "v2", "breaking": {"use": ["FILE"], "except": ["RPC_SAME_IDEMPOTENCY_LEVEL"]}}'

@@ -11,7 +11,7 @@ use berth_tests::harness::client::Client;
 use berth_tests::harness::daemon::Daemon;
 use berth_tests::harness::fleet::{Fleet, Member, NETWORK};
 use berth_tests::harness::wait::until;
-use berth_tests::harness::{http, port, require_hosts};
+use berth_tests::harness::{http, port, require_docker, require_hosts};
 
 use super::{LATER, SOON};
 
@@ -162,6 +162,9 @@ async fn a_virtual_ip_is_removed_when_a_later_holder_claims_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_during_deployments_a_drain_and_a_leader_failover() {
+    if !require_docker() {
+        return;
+    }
     let mut fleet = Fleet::builder().agents(2).shipped_timings().start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("the proxy starts");
     fleet.register("shop", "1", &[("REVISION", "0")]).await.expect("the task definition is registered");

@@ -12,14 +12,15 @@ use serde_json::Value;
 /// A directory name that Compose has to normalise to get the project name.
 const DIR_NAME: &str = "My.Shop_1";
 
-#[expect(clippy::print_stderr, reason = "says why the test is skipped")]
 fn docker_compose() -> Option<String> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/conda-program.sh");
-    let output = Command::new(script).args(["docker-compose"; 2]).output().expect("the script runs");
+    let arguments = ["docker-compose=5.5.1", "docker-compose"];
+    let output = Command::new(script).args(arguments).output().expect("the script runs");
     if !output.status.success() {
-        let reason = String::from_utf8_lossy(&output.stderr);
-        assert!(!std::env::var("CI").is_ok_and(|value| value == "true"), "{reason}");
-        eprintln!("SKIPPED: {reason}");
+        let mut skip = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/skip.sh"));
+        skip.arg("compose_config needs the pinned version of docker-compose on PATH, or micromamba");
+        let status = skip.status().expect("the script runs");
+        assert!(status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         return None;
     }
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())

@@ -181,7 +181,7 @@ pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {
 
 /// Returns the path of Docker Compose, and installs it if it is missing.
 pub fn require_docker_compose() -> Option<PathBuf> {
-    let compose = script("conda-program.sh", &["docker-compose", "docker-compose"]);
+    let compose = script("conda-program.sh", &["docker-compose=5.5.1", "docker-compose"]);
     require("Docker Compose (`make setup`)", || compose.is_some()).then_some(compose)?
 }
 
