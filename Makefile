@@ -1,64 +1,70 @@
 # `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build images demo demo-down test test-all test-tools vm compat upgrade package release lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
+.PHONY: help setup build-tools build images demo demo-down test test-all test-tools vm compat upgrade package release lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
 
 # The programs report this commit with their version. It is empty outside a clone.
 BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
 export BERTH_COMMIT := $(BERTH_COMMIT)
 
+# Gives a command access to Docker, also for a user with sudo who is not in its group.
+ENGINE = deploy/with-engine.sh
+
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
 
-setup: ## install missing dependencies, and start a container engine if none is running
+setup: ## install missing dependencies, and start a container engine if none responds
 	@deploy/setup.sh
 
+build-tools:
+	@deploy/setup.sh build
+
 # Leaves out debug information and incremental state, so that a first build is quicker. Plain `cargo build` keeps both.
-build: setup ## build all binaries
+build: build-tools ## build all binaries
 	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none CARGO_PROFILE_DEV_STRIP=none \
 		cargo build --locked --package berth --package berth-controller --package berth-agent --package berth-proxy
 
 images: setup ## build the test application and import it as berth-app:1 and :2, and with a shell as berth-shell:1
-	@deploy/images.sh
+	@$(ENGINE) deploy/images.sh
 
-demo: build ## run three controllers, three agents and a service, and simulate two failures
-	@deploy/images.sh app
-	@deploy/demo.sh up
+demo: setup build ## run three controllers, three agents and a service, and simulate two failures
+	@$(ENGINE) deploy/images.sh app
+	@$(ENGINE) deploy/demo.sh up
 
 demo-down: ## stop the demo and remove its containers and data
-	@deploy/demo.sh down
-	@deploy/images.sh remove
+	@$(ENGINE) deploy/demo.sh down
+	@$(ENGINE) deploy/images.sh remove
 
 test: test-tools ## formatting, lints and the quick tests; SLICE=N adds a slice of the slow ones
-	@tests/run.sh --tier quick $(if $(SLICE),--slice $(SLICE))
+	@$(ENGINE) tests/run.sh --tier quick $(if $(SLICE),--slice $(SLICE))
 
 test-all: test-tools ## every test and job, slice by slice; continues where an earlier run stopped
-	@tests/run.sh --all
+	@$(ENGINE) tests/run.sh --all
 
 test-tools:
 	@deploy/setup.sh tests
-	@deploy/images.sh
+	@$(ENGINE) deploy/images.sh tests
 
-vm: build ## run the systemd and kernel tests in a Debian virtual machine
+vm: setup build ## run the systemd and kernel tests in a Debian virtual machine
 	@tests/vm.sh test
 
 compat: test-tools ## run the tests with large outside tools: OpenTofu, CDK and a Debian system; needs root
-	@tests/run.sh --tier compat
+	@$(ENGINE) tests/run.sh --tier compat
 	@tests/compat/arm64.sh
 
 upgrade: test-tools ## rolling upgrades from formats 1 to 5, while a client writes
-	@tests/run.sh --tier upgrade
+	@$(ENGINE) tests/run.sh --tier upgrade
 
 # Only the command line sets these, because other tools use environment variables of the same names.
 ARCH =
 STEP = all
-package: setup ## build a .deb, an .rpm and an archive, for this machine or for ARCH="amd64 arm64"
+package: build-tools ## build a .deb, an .rpm and an archive, for this machine or for ARCH="amd64 arm64"
 	@deploy/package.sh all $(ARCH)
 
 release: ## write the signed folder that users download from; needs BERTH_RELEASE_URL and BERTH_SIGNING_KEY
 	@deploy/release.sh $(STEP) $(ARCH)
 
-lint: setup ## formatting and lints, as `make test` checks them
+lint: build-tools ## formatting and lints, as `make test` checks them
 	cargo fmt --all --check
 	tests/lint.sh
 	cargo clippy --locked --workspace --all-targets -- -D warnings
@@ -66,7 +72,7 @@ lint: setup ## formatting and lints, as `make test` checks them
 fmt: ## format the source
 	cargo fmt --all
 
-doc: setup ## build the API documentation, with broken links as errors
+doc: build-tools ## build the API documentation, with broken links as errors
 	RUSTDOCFLAGS='-D warnings -A rustdoc::private-intra-doc-links' cargo doc --locked --keep-going --workspace --no-deps --document-private-items
 
 reference: ## regenerate docs/reference from the binaries that `make build` built
@@ -76,22 +82,22 @@ reference: ## regenerate docs/reference from the binaries that `make build` buil
 bench: images ## run the benchmarks; prints results, asserts nothing
 	cargo build --locked --workspace --release
 	cargo bench --locked --workspace --bench '*'
-	@$(or $(CARGO_TARGET_DIR),target)/release/berth-bench
+	@$(ENGINE) $(or $(CARGO_TARGET_DIR),target)/release/berth-bench
 
 soak: images ## churn for SOAK_MINUTES (10) and watch memory and disk
 	cargo build --locked --workspace --profile test
-	@$(or $(CARGO_TARGET_DIR),target)/debug/berth-soak $(or $(SOAK_MINUTES),10)
+	@$(ENGINE) $(or $(CARGO_TARGET_DIR),target)/debug/berth-soak $(or $(SOAK_MINUTES),10)
 
 chaos: images ## inject faults for CHAOS_MINUTES (10) from CHAOS_SEED, or test the checks with CHAOS_PLANT=all; needs root
 	cargo build --locked --workspace --profile test
-	@$(or $(CARGO_TARGET_DIR),target)/debug/berth-chaos --minutes $(or $(CHAOS_MINUTES),10) \
+	@$(ENGINE) $(or $(CARGO_TARGET_DIR),target)/debug/berth-chaos --minutes $(or $(CHAOS_MINUTES),10) \
 		$(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(CHAOS_PLANT),--plant $(CHAOS_PLANT))
 
-fuzz: setup ## fuzz the parsers, FUZZ_SECONDS (60) for each target
+fuzz: build-tools ## fuzz the parsers, FUZZ_SECONDS (60) for each target
 	@deploy/fuzz.sh $(or $(FUZZ_SECONDS),60)
 
-proto-lock: setup ## write the numbers of new fields into tests/tidy/proto.lock
+proto-lock: build-tools ## write the numbers of new fields into tests/tidy/proto.lock
 	BERTH_UPDATE_PROTO_LOCK=1 cargo test --locked --workspace --test tidy -- no_number_of_the_wire
 
-stored-lock: setup ## write new stored fields and their feature level into tests/tidy/stored.lock
+stored-lock: build-tools ## write new stored fields and their feature level into tests/tidy/stored.lock
 	BERTH_UPDATE_STORED_LOCK=1 cargo test --locked --workspace --test tidy -- stored_names_are_locked

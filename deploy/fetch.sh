@@ -11,10 +11,14 @@ PROGRAM=$2
 FOLDER=${BERTH_CACHE:-${CARGO_TARGET_DIR:-$PWD/target}}/fetched/$PACKAGE
 
 # Leaves the package in the current folder.
-download() { apt-get download -qq "$PACKAGE" >&2; }
+download() { apt-get download -qq "$@" "$PACKAGE" >&2; }
 
-update() {
-    if [ "$(id -u)" = 0 ]; then apt-get update -qq >&2; else sudo apt-get update -qq >&2; fi
+# The machine's package lists may be absent or outdated, and only root can update them.
+download_with_own_lists() {
+    local options=(-o "Dir::State::Lists=$PWD/lists" -o "Dir::Cache=$PWD/lists")
+    mkdir -p lists/partial
+    apt-get update -qq "${options[@]}" >&2 || true
+    download "${options[@]}"
 }
 
 mkdir -p "$(dirname "$FOLDER")"
@@ -24,7 +28,7 @@ flock 9
 if ! [ -d "$FOLDER" ]; then
     scratch=$(mktemp -d)
     trap 'rm -rf "$scratch"' EXIT
-    (cd "$scratch" && { download || { update && download; }; })
+    (cd "$scratch" && { download 2>/dev/null || download_with_own_lists; })
     dpkg --extract "$scratch/$PACKAGE"_*.deb "$scratch/extracted"
     mv "$scratch/extracted" "$FOLDER"
 fi

@@ -5,6 +5,7 @@
 #   images.sh build    only the static file; prints where it is
 #   images.sh shell    only berth-shell:1, which has a shell and its tools beside the application: what definitions run in
 #                      tests whose own images are in no registry here
+#   images.sh tests    the same as without an argument, but leaves out what lacks an engine or busybox
 #   images.sh remove   take the images away
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -75,8 +76,13 @@ with_shell() {
 case ${1:-all} in
 all) apps; with_shell ;;
 app) apps ;;
+tests)
+    docker version >/dev/null 2>&1 && [[ $(cc -print-file-name=libc.a) == /* ]] || exit 0
+    apps
+    ! deploy/fetch.sh busybox-static busybox >/dev/null 2>&1 || with_shell
+    ;;
 build) build; echo "$APP" ;;
 shell) with_shell ;;
 remove) docker image rm --force berth-app:1 berth-app:2 berth-shell:1 >/dev/null 2>&1 || true ;;
-*) sed -n '2,8p' "$0"; exit 2 ;;
+*) sed -n '2,9p' "$0"; exit 2 ;;
 esac

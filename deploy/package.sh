@@ -32,10 +32,9 @@ need() {
     ! sh -c "$1" >/dev/null 2>&1 || return 0
     shift
     say "installing $*"
-    local root=()
-    [ "$(id -u)" = 0 ] || root=(sudo)
-    "${root[@]}" apt-get update -qq >&2 || say "apt-get update failed; using the existing package lists"
-    "${root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq -o DPkg::Lock::Timeout=300 --no-install-recommends "$@" >/dev/null ||
+    deploy/root.sh true || die "installing needs root, or sudo at a terminal"
+    deploy/root.sh apt-get update -qq >&2 || say "apt-get update failed; using the existing package lists"
+    deploy/root.sh env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq -o DPkg::Lock::Timeout=300 --no-remove --no-install-recommends "$@" >/dev/null ||
         die "apt could not install: $*"
 }
 

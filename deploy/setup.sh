@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Installs what is missing beside Rust, and starts a container engine if none answers:
-#   setup.sh         what a build and a cluster on this machine need
-#   setup.sh tests   and what the tests need
+# Installs what is missing beside Rust, and removes nothing:
+#   setup.sh build   what the compiler needs
+#   setup.sh         and what a cluster on this machine needs, with a container engine if none responds
+#   setup.sh tests   and what the tests need. Only the C compiler and Python are required, except under CI=true
 # Safe to repeat, and quick when nothing is missing. Needs root, or sudo, only when something is missing.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -14,26 +15,31 @@ PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 say() { printf '%s\n' "setup: $*" >&2; }
 die() { say "$*"; exit 1; }
 
-# Runs as root: directly, or through sudo.
-root() {
-    if [ "$(id -u)" = 0 ]; then "$@"
-    elif command -v sudo >/dev/null; then sudo "$@"
-    else die "'$*' needs root: run 'make setup' as root, or install sudo"
-    fi
+root() { ./root.sh "$@"; }
+
+# Remembers the answer, so that sudo asks only once for a password that the user does not give.
+has_root() {
+    [ -n "${HAS_ROOT:-}" ] || if root true; then HAS_ROOT=true; else HAS_ROOT=false; fi
+    $HAS_ROOT
+}
+
+# Reports something that tests can be skipped for.
+lack() {
+    [ "$FOR" = tests ] && [ "${CI:-}" != true ] || die "$*"
+    say "$*. The tests that need this will be skipped"
 }
 
 # `command package`: the package that brings a command.
 tools() {
     cat <<'TOOLS'
-cc gcc
 curl curl
 ip iproute2
 iptables iptables
 nft nftables
-docker docker.io
-dockerd docker.io
 TOOLS
     [ "$FOR" = tests ] || return 0
+    # The browser is large, and its tests also need npm.
+    ! command -v npm >/dev/null || echo chromium chromium
     cat <<'TOOLS'
 git git
 faketime faketime
@@ -53,8 +59,7 @@ chrt util-linux
 ps procps
 mmdebstrap mmdebstrap
 mold mold
-python3 python3
-chromium chromium
+slirp4netns slirp4netns
 mkfs.btrfs btrfs-progs
 mkfs.xfs xfsprogs
 wg wireguard-tools
@@ -62,14 +67,25 @@ wireguard-go wireguard-go
 TOOLS
 }
 
-# Since Debian 13 the client is a package of its own.
-package_for() {
-    if [ "$1" = docker ] && apt-cache show docker-cli >/dev/null 2>&1; then echo docker-cli; else echo "$2"; fi
+# Not true of a virtual package, such as Ubuntu's chromium, which would install snapd.
+is_package() { [ -n "$(apt-cache show "$1" 2>/dev/null)" ]; }
+
+missing_essentials() {
+    command -v cc >/dev/null || echo gcc
+    [[ $(cc -print-file-name=crt1.o 2>/dev/null) == /* ]] || echo libc6-dev
+    [ "$FOR" != tests ] || command -v python3 >/dev/null || echo python3
+}
+
+missing_engine() {
+    # A socket without a local dockerd is that of another engine, such as the host's in a dev container.
+    command -v dockerd >/dev/null || [ -S /var/run/docker.sock ] || echo docker.io
+    # Since Debian 13 the client is a package of its own.
+    command -v docker >/dev/null || ! is_package docker-cli || echo docker-cli
 }
 
 missing_packages() {
     tools | while read -r command package; do
-        command -v "$command" >/dev/null || package_for "$command" "$package"
+        command -v "$command" >/dev/null || echo "$package"
     done | sort -u
     # Debian's Python comes without what makes a venv.
     [ "$FOR" != tests ] || python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
@@ -79,20 +95,29 @@ missing_packages() {
     [ -n "$(cc -print-file-name=libc.a 2>/dev/null | grep / || true)" ] || echo libc6-dev
 }
 
+apt_install() {
+    root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-remove --no-upgrade --no-install-recommends \
+        -o DPkg::Lock::Timeout=300 "$@" >/dev/null
+}
+
+# `install_packages FUNCTION`: installs the packages that the function prints. If some remain, fails and sets PROBLEM.
 install_packages() {
-    local missing
-    missing=$(missing_packages)
-    [ -n "$missing" ] || return 0
-    command -v apt-get >/dev/null ||
-        die "missing: $(echo $missing). apt is not available: install them manually and run 'make setup' again"
-    say "installing $(echo $missing)"
-    root apt-get update -qq || say "apt-get update failed; using the existing package lists"
-    # Names may have become known only now.
-    missing=$(missing_packages)
-    root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $missing >/dev/null ||
-        die "apt could not install: $(echo $missing)"
-    missing=$(missing_packages)
-    [ -z "$missing" ] || die "still missing after the installation: $(echo $missing)"
+    local package packages=() reason="apt cannot add these packages"
+    [ -n "$($1)" ] || return 0
+    if ! command -v apt-get >/dev/null; then reason="there is no apt, so install your distribution's equivalents"
+    elif ! has_root; then reason="installing needs root, or sudo at a terminal"
+    else
+        [ -n "${UPDATED:-}" ] || root apt-get update -qq || say "apt-get update failed; using the existing package lists"
+        UPDATED=true
+        for package in $($1); do ! is_package "$package" || packages+=("$package"); done
+        if [ ${#packages[@]} != 0 ]; then
+            say "installing ${packages[*]}"
+            # One package with a conflict must not keep the others out.
+            apt_install "${packages[@]}" || for package in "${packages[@]}"; do apt_install "$package" || true; done
+        fi
+    fi
+    PROBLEM="missing $($1 | paste -sd' '): $reason"
+    [ -z "$($1)" ]
 }
 
 check_rust() {
@@ -116,7 +141,7 @@ prepare_cgroups() {
 start_engine() {
     if [ -d /run/systemd/system ]; then
         say "starting docker.service"
-        root systemctl enable --now docker
+        root systemctl start docker
     else
         say "starting dockerd, its log is $DOCKER_LOG"
         prepare_cgroups
@@ -133,17 +158,33 @@ wait_for_engine() {
         sleep 0.2
     done
     root tail -n 20 "$DOCKER_LOG" >&2 || true
-    die "no container engine responded within a minute"
+    return 1
 }
 
+# If no engine can be used, fails and sets PROBLEM.
 ensure_engine() {
+    local context
     if engine_answers; then return 0; fi
     # An engine of somebody else's (DOCKER_HOST) is theirs to start.
-    [ -z "${DOCKER_HOST:-}" ] || die "no container engine responds at DOCKER_HOST=$DOCKER_HOST"
-    root docker version >/dev/null 2>&1 || start_engine
-    wait_for_engine
-    engine_answers || die "the engine is running, but $(id -un) has no permission to use it: join the group 'docker' \
-(sudo usermod -aG docker $(id -un), then log in again) or work as root"
+    PROBLEM="no container engine responds at DOCKER_HOST=${DOCKER_HOST:-}"
+    [ -z "${DOCKER_HOST:-}" ] || return 1
+    context=$(docker context inspect --format '{{.Name}}' 2>/dev/null) || context=default
+    PROBLEM="the container engine of the Docker context '$context' does not respond"
+    [ "$context" = default ] || return 1
+    PROBLEM="no container engine responds to $(id -un), and setting one up needs root, or sudo at a terminal"
+    has_root || return 1
+    if ! root docker version >/dev/null 2>&1; then
+        PROBLEM="a container engine cannot run here, because root may not create namespaces"
+        [ -S /var/run/docker.sock ] || root unshare --net --mount true 2>/dev/null || return 1
+        install_packages missing_engine || return 1
+        PROBLEM="Docker's client is missing, or its engine could not be started"
+        root docker version >/dev/null 2>&1 ||
+            { command -v docker >/dev/null && command -v dockerd >/dev/null && start_engine && wait_for_engine; } || return 1
+    fi
+    if engine_answers; then return 0; fi
+    PROBLEM="only root may use the container engine"
+    ./with-engine.sh docker version >/dev/null || return 1
+    say "make reaches Docker through sudo. To use 'docker' or 'berth dev' yourself: sudo usermod -aG docker $(id -un) && newgrp docker"
 }
 
 # One that hangs still tells its version.
@@ -179,7 +220,7 @@ bring_tools_of_tests() {
     ./named.sh >/dev/null || say "bind9 could not be fetched: the tests of domains will be skipped"
     [ -x /usr/sbin/sshd ] || ./fetch.sh openssh-server sshd >/dev/null ||
         say "sshd could not be fetched: the test of the ssh driver will be skipped"
-    ./conda-program.sh docker-compose docker-compose >/dev/null ||
+    ./conda-program.sh docker-compose=5.5.1 docker-compose >/dev/null ||
         say "Docker Compose could not be installed: the tests that compare with it will be skipped"
     ./conda-program.sh seaweedfs=4.09 weed >/dev/null ||
         say "SeaweedFS could not be installed: the test of the S3-compatible blob store will be skipped"
@@ -192,7 +233,9 @@ bring_tools_of_tests() {
 }
 
 check_rust
-install_packages
-ensure_engine
+install_packages missing_essentials || die "$PROBLEM"
+[ "$FOR" != build ] || exit 0
+install_packages missing_packages || lack "$PROBLEM"
+ensure_engine || lack "$PROBLEM"
 check_engine
 [ "$FOR" != tests ] || bring_tools_of_tests
