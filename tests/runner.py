@@ -21,6 +21,8 @@ import tiers
 from tiers import BUILD, SCRIPT, TESTS, Entry
 
 TARGET = TESTS.parent / os.environ.get("CARGO_TARGET_DIR", "target")
+# The last slice that passed in this machine's rotation.
+LAST_SLICE = Path(os.environ.get("BERTH_CACHE") or TARGET, "last-slice")
 CORES = len(os.sched_getaffinity(0))
 SLOTS = int(os.environ.get("BERTH_TEST_SLOTS", tiers.SLOTS))
 # Each test of these binaries is a job of its own. Any other binary is one job.
@@ -106,7 +108,7 @@ def all_jobs(entries: list[Entry]) -> dict[str, Job]:
     """Returns the job of each entry by its name. Exits unless the entries are exactly the tests that exist."""
     compiled = list(compiled_jobs(None, []))
     jobs = {job.name: job for job in compiled}
-    objections = tiers.objections(entries, jobs, tiers.scripts())
+    objections = tiers.objections(entries, jobs, tiers.scripts()) + tiers.slice_objections(entries)
     objections += [f"two test binaries are called {job.name}" for job in compiled if jobs[job.name] is not job]
     if objections:
         print("tests/tiers.txt must list every test:", *objections, sep="\n  ")
@@ -230,7 +232,8 @@ def run_everything(entries: list[Entry], jobs: dict[str, Job], progress: Path) -
         return longest_first((entry for entry in part if entry.job not in passed), jobs)
 
     quick = left(entry for entry in entries if entry.tier == "quick")
-    slow = [job for part in tiers.slices(entries) for job in left(part)] + left(entry for entry in entries if entry.tier == "release")
+    unsliced = [entry for entry in entries if entry.tier != "quick" and not entry.slice]
+    slow = [job for part in (*tiers.slices(entries).values(), unsliced) for job in left(part)]
     print(f"{len(quick) + len(slow)} of {len(entries)} jobs are left", flush=True)
     # The budgets of the quick tier are those of this clone's unoptimised programs.
     given_programs = os.environ.pop("BERTH_BIN_DIR", None)
@@ -246,17 +249,27 @@ def run_everything(entries: list[Entry], jobs: dict[str, Job], progress: Path) -
     return outcomes
 
 
-def choose_slice(entries: list[Entry], wanted: str) -> list[Entry]:
+def next_slice(numbers: list[int]) -> int:
+    """Nothing in a commit affects this. Without a record the hour decides, so that new machines also take the slices in turn."""
+    try:
+        last = int(LAST_SLICE.read_text())
+    except (FileNotFoundError, ValueError):
+        return numbers[int(time.time() // 3600) % len(numbers)]
+    return next((number for number in numbers if number > last), numbers[0])
+
+
+def run_with_slice(entries: list[Entry], jobs: dict[str, Job], others: list[Entry], wanted: str) -> list[Outcome]:
     slices = tiers.slices(entries)
-    if wanted == "commit":
-        # Successive commits take the slices in turn. A shallow clone cannot count commits, and goes by the hash.
-        is_shallow = git("rev-parse", "--is-shallow-repository") == "true"
-        turn = int(git("rev-parse", "HEAD"), 16) if is_shallow else int(git("rev-list", "--count", "HEAD"))
-        wanted = str(turn % len(slices) + 1)
-    if not wanted.isdecimal() or not 1 <= int(wanted) <= len(slices):
-        sys.exit(f"there is no slice {wanted}: give a number from 1 to {len(slices)}, or `commit`")
-    print(f"with slice {wanted} of {len(slices)}; `tests/run.sh --slice {wanted}` repeats it", flush=True)
-    return slices[int(wanted) - 1]
+    if wanted not in ("next", *map(str, slices)):
+        sys.exit(f"there is no slice {wanted}: give a number from 1 to {max(slices)}, or `next`")
+    number = next_slice(list(slices)) if wanted == "next" else int(wanted)
+    print(f"with slice {number} of {len(slices)}; `tests/run.sh --slice {number}` repeats it", flush=True)
+    outcomes = run_all(longest_first(dict.fromkeys(others + slices[number]), jobs))
+    if wanted == "next":
+        # A failed run repeats its slice, so that trying again cannot avoid the failure.
+        LAST_SLICE.parent.mkdir(parents=True, exist_ok=True)
+        LAST_SLICE.write_text(f"{number - 1 if any(outcome.failed for outcome in outcomes) else number}\n")
+    return outcomes
 
 
 def run_chosen(arguments: argparse.Namespace, entries: list[Entry]) -> list[Outcome]:
@@ -271,8 +284,7 @@ def run_chosen(arguments: argparse.Namespace, entries: list[Entry]) -> list[Outc
         return run_everything(entries, jobs, TARGET / "test-all.progress")
     tier = arguments.tier or (None if arguments.slice else "quick")
     chosen = [entry for entry in entries if entry.tier == tier]
-    chosen += choose_slice(entries, arguments.slice) if arguments.slice else []
-    return run_all(longest_first(dict.fromkeys(chosen), jobs))
+    return run_with_slice(entries, jobs, chosen, arguments.slice) if arguments.slice else run_all(longest_first(chosen, jobs))
 
 
 def summarise(outcomes: list[Outcome], steps: str, skipped_steps: list[str], seconds: float) -> None:
@@ -295,7 +307,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tier", choices=tiers.TIERS, help="run this tier; without any option, the quick one")
     parser.add_argument("--compat", action="store_const", const="compat", dest="tier", help="short for --tier compat")
-    parser.add_argument("--slice", help="run the slice with this number, or `commit` for the one that the commit decides")
+    parser.add_argument("--slice", help="run the slice with this number, or `next` for the one after the last that passed here")
     parser.add_argument("--all", action="store_true", help="run every job that has not passed since the last complete run")
     parser.add_argument("--test", help="run only tests of this test binary, such as e2e")
     parser.add_argument("--steps", type=Path, default=os.devnull, help="a file with the durations of earlier steps, for the summary")

@@ -1,6 +1,8 @@
-"""The list of all tests and jobs, tiers.txt: reads it, checks that it is complete, and cuts it into slices."""
+"""The list of all tests and jobs, tiers.txt: reads it, and checks it. As a program, prints the numbers of its slices as JSON."""
 
 import math
+import re
+import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +30,11 @@ class Entry:
     tier: str
     seconds: int
     job: str
+    slice: int | None = None
+
+    @property
+    def label(self) -> str:
+        return f"{self.tier}:{self.slice}" if self.slice else self.tier
 
     @property
     def is_script(self) -> bool:
@@ -39,10 +46,10 @@ def parse(text: str) -> list[Entry]:
     for number, line in enumerate(text.splitlines(), 1):
         if not line.strip() or line.startswith("#"):
             continue
-        words = line.split(maxsplit=2)
-        if len(words) != 3 or words[0] not in TIERS or not words[1].isdecimal():
-            raise ValueError(f"{LIST.name}:{number}: expected TIER SECONDS JOB, with one of the tiers {', '.join(TIERS)}")
-        entry = Entry(words[0], int(words[1]), words[2].strip())
+        words = re.fullmatch(r"(\w+)(?::([1-9]\d*))?\s+(\d+)\s+(.+)", line.strip())
+        if not words or words[1] not in (SLICED_TIERS if words[2] else TIERS):
+            raise ValueError(f"{LIST.name}:{number}: expected TIER[:SLICE] SECONDS JOB, with one of the tiers {', '.join(TIERS)}")
+        entry = Entry(words[1], int(words[3]), words[4], int(words[2]) if words[2] else None)
         if entries.setdefault(entry.job, entry) is not entry:
             raise ValueError(f"{LIST.name}:{number}: {entry.job} is listed twice")
     return list(entries.values())
@@ -53,7 +60,7 @@ def with_durations(text: str, seconds: Mapping[str, float]) -> str:
 
     def updated(line: str) -> str:
         measured = [entry for entry in parse(line) if entry.job in seconds]
-        return f"{measured[0].tier:7} {math.ceil(seconds[measured[0].job]):4} {measured[0].job}" if measured else line
+        return f"{measured[0].label:10} {math.ceil(seconds[measured[0].job]):4} {measured[0].job}" if measured else line
 
     return "".join(f"{updated(line)}\n" for line in text.splitlines())
 
@@ -78,14 +85,32 @@ def duration(entries: Iterable[Entry]) -> float:
     return max([sum(tests) / SLOTS, *tests]) + sum(entry.seconds for entry in entries if entry.is_script)
 
 
-def slices(entries: list[Entry]) -> list[list[Entry]]:
-    """Cuts the sliced tiers into parts of similar length. A job that is longer than a slice gets one of its own."""
+def slices(entries: list[Entry]) -> dict[int, list[Entry]]:
+    numbers = sorted({entry.slice for entry in entries if entry.slice})
+    return {number: [entry for entry in entries if entry.slice == number] for number in numbers}
 
-    def cost(entry: Entry) -> float:
-        return min(entry.seconds if entry.is_script else entry.seconds / SLOTS, SLICE_SECONDS)
 
-    sliced = [entry for entry in entries if entry.tier in SLICED_TIERS]
-    parts: list[list[Entry]] = [[] for _ in range(max(1, math.ceil(sum(map(cost, sliced)) / SLICE_SECONDS)))]
-    for entry in sorted(sliced, key=lambda entry: (-cost(entry), entry.job)):
-        min(parts, key=lambda part: sum(map(cost, part))).append(entry)
-    return parts
+def fits(part: list[Entry]) -> bool:
+    """A job may be longer than a slice, but no other job may then add to that."""
+    return duration(part) <= max(SLICE_SECONDS, *(entry.seconds for entry in part))
+
+
+def slice_objections(entries: list[Entry]) -> list[str]:
+    """Names each slice that is too long, and a slice with room for each job that lacks one."""
+    parts = slices(entries)
+    found = [f"slice {number} takes {duration(part):.0f} s: move a job out of it" for number, part in parts.items() if not fits(part)]
+    for entry in entries:
+        if entry.tier in SLICED_TIERS and not entry.slice:
+            lengths = {number: duration([*part, entry]) for number, part in parts.items()}
+            with_room = [number for number, seconds in lengths.items() if seconds <= SLICE_SECONDS]
+            number = min(with_room, key=lengths.__getitem__, default=max(parts, default=0) + 1)
+            parts.setdefault(number, []).append(entry)
+            found.append(f"in no slice, write {entry.tier}:{number} for: {entry.job}")
+    return found
+
+
+if __name__ == "__main__":
+    everything = parse(LIST.read_text())
+    if problems := slice_objections(everything):
+        sys.exit("\n".join(problems))
+    print(list(slices(everything)))

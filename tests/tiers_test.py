@@ -1,7 +1,6 @@
 """Tests the list of tiers, and the choice of jobs from it."""
 
 import os
-import random
 import shutil
 import tempfile
 import unittest
@@ -14,18 +13,10 @@ from tiers import Entry
 
 TEXT = """# A comment
 quick      3 e2e agents::restart
-slow     100 e2e shop::orders
+slow:1      100 e2e shop::orders
 
-compat   200 script tests/compat/terraform.sh dns
+compat:2    200 script tests/compat/terraform.sh dns
 """
-
-
-def random_entries(dice):
-    kinds = ["e2e test_", "script tests/job_"]
-    return [
-        Entry(dice.choice(tiers.TIERS), dice.randrange(1, 300), f"{dice.choices(kinds, [9, 1])[0]}{number}")
-        for number in range(dice.randrange(400))
-    ]
 
 
 class Tiers(unittest.TestCase):
@@ -38,24 +29,22 @@ class Tiers(unittest.TestCase):
         )
 
     def test_a_bad_line_is_rejected_with_its_number(self):
-        for line in ["later 3 sim", "quick sim", "quick soon sim", "quick -1 sim", "slow 5 e2e shop::orders"]:
+        for line in ["later 3 sim", "quick sim", "quick soon sim", "quick -1 sim", "quick:1 3 sim", "slow:0 3 sim", "slow 5 e2e shop::orders"]:
             with self.assertRaisesRegex(ValueError, "tiers.txt:6: "):
                 tiers.parse(TEXT + line)
 
     def test_new_durations_change_nothing_else(self):
         self.assertEqual(tiers.with_durations(TEXT, {"e2e shop::orders": 6.2}), TEXT.replace(" 100 ", "   7 "))
 
-    def test_every_sliced_job_is_in_one_slice_of_bounded_length(self):
-        for seed in range(100):
-            entries = random_entries(random.Random(seed))
-            parts = tiers.slices(tiers.parse("".join(f"{entry.tier} {entry.seconds} {entry.job}\n" for entry in entries)))
-            sliced = [entry for entry in entries if entry.tier in tiers.SLICED_TIERS]
-            self.assertCountEqual([entry for part in parts for entry in part], sliced)
-            self.assertLess(max(map(tiers.duration, parts)), 2 * tiers.SLICE_SECONDS)
+    def test_a_new_job_is_offered_a_slice_with_room_and_moves_no_other(self):
+        entries = tiers.parse(TEXT + "slow 30 e2e short\nslow 900 e2e long")
+        self.assertEqual(tiers.slices(entries), tiers.slices(tiers.parse(TEXT)))
+        offers = ["in no slice, write slow:1 for: e2e short", "in no slice, write slow:3 for: e2e long"]
+        self.assertEqual(tiers.slice_objections(entries), offers)
 
-    def test_a_long_job_gets_a_slice_of_its_own(self):
-        long = Entry("upgrade", 5 * tiers.SLICE_SECONDS, "script upgrade.sh")
-        self.assertEqual(tiers.slices([*tiers.parse(TEXT), long])[0], [long])
+    def test_only_a_single_job_may_make_a_slice_too_long(self):
+        self.assertEqual(tiers.slice_objections(tiers.parse(TEXT + "slow:1 900 e2e long")), [])
+        self.assertEqual(tiers.slice_objections(tiers.parse(TEXT + "slow:2 500 e2e long")), ["slice 2 takes 700 s: move a job out of it"])
 
 
 class AllJobs(unittest.TestCase):
@@ -78,6 +67,21 @@ class AllJobs(unittest.TestCase):
         test = runner.Job("e2e", ("bash", "-c", command), self.folder, "shop::orders")
         scripts = [runner.script_job(Entry("slow", 1, job)) for job in (f"build test ! -e {pipe}", f"script timeout 60 tee {pipe}")]
         self.assertEqual([outcome.passed for outcome in runner.run_slices([*scripts, test], lambda _: None)], [1, 1, 1])
+
+    def test_slices_take_turns_and_a_failed_one_is_repeated(self):
+        mock.patch.object(runner, "LAST_SLICE", self.folder / "last").start()
+        clock = mock.patch.object(runner.time, "time", side_effect=[0, 3600, 7200]).start()
+        self.assertEqual([runner.next_slice([1, 2, 4]) for _ in range(3)], [1, 2, 4])
+        clock.side_effect = lambda: 3600
+        entries = [Entry("slow", 1, f"script test -e {self.folder}/fixed # {number}", number) for number in (1, 2, 4)]
+        jobs = {entry.job: runner.script_job(entry) for entry in entries}
+
+        def run(*wanted):
+            return "".join(runner.run_with_slice(entries, jobs, [], name)[0].job.name[-1] for name in wanted)
+
+        self.assertEqual(run("next", "next"), "22")
+        (self.folder / "fixed").touch()
+        self.assertEqual(run("next", "1", "next", "next"), "2141")
 
     def test_a_script_holds_the_task_network(self):
         self.assertEqual(self.failures([Entry("slow", 1, f"script ! flock --nonblock {runner.TASK_NETWORK_LOCK} true")]), 0)
