@@ -173,7 +173,7 @@ pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {
         output(Command::new("go").arg("version")).ok()?;
         output(Command::new("jq").arg("--version")).ok()?;
         let venv = script("venv.sh", &["grpc-clients", "client/python/requirements.txt"])?;
-        Some((venv.join("bin/python"), script("conda-program.sh", &["grpcurl", "grpcurl"])?))
+        Some((venv.join("bin/python"), script("conda-program.sh", &["grpcurl=1.9.3", "grpcurl"])?))
     };
     let clients = install();
     require("Go, jq, grpcurl and grpcio", || clients.is_some()).then_some(clients)?
