@@ -1,7 +1,7 @@
 # `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build-tools build images demo demo-down test test-all test-tools vm compat upgrade package release lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
+.PHONY: help setup build-tools build images demo demo-down test test-all test-tools vm compat upgrade package release lint advisories fmt doc reference bench soak chaos fuzz proto-lock stored-lock
 
 # The programs report this commit with their version. It is empty outside a clone.
 BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
@@ -68,6 +68,9 @@ lint: build-tools ## formatting and lints, as `make test` checks them
 	cargo fmt --all --check
 	tests/lint.sh
 	cargo clippy --locked --workspace --all-targets -- -D warnings
+
+advisories: ## check the dependencies for security advisories; downloads the RustSec database
+	@deny=$$(deploy/conda-program.sh cargo-deny=0.19.0 cargo-deny) && "$$deny" --locked check $(DENY_FLAGS) advisories
 
 fmt: ## format the source
 	cargo fmt --all
