@@ -36,23 +36,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        tier: [quick, slow, compat, upgrade, release]
-    runs-on: ubuntu-24.04
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          # The upgrade tests build earlier commits.
-          fetch-depth: 0
-      - run: rustup toolchain install
-      # The tests are written for Debian 12, and need root, cgroups and their own container engine.
-      - name: Run the tier
-        env:
-          TIER: ${{ matrix.tier }}
-        run: >-
-          docker run --rm --init --privileged --env TIER --workdir /source --volume "$PWD:/source"
-          --volume /var/lib/docker --volume /tmp --volume /lib/modules:/lib/modules:ro
-          --volume "$HOME/.cargo:/opt/cargo" --volume "$HOME/.rustup:/opt/rustup" --volume "$CONDA:$CONDA" --env CONDA
-          --volume "$(go env GOROOT):/usr/local/go:ro" node:20-bookworm .github/workflows/test-tier.sh
+        arguments: [test, test-tier TIER=slow, test-tier TIER=compat, upgrade, test-tier TIER=release, test-seeds, advisories]
+    uses: ./.github/workflows/make.yml
+    with:
+      arguments: ${{ matrix.arguments }}
 
   sign:
     needs: [build, test]
