@@ -1,7 +1,7 @@
 # `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build-tools build images demo demo-down test test-all test-tools vm compat upgrade package release lint advisories fmt doc reference bench soak chaos fuzz proto-lock stored-lock
+.PHONY: help setup build-tools build images demo demo-down test test-changed test-all test-tools vm compat upgrade package release lint advisories fmt doc reference bench soak chaos fuzz proto-lock stored-lock
 
 # The programs report this commit with their version. It is empty outside a clone.
 BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
@@ -37,6 +37,10 @@ demo-down: ## stop the demo and remove its containers and data
 
 test: test-tools ## formatting, lints and the quick tests; SLICE=N adds a slice of the slow ones
 	@$(ENGINE) tests/run.sh --tier quick $(if $(SLICE),--slice $(SLICE))
+
+SINCE = origin/main
+test-changed: test-tools ## the slow tests whose subject has changed since the commit SINCE (origin/main)
+	@$(ENGINE) tests/run.sh --changed '$(SINCE)'
 
 test-all: test-tools ## every test and job, slice by slice; continues where an earlier run stopped
 	@$(ENGINE) tests/run.sh --all

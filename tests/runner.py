@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass
 from pathlib import Path
 
+import subjects
 import tiers
 from tiers import BUILD, SCRIPT, TESTS, Entry
 
@@ -282,6 +283,10 @@ def run_chosen(arguments: argparse.Namespace, entries: list[Entry]) -> list[Outc
     jobs = all_jobs(entries)
     if arguments.all:
         return run_everything(entries, jobs, TARGET / "test-all.progress")
+    if arguments.changed is not None:
+        changed = subjects.changed_since(entries, arguments.changed)
+        print(f"{len(changed)} slow jobs have a subject that changed since {arguments.changed}", flush=True)
+        return run_slices(longest_first(changed, jobs), lambda _: None)
     tier = arguments.tier or (None if arguments.slice else "quick")
     chosen = [entry for entry in entries if entry.tier == tier]
     return run_with_slice(entries, jobs, chosen, arguments.slice) if arguments.slice else run_all(longest_first(chosen, jobs))
@@ -308,6 +313,7 @@ def main() -> int:
     parser.add_argument("--tier", choices=tiers.TIERS, help="run this tier; without any option, the quick one")
     parser.add_argument("--compat", action="store_const", const="compat", dest="tier", help="short for --tier compat")
     parser.add_argument("--slice", help="run the slice with this number, or `next` for the one after the last that passed here")
+    parser.add_argument("--changed", metavar="COMMIT", help="run the slow jobs whose subject has changed since this commit")
     parser.add_argument("--all", action="store_true", help="run every job that has not passed since the last complete run")
     parser.add_argument("--test", help="run only tests of this test binary, such as e2e")
     parser.add_argument("--steps", type=Path, default=os.devnull, help="a file with the durations of earlier steps, for the summary")
