@@ -1,7 +1,7 @@
 # `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build-tools build images demo demo-down test test-changed test-all test-tools vm compat upgrade package release lint advisories fmt doc reference bench soak chaos fuzz proto-lock stored-lock
+.PHONY: help setup build-tools build images demo demo-down test test-changed test-seeds test-all test-tools vm compat upgrade package release lint advisories fmt doc reference bench soak chaos fuzz proto-lock stored-lock
 
 # The programs report this commit with their version. It is empty outside a clone.
 BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
@@ -41,6 +41,9 @@ test: test-tools ## formatting, lints and the quick tests; SLICE=N adds a slice 
 SINCE = origin/main
 test-changed: test-tools ## the slow tests whose subject has changed since the commit SINCE (origin/main)
 	@$(ENGINE) tests/run.sh --changed '$(SINCE)'
+
+test-seeds: test-tools ## the simulations and property tests with new seeds; SEED=N repeats a run
+	@$(ENGINE) tests/run.sh --seeds $(SEED)
 
 test-all: test-tools ## every test and job, slice by slice; continues where an earlier run stopped
 	@$(ENGINE) tests/run.sh --all

@@ -6,6 +6,7 @@
 #   run.sh --tier TIER             one tier
 #   run.sh --slice NUMBER|next     one slice of the slower tiers; may follow --tier
 #   run.sh --changed COMMIT        the slow jobs whose subject has changed since that commit
+#   run.sh --seeds [FIRST]         the simulations and property tests, with new seeds
 #   run.sh NAME...                 the tests whose names contain a NAME
 #   run.sh --test BINARY NAME...   the same, but builds only the programs and that test binary, such as e2e
 # Formatting and the lints of scripts are checked only with the quick tier.

@@ -6,6 +6,7 @@ The last line is `N passed, N failed, N skipped`.
 import argparse
 import json
 import os
+import random
 import re
 import resource
 import subprocess
@@ -14,7 +15,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor, as_completed
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import subjects
@@ -32,6 +33,9 @@ CLUSTER_BINARIES = {"api", "e2e"}
 IDLE_BINARIES = {"berth_model", "berth_scheduler", "footprint", "sim", "simulation"}
 # These tests boot several machines with systemd. Three of them at once spend two cores on heartbeats, and hardly advance.
 SITE_TESTS = ("compose_commands::", "doctor::", "install::", "operator::")
+# How many seeds `--seeds` gives each simulation of a binary. The scheduler's are quick, and whole controllers have many scenarios.
+SEED_COUNTS = {"sim": 1000, "simulation": 3}
+DEFAULT_SEED_COUNT = 10
 # What `--all` runs at once.
 QUEUES = {"sites": max(1, SLOTS // 2), "tests": SLOTS - SLOTS // 2, SCRIPT: 1}
 # In CI, nobody is there to interrupt a test that hangs.
@@ -273,6 +277,19 @@ def run_with_slice(entries: list[Entry], jobs: dict[str, Job], others: list[Entr
     return outcomes
 
 
+def run_seeds(jobs: Iterable[Job], first: int) -> list[Outcome]:
+    """Runs every binary that is one job, so that a new simulation or property test cannot be forgotten."""
+    seeded = []
+    for job in jobs:
+        if not job.test:
+            variables = (f"BERTH_SEEDS={first}..{first + SEED_COUNTS.get(job.binary, DEFAULT_SEED_COUNT)}", f"PROPTEST_RNG_SEED={first}")
+            print(*variables, job.name, flush=True)
+            seeded.append(replace(job, command=("env", *variables, *job.command)))
+    outcomes = run_all(seeded)
+    print(f"\n`make test-seeds SEED={first}` repeats these seeds")
+    return outcomes
+
+
 def run_chosen(arguments: argparse.Namespace, entries: list[Entry]) -> list[Outcome]:
     if arguments.names or arguments.test:
         named = list(compiled_jobs(arguments.test, arguments.names))
@@ -283,6 +300,8 @@ def run_chosen(arguments: argparse.Namespace, entries: list[Entry]) -> list[Outc
     jobs = all_jobs(entries)
     if arguments.all:
         return run_everything(entries, jobs, TARGET / "test-all.progress")
+    if arguments.seeds is not None:
+        return run_seeds(longest_first(entries, jobs), arguments.seeds)
     if arguments.changed is not None:
         changed = subjects.changed_since(entries, arguments.changed)
         print(f"{len(changed)} slow jobs have a subject that changed since {arguments.changed}", flush=True)
@@ -314,6 +333,7 @@ def main() -> int:
     parser.add_argument("--compat", action="store_const", const="compat", dest="tier", help="short for --tier compat")
     parser.add_argument("--slice", help="run the slice with this number, or `next` for the one after the last that passed here")
     parser.add_argument("--changed", metavar="COMMIT", help="run the slow jobs whose subject has changed since this commit")
+    parser.add_argument("--seeds", type=int, nargs="?", const=random.randrange(2**31), help="run the simulations from this seed or a new one")
     parser.add_argument("--all", action="store_true", help="run every job that has not passed since the last complete run")
     parser.add_argument("--test", help="run only tests of this test binary, such as e2e")
     parser.add_argument("--steps", type=Path, default=os.devnull, help="a file with the durations of earlier steps, for the summary")

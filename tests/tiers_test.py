@@ -83,6 +83,12 @@ class AllJobs(unittest.TestCase):
         (self.folder / "fixed").touch()
         self.assertEqual(run("next", "1", "next", "next"), "2141")
 
+    def test_new_seeds_replace_those_of_ci(self):
+        os.environ["PROPTEST_RNG_SEED"] = "1"
+        command = ("printenv", "BERTH_SEEDS", "PROPTEST_RNG_SEED")
+        jobs = [runner.Job("berth_new", command, self.folder), runner.Job("e2e", command, self.folder, "shop::orders")]
+        self.assertEqual([outcome.output.split()[:2] for outcome in runner.run_seeds(jobs, 70)], [["70..80", "70"]])
+
     def test_a_script_holds_the_task_network(self):
         self.assertEqual(self.failures([Entry("slow", 1, f"script ! flock --nonblock {runner.TASK_NETWORK_LOCK} true")]), 0)
 
