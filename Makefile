@@ -1,7 +1,7 @@
 # `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build-tools build images demo demo-down test test-changed test-seeds test-all test-tools vm compat upgrade package release lint advisories fmt doc reference bench soak chaos fuzz proto-lock stored-lock
+.PHONY: help setup build-tools build images demo demo-down test test-changed test-seeds test-slice test-tier slices test-all test-tools vm compat upgrade package release lint advisories fmt doc reference bench soak chaos fuzz proto-lock stored-lock
 
 # The programs report this commit with their version. It is empty outside a clone.
 BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
@@ -44,6 +44,15 @@ test-changed: test-tools ## the slow tests whose subject has changed since the c
 
 test-seeds: test-tools ## the simulations and property tests with new seeds; SEED=N repeats a run
 	@$(ENGINE) tests/run.sh --seeds $(SEED)
+
+test-slice: test-tools ## only the slice SLICE of the slow tests
+	@$(ENGINE) tests/run.sh --slice $(or $(SLICE),next)
+
+test-tier: test-tools ## only the tier TIER (slow) of tests/tiers.txt
+	@$(ENGINE) tests/run.sh --tier $(or $(TIER),slow)
+
+slices: ## list the slices, or suggest one for a new test
+	@python3 tests/tiers.py
 
 test-all: test-tools ## every test and job, slice by slice; continues where an earlier run stopped
 	@$(ENGINE) tests/run.sh --all

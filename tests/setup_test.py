@@ -49,6 +49,13 @@ class Setup(unittest.TestCase):
         commands = self.shell("make --dry-run build lint doc package fuzz")
         self.assertEqual(re.findall(r"deploy/setup.*", commands), ["deploy/setup.sh build"])
 
+    def test_the_workflows_name_existing_targets(self) -> None:
+        text = "".join(path.read_text() for path in ROOT.glob(".github/workflows/*.yml"))
+        targets = {call.split()[0] for calls in re.findall(r"arguments: \[?([a-z][^\]\n]*)", text) for call in calls.split(",")}
+        self.assertLess({"test", "test-slice", "test-seeds", "advisories"}, targets)
+        for target in targets:
+            self.assertNotIn("Nothing to be done", self.shell(f"make --dry-run {target}"))
+
     def test_sudo_asks_for_no_password_without_a_terminal(self) -> None:
         self.stub("id", "echo 1000")
         self.stub("sudo", 'case $1 in -n*) echo "a password is required" >&2; exit 1 ;; esac')
