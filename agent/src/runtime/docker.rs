@@ -27,7 +27,7 @@ use super::observer::Observer;
 use super::progress::PullProgress;
 use super::{
     Backlog, Container, ContainerSpec, Details, DiskUsage, Error, Event, Host, Image, ListedContainer,
-    LogOptions, LogRecord, Runtime, Status, TaskLimits, UnreadBytes, Volume, label,
+    LogOptions, LogRecord, Runtime, Status, TaskLimits, Volume, label,
 };
 use crate::limits;
 use crate::reserve::{Reservations, Reserve};
@@ -64,7 +64,6 @@ mod volume;
 
 use cgroups::TaskCgroups;
 use error::{is_status, to_runtime_error};
-use logfile::LogFile;
 use open_files::OpenFiles;
 use port_ranges::RangeAllocator;
 
@@ -184,32 +183,6 @@ impl Docker {
     async fn is_paused(&self, runtime_id: &str) -> Result<bool, Error> {
         let state = self.inspect_any(runtime_id).await?.and_then(|found| found.state);
         Ok(state.and_then(|state| state.paused) == Some(true))
-    }
-
-    /// Opens a container's log files for direct reading. Returns `None` if the agent cannot access them.
-    async fn log_file(
-        &self,
-        runtime_id: &str,
-        since_ns: i64,
-        ended: &CancellationToken,
-        backlog: &Backlog,
-    ) -> Option<LogFile> {
-        if !self.is_local() {
-            return None;
-        }
-        let found = self.inspect_any(runtime_id).await.ok()??;
-        let path = found.log_path.filter(|path| !path.is_empty())?;
-        let open = move || LogFile::open(Path::new(&path), since_ns).ok();
-        let file = tokio::task::spawn_blocking(open).await.ok()??;
-        let config = found.host_config.and_then(|host| host.log_config).and_then(|log| log.config);
-        let max_bytes = config.and_then(|config| logfile::max_retained_bytes(&config));
-        let (place, ended) = (file.position(), ended.clone());
-        backlog.set_probe(move || {
-            // Docker discards no log data if the log has no size limit, or once the container has exited.
-            let max_bytes = max_bytes.map(|most| if ended.is_cancelled() { u64::MAX } else { most })?;
-            Some(UnreadBytes { bytes: place.unread().ok()?, max_bytes })
-        });
-        Some(file)
     }
 }
 

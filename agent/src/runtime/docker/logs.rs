@@ -1,5 +1,6 @@
 //! Streams a container's log from Docker's API or from its log files.
 
+use std::path::Path;
 use std::time::Duration;
 
 use bollard::Docker as Client;
@@ -10,9 +11,10 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use tokio_util::sync::CancellationToken;
 
+use super::Docker;
 use super::error::to_runtime_error;
-use super::logfile::LogFile;
-use crate::runtime::{Error, LogOptions, LogRecord};
+use super::logfile::{self, LogFile};
+use crate::runtime::{Backlog, Error, LogOptions, LogRecord, UnreadBytes};
 
 /// How often to poll a log file for new data after reaching its end.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -79,6 +81,36 @@ pub(super) fn follow(
         Err(error) => stream::iter(vec![Err(error)]),
     });
     Box::pin(records)
+}
+
+// === impl Docker ===
+
+impl Docker {
+    /// Opens a container's log files for direct reading. Returns `None` if the agent cannot access them.
+    pub(super) async fn log_file(
+        &self,
+        runtime_id: &str,
+        since_ns: i64,
+        ended: &CancellationToken,
+        backlog: &Backlog,
+    ) -> Option<LogFile> {
+        if !self.is_local() {
+            return None;
+        }
+        let found = self.inspect_any(runtime_id).await.ok()??;
+        let path = found.log_path.filter(|path| !path.is_empty())?;
+        let open = move || LogFile::open(Path::new(&path), since_ns).ok();
+        let file = tokio::task::spawn_blocking(open).await.ok()??;
+        let config = found.host_config.and_then(|host| host.log_config).and_then(|log| log.config);
+        let max_bytes = config.and_then(|config| logfile::max_retained_bytes(&config));
+        let (place, ended) = (file.position(), ended.clone());
+        backlog.set_probe(move || {
+            // Docker discards no log data if the log has no size limit, or once the container has exited.
+            let max_bytes = max_bytes.map(|most| if ended.is_cancelled() { u64::MAX } else { most })?;
+            Some(UnreadBytes { bytes: place.unread().ok()?, max_bytes })
+        });
+        Some(file)
+    }
 }
 
 fn record(line: LogOutput) -> LogRecord {
