@@ -57,6 +57,7 @@ mod port_ranges;
 mod secrets;
 mod stall;
 mod state;
+mod stats;
 mod strays;
 mod sysctls;
 mod version;
@@ -82,6 +83,7 @@ pub struct Docker {
     cgroups: TaskCgroups,
     calls: stall::Calls,
     starts: strays::Starts,
+    unreported: stats::Unreported,
     /// When a health check last got a response to `docker info`.
     described_at: Mutex<Option<tokio::time::Instant>>,
     /// The configuration directory of the `docker` command.
@@ -108,6 +110,7 @@ impl Docker {
             ranges: Arc::default(),
             calls: stall::Calls::default(),
             starts: strays::Starts::default(),
+            unreported: Mutex::default(),
             described_at: Mutex::default(),
             can_limit_disk: AtomicBool::new(true),
             config: login::default_config(),
@@ -371,6 +374,7 @@ impl Runtime for Docker {
             Err(error) if !is_status(&error, 404) => Err(to_runtime_error(error)),
             _ => {
                 self.cgroups.note_container(runtime_id, None);
+                self.unreported.lock().remove(runtime_id);
                 self.ranges.release(runtime_id);
                 self.kill_strays(vec![runtime_id.to_owned()]).await;
                 Ok(())
@@ -446,7 +450,7 @@ impl Runtime for Docker {
     }
 
     async fn stats(&self, runtime_id: &str) -> Result<Option<serde_json::Value>, Error> {
-        describe::stats(&self.client().await?, runtime_id).await
+        self.container_stats(runtime_id).await
     }
 
     async fn writable_layer_bytes(&self, runtime_id: &str) -> Result<Option<u64>, Error> {

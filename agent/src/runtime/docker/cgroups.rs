@@ -26,6 +26,7 @@ mod cgroupfs;
 mod eviction;
 mod pressure;
 mod slices;
+pub(super) mod stats;
 mod values;
 
 use values::WeightFormula;

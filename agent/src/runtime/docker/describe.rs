@@ -1,12 +1,10 @@
-//! Reads a container's details (mounts, networks, health) and resource usage from Docker.
+//! Reads a container's details (mounts, networks, health) and disk usage from Docker.
 
 use std::collections::{BTreeMap, HashMap};
 
 use bollard::Docker as Client;
 use bollard::models::{ContainerInspectResponse, EndpointSettings, Health, MountPoint};
-use bollard::query_parameters::{InspectContainerOptions, StatsOptions};
-use futures::StreamExt as _;
-use serde_json::Value;
+use bollard::query_parameters::InspectContainerOptions;
 
 use super::error::{is_status, to_runtime_error};
 use crate::runtime::{Details, Error, HealthDetails, Network};
@@ -23,22 +21,6 @@ pub(super) fn details(found: ContainerInspectResponse) -> Details {
         mounts: found.mounts.unwrap_or_default().into_iter().filter_map(mount).collect(),
         networks: addresses(networks),
         health: found.state.and_then(|state| state.health).map(health),
-    }
-}
-
-/// Returns a container's current resource usage, or `None` if it is not running.
-pub(super) async fn stats(client: &Client, runtime_id: &str) -> Result<Option<Value>, Error> {
-    let options = StatsOptions { stream: false, one_shot: true };
-    match client.stats(runtime_id, Some(options)).next().await {
-        Some(Ok(stats)) => {
-            let stats = serde_json::to_value(stats);
-            // For a container that is not running, Docker returns zeros and no timestamp.
-            let is_real = |stats: &Value| stats["pids_stats"]["current"].is_u64();
-            Ok(stats.ok().filter(is_real))
-        }
-        Some(Err(error)) if is_status(&error, 404) => Ok(None),
-        Some(Err(error)) => Err(to_runtime_error(error)),
-        None => Ok(None),
     }
 }
 

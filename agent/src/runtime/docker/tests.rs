@@ -52,6 +52,7 @@ impl Daemon {
                 "LiveRestoreEnabled": most > 41,
                 "Containerd": {"Address": self.socket},
             }),
+            "containers/c/stats" => return error(StatusCode::INTERNAL_SERVER_ERROR, "Link not found"),
             "containers/json" => json!([]),
             "containers/berth-limits-i/json" => json!({"HostConfig": {"Ulimits": self.default_ulimits}}),
             "containers/create" => {
@@ -122,6 +123,19 @@ async fn only_an_image_from_a_registry_has_a_digest() {
             daemon.lock().objects.insert("images/r.test/web/json", json!({"Id": id, "RepoDigests": [named]}));
             daemon.lock().can_pull = can_pull;
             assert_eq!(images.ensure("r.test/web", None).await.unwrap().digest, expected, "{id} {named}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn missing_stats_are_an_error_only_while_the_container_runs() {
+    with_daemon((24, 52), async |docker: Arc<Docker>, daemon: Arc<Mutex<Daemon>>| {
+        let failure = Error::Rejected("Error response from daemon: Link not found".to_owned());
+        // As with a Docker on another host, this process is not in the container's cgroup.
+        for (pid, expected) in [(std::process::id(), Err(failure)), (0, Ok(None))] {
+            daemon.lock().objects.insert("containers/c/json", json!({"State": {"Pid": pid}}));
+            assert_eq!(docker.stats("c").await, expected);
         }
     })
     .await;

@@ -204,7 +204,7 @@ fn containers(parent: &Path) -> Vec<(PathBuf, u64)> {
     found
 }
 
-fn container_id(cgroup: &Path) -> Option<&str> {
+pub(super) fn container_id(cgroup: &Path) -> Option<&str> {
     let id = cgroup.file_stem()?.to_str()?.trim_start_matches("docker-");
     id.bytes().all(|byte| byte.is_ascii_hexdigit()).then_some(id)
 }
@@ -217,7 +217,7 @@ fn held(cgroup: &Path) -> u64 {
 }
 
 /// Returns the value in the first of these files that is set. An unset one holds 0, `max`, or nearly 2^63.
-fn setting(cgroup: &Path, files: &[&str]) -> Option<u64> {
+pub(super) fn setting(cgroup: &Path, files: &[&str]) -> Option<u64> {
     let read = |file| read_to_string(cgroup.join(file)).ok()?.trim().parse().ok();
     files.iter().filter_map(read).find(|bytes| (1..1 << 50).contains(bytes))
 }
