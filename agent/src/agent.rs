@@ -358,10 +358,10 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let watcher =
         Sampler::new(usage.clone(), handle.clone(), runtime.clone(), pauses.clone(), clock.clone(), data_dir);
     if options.watches_usage {
-        let (delay, token) = (options.usage_delay, shutdown.token().clone());
+        let (delay, metrics, token) = (options.usage_delay, metrics.clone(), shutdown.token().clone());
         shutdown.spawn("usage", OnError::Shutdown, async move {
             token.run_until_cancelled(tokio::time::sleep(delay)).await;
-            watcher.run(token).await
+            watcher.run(&metrics, token).await
         });
     }
     let cleanup_parts = cleanup::Parts {

@@ -28,6 +28,7 @@ pub struct Metrics {
     collector_log_events_lost: Counter,
     log_pauses: Counter,
     containers_paused: Gauge,
+    containers_unmeasured: Gauge,
 }
 
 // === impl Metrics ===
@@ -57,6 +58,7 @@ impl Metrics {
             collector_log_events_lost: Counter::default(),
             log_pauses: Counter::default(),
             containers_paused: Gauge::default(),
+            containers_unmeasured: Gauge::default(),
         };
         let launches = metrics.launches.clone();
         registry.register_with_unit(
@@ -112,9 +114,16 @@ impl Metrics {
         registry.register("sessions", "Open sessions with controllers", metrics.sessions.clone());
         let paused = metrics.containers_paused.clone();
         registry.register("containers_paused", "Containers paused until their logs are delivered", paused);
+        let unmeasured = metrics.containers_unmeasured.clone();
+        registry.register("containers_unmeasured", "Running containers whose usage is unknown", unmeasured);
         let generation = metrics.manifest_generation.clone();
         registry.register("manifest_generation", "Generation of the current manifest", generation);
         metrics
+    }
+
+    /// Sets the number of running containers whose resource usage cannot be read.
+    pub fn containers_unmeasured(&self, count: usize) {
+        self.containers_unmeasured.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
     /// Counts log events that are sent to the controllers.

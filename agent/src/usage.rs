@@ -1,7 +1,7 @@
 //! Samples the resource usage of containers every few seconds, retains it for an hour, and serves it on request.
 //!
-//! A single [`Sampler`] queries the container runtime for a few containers at a time, and skips those whose query
-//! fails. A sample is the difference between two readings, so it covers all usage in between, whatever the sampling
+//! A single [`Sampler`] queries the container runtime for a few containers at a time, and reports those that keep
+//! failing. A sample is the difference between two readings, so it covers all usage in between, whatever the sampling
 //! rate.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,11 +21,13 @@ use crate::engine::Handle;
 use crate::limits::{
     STORAGE_USAGE_PERIOD, USAGE_CONCURRENCY, USAGE_CONTAINERS, USAGE_PERIOD, USAGE_RETENTION,
 };
+use crate::metrics::Metrics;
 use crate::pause::PauseContainers;
 use crate::reserve::Reservations;
-use crate::runtime::Runtime;
+use crate::runtime::{Error, Runtime};
 use crate::task::timestamp;
 
+mod failures;
 mod host;
 pub(crate) mod interfaces;
 pub(crate) mod reading;
@@ -92,17 +94,22 @@ impl Sampler {
     }
 
     /// Samples resource usage periodically until shutdown.
-    pub async fn run(self, token: CancellationToken) -> Result<(), std::convert::Infallible> {
+    pub async fn run(
+        self,
+        metrics: &Metrics,
+        token: CancellationToken,
+    ) -> Result<(), std::convert::Infallible> {
         // Cancel-safe: an interrupted disk measurement loses nothing, because each one starts from scratch.
         tokio::select! {
-            () = self.watch(&token) => {}
+            () = self.watch(metrics, &token) => {}
             () = self.measure() => {}
         }
         Ok(())
     }
 
-    async fn watch(&self, token: &CancellationToken) {
+    async fn watch(&self, metrics: &Metrics, token: &CancellationToken) {
         let mut host = host::HostSampler::default();
+        let mut failures = failures::Failures::default();
         let mut ticks = tokio::time::interval(USAGE_PERIOD);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -114,9 +121,8 @@ impl Sampler {
             }
             // Abandon the sampling pass at shutdown, because it takes seconds if Docker is busy. Its remaining samples
             // are not needed.
-            if token.run_until_cancelled(self.sample_all()).await.is_none() {
-                return;
-            }
+            let Some(failed) = token.run_until_cancelled(self.sample_all()).await else { return };
+            metrics.containers_unmeasured(failures.observe(failed));
             // Cancel-safe: the host sample is not needed after shutdown.
             let sampling = host.sample(&*self.runtime, self.data_dir.as_deref());
             let Some(sample) = token.run_until_cancelled(sampling).await else { return };
@@ -150,7 +156,8 @@ impl Sampler {
         }
     }
 
-    async fn sample_all(&self) {
+    /// Returns the containers that could not be read.
+    async fn sample_all(&self) -> Vec<(Key, Error)> {
         let mut running = Vec::new();
         for task in self.engine.snapshot().await {
             let sharers = task.containers.len();
@@ -161,24 +168,39 @@ impl Sampler {
                 }
             }
         }
-        let looks = stream::iter(running).map(async |(key, runtime_id, sharers)| {
-            let sandbox = self.pauses.sandbox(&key.0);
-            let counted = sandbox.as_deref().unwrap_or(&runtime_id);
-            let mut stats = self.runtime.stats(counted).await.ok().flatten()?;
-            let is_shared = interfaces::add(&mut stats, self.pauses.network_pid(&key.0));
-            let look = Reading::new(runtime_id, &stats, self.clock.unix_ms());
-            // Usage that a task's containers share cannot be attributed to one of them, so split it equally. The shares
-            // add up to the task's total.
-            let look = if is_shared { look.split_network_among(sharers) } else { look };
-            Some((key, if sandbox.is_some() { look.split_among(sharers) } else { look }))
+        let readings = stream::iter(running).map(async |(key, runtime_id, sharers)| {
+            let reading = self.read(&key.0, runtime_id, sharers).await;
+            (key, reading)
         });
-        let mut looks = std::pin::pin!(looks.buffer_unordered(USAGE_CONCURRENCY));
-        while let Some(look) = looks.next().await {
-            if let Some((key, look)) = look {
-                self.usage.record(key, look);
+        let mut readings = std::pin::pin!(readings.buffer_unordered(USAGE_CONCURRENCY));
+        let mut failed = Vec::new();
+        while let Some((key, reading)) = readings.next().await {
+            match reading {
+                Ok(Some(reading)) => self.usage.record(key, reading),
+                Ok(None) => {}
+                Err(error) => failed.push((key, error)),
             }
         }
         self.usage.evict_expired(self.clock.unix_ms());
+        failed
+    }
+
+    /// Reads one of a task's `sharers` containers. Returns `None` if it has exited.
+    async fn read(
+        &self,
+        task_id: &str,
+        runtime_id: String,
+        sharers: usize,
+    ) -> Result<Option<Reading>, Error> {
+        let sandbox = self.pauses.sandbox(task_id);
+        let counted = sandbox.as_deref().unwrap_or(&runtime_id);
+        let Some(mut stats) = self.runtime.stats(counted).await? else { return Ok(None) };
+        let is_shared = interfaces::add(&mut stats, self.pauses.network_pid(task_id));
+        let reading = Reading::new(runtime_id, &stats, self.clock.unix_ms());
+        // Usage that a task's containers share cannot be attributed to one of them, so split it equally. The shares
+        // add up to the task's total.
+        let reading = if is_shared { reading.split_network_among(sharers) } else { reading };
+        Ok(Some(if sandbox.is_some() { reading.split_among(sharers) } else { reading }))
     }
 }
 
