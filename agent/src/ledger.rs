@@ -8,6 +8,7 @@
 //! * A crash only loses changes that were never reported. They are recovered from the runtime's list of containers and
 //!   their labels.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -17,6 +18,7 @@ use berth_proto::agent::v1 as wire;
 use parking_lot::Mutex;
 
 use crate::definition::Interner;
+use crate::limits::CACHED_PULL_RESULTS;
 use crate::manifest::DesiredSet;
 
 pub mod disk;
@@ -100,6 +102,9 @@ pub struct StoredRecords {
     pub reports: Vec<wire::TaskReport>,
     /// Images that the agent pulled.
     pub images: Vec<PulledImage>,
+    /// The id of the image that the latest pull of each tag brought. Unlike `images`, this includes tags that the host
+    /// already had, which the agent must not remove.
+    pub pulled_ids: BTreeMap<String, String>,
     /// The controller addresses that a controller last sent.
     pub controllers: Vec<String>,
     /// The shipping progress of each container's log.
@@ -135,6 +140,8 @@ pub trait Store: Send + Sync + 'static {
     async fn put_image(&self, image: PulledImage) -> Result<(), Error>;
     /// Removes the record of a pulled image.
     async fn remove_image(&self, reference: &str) -> Result<(), Error>;
+    /// Stores the id of the image that a pull brought, or removes it.
+    async fn put_pulled_id(&self, reference: &str, id: Option<&str>) -> Result<(), Error>;
     /// Stores the controller addresses.
     async fn put_controllers(&self, addresses: Vec<String>) -> Result<(), Error>;
     /// Stores the log shipping positions in `changed`, and removes those in `gone`, whose containers were deleted.
@@ -149,6 +156,7 @@ pub struct Ledger {
     store: Box<dyn Store>,
     manifest: Mutex<Arc<DesiredSet>>,
     quarantined: Mutex<Vec<String>>,
+    pulled_ids: Mutex<BTreeMap<String, String>>,
 }
 
 /// The records of the agent's previous run, as loaded from its task ledger at startup.
@@ -214,6 +222,7 @@ impl Ledger {
             store,
             manifest: Mutex::new(Arc::new(set)),
             quarantined: Mutex::new(stored.quarantined),
+            pulled_ids: Mutex::new(stored.pulled_ids),
         };
         let StoredRecords { reports, images, controllers, logs, .. } = stored;
         Ok((ledger, RestoredRecords { reports, images, controllers, logs }))
@@ -281,7 +290,34 @@ impl Ledger {
 
     /// Removes the record of a pulled image.
     pub async fn forget_image(&self, reference: &str) -> Result<(), Error> {
+        let had_id = self.pulled_ids.lock().remove(reference).is_some();
+        if had_id {
+            self.store.put_pulled_id(reference, None).await?;
+        }
         self.store.remove_image(reference).await
+    }
+
+    /// Returns the id of the image that the latest pull of this tag brought.
+    #[must_use]
+    pub fn pulled_id(&self, reference: &str) -> Option<String> {
+        self.pulled_ids.lock().get(reference).cloned()
+    }
+
+    /// Stores the id of the image that a pull of this tag brought. At the limit, it replaces that of another tag.
+    pub async fn record_pulled_id(&self, reference: &str, id: &str) -> Result<(), Error> {
+        let replaced = {
+            let mut ids = self.pulled_ids.lock();
+            let is_full = ids.len() >= CACHED_PULL_RESULTS && !ids.contains_key(reference);
+            let replaced = if is_full { ids.pop_first() } else { None };
+            if ids.insert(reference.to_owned(), id.to_owned()).as_deref() == Some(id) {
+                return Ok(());
+            }
+            replaced
+        };
+        if let Some((other, _)) = replaced {
+            self.store.put_pulled_id(&other, None).await?;
+        }
+        self.store.put_pulled_id(reference, Some(id)).await
     }
 
     /// Stores the controller addresses.

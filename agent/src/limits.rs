@@ -57,7 +57,7 @@ pub const LAST_LOG_LINES: u32 = 10;
 pub const LAST_LOG_LINE_BYTES: usize = 256;
 /// How long a failure report waits for the container's last log lines.
 pub const LAST_LOG_LINES_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of images for which the result of the last pull is cached in memory. Successes and failures each have
+/// Maximum number of images for which the result of the last pull is remembered. Successes and failures each have
 /// this limit. Other images are pulled as if for the first time.
 pub const CACHED_PULL_RESULTS: usize = 256;
 

@@ -25,6 +25,8 @@ const GENERATION: &[u8] = b"\0generation";
 const PROOF: &[u8] = b"proof";
 const CONTROLLERS: &[u8] = b"controllers";
 const QUARANTINED: &[u8] = b"quarantined";
+/// The prefix of the keys that hold image ids. The image reference follows it.
+const PULLED_ID: &str = "pulled-id/";
 
 /// Stores the agent's task ledger in a directory on disk.
 #[derive(Clone)]
@@ -183,6 +185,18 @@ impl Store for DiskStore {
         .await
     }
 
+    async fn put_pulled_id(&self, reference: &str, id: Option<&str>) -> Result<(), Error> {
+        let (key, id) = (format!("{PULLED_ID}{reference}"), id.map(str::to_owned));
+        self.change("an image id", move |inner| {
+            match id {
+                Some(id) => inner.instance.insert(key.as_bytes(), id.into_bytes())?,
+                None => inner.instance.remove(key.as_bytes())?,
+            };
+            Ok(())
+        })
+        .await
+    }
+
     async fn put_quarantined(&self, task_ids: Vec<String>) -> Result<(), Error> {
         self.change("the quarantined tasks", move |inner| {
             inner.instance.insert(QUARANTINED, serde_json::to_vec(&task_ids)?)?;
@@ -239,6 +253,11 @@ impl Inner {
         }
         if let Some(addresses) = self.instance.get(CONTROLLERS)? {
             stored.controllers = serde_json::from_slice(&addresses)?;
+        }
+        for record in self.instance.scan_prefix(PULLED_ID) {
+            let (key, id) = record?;
+            let reference = String::from_utf8(key[PULLED_ID.len()..].to_vec())?;
+            stored.pulled_ids.insert(reference, String::from_utf8(id.to_vec())?);
         }
         for record in &self.manifest {
             let (key, value) = record?;

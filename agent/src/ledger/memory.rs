@@ -29,6 +29,7 @@ struct Records {
     tasks: BTreeMap<String, wire::ManifestTask>,
     reports: BTreeMap<String, wire::TaskReport>,
     images: BTreeMap<String, PulledImage>,
+    pulled_ids: BTreeMap<String, String>,
     controllers: Vec<String>,
     quarantined: Vec<String>,
     logs: BTreeMap<String, LogProgress>,
@@ -66,6 +67,10 @@ impl Store for NullStore {
         Ok(())
     }
 
+    async fn put_pulled_id(&self, _: &str, _: Option<&str>) -> Result<(), Error> {
+        Ok(())
+    }
+
     async fn put_quarantined(&self, _: Vec<String>) -> Result<(), Error> {
         Ok(())
     }
@@ -91,6 +96,7 @@ impl Store for MemoryStore {
             tasks: records.tasks.values().cloned().collect(),
             reports: records.reports.values().cloned().collect(),
             images: records.images.values().cloned().collect(),
+            pulled_ids: records.pulled_ids.clone(),
             controllers: records.controllers.clone(),
             quarantined: records.quarantined.clone(),
             logs: records.logs.values().cloned().collect(),
@@ -133,6 +139,15 @@ impl Store for MemoryStore {
 
     async fn remove_image(&self, reference: &str) -> Result<(), Error> {
         self.records.lock().images.remove(reference);
+        Ok(())
+    }
+
+    async fn put_pulled_id(&self, reference: &str, id: Option<&str>) -> Result<(), Error> {
+        let ids = &mut self.records.lock().pulled_ids;
+        match id {
+            Some(id) => ids.insert(reference.to_owned(), id.to_owned()),
+            None => ids.remove(reference),
+        };
         Ok(())
     }
 

@@ -27,6 +27,7 @@ struct Daemon {
     /// The descriptions of images and containers, by path.
     objects: HashMap<&'static str, Value>,
     can_pull: bool,
+    pulls: usize,
     default_ulimits: Value,
     /// The body of the latest request to create a container.
     created: Value,
@@ -59,7 +60,10 @@ impl Daemon {
                 self.created = serde_json::from_slice(body).unwrap();
                 json!({"Id": "c", "Warnings": []})
             }
-            "images/create" if self.can_pull => json!({"status": "Pull complete"}),
+            "images/create" if self.can_pull => {
+                self.pulls += 1;
+                json!({"status": "Pull complete"})
+            }
             _ => match self.objects.get(path) {
                 Some(object) => object.clone(),
                 None => return error(StatusCode::NOT_FOUND, "not found"),
@@ -103,13 +107,31 @@ async fn an_upgraded_docker_is_used_without_a_restart_of_the_agent() {
     .await;
 }
 
+/// Returns the images of an agent that has just started with this store.
+async fn restarted(behavior: PullBehavior, docker: &Arc<Docker>, store: &memory::MemoryStore) -> Arc<Images> {
+    let opened = Ledger::open(Box::new(store.clone()), Arc::default(), &Entropy::seeded(1)).await;
+    let (ledger, restored) = opened.unwrap();
+    Images::new(behavior, 1, docker.clone(), Arc::new(ledger), Clock::system(), restored.images)
+}
+
+#[tokio::test]
+async fn once_does_not_pull_again_after_a_restart() {
+    with_daemon((24, 52), async |docker: Arc<Docker>, daemon: Arc<Mutex<Daemon>>| {
+        let store = memory::MemoryStore::default();
+        daemon.lock().objects.insert("images/web/json", json!({"Id": "sha256:a"}));
+        daemon.lock().can_pull = true;
+        for _ in 0..2 {
+            restarted(PullBehavior::Once, &docker, &store).await.ensure("web", None).await.unwrap();
+        }
+        assert_eq!(daemon.lock().pulls, 1);
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn only_an_image_from_a_registry_has_a_digest() {
     with_daemon((24, 52), async |docker: Arc<Docker>, daemon: Arc<Mutex<Daemon>>| {
-        let store = Box::new(memory::MemoryStore::default());
-        let (ledger, _) = Ledger::open(store, Arc::default(), &Entropy::seeded(1)).await.unwrap();
-        let images =
-            Images::new(PullBehavior::Default, 1, docker, Arc::new(ledger), Clock::system(), Vec::new());
+        let store = memory::MemoryStore::default();
         // Each row has the image's id, its repository digest, whether the registry responds, and the reported digest.
         for (id, named, can_pull, expected) in [
             ("sha256:a", "r.test/web@sha256:a", true, "sha256:a"),
@@ -122,6 +144,7 @@ async fn only_an_image_from_a_registry_has_a_digest() {
         ] {
             daemon.lock().objects.insert("images/r.test/web/json", json!({"Id": id, "RepoDigests": [named]}));
             daemon.lock().can_pull = can_pull;
+            let images = restarted(PullBehavior::Default, &docker, &store).await;
             assert_eq!(images.ensure("r.test/web", None).await.unwrap().digest, expected, "{id} {named}");
         }
     })

@@ -3,7 +3,7 @@
 //! Concurrent requests for an image share one pull, and the total number of pulls is limited. With the default
 //! behaviour, the host's copy is used if the pull fails, so locally built images need no registry.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -84,10 +84,6 @@ struct ActivePull {
 struct State {
     active_pulls: Vec<ActivePull>,
     failures: HashMap<String, Instant>,
-    /// The image references pulled since this agent started, including those of images that were already on the host.
-    fresh: BTreeSet<String>,
-    /// The id of the image that the latest pull of each reference brought.
-    pulled_ids: HashMap<String, String>,
     pulled: BTreeMap<String, PulledImage>,
 }
 
@@ -249,7 +245,7 @@ impl Images {
             cached => self.pull(&reference, credentials.as_ref(), cached, &progress).await?,
         };
         self.note_use(&reference).await;
-        // The image may be tracked by its id instead of its name: see `note_pull`.
+        // The image may be tracked by its id instead of its name: see `track_for_cleanup`.
         self.note_use(&image.id).await;
         Ok(image)
     }
@@ -264,7 +260,7 @@ impl Images {
     /// Removes the digest of a cached image unless a registry is known to have it, because services pin reported digests.
     /// Docker's containerd image store gives every image its id as a digest, also one that was built on the host.
     fn without_local_digest(&self, reference: &str, mut image: Image) -> Image {
-        let was_pulled = self.state.lock().pulled_ids.get(reference) == Some(&image.id);
+        let was_pulled = self.ledger.pulled_id(reference).as_ref() == Some(&image.id);
         if image.digest == image.id && !was_pulled && image_name::digest(reference).is_none() {
             image.digest.clear();
         }
@@ -280,7 +276,9 @@ impl Images {
         let state = self.state.lock();
         match self.behavior {
             PullBehavior::PreferCached => true,
-            PullBehavior::Once => state.pulled.contains_key(reference) || state.fresh.contains(reference),
+            PullBehavior::Once => {
+                state.pulled.contains_key(reference) || self.ledger.pulled_id(reference).is_some()
+            }
             PullBehavior::Default => {
                 state.failures.get(reference).is_some_and(|at| at.elapsed() < FAILURE_TTL)
             }
@@ -324,20 +322,22 @@ impl Images {
         Ok(cached)
     }
 
+    async fn note_pull(&self, reference: &str, before: Option<&Image>, after: &Image) {
+        self.state.lock().failures.remove(reference);
+        self.track_for_cleanup(reference, before, after).await;
+        // A reference with a digest already says which image the registry has.
+        if image_name::digest(reference).is_none() && !image_name::is_reserved(reference) {
+            log_failure(reference, self.ledger.record_pulled_id(reference, &after.id).await);
+        }
+    }
+
     /// Records a pull for later image cleanup. An image that was already on the host is not the agent's, and is never
     /// cleaned up. If the pull moved a tag that this agent had pulled before, the previous image is tracked by its id.
     /// Otherwise that image would never be removed.
-    async fn note_pull(&self, reference: &str, before: Option<&Image>, after: &Image) {
+    async fn track_for_cleanup(&self, reference: &str, before: Option<&Image>, after: &Image) {
         let now = self.clock.unix_ms();
         let image = {
             let mut state = self.state.lock();
-            state.failures.remove(reference);
-            if state.fresh.len() < limits::CACHED_PULL_RESULTS {
-                state.fresh.insert(reference.to_owned());
-            }
-            if state.fresh.contains(reference) {
-                state.pulled_ids.insert(reference.to_owned(), after.id.clone());
-            }
             let name = match before {
                 None => reference,
                 Some(before) if before.id != after.id && state.pulled.contains_key(reference) => &before.id,
@@ -369,11 +369,14 @@ impl Images {
 
     async fn record(&self, image: PulledImage) {
         let reference = image.reference.clone();
-        if let Err(error) = self.ledger.record_image(image).await {
-            // Only log the error: the image is still usable, although an agent that restarts will not know to clean it
-            // up.
-            tracing::warn!(image = reference, error = %berth_process::telemetry::chain(&error), "cannot record an image");
-        }
+        log_failure(&reference, self.ledger.record_image(image).await);
+    }
+}
+
+/// An image without a record is still usable. After a restart, the agent will not know that it pulled it.
+fn log_failure(reference: &str, recorded: Result<(), crate::ledger::Error>) {
+    if let Err(error) = recorded {
+        tracing::warn!(image = reference, error = %berth_process::telemetry::chain(&error), "cannot record an image");
     }
 }
 
