@@ -123,7 +123,6 @@ pub struct Image {
     pub digest: String,
     /// Whether the image was pulled from the built-in registry.
     pub is_builtin: bool,
-    pub size_bytes: u64,
 }
 
 /// A directory or volume that is mounted into a container.
@@ -375,6 +374,8 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     async fn host(&self) -> Result<Host, Error>;
     /// Returns the image, or `None` if it is not on the host.
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error>;
+    /// Returns the bytes that each image takes on disk, by id. A shared layer counts for each of its images.
+    async fn image_sizes(&self) -> Result<BTreeMap<String, u64>, Error>;
     /// Pulls an image with the given registry credentials, and reports to `progress` while it does.
     async fn pull(
         &self,

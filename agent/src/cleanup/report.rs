@@ -74,10 +74,13 @@ impl Disks {
 
     async fn add_unused_bytes(&self, stopped: &[String], bytes: &mut u64) -> Result<(), Error> {
         let Some(active) = self.parts.engine.active().await else { return Ok(()) };
+        let mut sizes = self.parts.runtime.image_sizes().await?;
         for image in
             self.parts.images.pulled().into_iter().filter(|it| !active.images.contains(&it.reference))
         {
-            *bytes += self.parts.runtime.image(&image.reference).await?.map_or(0, |it| it.size_bytes);
+            let found = self.parts.runtime.image(&image.reference).await?;
+            // An image with several names counts once.
+            *bytes += found.and_then(|it| sizes.remove(&it.id)).unwrap_or(0);
         }
         for id in stopped {
             *bytes += self.parts.runtime.writable_layer_bytes(id).await?.unwrap_or(0);

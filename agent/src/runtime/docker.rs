@@ -229,6 +229,10 @@ impl Runtime for Docker {
         image::find(&self.client().await?, reference).await
     }
 
+    async fn image_sizes(&self) -> Result<BTreeMap<String, u64>, Error> {
+        image::sizes(&self.client().await?).await
+    }
+
     async fn pull(
         &self,
         reference: &str,

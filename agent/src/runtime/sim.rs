@@ -187,6 +187,10 @@ impl Runtime for Sim {
         Ok(Some(Image { id: reference.to_owned(), ..Image::default() }))
     }
 
+    async fn image_sizes(&self) -> Result<BTreeMap<String, u64>, Error> {
+        Ok(BTreeMap::new())
+    }
+
     async fn pull(
         &self,
         reference: &str,

@@ -1,12 +1,13 @@
 //! Finds, pulls, tags, imports and removes Docker images.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_proto::agent::v1::RegistryCredentials;
 use bollard::Docker as Client;
 use bollard::auth::DockerCredentials;
 use bollard::models::CreateImageInfo;
-use bollard::query_parameters::{CreateImageOptions, RemoveImageOptions, TagImageOptions};
+use bollard::query_parameters::{CreateImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions};
 use futures::{Stream, TryStreamExt as _};
 
 use super::error::{is_status, to_runtime_error};
@@ -38,8 +39,13 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
         id: found.id.unwrap_or_default(),
         digest: builtin.or_else(|| digest.map(|(_, digest)| digest.to_owned())).unwrap_or_default(),
         is_builtin: !recorded.is_empty(),
-        size_bytes: found.size.unwrap_or(0).unsigned_abs(),
     }))
+}
+
+/// Takes the sizes from the image list. With the containerd image store, an inspection counts only compressed layers.
+pub(super) async fn sizes(client: &Client) -> Result<BTreeMap<String, u64>, Error> {
+    let listed = client.list_images(None::<ListImagesOptions>).await.map_err(to_runtime_error)?;
+    Ok(listed.into_iter().map(|image| (image.id, u64::try_from(image.size).unwrap_or(0))).collect())
 }
 
 /// Converts the registry credentials for an image into Docker's format.

@@ -164,6 +164,20 @@ async fn missing_stats_are_an_error_only_while_the_container_runs() {
     .await;
 }
 
+#[tokio::test]
+async fn the_size_of_an_image_is_that_of_the_image_list() {
+    with_daemon((24, 52), async |docker: Arc<Docker>, daemon: Arc<Mutex<Daemon>>| {
+        // Docker 20.10 sends null for what an image lacks.
+        let image = json!({
+            "Id": "sha256:a", "Size": 62, "SharedSize": -1, "Containers": -1, "Created": 0, "ParentId": "",
+            "RepoTags": null, "RepoDigests": null, "Labels": null,
+        });
+        daemon.lock().objects.insert("images/json", json!([image]));
+        assert_eq!(docker.image_sizes().await.unwrap()["sha256:a"], 62);
+    })
+    .await;
+}
+
 fn container() -> ContainerSpec {
     let control =
         |name: &str| ecs::SystemControl { namespace: Some(name.to_owned()), value: Some("1".to_owned()) };
