@@ -75,8 +75,11 @@ async fn a_dependent_container_starts_after_a_passing_health_check() {
         interval: Some(1),
         ..Default::default()
     };
-    let mut db = shell("db", "sleep 1; echo up > /tmp/up; sleep 600");
-    db.health_check = Some(check("test -f /tmp/up"));
+    let mut db = shell("db", "sleep 600");
+    // The first two checks fail. The third logs the time, in whole seconds, before it passes.
+    let third =
+        "echo >>/tmp/checks; [ $(busybox wc -l </tmp/checks) -ge 3 ] && busybox date +%s >/proc/1/fd/1";
+    db.health_check = Some(ecs::HealthCheck { retries: Some(10), ..check(third) });
     let mut web = shell("web", "sleep 600");
     web.depends_on = vec![ecs::ContainerDependency {
         container_name: Some("db".to_owned()),
@@ -87,4 +90,12 @@ async fn a_dependent_container_starts_after_a_passing_health_check() {
     assert_eq!(running.containers[1].health_status(), HealthStatus::Healthy);
     let running = host.until_status(&id, "RUNNING").await;
     assert_eq!(running.containers[0].health_status, None, "it has no check");
+    let passed_at_s: i64 =
+        host.logs(&running.containers[1].runtime_id).lines().next().unwrap().parse().unwrap();
+    let web = host.runtime.inspect(&running.containers[0].runtime_id).await.unwrap().unwrap();
+    assert!(
+        web.started_at_ms >= Some(passed_at_s * 1_000),
+        "{:?} is before {passed_at_s}",
+        web.started_at_ms
+    );
 }

@@ -187,8 +187,16 @@ mod tests {
     #[test]
     fn nothing_is_killed_unless_that_helps() {
         assert_eq!(chosen(129, 0, &[("db", 699, 128)]), None, "there is memory left");
-        assert_eq!(chosen(50, 0, &[("db", 100, 64)]), None, "a program outside the tasks has the memory");
         assert_eq!(chosen(500, 600, &[("db", 200, 128)]), None, "a dead container has the memory");
+    }
+
+    #[test]
+    fn a_program_outside_costs_only_a_task_that_exceeds_its_reservation_and_frees_enough() {
+        // The tasks are far below their limit, and the host should have 128 MiB available.
+        let beside_database = |held| chosen(50, 0, &[("db", 400, 512), ("web", held, 64)]);
+        assert_eq!(beside_database(64), None);
+        assert_eq!(beside_database(127), None);
+        assert_eq!(beside_database(128).as_deref(), Some("web"));
     }
 
     #[test]
