@@ -276,6 +276,16 @@ fn recorded_store(archive: &str, path: &str) -> Store {
     Store { memory, key, repository }
 }
 
+/// The recorded volumes belong to root, and a restore sets the owner. Reports a skip for any other user.
+fn may_restore_files_of_root() -> bool {
+    let is_root = fs::metadata("/proc/self").unwrap().uid() == 0;
+    if !is_root {
+        let mut skip = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/skip.sh"));
+        assert!(skip.arg("restoring a recorded volume needs root").status().unwrap().success());
+    }
+    is_root
+}
+
 #[test]
 fn a_volume_and_its_history_are_read_from_a_store_of_version_0_5() {
     let store = recorded_store("format-5/stored.tar.gz", "volumes/us-east-1/default/data");
@@ -283,11 +293,17 @@ fn a_volume_and_its_history_are_read_from_a_store_of_version_0_5() {
     let points = store.repository.points().unwrap();
     let newest = points.iter().max_by_key(|point| point.at_ms).unwrap();
     assert!(newest.owner.is_some() && points.iter().any(|point| point.id == newest.parent), "{points:?}");
+    if !may_restore_files_of_root() {
+        return;
+    }
     assert_eq!(fs::read_to_string(store.restore(newest).unwrap().path().join("link")).unwrap(), "saved\n");
 }
 
 #[test]
 fn a_volume_is_restored_from_a_store_of_version_0_4() {
+    if !may_restore_files_of_root() {
+        return;
+    }
     let store = recorded_store("backup-store.tar.gz", "volumes/us-east-1/default/rows");
     let restored = store.restore(&store.repository.points().unwrap()[0]).unwrap();
     assert_eq!(fs::read_to_string(restored.path().join("link")).unwrap(), "saved\n");

@@ -130,8 +130,8 @@ async fn sigterm_cancels_the_scope() {
     let mut waiting = std::pin::pin!(shutdown.wait_for_signal());
     // The first poll installs the signal handler. Without it, SIGTERM would kill the test process.
     assert!(futures::poll!(&mut waiting).is_pending());
-    let own = std::process::id().to_string();
-    assert!(std::process::Command::new("kill").args(["-TERM", &own]).status().unwrap().success());
+    let kill = format!("kill -TERM {}", std::process::id());
+    assert!(std::process::Command::new("sh").args(["-c", &kill]).status().unwrap().success());
     tokio::time::timeout(TIMEOUT, waiting).await.unwrap();
     assert!(shutdown.token().is_cancelled() && !shutdown.failed());
 }

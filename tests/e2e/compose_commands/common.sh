@@ -26,5 +26,5 @@ says() {
 }
 
 # `key ROLE CLUSTER` creates a key, and `as KEY COMMAND...` runs a command with it.
-key() { berth key create --role "$1" --cluster "$2" -o json | jq -r '.accessKey.accessKeyId + " " + .secretAccessKey'; }
+key() { berth key create --role "$1" --cluster "$2" -o json | grep -oP '"(accessKeyId|secretAccessKey)": *"\K[^"]+' | paste -sd ' '; }
 as() { BERTH_ACCESS_KEY_ID=${1% *} BERTH_SECRET_ACCESS_KEY=${1#* } "${@:2}"; }

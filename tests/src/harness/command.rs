@@ -37,5 +37,6 @@ fn parent_of(pid: u32) -> Option<u32> {
 
 /// Sends a signal, such as `KILL`, to a process. Does nothing if the process has already exited.
 pub fn signal(pid: u32, name: &str) {
-    let _ = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).output();
+    // The shell has `kill` built in, while the program of that name needs procps.
+    let _ = Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).output();
 }

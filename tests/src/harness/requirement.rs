@@ -204,7 +204,9 @@ pub fn require_aws_provider() -> Option<PathBuf> {
 /// Returns whether `faketime` is available to run processes with a shifted clock.
 pub fn require_faketime() -> bool {
     require("faketime (`deploy/setup.sh tests`)", || {
-        output(Command::new("faketime").args(["now", "true"])).is_ok()
+        // Debian 13's faketime fails in a test that already runs under it.
+        std::env::var_os("FAKETIME").is_some()
+            || output(Command::new("faketime").args(["now", "true"])).is_ok()
     })
 }
 
