@@ -47,9 +47,9 @@ enter() {
     tests/vm/container.sh enter "$pid" "$@"
 }
 
-# `run LINE [SETPRIV_FLAG]`
+# `run LINE [SETPRIV_FLAG]`. TMPDIR differs because tests outside the machine kill every process that names one of their folders.
 run() {
-    enter setpriv --reuid newcomer --regid newcomer --init-groups "${@:2}" env --chdir /var/newcomer/berth \
+    enter setpriv --reuid newcomer --regid newcomer --init-groups "${@:2}" env --chdir /var/newcomer/berth TMPDIR=/tmp/bare \
         HOME=/var/newcomer USER=newcomer LANG=C.UTF-8 PATH=/opt/rust/bin:/usr/local/bin:/usr/bin:/bin bash -o pipefail -ec "$1"
 }
 
@@ -77,7 +77,7 @@ start() {
         "$(first_process)" >>"$FOLDER/log" 2>&1 </dev/null
     enter timeout 60 sh -c 'until grep -q eth0 /proc/net/route; do sleep 0.2; done' || die "the machine has no network: $(tail "$FOLDER/log")"
     enter update-ca-certificates >/dev/null
-    enter install -d -o newcomer -g newcomer /var/newcomer/berth
+    enter install -d -o newcomer -g newcomer /var/newcomer/berth /tmp/bare
     run '[ -d .git ] || git clone --quiet /srv/berth.git .'
 }
 
