@@ -1,5 +1,5 @@
 //! Takes blank machines through the life of a cluster, with the commands of an operator on another machine: install,
-//! the shop, a power cut, an upgrade and uninstall.
+//! restarts of Docker and the agent, the shop, a power cut, an upgrade and uninstall.
 //!
 //! The tests after the first repeat it on less friendly hosts.
 
@@ -11,6 +11,7 @@ mod hosts;
 mod ipv6;
 mod preflight;
 mod release;
+mod restarts;
 pub(super) mod restore;
 mod shop;
 mod tutorial;
@@ -18,6 +19,8 @@ mod tutorial;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use berth_tests::harness::require_shell_image;
+use berth_tests::harness::requirement::require_registry;
 use berth_tests::harness::site::{CLIENT, PROGRAMS, SSH_CONFIG, Site, System, require_system};
 use berth_tests::harness::software::require_software;
 use berth_tests::harness::wait::try_until;
@@ -33,23 +36,18 @@ const HOST_STATE: &str = "find /etc /usr/bin /usr/local /usr/lib/systemd/system 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn blank_machines_serve_the_shop_through_a_power_cut_and_an_upgrade() {
-    let Some(site) = boot(System::Debian12, &[]).await else { return };
-    step("dry run", async || dry_run(&site)).await;
-    step("install on one host, with sudo", async || site.install("admin@m1 --zone a").map(drop)).await;
-    install_and_operate(&site, "admin@m1 m2 m3 --zone a,b,c", &site.hosts()).await;
+    let check = "docker info | grep io.containerd.snapshotter; docker buildx version";
+    Box::pin(grow_from_one_host(System::Debian13, check)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_shop_runs_on_docker_28_with_the_containerd_store() {
-    let Some(site) = boot(System::Debian13, &[]).await else { return };
-    let info = site.run("m1", "docker info").unwrap();
-    assert!(info.contains("io.containerd.snapshotter"), "{info}");
-    install_and_operate(&site, "m1 m2 m3", &site.hosts()).await;
+async fn the_shop_runs_on_the_oldest_supported_docker() {
+    Box::pin(grow_from_one_host(System::Debian12, "docker info | grep 'Server Version: 20.10'")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_shop_runs_behind_ufw() {
-    let Some(site) = boot(System::Debian12, &[]).await else { return };
+    let Some(site) = boot(System::Debian13, &[]).await else { return };
     // The operator opens SSH and the port of the shop. Everything else is up to `berth install`.
     on_each_host(&site, "ufw allow 22/tcp; ufw allow 8000/tcp; ufw --force enable; systemctl enable ufw")
         .unwrap();
@@ -69,8 +67,19 @@ async fn the_shop_runs_behind_firewalld_2() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_shop_runs_with_a_host_behind_nat() {
-    let Some(site) = boot(System::Debian12, &["m3"]).await else { return };
+    let Some(site) = boot(System::Debian13, &["m3"]).await else { return };
     install_and_operate(&site, "m1 m2 m3", &["m1", "m2"]).await;
+}
+
+/// `docker_check` is a line that fails unless a host has the Docker that the test is about.
+async fn grow_from_one_host(system: System, docker_check: &str) {
+    let Some(registry) = require_registry().filter(|_| require_shell_image()) else { return };
+    let Some(site) = boot(system, &[]).await else { return };
+    step("dry run", async || dry_run(&site)).await;
+    step("install on one host, with sudo", async || site.install("admin@m1 --zone a").map(drop)).await;
+    step("restart Docker and the agent", async || restarts::change_nothing(&site, &registry).await).await;
+    step("check Docker", async || site.run("m1", docker_check)).await;
+    install_and_operate(&site, "admin@m1 m2 m3 --zone a,b,c", &site.hosts()).await;
 }
 
 /// Boots three hosts that have the shop's images. `None` means that the test is skipped.

@@ -2,7 +2,7 @@
 # A Debian with systemd, sshd and a container engine in namespaces of this machine, which takes seconds where tests/vm.sh takes
 # minutes:
 #   container.sh disk [SUITE]                      prints where its files are; they are made of Debian's packages if there are none.
-#                                                  The suite is bookworm, trixie, or dnf: bookworm with dnf, rpm and tcsh
+#                                                  The suite is trixie (the default), bookworm, or dnf: bookworm with dnf, rpm and tcsh
 #   container.sh boot DISK FOLDER ID               runs it alone: it is 10.0.0.1, and sees this repository at /mnt
 #   container.sh start DISK FOLDER ID COMMAND...   runs it in the caller's network, with this first process (see site.sh)
 #   container.sh enter PID COMMAND...              runs a command in the machine whose first process this is
@@ -29,7 +29,7 @@ packages() {
 # not boot on cgroup v1.
 add_recent_docker() {
     echo 'deb http://deb.debian.org/debian forky main' >"$1/etc/apt/sources.list.d/forky.list"
-    printf 'Package: *\nPin: release n=forky\nPin-Priority: 100\n\nPackage: docker.io docker-cli containerd runc\nPin: release n=forky\nPin-Priority: 900\n' \
+    printf 'Package: *\nPin: release n=forky\nPin-Priority: 100\n\nPackage: docker.io docker-cli docker-buildx containerd runc\nPin: release n=forky\nPin-Priority: 900\n' \
         >"$1/etc/apt/preferences.d/docker"
     mkdir -p "$1/etc/docker"
     echo '{"features": {"containerd-snapshotter": true}}' >"$1/etc/docker/daemon.json"
@@ -37,10 +37,11 @@ add_recent_docker() {
 
 # `add_mirror DISK`: an apt repository on the disk, so that a test can remove Docker and have it installed again.
 add_mirror() {
-    local file
+    local file names=(docker.io containerd runc)
+    [ ! -f "$1/var/lib/dpkg/info/docker-cli.list" ] || names+=(docker-cli)
     mkdir "$1/var/local/mirror"
     cd "$1/var/local/mirror"
-    APT_CONFIG=${MMDEBSTRAP_APT_CONFIG:?} apt-get -qq -o APT::Sandbox::User=root download docker.io containerd runc
+    APT_CONFIG=${MMDEBSTRAP_APT_CONFIG:?} apt-get -qq -o APT::Sandbox::User=root download "${names[@]}"
     for file in *.deb; do
         dpkg-deb --field "$file"
         printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n\n' "$file" "$(stat -c %s "$file")" "$(sha256sum "$file" | cut -c -64)"
@@ -50,7 +51,7 @@ add_mirror() {
 make_disk() {
     local suite=$1 disk=$2 more=()
     [ "$suite" != dnf ] || more=("--include=dnf,rpm,createrepo-c,tcsh")
-    [ "$suite" != trixie ] || more=(--include=docker-cli --setup-hook="$(printf %q "$0") add-recent-docker \"\$1\"")
+    [ "$suite" != trixie ] || more=("--include=docker-cli,docker-buildx" --setup-hook="$(printf %q "$0") add-recent-docker \"\$1\"")
     command -v mmdebstrap >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mmdebstrap; } >&2
     rm -rf "$TARGET/vm/container-$suite"-*
     # A mirror may be a dated snapshot.
@@ -173,7 +174,7 @@ boot_alone() {
 }
 
 case ${1:-} in
-disk) disk "${2:-bookworm}" ;;
+disk) disk "${2:-trixie}" ;;
 add-recent-docker) add_recent_docker "$2" ;;
 add-mirror) add_mirror "$2" ;;
 boot) exec unshare --net "$0" alone "${@:2}" ;;
