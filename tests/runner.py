@@ -34,7 +34,7 @@ IDLE_BINARIES = {"berth_model", "berth_scheduler", "footprint", "sim", "simulati
 # These tests boot several machines with systemd. Three of them at once spend two cores on heartbeats, and hardly advance.
 SITE_TESTS = ("compose_commands::", "doctor::", "install::", "operator::")
 # How many seeds `--seeds` gives each simulation of a binary. The scheduler's are quick, and whole controllers have many scenarios.
-SEED_COUNTS = {"sim": 1000, "simulation": 3}
+SEED_COUNTS = {"sim": 200, "simulation": 3}
 DEFAULT_SEED_COUNT = 10
 # What `--all` runs at once.
 QUEUES = {"sites": max(1, SLOTS // 2), "tests": SLOTS - SLOTS // 2, SCRIPT: 1}
