@@ -6,7 +6,7 @@ use std::time::Duration;
 use berth_proto::agent::v1::RegistryCredentials;
 use bollard::Docker as Client;
 use bollard::auth::DockerCredentials;
-use bollard::models::CreateImageInfo;
+use bollard::models::{CreateImageInfo, ImageInspect, ImageSummary};
 use bollard::query_parameters::{CreateImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions};
 use futures::{Stream, TryStreamExt as _};
 
@@ -21,7 +21,7 @@ const ID_PREFIX: &str = "sha256:";
 
 /// Returns the image, or `None` if it is not on the host.
 pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Image>, Error> {
-    let found = match client.inspect_image(reference).await {
+    let found = match inspect(client, reference).await {
         Ok(found) => found,
         Err(error) if is_status(&error, 404) => return Ok(None),
         Err(error) => return Err(to_runtime_error(error)),
@@ -40,6 +40,33 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
         digest: builtin.or_else(|| digest.map(|(_, digest)| digest.to_owned())).unwrap_or_default(),
         is_builtin: !recorded.is_empty(),
     }))
+}
+
+/// With the containerd image store, a pull skips a layer that the host has in another compression. The image runs, but
+/// Docker 28 describes it with an empty `RootFS`, which bollard rejects. Its id and names then come from the image list,
+/// and `root_fs` and `config` are `None`. Source: <https://github.com/moby/moby/issues/51566>.
+pub(super) async fn inspect(
+    client: &Client,
+    reference: &str,
+) -> Result<ImageInspect, bollard::errors::Error> {
+    let error = match client.inspect_image(reference).await {
+        Err(error @ bollard::errors::Error::JsonDataError { .. }) => error,
+        other => return other,
+    };
+    let listed = client.list_images(None::<ListImagesOptions>).await?;
+    let image = listed.into_iter().find(|image| is_named(image, reference)).ok_or(error)?;
+    Ok(ImageInspect {
+        // In that store, an image's id is its digest.
+        repo_digests: Some(vec![format!("{}@{}", repository(reference), image.id)]),
+        repo_tags: Some(image.repo_tags),
+        id: Some(image.id),
+        ..ImageInspect::default()
+    })
+}
+
+fn is_named(image: &ImageSummary, reference: &str) -> bool {
+    image_name::digest(reference).unwrap_or(reference) == image.id
+        || image.repo_tags.iter().any(|tag| short_name(tag) == short_name(&with_default_tag(reference)))
 }
 
 /// Takes the sizes from the image list. With the containerd image store, an inspection counts only compressed layers.
@@ -67,9 +94,7 @@ pub(super) async fn pull(
     progress: &PullProgress,
 ) -> Result<(), Error> {
     // Without a tag, Docker would pull all tags of the repository.
-    let image =
-        if has_tag_or_digest(reference) { reference.to_owned() } else { format!("{reference}:latest") };
-    let options = CreateImageOptions { from_image: Some(image), ..Default::default() };
+    let options = CreateImageOptions { from_image: Some(with_default_tag(reference)), ..Default::default() };
     let mut reported = client.create_image(Some(options), None, credentials);
     let mut timeout = limits::PULL_BEGIN_TIMEOUT;
     while let Some(reported) = next_event(&mut reported, timeout).await? {
@@ -172,7 +197,7 @@ pub(super) async fn import(
 /// tags, because removing it would delete tags that the agent did not create.
 pub(super) async fn remove(client: &Client, reference: &str) -> Result<bool, Error> {
     if reference.starts_with(ID_PREFIX) {
-        match client.inspect_image(reference).await {
+        match inspect(client, reference).await {
             Ok(found) if found.repo_tags.as_ref().is_some_and(|tags| !tags.is_empty()) => return Ok(true),
             Err(error) if !is_status(&error, 404) => return Err(to_runtime_error(error)),
             _ => {}
@@ -199,6 +224,10 @@ fn short_name(repository: &str) -> &str {
     let path = repository.strip_prefix("docker.io/").or_else(|| repository.strip_prefix("index.docker.io/"));
     let path = path.unwrap_or(repository);
     path.strip_prefix("library/").unwrap_or(path)
+}
+
+fn with_default_tag(reference: &str) -> String {
+    if has_tag_or_digest(reference) { reference.to_owned() } else { format!("{reference}:latest") }
 }
 
 fn has_tag_or_digest(reference: &str) -> bool {

@@ -41,9 +41,10 @@ pub(super) async fn check_image(client: &Client, container_spec: &ContainerSpec)
         return Ok(());
     }
     let image = container_spec.definition.image();
-    let found = client.inspect_image(image).await.map_err(to_runtime_error)?;
+    let found = super::image::inspect(client, image).await.map_err(to_runtime_error)?;
     let test = found.config.and_then(|config| config.healthcheck?.test).unwrap_or_default();
-    if test.first().is_none_or(|kind| kind == "NONE") {
+    // An image that Docker cannot describe may still have one.
+    if found.root_fs.is_some() && test.first().is_none_or(|kind| kind == "NONE") {
         return Err(Error::Rejected(format!(
             "the image {image} has no HEALTHCHECK; set a health check command"
         )));

@@ -164,15 +164,36 @@ async fn missing_stats_are_an_error_only_while_the_container_runs() {
     .await;
 }
 
+/// Docker 20.10 sends null for what an image lacks.
+fn listed_image(id: &str, tags: Option<&[&str]>) -> Value {
+    json!({
+        "Id": id, "Size": 62, "SharedSize": -1, "Containers": -1, "Created": 0, "ParentId": "",
+        "RepoTags": tags, "RepoDigests": null, "Labels": null,
+    })
+}
+
+#[tokio::test]
+async fn an_image_that_docker_describes_without_layers_is_found() {
+    with_daemon((24, 51), async |docker: Arc<Docker>, daemon: Arc<Mutex<Daemon>>| {
+        let listed =
+            [listed_image("sha256:a", Some(&["web:1"])), listed_image("sha256:b", Some(&["web:latest"]))];
+        daemon.lock().objects.insert("images/json", json!(listed));
+        for path in
+            ["images/docker.io/library/web/json", "images/web:1@sha256:b/json", "images/sha256:b/json"]
+        {
+            daemon.lock().objects.insert(path, json!({"RootFS": {}}));
+            let reference = path.trim_start_matches("images/").trim_end_matches("/json");
+            let found = docker.image(reference).await.unwrap().unwrap();
+            assert_eq!([found.id, found.digest], ["sha256:b"; 2], "{reference}");
+        }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn the_size_of_an_image_is_that_of_the_image_list() {
     with_daemon((24, 52), async |docker: Arc<Docker>, daemon: Arc<Mutex<Daemon>>| {
-        // Docker 20.10 sends null for what an image lacks.
-        let image = json!({
-            "Id": "sha256:a", "Size": 62, "SharedSize": -1, "Containers": -1, "Created": 0, "ParentId": "",
-            "RepoTags": null, "RepoDigests": null, "Labels": null,
-        });
-        daemon.lock().objects.insert("images/json", json!([image]));
+        daemon.lock().objects.insert("images/json", json!([listed_image("sha256:a", None)]));
         assert_eq!(docker.image_sizes().await.unwrap()["sha256:a"], 62);
     })
     .await;
