@@ -103,7 +103,7 @@ async fn a_service_stays_on_its_own_data() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_has_the_same_results_under_docker_compose_and_on_three_machines() {
-    let Some((disk, compose)) = require_system(System::Debian12).zip(require_docker_compose()) else {
+    let Some((disk, compose)) = require_system(System::Debian13).zip(require_docker_compose()) else {
         return;
     };
     let images = [NGINX, POSTGRES, SHOP];

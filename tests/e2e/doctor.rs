@@ -57,13 +57,13 @@ const FAULTS: [[&str; 5]; 18] = [
     [FIRST, "firewall", "ufw blocks", "ufw --force enable", "ufw disable"],
     [FIRST, "firewall", "firewalld blocks", "systemctl start firewalld", "systemctl stop firewalld"],
     [SECOND, "docker", "does not answer", "systemctl stop docker.socket docker", ""],
-    [SECOND, "docker", "not installed", "apt-get remove docker.io", "systemctl start docker"],
+    [SECOND, "docker", "not installed", "apt-get remove docker.io docker-cli", "systemctl start docker"],
     [SECOND, "docker-rules", "are gone", "nft flush ruleset", ""],
     [
         SECOND,
         "live-restore",
         "stops every task",
-        r#"echo '{"live-restore": false}' >/etc/docker/daemon.json; systemctl reload docker"#,
+        r#"sed -i -E 's/("live-restore": *)true/\1false/' /etc/docker/daemon.json; systemctl reload docker"#,
         "",
     ],
     [SECOND, "ranges", "10.95.255.1", "docker network create --subnet 10.95.255.0/24 clash", ""],
@@ -104,7 +104,7 @@ const SET_ADDRESS: &str = r#"set_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_fault_is_named_and_its_commands_cure_it() {
-    let Some(disk) = require_system(System::Debian12) else { return };
+    let Some(disk) = require_system(System::Debian13) else { return };
     let site = Site::boot(&disk, 2).await.unwrap();
     site.install_all().unwrap();
     until("the new fleet passes", PATIENCE, async || site.berth("doctor")).await;

@@ -9,7 +9,7 @@ use super::{on_each_host, step};
 const CLOSED: &str = "iptables -A INPUT -m state --state RELATED,ESTABLISHED -j ACCEPT; iptables -A INPUT -p icmp -j ACCEPT
     iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -p tcp --dport 22 -j ACCEPT; iptables -A INPUT -j REJECT";
 /// Holds the lock of `apt-get update` until `berth install` has run into it.
-const BUSY_APT: &str = r#"systemctl stop docker.socket; apt-get purge docker.io; rm -rf /var/lib/apt/lists/*
+const BUSY_APT: &str = r#"systemctl stop docker.socket; apt-get purge docker.io docker-cli; rm -rf /var/lib/apt/lists/*
     systemd-run --unit busy python3 -c 'import fcntl, time; fcntl.lockf(lock := open("/var/lib/apt/lists/lock", "w"), 2); time.sleep(1e6)'
     until lslocks | grep lists/lock; do sleep 0.1; done
     systemd-run sh -c 'until pgrep -fx "sleep 3"; do sleep 0.5; done; systemctl stop busy'"#;
@@ -24,7 +24,7 @@ const OLDER_LEVEL: &str = r#"mkdir older; ln -s /opt/berth/berth{,-agent,-proxy}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_plan_sees_firewalls_a_busy_apt_and_packages_that_do_not_fit() {
-    let Some(disk) = require_system(System::Debian12) else { return };
+    let Some(disk) = require_system(System::Debian13) else { return };
     let site = Site::boot(&disk, 2).await.unwrap();
     step("ssh over IPv6", async || ssh_over_ipv6(&site)).await;
     site.run(CLIENT, NEWER_DEB).unwrap();

@@ -29,10 +29,12 @@ const LIMIT: Duration = Duration::from_secs(1_800);
 /// What the machines of a site run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum System {
-    /// Debian 12, with Docker 20.10 and firewalld 1.
-    Debian12,
-    /// Debian 13, with firewalld 2, and Docker 28 or later from Debian testing, which uses the containerd image store.
+    /// The usual machine: Debian 13 with firewalld 2, and from Debian testing Docker 28 or later, with buildx and the
+    /// containerd image store.
     Debian13,
+    /// Debian 12, with the oldest supported Docker (20.10), its classic builder and firewalld 1. It is only for tests of
+    /// these, and of earlier releases of Berth.
+    Debian12,
     /// Debian 12 that also has dnf, rpm and tcsh.
     WithDnf,
 }
