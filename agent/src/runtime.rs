@@ -27,6 +27,7 @@ pub mod access;
 mod backlog;
 pub mod docker;
 pub mod image_name;
+pub(crate) mod interfaces;
 pub mod observer;
 pub mod progress;
 pub(crate) mod secret_names;

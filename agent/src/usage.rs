@@ -24,12 +24,11 @@ use crate::limits::{
 use crate::metrics::Metrics;
 use crate::pause::PauseContainers;
 use crate::reserve::Reservations;
-use crate::runtime::{Error, Runtime};
+use crate::runtime::{Error, Runtime, interfaces};
 use crate::task::timestamp;
 
 mod failures;
 mod host;
-pub(crate) mod interfaces;
 pub(crate) mod reading;
 
 use reading::Reading;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::server::Server;
 use crate::engine::TaskSnapshot;
-use crate::usage::interfaces;
+use crate::runtime::interfaces;
 use crate::usage::reading::sum_networks;
 
 /// The minimum time between two samples from which a rate is computed.

@@ -13,8 +13,7 @@ use serde_json::Value;
 
 use super::error::{is_status, to_runtime_error};
 use super::{Docker, cgroups};
-use crate::runtime::Error;
-use crate::usage::interfaces;
+use crate::runtime::{Error, interfaces};
 
 /// The containers whose stats Docker has failed to report, by id. It is not asked again while they run, because it logs
 /// each failure.
