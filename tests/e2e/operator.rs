@@ -13,6 +13,7 @@ mod stage;
 use std::time::Duration;
 
 use anyhow::Result;
+use berth_tests::harness::site::System;
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -34,7 +35,7 @@ struct Finding {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_sequence_loses_a_row_unasked_or_adds_a_writer() {
-    let Some(tools) = require_tools() else { return };
+    let Some(tools) = require_tools(System::Debian13) else { return };
     let seed = setting("BERTH_OPERATOR_SEED", SEED);
     let mut sequences = sequence::round(seed, setting("BERTH_OPERATOR_SEQUENCES", SEQUENCES));
     sequences.iter_mut().for_each(|it| it.steps.truncate(setting("BERTH_OPERATOR_STEPS", usize::MAX)));

@@ -46,6 +46,7 @@ async fn one_host_serves_behind_haproxy_and_shuts_down_cleanly() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_disk_outlasts_endless_logs_and_200_builds() {
+    // The bounds are those of the classic builder. BuildKit also keeps a cache, which Berth does not prune.
     let Some(disk) = require_system(System::Debian12).filter(|_| require_shell_image()) else { return };
     let site = step("boot", async || Site::boot(&disk, 1).await).await;
     step("load the image", async || site.load_images(&["berth-shell:1"])).await;
@@ -55,7 +56,7 @@ async fn a_small_disk_outlasts_endless_logs_and_200_builds() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_on_a_full_fleet_outlasts_bad_deployments_and_power_cuts() {
     let Some(registry) = require_registry() else { return };
-    let Some(site) = super::boot(System::Debian12, &[]).await else { return };
+    let Some(site) = super::boot(System::Debian13, &[]).await else { return };
     step("install", async || {
         std::fs::copy(registry, site.shared().join("docker-registry"))?;
         site.install("m1 m2 m3 --zone m1,m2,m3")?;
@@ -83,7 +84,7 @@ async fn on_three_hosts(steps: &str) {
 }
 
 async fn boot(hosts: usize) -> Option<Site> {
-    let disk = require_system(System::Debian12).filter(|_| require_software(&[SHOP, PATRONI]))?;
+    let disk = require_system(System::Debian13).filter(|_| require_software(&[SHOP, PATRONI]))?;
     let site = step("boot", async || Site::boot(&disk, hosts).await).await;
     step("load the images", async || site.load_images(&[SHOP, PATRONI])).await;
     Some(site)

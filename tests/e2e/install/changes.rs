@@ -15,11 +15,12 @@ const TAILSCALE: &str = "ip tuntap add tailscale0 mode tun; ip link set tailscal
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_are_added_lost_and_removed_and_a_bad_upgrade_stops() {
-    let Some(disk) = require_system(System::Debian12) else { return };
+    let Some(disk) = require_system(System::Debian13) else { return };
     let site = Site::boot(&disk, 4).await.unwrap();
     site.add_public_links().unwrap();
     on_each_host(&site, TAILSCALE).unwrap();
-    site.run("m2", "systemctl stop docker.socket; apt-get purge docker.io containerd runc").unwrap();
+    site.run("m2", "systemctl stop docker.socket; apt-get purge docker.io docker-cli containerd runc")
+        .unwrap();
     step("interrupted install", async || interrupted_install(&site).await).await;
     site.berth("cluster create kept").unwrap();
     step("bad upgrade", async || bad_upgrade(&site).await).await;
@@ -44,7 +45,7 @@ async fn hosts_are_added_lost_and_removed_and_a_bad_upgrade_stops() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_on_a_public_network_are_encrypted_and_a_narrow_path_is_cured() {
-    let Some(disk) = require_system(System::Debian12) else { return };
+    let Some(disk) = require_system(System::Debian13) else { return };
     let site = Site::boot(&disk, 2).await.unwrap();
     site.add_public_links().unwrap();
     on_each_host(&site, "ip link set eth0 down").unwrap();

@@ -17,7 +17,7 @@ const RESTORE: &str = "m3 --profile drill --drill --restore /mnt/store --passphr
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_drill_restores_two_regions_from_a_folder_that_was_full() {
-    let Some(disk) = require_system(System::Debian12).filter(|_| require_shell_image()) else { return };
+    let Some(disk) = require_system(System::Debian13).filter(|_| require_shell_image()) else { return };
     let site = Site::boot(&disk, 4).await.unwrap();
     let messages = fs::File::create(site.shared().join("messages")).unwrap();
     let _chat = site.on_gateway("python3").unwrap().arg(CHAT).stdout(messages).spawn().unwrap();

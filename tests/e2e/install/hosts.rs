@@ -57,7 +57,7 @@ async fn a_task_behaves_as_defined_on_docker_28_behind_ufw() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_join_of_a_drivers_machine_is_repeated_after_a_reboot() {
-    let Some(disk) = require_system(System::Debian12) else { return };
+    let Some(disk) = require_system(System::Debian13) else { return };
     let site = Site::boot(&disk, 1).await.unwrap();
     let unit = include_str!("../../../driver/src/bootstrap/unit.sh");
     let join = "test ! -e /run/first-boot && touch /var/joined";

@@ -9,7 +9,7 @@ use super::{healthy, step};
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_and_tasks_use_ipv6_and_a_closed_group_blocks_both_families() {
     let (Some(disk), Some(python), true) =
-        (require_system(System::Debian12), require_aws_clients(), require_software(&[SHOP]))
+        (require_system(System::Debian13), require_aws_clients(), require_software(&[SHOP]))
     else {
         return;
     };

@@ -22,7 +22,7 @@ const CUSTOMER: &str = "setsid sh -c 'for id in $(seq 99999); do [ ! -e stop ] |
 #[tokio::test(flavor = "multi_thread")]
 async fn the_shop_is_restored_after_all_machines_are_wiped() {
     let Some(weed) = require_seaweed() else { return };
-    let Some(site) = boot(System::Debian12, &[]).await else { return };
+    let Some(site) = boot(System::Debian13, &[]).await else { return };
     std::fs::copy(weed, site.shared().join("weed")).unwrap();
     step("install", async || site.install_all()).await;
     step("deploy the shop", async || shop::deploy(&site, "berth", &site.hosts()).await).await;

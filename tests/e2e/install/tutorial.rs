@@ -30,7 +30,7 @@ async fn a_compose_project_goes_from_blank_machines_to_https_with_backups() {
     else {
         return;
     };
-    let Some(disk) = require_system(System::Debian12).filter(|_| require_software(&shop::IMAGES)) else {
+    let Some(disk) = require_system(System::Debian13).filter(|_| require_software(&shop::IMAGES)) else {
         return;
     };
     let site = Site::boot(&disk, 3).await.unwrap();

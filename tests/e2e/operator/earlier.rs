@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use berth_tests::harness::command::output;
 use berth_tests::harness::package;
-use berth_tests::harness::site::SSH_CONFIG;
+use berth_tests::harness::site::{SSH_CONFIG, System};
 use tokio::time::Instant;
 
 use super::oracle::Fault;
@@ -16,7 +16,7 @@ use super::stage::{Effect, Stage, require_tools};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_from_before_and_after_an_upgrade_from_format_4_are_restored() {
-    let Some(tools) = require_tools() else { return };
+    let Some(tools) = require_tools(System::Debian12) else { return };
     // This compiles for many minutes the first time, so it comes before the site and its time limit.
     let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/upgrade.sh"));
     let earlier = output(build.args(["4d875c61", "package"])).unwrap();

@@ -48,8 +48,8 @@ pub(super) enum Effect {
 }
 
 /// `None` means that the test is skipped.
-pub(super) fn require_tools() -> Option<Tools> {
-    let disk = require_system(System::Debian12).filter(|_| require_shell_image())?;
+pub(super) fn require_tools(system: System) -> Option<Tools> {
+    let disk = require_system(system).filter(|_| require_shell_image())?;
     Some(Tools { disk, weed: require_seaweed()? })
 }
 

@@ -204,20 +204,20 @@ async fn containers_are_found_with_hybrid_cgroups_and_with_only_v1_or_v2() -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_installed_agent_finds_containers_of_the_systemd_cgroup_driver() -> Result<()> {
-    installed_agent_finds_only_a_copy(System::Debian12).await
+    installed_agent_finds_only_a_copy(json!({"containerd-snapshotter": false})).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_installed_agent_finds_containers_of_a_recent_docker() -> Result<()> {
-    installed_agent_finds_only_a_copy(System::Debian13).await
+    installed_agent_finds_only_a_copy(json!({"containerd-snapshotter": true})).await
 }
 
-async fn installed_agent_finds_only_a_copy(system: System) -> Result<()> {
-    let (true, Some(disk)) = (require_sensor(), require_system(system)) else { return Ok(()) };
+async fn installed_agent_finds_only_a_copy(docker_features: serde_json::Value) -> Result<()> {
+    let (true, Some(disk)) = (require_sensor(), require_system(System::Debian13)) else { return Ok(()) };
     let site = Site::boot(&disk, 1).await?;
     let settings = json!({
         "exec-opts": ["native.cgroupdriver=systemd"],
-        "features": {"containerd-snapshotter": system == System::Debian13},
+        "features": docker_features,
     });
     site.run(
         "m1",

@@ -1,4 +1,4 @@
-//! Builds the Debian package, and boots a machine to install it on: Debian 12 with systemd, running in namespaces
+//! Builds the Debian package, and boots a machine to install it on: Debian 13 with systemd, running in namespaces
 //! (`tests/vm/container.sh`).
 
 use std::path::{Path, PathBuf};
@@ -18,17 +18,17 @@ use super::wait::try_until;
 
 const BOOT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// A Debian 12 system with systemd, running in namespaces. Dropping it kills all its processes.
+/// A Debian 13 system with systemd, running in namespaces. Dropping it kills all its processes.
 #[derive(Debug)]
 pub struct Machine {
     /// The `unshare` process, which is the parent of the machine's init process and kills it on exit.
     unshare: Child,
 }
 
-/// Returns a Debian 12 root file system with the packages that Berth's package recommends, and fetches it if it is
+/// Returns a Debian 13 root file system with the packages that Berth's package recommends, and fetches it if it is
 /// missing. `None` means that the test is skipped.
 pub fn require_debian() -> Option<PathBuf> {
-    require_system(System::Debian12)
+    require_system(System::Debian13)
 }
 
 /// Builds the Debian package from the binaries under test, with `folder` as the target directory. Returns the package's
