@@ -119,7 +119,8 @@ impl Sessions {
         let exec_streams = ExecStreams::new(registry.clone());
         let logs = Logs::new(registry.clone(), entropy.clone());
         let usage = UsageQueries::new(registry.clone(), entropy.clone());
-        let fleet = Arc::new(watch::channel(Arc::new(Fleet::new(addressing.resolve(&consensus.view())))).0);
+        let fleet =
+            Arc::new(watch::channel(Arc::new(Fleet::new(consensus.view().addressing(&addressing)))).0);
         let names = Arc::default();
         let samples = Samples::default();
         Self {
@@ -238,7 +239,7 @@ impl Sessions {
             let view = whole.in_region(region);
             let now = self.proposer.now();
             let refuse = |error: ApiError| Status::failed_precondition(error.message);
-            let addressing = self.addressing.resolve(&whole);
+            let addressing = whole.addressing(&self.addressing);
             let place = instance_network(hello, &whole, &addressing).map_err(refuse)?;
             let (id, command) = from_hello(hello, place, &addressing, &view, now).map_err(refuse)?;
             let command = command.at_level(whole.level());

@@ -31,7 +31,7 @@ use crate::iam::{IdentityProvider, Role};
 use crate::logs::LogGroup;
 use crate::secretsmanager::command::{ChangeSecret, MoveSecretStage, SetSecretPolicy};
 use crate::ssm::command::{LabelParameter, PutParameter, TagParameter};
-use crate::{acm, application_autoscaling, cloudwatch, codedeploy, servicediscovery, volume};
+use crate::{acm, application_autoscaling, cloudwatch, codedeploy, guardduty, servicediscovery, volume};
 
 mod reply;
 
@@ -299,6 +299,18 @@ pub struct Bootstrap {
     pub initial_addressing: Option<InitialAddressing>,
 }
 
+impl From<crate::ecr::Command> for Command {
+    fn from(command: crate::ecr::Command) -> Self {
+        Self::Ecr(Box::new(command))
+    }
+}
+
+impl From<crate::events::Command> for Command {
+    fn from(command: crate::events::Command) -> Self {
+        Self::Events(Box::new(command))
+    }
+}
+
 impl From<crate::backup::Command> for Command {
     fn from(command: crate::backup::Command) -> Self {
         Self::Backup(Box::new(command))
@@ -341,6 +353,11 @@ impl Command {
                 | Self::InRegion(_)
         ) || matches!(self, Self::Host(command) if command.is_installation_wide())
             || matches!(self, Self::Asg(command) if command.is_installation_wide())
+    }
+
+    /// Returns the command that carries out `action` on a GuardDuty detector.
+    pub(crate) fn on_detector(detector: &guardduty::detector::Detector, action: guardduty::Action) -> Self {
+        Self::GuardDuty(Box::new(guardduty::Command { detector: detector.id.clone(), action }))
     }
 }
 

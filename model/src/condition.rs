@@ -201,6 +201,53 @@ impl Condition {
     pub fn rank(&self) -> u8 {
         self.severity as u8 * 2 + u8::from(self.is_worse)
     }
+
+    pub(crate) fn fails_if(&mut self, has_failed: bool) -> &mut Self {
+        self.severity = if has_failed { Severity::Failed } else { Severity::Warning };
+        self
+    }
+
+    pub(crate) fn worse_if(&mut self, is_worse: bool) -> &mut Self {
+        self.is_worse = is_worse;
+        self
+    }
+
+    pub(crate) fn after(&mut self, delay: Duration) -> &mut Self {
+        self.delay = delay;
+        self
+    }
+
+    pub(crate) fn cured_by(&mut self, cure: &str) -> &mut Self {
+        cure.clone_into(&mut self.cure);
+        self
+    }
+
+    pub(crate) fn covered_by(&mut self, id: Option<String>) -> &mut Self {
+        self.caused_by = id;
+        self
+    }
+
+    /// Replaces a placeholder in the cure. A host chooses its own name, so a value that a shell would interpret stays out.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other resources belong to no cluster")]
+    pub(crate) fn with(&mut self, placeholder: &str, value: &str) -> &mut Self {
+        if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:".contains(&byte)) {
+            let cluster = match &self.resource {
+                Resource::Host(cluster, _) if placeholder == "INSTANCE" => Some(cluster),
+                Resource::Service(key) if placeholder == "SERVICE" => Some(&key.cluster),
+                Resource::Task(cluster, _) | Resource::Volume(cluster, _) => Some(cluster),
+                _ => None,
+            };
+            let cluster = cluster.filter(|it| it.as_str() != "default").map(|it| format!(" --cluster {it}"));
+            let region = self
+                .region
+                .as_ref()
+                .filter(|_| !self.cure.contains("--region"))
+                .map(|it| format!(" --region {it}"));
+            let words = format!("{value}{}{}", cluster.unwrap_or_default(), region.unwrap_or_default());
+            self.cure = self.cure.replace(placeholder, &words);
+        }
+        self
+    }
 }
 
 impl Severity {

@@ -15,6 +15,7 @@ use crate::ec2::network::BEHIND_NAT;
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable, TaskSetChange};
 use crate::ecs::placement::Decision;
+use crate::ecs::service::endpoints::network_aliases;
 use crate::ecs::service::event::ACTION_LEVEL;
 use crate::ecs::{boot, room};
 use crate::servicediscovery::view::{access_log, alias};
@@ -54,7 +55,7 @@ fn is_stateful(spec: &pb::Service) -> bool {
 
 /// Whether a service has a restart policy or network aliases.
 fn has_compose_settings(spec: &pb::Service) -> bool {
-    spec.restart_policy.is_some() || !alias::of(spec.service_connect_configuration.as_ref()).is_empty()
+    spec.restart_policy.is_some() || !network_aliases(spec.service_connect_configuration.as_ref()).is_empty()
 }
 
 /// Whether any of a service's load balancers has an alternate target group.

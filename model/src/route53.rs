@@ -143,6 +143,13 @@ impl Tables {
         let zone_id = first.0.clone();
         self.records.range(first..).take_while(move |(key, _)| key.0 == zone_id)
     }
+
+    /// Whether both tables share the same data. This is a constant-time pointer comparison, so it may return false for
+    /// an equal copy.
+    pub fn is_identical(&self, other: &Self) -> bool {
+        (self.is_empty() && other.is_empty())
+            || (self.zones.ptr_eq(&other.zones) && self.records.ptr_eq(&other.records))
+    }
 }
 
 // === impl Zone ===

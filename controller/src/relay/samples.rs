@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use berth_model::application_autoscaling::sample::{Sample, TaskUsage};
 use berth_model::application_autoscaling::target_tracking::{PERIOD, WINDOW};
+use berth_model::application_autoscaling::view::take_sample;
 use berth_model::autoscaling::plan::scaling;
 use berth_model::core::id::{InstanceId, Region, ServiceKey, TaskId};
 use berth_model::core::time::Timestamp;
@@ -198,7 +199,7 @@ impl Samples {
                     .map(|(_, sample)| used(sample))
             };
             let requests = series.requests(view, service, reports);
-            series.samples.push_back(Sample::take(view, service, of_task, requests, now));
+            series.samples.push_back(take_sample(view, service, of_task, requests, now));
             // After the clock is set back, samples can be dated in the future. Drop those too.
             series.samples.retain(|sample| sample.at <= now && now.since(sample.at) < WINDOW);
         }

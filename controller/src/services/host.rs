@@ -104,7 +104,7 @@ impl Hosts for Handlers {
                 region
                     .as_ref()
                     .map_or_else(|| view.scope().region.as_str(), berth_model::core::id::Region::as_str),
-                &shared.parts.addressing.resolve(view),
+                &view.addressing(&shared.parts.addressing),
                 &samples,
             )?;
             Ok(pb::ListHostStatusResponse { ca_expires_at: not_after(&authority.certificate_pem), ..listed })

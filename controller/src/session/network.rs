@@ -96,7 +96,7 @@ impl Sessions {
     /// the change feed ends.
     pub async fn follow_network(self, feed: Feed) {
         let (view, mut changes) = feed.subscribe();
-        let mut fleet = Fleet::of(&view, self.addressing.resolve(&view));
+        let mut fleet = Fleet::of(&view, view.addressing(&self.addressing));
         self.fleet.send_replace(Arc::new(fleet.clone()));
         let mut not_before = Instant::now();
         while let Ok(event) = changes.next().await {
@@ -140,7 +140,7 @@ async fn batch_changes(
 fn follow(fleet: &mut Fleet, feed: &Feed, flags: &AddressingFlags, event: Event) -> bool {
     // A controller starts before it has the state that records the installation's settings.
     let view = feed.view();
-    let addressing = flags.resolve(&view);
+    let addressing = view.addressing(flags);
     if addressing != fleet.addressing() || view.grace() != fleet.grace() {
         *fleet = Fleet::of(&view, addressing);
         return true;

@@ -19,28 +19,24 @@ fn deployed_at(task: &Task, view: &State) -> Timestamp {
     live.filter(|it| it.id == id).map(|it| it.created_at).chain(recorded).fold(task.created_at, Ord::min)
 }
 
-// === impl Grace ===
-
-impl Grace {
-    /// Returns whether a task keeps the earlier rules. For scheduled and other standalone tasks, the next deployment is
-    /// the next revision of their task definition.
-    pub fn covers(self, task: &Task, view: &State) -> bool {
-        if !matches!(self, Self::Since(_)) {
-            return self.is_pending();
-        }
-        let definition =
-            view.task_definition(&task.definition).filter(|_| matches!(task.owner, Owner::Standalone));
-        self.covers_time(deployed_at(task, view))
-            || definition.is_some_and(|it| self.covers_time(it.registered_at))
-    }
-}
-
 // === impl State ===
 
 impl State {
     /// Returns the state of the grace period.
     pub fn grace(&self) -> Grace {
         self.grace
+    }
+
+    /// Returns whether a task keeps the earlier rules. For scheduled and other standalone tasks, the next deployment is
+    /// the next revision of their task definition.
+    pub fn is_covered_by(&self, grace: Grace, task: &Task) -> bool {
+        if !matches!(grace, Grace::Since(_)) {
+            return grace.is_pending();
+        }
+        let definition =
+            self.task_definition(&task.definition).filter(|_| matches!(task.owner, Owner::Standalone));
+        grace.covers_time(deployed_at(task, self))
+            || definition.is_some_and(|it| grace.covers_time(it.registered_at))
     }
 }
 

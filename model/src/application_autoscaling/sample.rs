@@ -76,4 +76,14 @@ impl Load {
         (self.reserved > 0.0)
             .then(|| ValueRange { min: percent(self.used), max: percent(self.used + self.unreported) })
     }
+
+    pub(crate) fn add(&mut self, reserved: u32, used: Option<f64>) {
+        match used {
+            Some(used) => {
+                self.reserved += f64::from(reserved);
+                self.used += used;
+            }
+            None => self.unreported += f64::from(reserved),
+        }
+    }
 }

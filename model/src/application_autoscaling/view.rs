@@ -64,41 +64,23 @@ impl State {
 /// samples.
 const WARM_UP: Duration = Duration::from_secs(30);
 
-// === impl Sample ===
-
-impl Sample {
-    /// Samples a service's load by summing the reservations and usage of its reachable, warmed-up tasks.
-    pub fn take(
-        view: &State,
-        service: &Service,
-        uses: impl Fn(TaskId) -> Option<TaskUsage>,
-        requests: BTreeMap<Arc<str>, f64>,
-        now: Timestamp,
-    ) -> Self {
-        let mut sample = Self { at: now, requests, ..Self::default() };
-        let tasks = view.tasks_of(&service.key).filter(|task| view.is_reachable(task));
-        for task in tasks.filter(|task| is_ready(task, now)) {
-            sample.ready += 1;
-            let used = uses(task.id);
-            sample.cpu.add(task.held.cpu_units, used.map(|used| used.cpu_units));
-            sample.memory.add(task.held.memory_mib, used.map(|used| used.memory_mib));
-        }
-        sample
+/// Samples a service's load by summing the reservations and usage of its reachable, warmed-up tasks.
+pub fn take_sample(
+    view: &State,
+    service: &Service,
+    uses: impl Fn(TaskId) -> Option<TaskUsage>,
+    requests: BTreeMap<Arc<str>, f64>,
+    now: Timestamp,
+) -> Sample {
+    let mut sample = Sample { at: now, requests, ..Sample::default() };
+    let tasks = view.tasks_of(&service.key).filter(|task| view.is_reachable(task));
+    for task in tasks.filter(|task| is_ready(task, now)) {
+        sample.ready += 1;
+        let used = uses(task.id);
+        sample.cpu.add(task.held.cpu_units, used.map(|used| used.cpu_units));
+        sample.memory.add(task.held.memory_mib, used.map(|used| used.memory_mib));
     }
-}
-
-// === impl Load ===
-
-impl Load {
-    fn add(&mut self, reserved: u32, used: Option<f64>) {
-        match used {
-            Some(used) => {
-                self.reserved += f64::from(reserved);
-                self.used += used;
-            }
-            None => self.unreported += f64::from(reserved),
-        }
-    }
+    sample
 }
 
 fn is_ready(task: &Task, now: Timestamp) -> bool {

@@ -45,57 +45,6 @@ impl State {
     }
 }
 
-// === impl Addressing ===
-
-impl Addressing {
-    /// Chooses the address block for an instance: its current block if it has one, otherwise a free block. Returns
-    /// `None` if all blocks are in use.
-    ///
-    /// A deregistered instance may still be in the state. Its block is chosen only as a last resort, because its host
-    /// may not know of the deregistration. The search starts at an offset derived from the instance id, so instances
-    /// that register concurrently rarely choose the same block.
-    pub fn choose(&self, state: &Installation, instance: InstanceId) -> Option<Block> {
-        let known = state.region_of_instance(instance).and_then(|state| state.instance(instance));
-        let own = known.and_then(|known| known.network).map(|place| place.block);
-        if let Some(own) = own.filter(|own| self.range.contains_block(*own)) {
-            return Some(own);
-        }
-        let is_unrecorded = |block: &Block| {
-            state
-                .every_region()
-                .flat_map(|region| region.index.instances_overlapping(*block))
-                .all(|id| id == instance)
-        };
-        let is_released = |block: &Block| state.other_holder(*block, instance).is_none();
-        let candidates = || self.candidate_blocks(instance);
-        candidates().find(is_unrecorded).or_else(|| {
-            // A second search of a full range is slow, and can only find a block that was released.
-            let has_released = |region: &State| region.instances().any(|it| !region.holds_block(it));
-            if state.every_region().any(has_released) { candidates().find(is_released) } else { None }
-        })
-    }
-}
-
-// === impl AddressingFlags ===
-
-impl AddressingFlags {
-    /// Returns the configuration of the task network of `state`. If the flags do not fit the recorded range or block
-    /// size, both keep their recorded values.
-    pub fn resolve(&self, state: &Installation) -> Addressing {
-        let base = match state.initial_addressing {
-            Some(InitialAddressing { range, block_prefix, overlay_only }) => {
-                Addressing { range, block_prefix, overlay_only, encrypted: false }
-            }
-            None => Addressing::ORIGINAL,
-        };
-        let addressing = self.over(base);
-        match addressing.validation_error() {
-            Some(_) => Addressing { range: base.range, block_prefix: base.block_prefix, ..addressing },
-            None => addressing,
-        }
-    }
-}
-
 // === impl Installation ===
 
 impl Installation {
@@ -113,6 +62,48 @@ impl Installation {
             let others = region.index.instances_overlapping(block).filter(|id| *id != own);
             others.filter(|id| region.instance(*id).is_some_and(|other| region.holds_block(other))).min()
         })
+    }
+
+    /// Chooses the address block for an instance: its current block if it has one, otherwise a free block. Returns
+    /// `None` if all blocks are in use.
+    ///
+    /// A deregistered instance may still be in the state. Its block is chosen only as a last resort, because its host
+    /// may not know of the deregistration. The search starts at an offset derived from the instance id, so instances
+    /// that register concurrently rarely choose the same block.
+    pub fn choose_block(&self, addressing: &Addressing, instance: InstanceId) -> Option<Block> {
+        let known = self.region_of_instance(instance).and_then(|region| region.instance(instance));
+        let own = known.and_then(|known| known.network).map(|place| place.block);
+        if let Some(own) = own.filter(|own| addressing.range.contains_block(*own)) {
+            return Some(own);
+        }
+        let is_unrecorded = |block: &Block| {
+            self.every_region()
+                .flat_map(|region| region.index.instances_overlapping(*block))
+                .all(|id| id == instance)
+        };
+        let is_released = |block: &Block| self.other_holder(*block, instance).is_none();
+        let candidates = || addressing.candidate_blocks(instance);
+        candidates().find(is_unrecorded).or_else(|| {
+            // A second search of a full range is slow, and can only find a block that was released.
+            let has_released = |region: &State| region.instances().any(|it| !region.holds_block(it));
+            if self.every_region().any(has_released) { candidates().find(is_released) } else { None }
+        })
+    }
+
+    /// Returns the configuration of the task network of `state`. If the flags do not fit the recorded range or block
+    /// size, both keep their recorded values.
+    pub fn addressing(&self, flags: &AddressingFlags) -> Addressing {
+        let base = match self.initial_addressing {
+            Some(InitialAddressing { range, block_prefix, overlay_only }) => {
+                Addressing { range, block_prefix, overlay_only, encrypted: false }
+            }
+            None => Addressing::ORIGINAL,
+        };
+        let addressing = flags.over(base);
+        match addressing.validation_error() {
+            Some(_) => Addressing { range: base.range, block_prefix: base.block_prefix, ..addressing },
+            None => addressing,
+        }
     }
 }
 

@@ -32,12 +32,6 @@ pub fn registry_id(region: &State) -> Option<String> {
     Some(region.scope().account.clone())
 }
 
-impl From<Command> for command::Command {
-    fn from(command: Command) -> Self {
-        Self::Ecr(Box::new(command))
-    }
-}
-
 fn bounds(next_token: Option<&str>, max_results: Option<i32>) -> Result<Bounds, ApiError> {
     page::parse_up_to(PAGE, next_token, max_results, page::DEFAULT_RESULTS)
 }

@@ -13,6 +13,7 @@ use crate::ecs::placement::PlacementRules;
 use crate::ecs::placement::rejection::PlacementFailure;
 
 pub mod availability;
+pub mod endpoints;
 pub mod event;
 pub(crate) mod revert;
 pub mod rollout;

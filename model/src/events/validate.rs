@@ -17,12 +17,6 @@ pub mod event;
 pub mod rule;
 pub mod target;
 
-impl From<Command> for command::Command {
-    fn from(command: Command) -> Self {
-        Self::Events(Box::new(command))
-    }
-}
-
 fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(Exception::Validation, message)
 }

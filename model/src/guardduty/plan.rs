@@ -7,6 +7,7 @@ use super::limits::{EVENTS_PER_COMMAND, RETENTION, SHORTEST_GAP, SILENCE};
 use super::view::coverage::{self, Status};
 use super::view::needs_sensor;
 use super::{Action, CoverageChange, SensorStatus};
+use crate::command::Command;
 use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::plan::Plan;
@@ -20,11 +21,11 @@ pub fn plan(view: &State, now: Timestamp) -> Plan {
         tables.findings().filter(|it| it.has_unsent_repeats && now.since(it.sent_at) >= detector.frequency());
     let due: Vec<String> = due.take(EVENTS_PER_COMMAND).map(|finding| finding.id.clone()).collect();
     if !due.is_empty() {
-        plan.commands.push(Action::Publish(due).on(detector));
+        plan.commands.push(Command::on_detector(detector, Action::Publish(due)));
     }
     let changes = coverage_changes(view, now);
     if !changes.is_empty() {
-        plan.commands.push(Action::SetCoverage(changes).on(detector));
+        plan.commands.push(Command::on_detector(detector, Action::SetCoverage(changes)));
     }
     plan
 }
@@ -34,7 +35,11 @@ pub fn expire(view: &State, now: Timestamp) -> Plan {
     let (tables, before) = (view.guardduty(), now.minus(RETENTION));
     let is_due = tables.findings().any(|it| it.updated_at < before)
         || tables.sensors.keys().any(|id| view.instance(*id).is_none());
-    let command = tables.detector.as_deref().filter(|_| is_due).map(|it| Action::Expire(before).on(it));
+    let command = tables
+        .detector
+        .as_deref()
+        .filter(|_| is_due)
+        .map(|it| Command::on_detector(it, Action::Expire(before)));
     Plan { commands: command.into_iter().collect(), ..Plan::default() }
 }
 
@@ -50,8 +55,10 @@ pub fn silence(view: &State, silent: &BTreeMap<InstanceId, Duration>) -> Plan {
             && needs_sensor(view, *id)
     });
     let report = |instance| {
-        Action::Report { instance, status: Some(status.clone()), batch: None, occurrences: Vec::new() }
-            .on(detector)
+        Command::on_detector(
+            detector,
+            Action::Report { instance, status: Some(status.clone()), batch: None, occurrences: Vec::new() },
+        )
     };
     Plan { commands: hosts.take(EVENTS_PER_COMMAND).map(report).collect(), ..Plan::default() }
 }

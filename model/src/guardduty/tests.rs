@@ -61,7 +61,7 @@ fn define(machine: &mut Machine, family: &str) -> TaskDefinition {
 }
 
 fn act(machine: &mut Machine, action: Action) {
-    machine.must_apply(action.on(&Detector::default()));
+    machine.must_apply(Command::on_detector(&Detector::default(), action));
 }
 
 fn configure(machine: &mut Machine, is_enabled: bool, is_managed: bool) {

@@ -1,5 +1,6 @@
 //! Validates GuardDuty's requests. This file has the tags, and what the operations share.
 
+use crate::command::Command;
 use prost_types::value::Kind;
 use serde_json::Value;
 
@@ -21,7 +22,13 @@ pub mod report;
 pub fn change_tags(arn: &str, put: &Tags, remove: &[String], view: &State) -> Accepted<()> {
     let (detector, filter) = find_by_arn(arn, view)?;
     let filter = filter.map(|filter| filter.name.clone());
-    Ok(((), Action::Tag { filter, put: parse_tags(put)?, remove: remove.to_vec() }.on(detector)))
+    Ok((
+        (),
+        Command::on_detector(
+            detector,
+            Action::Tag { filter, put: parse_tags(put)?, remove: remove.to_vec() },
+        ),
+    ))
 }
 
 /// Returns the tags of a detector or a filter.

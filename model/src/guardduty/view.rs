@@ -44,14 +44,6 @@ impl State {
     }
 }
 
-// === impl Action ===
-
-impl Action {
-    pub(super) fn on(self, detector: &Detector) -> Command {
-        Command::GuardDuty(Box::new(super::Command { detector: detector.id.clone(), action: self }))
-    }
-}
-
 /// Removes the members that are null or empty text, at any depth.
 fn without_blanks(mut value: Value) -> Value {
     if let Some(members) = value.as_object_mut() {

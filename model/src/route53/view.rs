@@ -16,30 +16,19 @@ impl Installation {
     }
 }
 
-// === impl Tables ===
-
-impl Tables {
-    /// Whether both tables share the same data. This is a constant-time pointer comparison, so it may return false for
-    /// an equal copy.
-    pub fn is_identical(&self, other: &Self) -> bool {
-        (self.is_empty() && other.is_empty())
-            || (self.zones.ptr_eq(&other.zones) && self.records.ptr_eq(&other.records))
+/// Adds the changes since `reported` to the update for an agent in `region`. `reported` is the version of the tables that
+/// the agent was last sent.
+pub fn add_changes(tables: &Tables, reported: &Tables, region: &str, news: &mut wire::Names) {
+    if !tables.zones.ptr_eq(&reported.zones) && tables.zones != reported.zones {
+        let zones = tables.zones().filter_map(|zone| visible_zone(zone, region)).collect();
+        news.hosted = Some(wire::HostedZones { zones });
     }
-
-    /// Adds the changes since `told` to the update for an agent in `region`. `told` is the version of the tables that
-    /// the agent was last sent.
-    pub fn add_changes(&self, reported: &Self, region: &str, news: &mut wire::Names) {
-        if !self.zones.ptr_eq(&reported.zones) && self.zones != reported.zones {
-            let zones = self.zones().filter_map(|zone| visible_zone(zone, region)).collect();
-            news.hosted = Some(wire::HostedZones { zones });
-        }
-        for item in reported.records.diff(&self.records) {
-            match item {
-                DiffItem::Add(key, set) | DiffItem::Update { new: (key, set), .. } => {
-                    news.records.push(wire_record(key, set));
-                }
-                DiffItem::Remove(key, set) => news.gone_records.push(record_identity(key, set)),
+    for item in reported.records.diff(&tables.records) {
+        match item {
+            DiffItem::Add(key, set) | DiffItem::Update { new: (key, set), .. } => {
+                news.records.push(wire_record(key, set));
             }
+            DiffItem::Remove(key, set) => news.gone_records.push(record_identity(key, set)),
         }
     }
 }

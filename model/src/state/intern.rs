@@ -28,7 +28,7 @@ impl State {
             *name = key.name.clone();
         }
         if let Some(known) = self.sibling_task(task) {
-            task.share_equal_fields(known);
+            share_equal_fields(task, known);
         }
     }
 
@@ -53,22 +53,18 @@ impl State {
     }
 }
 
-// === impl Task ===
-
-impl Task {
-    /// Shares the allocations of `other` for the fields that are equal in both tasks.
-    fn share_equal_fields(&mut self, other: &Self) {
-        share_if_equal(&mut self.group, &other.group);
-        share_option_if_equal(&mut self.started_by, other.started_by.as_ref());
-        share_option_if_equal(&mut self.traceparent, other.traceparent.as_ref());
-        share_option_if_equal(&mut self.images, other.images.as_ref());
-        share_option_if_equal(&mut self.scheduling.rules, other.scheduling.rules.as_ref());
-        if self.spec == other.spec {
-            self.spec.clone_from(&other.spec);
-        }
-        if self.overrides == other.overrides {
-            self.overrides.clone_from(&other.overrides);
-        }
+/// Shares the allocations of `other` for the fields that are equal in both tasks.
+fn share_equal_fields(task: &mut Task, other: &Task) {
+    share_if_equal(&mut task.group, &other.group);
+    share_option_if_equal(&mut task.started_by, other.started_by.as_ref());
+    share_option_if_equal(&mut task.traceparent, other.traceparent.as_ref());
+    share_option_if_equal(&mut task.images, other.images.as_ref());
+    share_option_if_equal(&mut task.scheduling.rules, other.scheduling.rules.as_ref());
+    if task.spec == other.spec {
+        task.spec.clone_from(&other.spec);
+    }
+    if task.overrides == other.overrides {
+        task.overrides.clone_from(&other.overrides);
     }
 }
 

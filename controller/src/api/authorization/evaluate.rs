@@ -249,7 +249,7 @@ impl<'a> Identity<'a> {
 
     /// Applies the rules that depend on when a task of the role `name` was deployed. `None` is a new deployment.
     pub(super) fn act_for(&mut self, name: &str, task: Option<&Task>, home: &State) {
-        self.in_grace = task.is_some_and(|task| home.grace().covers(task, home));
+        self.in_grace = task.is_some_and(|task| home.is_covered_by(home.grace(), task));
         if self.is_unrestricted {
             self.restriction = self.deployment.restriction(name, task, home);
             self.is_unrestricted = self.restriction.is_none();

@@ -60,7 +60,8 @@ pub(super) fn evaluate_without_role(
     if let Source::Secret(id) = source
         && has_changed_owner(id, task, home, deployment)
     {
-        check.verdict = if home.grace().covers(task, home) { Verdict::WouldDeny } else { Verdict::Denied };
+        check.verdict =
+            if home.is_covered_by(home.grace(), task) { Verdict::WouldDeny } else { Verdict::Denied };
         check.reason = format!(
             "because the secret no longer belongs to the cluster {}. Correct its name or its tag {CLUSTER_TAG}, and \
              register the task definition again",

@@ -38,7 +38,7 @@ pub(super) fn covers(principal: &Principal, list: &[Need], deployment: &View) ->
         if let Some(caller) = principal.temporary.as_ref().and_then(|claims| claims.task.as_ref()) {
             let home = deployment.in_region(caller.region.as_deref().map(Region::new).as_ref());
             let task = caller.task_id.parse().ok().and_then(|id| home.task(id));
-            return task.is_some_and(|task| grace.covers(task, &home));
+            return task.is_some_and(|task| home.is_covered_by(grace, task));
         }
     }
     // An application may hold an access key. Deploying and operating are not covered, nor are the preset roles for that.
@@ -71,7 +71,8 @@ pub(crate) fn warnings(deployment: &View, now: Timestamp) -> Vec<String> {
         let home = deployment.in_region(Some(&Region::new(&region.scope().region)));
         all.extend(berth_model::sns::view::upgrade_warnings(region, now));
         let mut seen = BTreeSet::new();
-        let covered = home.tasks().filter(|task| !task.is_stopped() && home.grace().covers(task, &home));
+        let covered =
+            home.tasks().filter(|task| !task.is_stopped() && home.is_covered_by(home.grace(), task));
         for task in covered
             .filter(|task| seen.insert((task.cluster.clone(), task.group.clone(), task.definition.clone())))
         {

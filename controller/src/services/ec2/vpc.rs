@@ -180,7 +180,7 @@ impl Handlers {
     /// Returns the CIDR block of the default VPC.
     pub(super) fn task_range(&self) -> Cidr {
         let parts = &self.shared().parts;
-        parts.addressing.resolve(&parts.consensus.view()).range
+        parts.consensus.view().addressing(&parts.addressing).range
     }
 
     /// Serves a read like [`Self::read`], but from a `Catalog` of the region's VPC resources, including those of the

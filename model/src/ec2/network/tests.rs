@@ -53,13 +53,15 @@ fn a_block_is_not_allocated_twice_while_it_is_in_use() {
     let addressing = Addressing { range: block("10.0.0.0/22"), block_prefix: 24, ..Addressing::DEFAULT };
     let mut given = BTreeSet::new();
     for number in 1..=4 {
-        let free =
-            addressing.choose(&machine.state, InstanceId::new(number)).expect("the range has four blocks");
+        let free = machine
+            .state
+            .choose_block(&addressing, InstanceId::new(number))
+            .expect("the range has four blocks");
         assert!(given.insert(free), "{free} is given twice");
         machine.must_apply(placed(number, &free.to_string()));
     }
-    assert_eq!(addressing.choose(&machine.state, InstanceId::new(9)), None);
-    assert!(addressing.choose(&machine.state, InstanceId::new(2)).is_some(), "it keeps its own");
+    assert_eq!(machine.state.choose_block(&addressing, InstanceId::new(9)), None);
+    assert!(machine.state.choose_block(&addressing, InstanceId::new(2)).is_some(), "it keeps its own");
     let freed = machine
         .state
         .instance(InstanceId::new(3))
@@ -67,7 +69,7 @@ fn a_block_is_not_allocated_twice_while_it_is_in_use() {
         .expect("the instance has a block")
         .block;
     machine.must_apply(Command::DeregisterInstance { id: InstanceId::new(3), force: false });
-    assert_eq!(addressing.choose(&machine.state, InstanceId::new(9)), Some(freed));
+    assert_eq!(machine.state.choose_block(&addressing, InstanceId::new(9)), Some(freed));
 }
 
 #[test]
@@ -75,7 +77,8 @@ fn allocation_avoids_a_used_block_of_another_size() {
     let mut machine = Machine::new();
     machine.must_apply(placed(1, "10.0.0.0/23"));
     let addressing = Addressing { range: block("10.0.0.0/22"), block_prefix: 24, ..Addressing::DEFAULT };
-    let free = addressing.choose(&machine.state, InstanceId::new(4)).expect("half of the range is free");
+    let free =
+        machine.state.choose_block(&addressing, InstanceId::new(4)).expect("half of the range is free");
     assert!(!free.overlaps(block("10.0.0.0/23")), "{free}");
 }
 
@@ -133,13 +136,16 @@ fn an_installation_keeps_the_addressing_that_it_was_created_with() {
         crate::state::Installation::decode_snapshot(&machine.state.encode_snapshot()).expect("it decodes")
     };
     let none = AddressingFlags::default();
-    assert_eq!(none.resolve(&created(None)), Addressing::ORIGINAL);
+    assert_eq!(created(None).addressing(&none), Addressing::ORIGINAL);
     let new = created(Some(none.initial()));
-    assert_eq!((none.resolve(&new).range, none.resolve(&new).overlay_only), (block("10.80.0.0/12"), true));
+    assert_eq!(
+        (new.addressing(&none).range, new.addressing(&none).overlay_only),
+        (block("10.80.0.0/12"), true)
+    );
     let flags = AddressingFlags { range: Some(block("10.0.0.0/22")), overlay_only: Some(false), ..none };
     let chosen = Addressing { range: block("10.0.0.0/22"), overlay_only: false, ..Addressing::DEFAULT };
-    assert_eq!(flags.resolve(&new), chosen, "flags win");
+    assert_eq!(new.addressing(&flags), chosen, "flags win");
     let custom = created(Some(flags.initial()));
-    assert_eq!(none.resolve(&custom), chosen, "a controller without flags agrees");
-    assert_eq!(AddressingFlags { block_prefix: Some(20), ..none }.resolve(&custom), chosen);
+    assert_eq!(custom.addressing(&none), chosen, "a controller without flags agrees");
+    assert_eq!(custom.addressing(&AddressingFlags { block_prefix: Some(20), ..none }), chosen);
 }

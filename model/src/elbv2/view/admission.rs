@@ -23,7 +23,7 @@ pub fn warnings(view: &State) -> BTreeSet<String> {
     let (mut found, mut deployments, mut by_address) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
     for task in view
         .tasks()
-        .filter(|task| !task.is_stopped() && task.network.is_some() && view.grace().covers(task, view))
+        .filter(|task| !task.is_stopped() && task.network.is_some() && view.is_covered_by(view.grace(), task))
     {
         by_address.extend(task.observed.address.map(|address| (address.to_string(), task)));
         if let Some(key) = task.service()

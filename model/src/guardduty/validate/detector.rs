@@ -7,6 +7,7 @@ use prost_types::value::Kind;
 use serde_json::json;
 
 use super::{bounds, document, one_of, parse_tags};
+use crate::command::Command;
 use crate::core::error::ApiError;
 use crate::guardduty::Action;
 use crate::guardduty::detector::{
@@ -79,18 +80,18 @@ pub fn create(
         ..Detector::default()
     };
     detector.update(&settings, admission.now);
-    Ok((detector.id.clone(), Some(Action::CreateDetector(detector.clone()).on(&detector))))
+    Ok((detector.id.clone(), Some(Command::on_detector(&detector, Action::CreateDetector(detector.clone())))))
 }
 
 pub fn update(request: &pb::UpdateDetectorRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     let detector = view.guardduty.detector(request.detector_id())?;
     let frequency = request.finding_publishing_frequency.as_deref();
     let settings = settings(request.enable, frequency, &request.features, request.data_sources.as_ref())?;
-    Ok(((), Action::UpdateDetector(settings).on(detector)))
+    Ok(((), Command::on_detector(detector, Action::UpdateDetector(settings))))
 }
 
 pub fn delete(request: &pb::DeleteDetectorRequest, view: &State, _: &mut Admission) -> Accepted<()> {
-    Ok(((), Action::DeleteDetector.on(view.guardduty.detector(request.detector_id())?)))
+    Ok(((), Command::on_detector(view.guardduty.detector(request.detector_id())?, Action::DeleteDetector)))
 }
 
 pub fn list(request: &pb::ListDetectorsRequest, view: &State) -> Result<pb::ListDetectorsResponse, ApiError> {

@@ -3,6 +3,7 @@
 use berth_proto::guardduty::v1 as pb;
 
 use super::{bounds, one_of, parse_tags};
+use crate::command::Command;
 use crate::core::error::ApiError;
 use crate::core::page::Order;
 use crate::core::wire::Wire;
@@ -47,7 +48,7 @@ pub fn create(
         updated_at: admission.now,
         version: 1,
     };
-    Ok((name, Some(put(filter)?.on(detector))))
+    Ok((name, Some(Command::on_detector(detector, put(filter)?))))
 }
 
 /// Validates UpdateFilter, and returns the filter's name.
@@ -67,12 +68,18 @@ pub fn update(
         version: known.version + 1,
         ..known
     };
-    Ok((filter.name.clone(), put(filter)?.on(detector)))
+    Ok((filter.name.clone(), Command::on_detector(detector, put(filter)?)))
 }
 
 pub fn delete(request: &pb::DeleteFilterRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     let detector = view.guardduty.detector(request.detector_id())?;
-    Ok(((), Action::DeleteFilter(view.guardduty.filter(request.filter_name())?.name.clone()).on(detector)))
+    Ok((
+        (),
+        Command::on_detector(
+            detector,
+            Action::DeleteFilter(view.guardduty.filter(request.filter_name())?.name.clone()),
+        ),
+    ))
 }
 
 pub fn get(request: &pb::GetFilterRequest, view: &State) -> Result<pb::GetFilterResponse, ApiError> {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::report::filtered;
 use super::{bounds, document, one_of, order};
+use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::{self, Order};
 use crate::core::time::Timestamp;
@@ -67,12 +68,15 @@ pub fn get(request: &pb::GetFindingsRequest, view: &State) -> Result<pb::GetFind
 
 pub fn archive(request: &pb::ArchiveFindingsRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     let detector = view.guardduty.detector(request.detector_id())?;
-    Ok(((), Action::SetArchived(existing(&request.finding_ids, view)?, true).on(detector)))
+    Ok(((), Command::on_detector(detector, Action::SetArchived(existing(&request.finding_ids, view)?, true))))
 }
 
 pub fn unarchive(request: &pb::UnarchiveFindingsRequest, view: &State, _: &mut Admission) -> Accepted<()> {
     let detector = view.guardduty.detector(request.detector_id())?;
-    Ok(((), Action::SetArchived(existing(&request.finding_ids, view)?, false).on(detector)))
+    Ok((
+        (),
+        Command::on_detector(detector, Action::SetArchived(existing(&request.finding_ids, view)?, false)),
+    ))
 }
 
 pub fn feedback(
@@ -84,8 +88,10 @@ pub fn feedback(
     one_of("feedback", request.feedback(), &["USEFUL", "NOT_USEFUL"])?;
     Ok((
         (),
-        Action::SetFeedback(existing(&request.finding_ids, view)?, request.feedback().to_owned())
-            .on(detector),
+        Command::on_detector(
+            detector,
+            Action::SetFeedback(existing(&request.finding_ids, view)?, request.feedback().to_owned()),
+        ),
     ))
 }
 
@@ -103,7 +109,7 @@ pub fn create_samples(
         finding_type::ALL.iter().filter(|it| wanted.is_empty() || wanted.iter().any(|name| name == it.0));
     let samples =
         types.map(|(name, severity, _)| filtered(sample(name, *severity, admission), &detector.id, view));
-    Ok(((), Action::AddSamples(samples.collect()).on(detector)))
+    Ok(((), Command::on_detector(detector, Action::AddSamples(samples.collect()))))
 }
 
 pub fn statistics(

@@ -55,7 +55,7 @@ pub fn command(
         return None;
     }
     let batch = batch.map(|batch| (batch.stream, batch.sequence));
-    Some(Action::Report { instance, status, batch, occurrences }.on(detector))
+    Some(Command::on_detector(detector, Action::Report { instance, status, batch, occurrences }))
 }
 
 /// Archives an occurrence if an ARCHIVE filter matches it.

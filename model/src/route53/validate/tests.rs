@@ -82,7 +82,7 @@ fn agents_receive_only_changes_and_a_deleted_zone_leaves_no_state() {
     let mut step = |change: &str| {
         let (before, mut news) = (world.state.route53().clone(), wire::Names::default());
         world.apply(batch(&world, &id, &[change]).expect("the change is accepted").1);
-        world.state.route53().add_changes(&before, "us-east-1", &mut news);
+        crate::route53::view::add_changes(world.state.route53(), &before, "us-east-1", &mut news);
         assert_eq!(news.hosted, None);
         [news.records, news.gone_records]
             .map(|sets| Vec::from_iter(sets.into_iter().map(|set| set.name)).concat())

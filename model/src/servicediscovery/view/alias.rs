@@ -11,6 +11,7 @@ use berth_proto::ecs::v1 as ecs;
 use super::dns::{canonical, max_ttls};
 use crate::core::id::ServiceKey;
 use crate::ec2::security_group::SecurityGroup;
+use crate::ecs::service::endpoints::network_aliases;
 use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
@@ -22,12 +23,9 @@ use crate::state::State;
 pub(crate) const ROUND_ROBIN_LEVEL: u32 = 27;
 
 pub(crate) fn has_round_robin(spec: &ecs::Service) -> bool {
-    of(spec.service_connect_configuration.as_ref()).iter().any(|aliases| aliases.round_robin.is_some())
-}
-
-/// Returns the network aliases in a Service Connect configuration, or an empty slice if it is disabled.
-pub fn of(connect: Option<&ecs::ServiceConnectConfiguration>) -> &[ecs::NetworkAliases] {
-    connect.filter(|connect| connect.enabled()).map_or(&[], |connect| &connect.network_aliases)
+    network_aliases(spec.service_connect_configuration.as_ref())
+        .iter()
+        .any(|aliases| aliases.round_robin.is_some())
 }
 
 /// Returns the name of the Cloud Map service that reserves an ECS service's virtual IP.
@@ -119,19 +117,6 @@ pub(super) fn awaited_port(view: &State, task: &Task) -> Option<u32> {
         return None;
     };
     u32::try_from(only.container_port?).ok().filter(|_| only.protocol() != ecs::TransportProtocol::Udp)
-}
-
-// === impl Service ===
-
-impl Service {
-    /// Whether the service has network aliases, as Compose services do.
-    pub fn has_aliases(&self) -> bool {
-        !self.aliases().is_empty()
-    }
-
-    fn aliases(&self) -> &[ecs::NetworkAliases] {
-        of(self.spec.service_connect_configuration.as_ref())
-    }
 }
 
 pub(crate) fn services(view: &State) -> impl Iterator<Item = (&Service, &CloudMapService)> {

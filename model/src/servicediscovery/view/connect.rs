@@ -13,6 +13,7 @@ use berth_proto::traffic::v1 as wire;
 use super::egress::RestrictedTasks;
 use crate::core::arn::fnv128;
 use crate::core::id::{DeploymentId, ServiceKey};
+use crate::ecs::service::endpoints::connect_ports;
 use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::Task;
@@ -110,12 +111,6 @@ pub fn endpoint<'a>(view: &'a State, name: &'a CloudMapService) -> Option<Endpoi
     let service = Some(service).filter(|service| service.status == ServiceStatus::Active)?;
     let config = connect_ports(&service.spec).iter().find(|config| discovery_name(config) == name.name)?;
     Some(Endpoint { service, config, name })
-}
-
-/// Returns the Service Connect ports in a service's spec, or an empty slice if Service Connect is disabled.
-fn connect_ports(spec: &ecs::Service) -> &[ecs::ServiceConnectService] {
-    let configuration = spec.service_connect_configuration.as_ref().filter(|it| it.enabled());
-    configuration.map(|configuration| configuration.services.as_slice()).unwrap_or_default()
 }
 
 /// Returns the target group and address of each Service Connect port of a task.
@@ -312,29 +307,6 @@ impl Endpoint<'_> {
         let groups = crate::ec2::view::network::groups(view, network?.awsvpc_configuration.as_ref()?);
         let port = u16::try_from(mapping.container_port?).ok()?;
         AllowedSources::new(view, &groups).sources(port, false)
-    }
-}
-
-// === impl Service ===
-
-impl Service {
-    /// Returns the Service Connect ports of a task, according to the task's service revision.
-    pub fn connect_ports_of(&self, task: &Task) -> &[ecs::ServiceConnectService] {
-        let revision = task.deployment().and_then(|id| self.records.revisions.get(&id));
-        connect_ports(revision.map_or(&self.spec, |revision| &revision.spec))
-    }
-
-    /// Whether the service, or any revision that it still deploys, exposes a Service Connect port.
-    pub fn has_connect_ports(&self) -> bool {
-        let revisions = self.deployments.iter().filter_map(|one| self.records.revisions.get(&one.id));
-        let mut specs = revisions.map(|revision| &revision.spec).chain([&self.spec]);
-        specs.any(|spec| !connect_ports(spec).is_empty())
-    }
-
-    /// Returns the namespace in the service's Service Connect configuration, or `None` if Service Connect is disabled.
-    pub fn namespace(&self) -> Option<&str> {
-        let configuration = self.spec.service_connect_configuration.as_ref().filter(|it| it.enabled());
-        configuration.map(ecs::ServiceConnectConfiguration::namespace)
     }
 }
 

@@ -275,33 +275,6 @@ impl DiscoveredInstance<'_> {
     }
 }
 
-// === impl Service ===
-
-impl Service {
-    /// Returns the service registries of a task, taken from its task set or its service revision.
-    pub fn registries_of(&self, task: &Task) -> &[ecs::ServiceRegistry] {
-        let set = self.task_sets.iter().find(|set| Some(set.id()) == task.deployment());
-        if let Some(set) = set {
-            return &set.spec.service_registries;
-        }
-        let revision = task.deployment().and_then(|id| self.records.revisions.get(&id));
-        &revision.map_or(&self.spec, |revision| &revision.spec).service_registries
-    }
-
-    /// Returns whether any task of the service may be registered in Cloud Map.
-    pub fn is_registered(&self) -> bool {
-        self.registries().next().is_some()
-    }
-
-    /// Returns all service registries in which the service's tasks may be registered. May contain duplicates.
-    pub fn registries(&self) -> impl Iterator<Item = &ecs::ServiceRegistry> {
-        let revisions = self.deployments.iter().filter_map(|one| self.records.revisions.get(&one.id));
-        let of_revisions = revisions.flat_map(|revision| &revision.spec.service_registries);
-        let of_sets = self.task_sets.iter().flat_map(|set| &set.spec.service_registries);
-        self.spec.service_registries.iter().chain(of_revisions).chain(of_sets)
-    }
-}
-
 // === impl State ===
 
 impl State {

@@ -294,7 +294,7 @@ impl NameTracker {
             return;
         }
         let mut news = wire::Names::default();
-        hosted.add_changes(&self.hosted, region, &mut news);
+        crate::route53::view::add_changes(hosted, &self.hosted, region, &mut news);
         self.hosted.clone_from(hosted);
         if let Some(zones) = news.hosted {
             self.put_hosted_zones(zones);

@@ -88,7 +88,7 @@ impl Membership {
             instance: task.instance,
             groups,
             address: task.observed.address,
-            is_exempt: region.grace().covers(task, region),
+            is_exempt: region.is_covered_by(region.grace(), task),
         })
     }
 }

@@ -97,7 +97,7 @@ pub fn instance_network(
     let address = host_address(hello, id, whole.region_of_instance(id).unwrap_or(home)).filter(|_| is_able);
     let public_key = hello.public_key.parse().ok();
     Ok(address.and_then(|address| {
-        Some(InstanceNetwork { address, block: addressing.choose(whole, id)?, public_key })
+        Some(InstanceNetwork { address, block: whole.choose_block(addressing, id)?, public_key })
     }))
 }
 

@@ -3,6 +3,7 @@
 use berth_proto::ecs::v1 as pb;
 
 use crate::core::error::ApiError;
+use crate::ecs::service::endpoints::network_aliases;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::elbv2::validate::target_group;
 use crate::servicediscovery::view::alias;
@@ -39,7 +40,7 @@ pub(super) fn check_service(
 ) -> Result<(), ApiError> {
     match definition {
         Some(definition)
-            if !alias::of(connect).is_empty() && given.len() <= MAX_LOAD_BALANCERS_WITH_ALIASES =>
+            if !network_aliases(connect).is_empty() && given.len() <= MAX_LOAD_BALANCERS_WITH_ALIASES =>
         {
             given.iter().try_for_each(|one| check_one(one, definition, view))
         }

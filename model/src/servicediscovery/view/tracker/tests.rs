@@ -49,7 +49,12 @@ impl Agent {
 /// endpoint.
 fn expected(view: &Installation) -> wire::Names {
     let mut names = dns::Names::of(view).with_balancers(view, DOMAIN).snapshot();
-    view.route53().add_changes(&route53::Tables::default(), &view.scope().region, &mut names);
+    crate::route53::view::add_changes(
+        view.route53(),
+        &route53::Tables::default(),
+        &view.scope().region,
+        &mut names,
+    );
     let listeners = connect::listeners(view).0;
     let secure: Vec<_> = connect::endpoints(view).filter(connect::Endpoint::is_secure).collect();
     for name in &mut names.names {
