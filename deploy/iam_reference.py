@@ -19,9 +19,9 @@ from typing import Any
 Statement = dict[str, Any]
 
 ROOT = Path(__file__).resolve().parent.parent
-POLICIES = ROOT / "model/src/iam/built_in/aws.json"
+POLICIES = ROOT / "model/types/src/iam/built_in/aws.json"
 ACTIONS = ROOT / "controller/src/services/tests/policies/aws_actions.txt"
-SERVICES = set(re.findall(r"^(\S+):", (ROOT / "model/src/iam/policy/keys.txt").read_text(), re.MULTILINE)) - {"aws", "berth"}
+SERVICES = set(re.findall(r"^(\S+):", (ROOT / "model/types/src/iam/policy/keys.txt").read_text(), re.MULTILINE)) - {"aws", "berth"}
 # The policies that span services. The table says which of them allow each action.
 BROAD = ["AmazonECS_FullAccess", "ReadOnlyAccess", "ViewOnlyAccess"]
 
@@ -61,7 +61,7 @@ def allows(policy: list[Statement], action: str) -> bool:
 
 def action_lines(reference: Path, managed: dict[str, Any]) -> list[str]:
     """Lists AWS's actions whose names occur in the schema or in the permission declarations."""
-    files = [*ROOT.glob("proto/berth/**/*.proto"), *ROOT.glob("controller/src/**/*.rs"), *ROOT.glob("model/src/s3/**/*.rs")]
+    files = [*ROOT.glob("proto/berth/**/*.proto"), *ROOT.glob("controller/src/**/*.rs"), *ROOT.glob("model/*/src/s3/**/*.rs")]
     used = {name for file in files for name in re.findall(r'(?:rpc |"[a-z0-9-]+:)(\w+)', file.read_text())}
     lines = []
     for service in sorted(SERVICES):

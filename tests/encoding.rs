@@ -7,11 +7,11 @@
 
 use std::path::{Path, PathBuf};
 
-use berth_model::command::{Command, Envelope};
-use berth_model::core::messagepack;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{Installation, State};
+use berth_state::command::{Command, Envelope};
+use berth_state::state::{Installation, State};
 use berth_tests::harness::fleet::unpack;
+use berth_types::core::messagepack;
+use berth_types::core::time::Timestamp;
 use prost::bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};

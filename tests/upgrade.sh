@@ -67,7 +67,7 @@ runs() { [ "$(berth task list --output json | grep -c '"lastStatus": "RUNNING"')
 level_raises() { cat "$DIR"/controller-*.log | grep -cE 'raised the feature level|every controller understands what is new' || true; }
 is_audited() { [ "$(berth audit --action CreateCluster --resource "audited-$1" --output name | wc -l)" = 1 ]; }
 # `level_of [COMMIT]`: the highest feature level of that commit, or of the working tree. Format 1 has none.
-level_of() { git grep -h 'pub const SUPPORTED' "$@" -- model/src/level.rs || true; }
+level_of() { git grep -h 'pub const SUPPORTED' "$@" -- 'model/*/level.rs' || true; }
 level_was_raised() { [ "$(level_raises)" -gt "$RAISED" ]; }
 
 # `controller PROGRAMS NUMBER`

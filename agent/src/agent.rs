@@ -8,38 +8,33 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ec2::network::{Block, TASK_ENI, VPC_CAPABILITY};
-use berth_model::ecs::isolation::{SANDBOX, SHARED};
-use berth_model::ecs::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
 use berth_process::backoff::Backoff;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
+use berth_types::ec2::network::{Block, TASK_ENI, VPC_CAPABILITY};
+use berth_types::ecs::isolation::{SANDBOX, SHARED};
+use berth_types::ecs::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
 
-use crate::boot;
 use crate::channels::Channels;
 use crate::cleanup::{self, Cleanup};
 use crate::controllers::Controllers;
 use crate::definition::Interner;
 use crate::dns::Dns;
-use crate::endpoint;
 use crate::engine::{self, Engine};
 use crate::exec_stream::{self, ExecStreams};
 use crate::fault::{self, Faults};
 use crate::file_system::FileSystems;
-use crate::firelens;
 use crate::health::Health;
 use crate::inventory::{InstanceConfig, Inventory};
 use crate::lease::{GuardConfig, Lease};
 use crate::ledger::{self, Ledger, Store};
 use crate::logs::{self, Logs};
-use crate::metadata_server;
 use crate::metrics::Metrics;
 use crate::monitor::Monitor;
 use crate::network::{Network, SimulatedNetwork};
 use crate::pause::PauseContainers;
-use crate::pull;
 use crate::report::Outbox;
 use crate::runtime::{Host, Runtime};
 use crate::session::{self, Session};
@@ -50,6 +45,7 @@ use crate::task::hooks::secrets;
 use crate::task_files::TaskFiles;
 use crate::usage::{Sampler, Usage};
 use crate::volume::{self, registry::Registry};
+use crate::{boot, endpoint, firelens, metadata_server, pull};
 
 /// The settings of an agent.
 #[derive(Clone, Debug)]
@@ -193,7 +189,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let monitor = Monitor::start(&runtime, data_dir.as_deref(), (&clock, &entropy), shutdown);
     let files = files.map(|files| Arc::new(files.with_disk(data_dir.as_deref())));
     if files.is_some() {
-        host.capabilities.push(berth_model::archive::CAPABILITY.to_owned());
+        host.capabilities.push(berth_types::archive::CAPABILITY.to_owned());
         host.capabilities.push(SECRET_FILES.to_owned());
         host.capabilities.extend(firelens::CAPABILITIES.map(str::to_owned));
         host.log_drivers.push(firelens::DRIVER.to_owned());
@@ -214,10 +210,10 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         network.announce_tasks_to(names.clone());
     }
     if let Some(network) = &network {
-        host.capabilities.extend(network.has_ipv6().then(|| berth_model::ec2::ipv6::CAPABILITY.to_owned()));
+        host.capabilities.extend(network.has_ipv6().then(|| berth_types::ec2::ipv6::CAPABILITY.to_owned()));
         network.trust(&options.trusted_networks);
         host.capabilities.extend([TASK_ENI, VPC_CAPABILITY, SHARED].map(str::to_owned));
-        host.capabilities.push(berth_model::ecs::host_port::CAPABILITY.to_owned());
+        host.capabilities.push(berth_types::ecs::host_port::CAPABILITY.to_owned());
     }
     if host.capabilities.iter().any(|one| one == SANDBOX) {
         let tried = if network.is_some() {
@@ -252,11 +248,11 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     };
     let lease = Arc::new(Lease::new(options.docker.clone().map(guarded)));
     let stateful =
-        [berth_model::volume::CAPABILITY, berth_model::ecs::lease::CAPABILITY, volume::LAUNCH_CAPABILITY];
+        [berth_types::volume::CAPABILITY, berth_types::ecs::lease::CAPABILITY, volume::LAUNCH_CAPABILITY];
     host.capabilities.extend(stateful.map(str::to_owned));
-    host.capabilities.push(berth_model::ecs::room::STANDBY_CAPABILITY.to_owned());
+    host.capabilities.push(berth_types::ecs::room::STANDBY_CAPABILITY.to_owned());
     host.capabilities
-        .extend((!runtime.is_simulated()).then(|| berth_model::volume::BACKUP_CAPABILITY.to_owned()));
+        .extend((!runtime.is_simulated()).then(|| berth_types::volume::BACKUP_CAPABILITY.to_owned()));
     let inventory = Inventory { detected, ..Inventory::new(&options.declared, &host) };
     let images = Images::new(
         options.pull_behavior,

@@ -1,7 +1,7 @@
 //! Derives the ARNs of a task's cluster and containers from the task's ARN.
 
-use berth_model::core::arn::Scope;
-use berth_model::core::id::ClusterName;
+use berth_types::core::arn::Scope;
+use berth_types::core::id::ClusterName;
 
 /// Returns `arn:…:cluster/NAME` for the task ARN `arn:…:task/NAME/ID`.
 pub(crate) fn cluster(task_arn: &str) -> Option<String> {

@@ -5,10 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use berth_model::ec2::network::Block;
-use berth_model::ec2::network::is_unicast;
 use berth_process::config::NonZeroDuration;
 use berth_process::region::is_well_formed;
+use berth_types::ec2::network::Block;
+use berth_types::ec2::network::is_unicast;
 use serde::{Deserialize, Serialize};
 
 use crate::channels::is_address;

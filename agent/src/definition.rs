@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::step;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::step;
 use parking_lot::Mutex;
 
 mod dependencies;

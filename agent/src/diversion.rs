@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use berth_model::servicediscovery::connect_network::PROXY;
+use berth_types::servicediscovery::connect_network::PROXY;
 
 use crate::program::run;
 

@@ -18,10 +18,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::servicediscovery::name_update::{add_replaced, merge};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::servicediscovery::name_update::{add_replaced, merge};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::process::{Child, Command};

@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ecs::task::step::Action;
 use berth_process::backoff::Backoff;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_proto::agent::v1 as wire;
+use berth_types::ecs::task::step::Action;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;

@@ -140,7 +140,7 @@ pub fn configuration(
 /// such file. Source: the ECS agent's `firelens` package.
 #[must_use]
 pub fn external_path(router: &ecs::ContainerDefinition) -> Option<&'static str> {
-    berth_model::ecs::task_definition::router_file(router)?;
+    berth_types::ecs::task_definition::router_file(router)?;
     Some(if is_fluentd(router) { "/fluentd/etc/external.conf" } else { "/fluent-bit/etc/external.conf" })
 }
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use berth_model::ec2::network::Block;
-use berth_model::ecs::instance_health::Checks;
 use berth_process::presence::{self, Status};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::host_health::Proxy;
 use berth_proto::agent::v1::{HostFault, HostHealth, SilentPeers, host_fault};
+use berth_types::ec2::network::Block;
+use berth_types::ecs::instance_health::Checks;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use berth_model::ecs::isolation::SANDBOX;
-use berth_model::ecs::resource::{Capacity, PortSet};
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::isolation::SANDBOX;
+use berth_types::ecs::resource::{Capacity, PortSet};
 
 use crate::runtime::Host;
 

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use berth_model::ecs::lease::{DURATION, STOP_TIMEOUT};
+use berth_types::ecs::lease::{DURATION, STOP_TIMEOUT};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

@@ -21,10 +21,10 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 
-use berth_model::ec2::network::{Block, HOST_NETWORKS, PublicKey, list_networks};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ec2::network::{Block, HOST_NETWORKS, PublicKey, list_networks};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;

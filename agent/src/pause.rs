@@ -11,8 +11,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use berth_model::ec2::network::host_name;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ec2::network::host_name;
 use parking_lot::Mutex;
 
 use crate::dns::Dns;

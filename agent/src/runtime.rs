@@ -10,15 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use berth_model::core::mask::Mask;
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::step::Health;
 use berth_proto::agent::v1::RegistryCredentials;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::core::mask::Mask;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::step::Health;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use progress::PullProgress;
 use tokio_util::sync::CancellationToken;
+
+use progress::PullProgress;
 
 pub use crate::disk::DiskUsage;
 pub use backlog::{Backlog, UnreadBytes};

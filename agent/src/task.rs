@@ -7,10 +7,10 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::host_fault;
-use berth_model::ecs::task::step::{self, Action, DesiredStatus, Stage, Step, StopCause, next_step};
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::host_fault;
+use berth_types::ecs::task::step::{self, Action, DesiredStatus, Stage, Step, StopCause, next_step};
 
 use crate::manifest::DesiredTask;
 use crate::runtime;

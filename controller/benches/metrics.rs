@@ -8,9 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use berth_controller::store::metrics::MetricStore;
-use berth_model::cloudwatch::metric::{Metric, Source as _};
-use berth_model::core::time::Timestamp;
 use berth_proto::peer::v1::{MetricPoint, StoreMetricsRequest};
+use berth_types::cloudwatch::metric::{Metric, Source as _};
+use berth_types::core::time::Timestamp;
 use tokio::time::Instant;
 
 /// The number of time series: CPU and memory for each of 100 services.

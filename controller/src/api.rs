@@ -15,12 +15,12 @@
 use std::sync::Arc;
 
 use axum::routing::Route;
-use berth_model::ec2::network::AddressingFlags;
-use berth_model::plan::Policy;
+use berth_planners::Policy;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use berth_process::shutdown::Shutdown;
+use berth_types::ec2::network::AddressingFlags;
 use prometheus_client::registry::Registry;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
@@ -54,6 +54,8 @@ pub(crate) mod trace;
 pub(crate) mod transport;
 pub(crate) mod usage;
 
+use crate::config::region::Regions;
+use crate::store::logs::LogArchive;
 use auth::{Authenticator, InvalidSealingKey};
 use authorization::{Authorizer, Operations};
 use chain::Next;
@@ -67,9 +69,6 @@ use handlers::Handlers;
 use metrics::Metrics;
 use state_budget::StateBudget;
 use usage::Usage;
-
-use crate::config::region::Regions;
-use crate::store::logs::LogArchive;
 
 /// The dependencies and settings of the [`Api`].
 #[derive(Clone)]
@@ -116,7 +115,7 @@ pub struct Parts {
     /// The DNS domain of load balancer names.
     pub traffic_domain: String,
     /// The pool of virtual IPs for new load balancers.
-    pub pool: berth_model::elbv2::address::Pool,
+    pub pool: berth_types::elbv2::address::Pool,
     pub acme: AcmeConfig,
     /// The advertised address of the endpoint for AWS clients and browsers.
     pub aws_address: String,

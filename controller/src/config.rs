@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use berth_model::ec2::network::Block;
 #[cfg(doc)]
-use berth_model::plan::Policy;
+use berth_planners::Policy;
 use berth_process::config::{NonZeroDuration, load_file};
+use berth_types::ec2::network::Block;
 use clap::Parser;
 use serde::{Deserialize, Serialize};
 

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_driver::Drivers;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{State, View};
 use berth_process::reconcile::{self, Handle, Key, ReconcilerSpec, Status};
 pub(crate) use berth_process::reconcile::{Outcome, progress, without_timeout};
 use berth_process::shutdown::Shutdown;
+use berth_state::state::{State, View};
+use berth_types::core::time::Timestamp;
 use futures::future::BoxFuture;
 use instant_acme::ExternalAccountKey;
 

@@ -33,7 +33,7 @@ fn start() -> anyhow::Result<ExitCode> {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     // `berth upgrade` asks both the installed controller and the new one.
     if arguments == ["feature-level"] {
-        print(&berth_model::level::SUPPORTED.to_string());
+        print(&berth_state::level::SUPPORTED.to_string());
         return Ok(ExitCode::SUCCESS);
     }
     if let [command, directory] = &arguments[..]
@@ -101,7 +101,7 @@ fn load_time_zones(dir: &std::path::Path) -> anyhow::Result<()> {
     let zones = database.available().map(|name| Ok((name.to_string(), database.get(name.as_str())?)));
     let zones: std::collections::BTreeMap<_, _> = zones.collect::<anyhow::Result<_>>()?;
     anyhow::ensure!(!zones.is_empty(), "it has no time zone files");
-    berth_model::core::schedule::zone::override_rules(zones);
+    berth_types::core::schedule::zone::override_rules(zones);
     Ok(())
 }
 

@@ -1,8 +1,8 @@
 //! The Prometheus gauges of the state and the agent sessions. Raft and the API register their metrics separately.
 
-use berth_model::ecs::task::TaskStatus;
-use berth_model::ecs::view::task_count::{self, TaskCounts};
-use berth_model::state::State;
+use berth_state::ecs::view::task_count::{self, TaskCounts};
+use berth_state::state::State;
+use berth_types::ecs::task::TaskStatus;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -49,7 +49,7 @@ impl Collector for StateCollector {
         let connected = instances.filter(|instance| instance.connected).count();
         let tasks = view.every_region().flat_map(State::tasks);
         let stopped = tasks.filter(|task| task.observed.last_status == TaskStatus::Stopped).count();
-        let unreachable = view.every_region().flat_map(berth_model::volume::view::unreachable).count();
+        let unreachable = view.every_region().flat_map(berth_state::volume::view::unreachable).count();
         let whole = self.disk.as_ref().is_none_or(Disk::is_current);
         let gauges = [
             ("berth_revision", "Revision of the state", count(view.revision())),

@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::application_autoscaling::sample::Sample;
-use berth_model::change::Change;
-use berth_model::command::{Command, Outcome as Applied};
-use berth_model::core::id::{Ids, InstanceId, Region, ServiceKey};
-use berth_model::core::time::Timestamp;
-use berth_model::elbv2;
-use berth_model::plan::{Plan, Policy};
-use berth_model::state::{State, View};
+use berth_planners::{Plan, Policy};
 use berth_process::entropy::Entropy;
 use berth_process::reconcile::{Handle, Outcome, ReconcilerSpec, Status};
 use berth_process::shutdown::Shutdown;
+use berth_state::change::Change;
+use berth_state::command::{Command, Outcome as Applied};
+use berth_state::state::{State, View};
+use berth_types::application_autoscaling::sample::Sample;
+use berth_types::core::id::{Ids, InstanceId, Region, ServiceKey};
+use berth_types::core::time::Timestamp;
+use berth_types::elbv2;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
@@ -42,7 +42,8 @@ pub type TargetHealthPlanner = Arc<dyn Fn(&State, Timestamp) -> Plan + Send + Sy
 pub type SleepPlanner = Arc<dyn Fn(&State, Timestamp, &mut Ids) -> Plan + Send + Sync>;
 
 /// Returns the proxies of a region that can hold virtual IPs, or `None` while some proxies may not have reported yet.
-pub type AddressHolders = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::address::LiveProxy>> + Send + Sync>;
+pub type AddressHolders =
+    Arc<dyn Fn(&State) -> Option<Vec<berth_planners::elbv2::address::LiveProxy>> + Send + Sync>;
 
 pub type ProxyHosts = Arc<dyn Fn(&State) -> BTreeSet<String> + Send + Sync>;
 

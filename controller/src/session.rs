@@ -10,21 +10,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use berth_model::change::Change;
-use berth_model::command::{Command, Rejection};
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{Generation, InstanceId, Region};
-use berth_model::ec2::network::AddressingFlags;
-use berth_model::ecs::validate::container_instance::{from_hello, instance_network};
-use berth_model::state::RegionView;
-use berth_model::task_network::view::Fleet;
-use berth_model::task_network::view::nat;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::agents_server::Agents;
 use berth_proto::agent::v1::{agent_message, controller_message};
+use berth_state::change::Change;
+use berth_state::command::{Command, Rejection};
+use berth_state::state::RegionView;
+use berth_state::task_network::view::Fleet;
+use berth_state::task_network::view::nat;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{Generation, InstanceId, Region};
+use berth_types::ec2::network::AddressingFlags;
+use berth_validation::ecs::container_instance::{from_hello, instance_network};
 use futures::Stream;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -269,7 +269,7 @@ impl Sessions {
             self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let view = whole.in_region(region);
         let copies = credential::credible_copies(id, copies, (&view, &whole));
-        for command in berth_model::volume::validate::adoptions(id, &copies, &view) {
+        for command in berth_validation::volume::adoptions(id, &copies, &view) {
             self.proposer.propose(view.addressed(command)).await.map_err(proposal_status)?;
         }
         Ok(())
@@ -390,7 +390,7 @@ fn is_already_registered(view: &RegionView, command: &Command) -> bool {
     view.instance(offer.id).is_some_and(|known| {
         known.has_agent()
             && known.cluster == offer.cluster
-            && known.status != berth_model::ecs::container_instance::InstanceStatus::Inactive
+            && known.status != berth_types::ecs::container_instance::InstanceStatus::Inactive
             && known.capacity == offer.capacity
             && known.attributes == offer.attributes
             && known.spec == offer.spec

@@ -8,18 +8,18 @@
 //! ```
 //!
 //! Reports do not enter the Raft log. Only the verdicts that planners derive from them do
-//! ([`berth_model::elbv2::plan::target_health`]).
+//! ([`berth_planners::elbv2::target_health`]).
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::iam::access_key::Role;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::traffic::v1 as pb;
 use berth_proto::traffic::v1::proxies_server::Proxies as ProxiesService;
+use berth_types::iam::access_key::Role;
 use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};

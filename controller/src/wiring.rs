@@ -4,10 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::command::{Command, Outcome};
-use berth_model::core::id::{InstanceId, Revision};
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::admin::v1 as admin;
@@ -15,6 +11,10 @@ use berth_proto::agent::v1 as agent;
 use berth_proto::host::v1::ControllerKeys;
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as traffic;
+use berth_state::command::{Command, Outcome};
+use berth_state::state::View;
+use berth_types::core::id::{InstanceId, Revision};
+use berth_types::core::time::Timestamp;
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc;
 use tonic::{Code, Status, async_trait};

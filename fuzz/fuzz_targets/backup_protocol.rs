@@ -11,6 +11,6 @@ fuzz_target!(|bytes: &[u8]| {
         assert!(!format!("{request:?}").contains(".."));
     }
     let text = String::from_utf8_lossy(bytes);
-    let _ = berth_model::backup::location::Location::parse(&text);
-    let _ = berth_model::volume::label::parse_interval(&text);
+    let _ = berth_types::backup::location::Location::parse(&text);
+    let _ = berth_types::volume::label::parse_interval(&text);
 });

@@ -3,4 +3,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| berth_model::fuzz::entry(bytes));
+fuzz_target!(|bytes: &[u8]| berth_validation::fuzz::entry(bytes));

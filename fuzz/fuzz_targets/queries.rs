@@ -4,5 +4,5 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {
-    berth_model::fuzz::queries(text);
+    berth_validation::fuzz::queries(text);
 });

@@ -1,10 +1,10 @@
 //! Fuzzes the model's parsers for small languages, such as schedule expressions.
 #![no_main]
 
-use berth_model::fuzz::text;
+use berth_validation::fuzz::text;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &str| {
     text(input);
-    let _ = berth_model::acm::validate::settings::dns_host(input);
+    let _ = berth_validation::acm::settings::dns_host(input);
 });

@@ -1,7 +1,7 @@
 //! Fuzzes parsing the user data of a launch template.
 #![no_main]
 
-use berth_model::fuzz::user_data;
+use berth_types::fuzz::user_data;
 use libfuzzer_sys::fuzz_target;
 
 // Remove libFuzzer's panic hook, which would abort on the YAML parser panic that the reader catches. An uncaught panic

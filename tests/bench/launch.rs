@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::engine::Engine;
 use berth_tests::harness::fleet::{Fleet, ServiceSpec};
 use berth_tests::harness::wait::{until, until_precisely};
+use berth_types::core::time::Timestamp;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 

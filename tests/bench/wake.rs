@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::http;
 use berth_tests::harness::wait::until;
+use berth_types::core::time::Timestamp;
 use tokio::time::{Instant, interval};
 
 use super::report;

@@ -9,7 +9,6 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_proto::cloudwatch::v1 as watch;
 use berth_proto::ecs::v1 as ecs;
@@ -18,6 +17,7 @@ use berth_tests::harness::client::{get_ok, localhost};
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::require_docker;
 use berth_tests::harness::wait::{throughout, try_until, until};
+use berth_types::core::time::Timestamp;
 use tokio::time::Instant;
 
 use super::{LATER, SOON};

@@ -8,10 +8,14 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{PathUse, used_paths};
 
 /// The workspace crates that each crate may depend on. Every crate of the workspace must be listed here.
-pub(crate) const WORKSPACE: [(&str, &[&str]); 15] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 18] = [
     ("proto", &[]),
-    ("model", &["berth-proto", "berth-yaml"]),
-    ("model/scheduler", &["berth-model", "berth-proto"]),
+    ("model/types", &["berth-proto", "berth-yaml"]),
+    // Planning and validation change between versions, but `apply` must give one result for a log entry in every version.
+    ("model/state", &["berth-proto", "berth-types"]),
+    ("model/planners", &["berth-proto", "berth-state", "berth-types"]),
+    ("model/validation", &["berth-planners", "berth-proto", "berth-state", "berth-types", "berth-yaml"]),
+    ("model/scheduler", &["berth-planners", "berth-proto", "berth-state", "berth-types", "berth-validation"]),
     ("process", &[]),
     ("driver", &["berth-process"]),
     ("yaml", &[]),
@@ -22,15 +26,18 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 15] = [
         &[
             "berth-backup",
             "berth-driver",
-            "berth-model",
+            "berth-planners",
             "berth-process",
             "berth-proto",
             "berth-scheduler",
             "berth-stack",
+            "berth-state",
+            "berth-types",
+            "berth-validation",
             "berth-yaml",
         ],
     ),
-    ("agent", &["berth-backup", "berth-model", "berth-process", "berth-proto"]),
+    ("agent", &["berth-backup", "berth-process", "berth-proto", "berth-types"]),
     ("proxy", &["berth-process", "berth-proto"]),
     ("client", &["berth-process", "berth-proto", "berth-yaml"]),
     ("ctl", &["berth-client", "berth-driver", "berth-process", "berth-proto", "berth-stack", "berth-yaml"]),
@@ -39,7 +46,8 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 15] = [
         &[
             "berth-client",
             "berth-driver",
-            "berth-model",
+            "berth-state",
+            "berth-types",
             "berth-process",
             "berth-proto",
             "berth-controller",
@@ -49,10 +57,9 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 15] = [
     ("tests/app", &[]),
 ];
 
-/// The third-party crates that each crate must not depend on.
-const FORBIDDEN_DEPENDENCIES: [(&str, &[&str]); 4] = [
+/// The third-party crates that the crates in a folder must not depend on.
+const FORBIDDEN_DEPENDENCIES: [(&str, &[&str]); 3] = [
     ("model", &["tokio", "tonic", "openraft", "sled", "rand", "hyper", "bollard"]),
-    ("model/scheduler", &["tokio", "tonic", "openraft", "sled", "rand", "hyper", "bollard"]),
     ("ctl", &["openraft", "sled", "bollard"]),
     ("process", &["openraft", "sled", "bollard"]),
 ];
@@ -83,9 +90,7 @@ const NOT_IN_PURE_CODE: &[&str] = &[
 const IMPORT_RULES: &[ImportRule] = &[
     // Planners and `apply` must be deterministic to be replayed, so the model must not do I/O, read a clock or iterate
     // in random order.
-    ImportRule { part: "model/src", forbidden: NOT_IN_PURE_CODE, except: &[] },
-    ImportRule { part: "model/scheduler/src", forbidden: NOT_IN_PURE_CODE, except: &[] },
-    ImportRule { part: "process/src", forbidden: &["berth_model", "berth_proto"], except: &[] },
+    ImportRule { part: "model/*/src", forbidden: NOT_IN_PURE_CODE, except: &[] },
     ImportRule {
         part: "controller/src/api",
         forbidden: &["crate::services", "crate::reconcile", "crate::session", "openraft", "sled"],
@@ -94,7 +99,17 @@ const IMPORT_RULES: &[ImportRule] = &[
     // The protocol layer knows how calls are encoded, but nothing about their meaning.
     ImportRule {
         part: "controller/src/protocol",
-        forbidden: &["berth_model", "crate::reconcile", "crate::session", "openraft", "sled"],
+        forbidden: &[
+            "berth_types",
+            "berth_state",
+            "berth_planners",
+            "berth_validation",
+            "berth_scheduler",
+            "crate::reconcile",
+            "crate::session",
+            "openraft",
+            "sled",
+        ],
         except: &[],
     },
     ImportRule { part: "controller/src/reconcile", forbidden: NOT_IN_RECONCILERS, except: &[] },
@@ -125,11 +140,6 @@ const IMPORT_RULES: &[ImportRule] = &[
     // YAML input must go through `berth_yaml`, which limits its depth and the expansion of its aliases.
     ImportRule { part: "ctl/src", forbidden: &["serde_yaml_ng"], except: &["ctl/src/output"] },
     ImportRule { part: "agent/src", forbidden: &["bollard"], except: &["agent/src/runtime/docker"] },
-    ImportRule {
-        part: "ctl/src",
-        forbidden: &["berth_model", "berth_controller", "berth_agent"],
-        except: &[],
-    },
 ];
 
 #[test]
@@ -139,10 +149,10 @@ fn crates_depend_only_downwards() {
         let ours = dependencies(dir).into_iter().filter(|name| name == "berth" || name.starts_with("berth-"));
         let bad = ours.filter(|name| !allowed.contains(&name.as_str()));
         objections.extend(bad.map(|name| format!("{dir}/Cargo.toml: {name}")));
-    }
-    for (dir, never) in FORBIDDEN_DEPENDENCIES {
-        let bad = dependencies(dir).into_iter().filter(|name| never.contains(&name.as_str()));
-        objections.extend(bad.map(|name| format!("{dir}/Cargo.toml: {name}")));
+        for (_, never) in FORBIDDEN_DEPENDENCIES.iter().filter(|(folder, _)| is_part(dir, folder)) {
+            let bad = dependencies(dir).into_iter().filter(|name| never.contains(&name.as_str()));
+            objections.extend(bad.map(|name| format!("{dir}/Cargo.toml: {name}")));
+        }
     }
     assert_clean("a dependency through a wall", &objections);
 }

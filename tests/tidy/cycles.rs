@@ -10,16 +10,16 @@ use super::boundaries::{WORKSPACE, module_path};
 use super::files::{SourceFile, rust};
 use super::paths::used_paths;
 
-/// The layers of the model, lowest first.
-const LAYERS: [&str; 8] = ["core", "tables", "state", "view", "plan", "validate", "apply", "dispatch"];
+/// The layers within the crates `types` and `state`, lowest first.
+const LAYERS: [&str; 6] = ["core", "tables", "state", "view", "apply", "dispatch"];
 
 /// The import cycles that are tolerated, by crate. The modules of each cycle are checked as if they were one module, so
 /// no other module can join the cycle.
 const KNOWN_CYCLES: &[(&str, &[&str])] = &[
     // Load balancers and Service Connect share one routing table for the proxies.
-    ("model", &["elbv2::view", "servicediscovery::view"]),
+    ("model/state", &["elbv2::view", "servicediscovery::view"]),
     // Starting a task attaches its volumes, and a volume operation stops tasks.
-    ("model", &["ecs::apply", "volume::apply"]),
+    ("model/state", &["ecs::apply", "volume::apply"]),
     // Telemetry exports through the `net` module, whose servers log errors and use TLS.
     ("process", &["net", "shutdown", "telemetry", "tls"]),
     // Shell completion needs the whole argument tree, and the alarm commands print dimensions in the format that
@@ -54,12 +54,8 @@ fn no_layer_of_the_model_imports_a_higher_layer() {
 
 fn upward_imports(files: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
-    for (from, targets) in imports("model", files) {
-        // `apply` must not import planning or validation code. That code may change between versions, but `apply` must
-        // give the same result for a Raft log entry in every version.
-        let decides =
-            |to: &str| from.ends_with("apply") && (to.ends_with("plan") || to.ends_with("validate"));
-        let upward = targets.iter().filter(|(to, _)| layer(to) > layer(&from) || decides(to));
+    for (from, targets) in ["model/types", "model/state"].into_iter().flat_map(|dir| imports(dir, files)) {
+        let upward = targets.iter().filter(|(to, _)| layer(to) > layer(&from));
         found.extend(upward.map(|(to, location)| format!("{location}: {from} imports {to}")));
     }
     found
@@ -68,7 +64,7 @@ fn upward_imports(files: &[SourceFile]) -> Vec<String> {
 fn layer(unit: &str) -> Option<usize> {
     let name = match unit.rsplit("::").next()? {
         "command" | "change" => "state",
-        "level" | "fuzz" => "dispatch",
+        "level" | "fuzz" | "fixture" => "dispatch",
         name if LAYERS.contains(&name) => name,
         _ => "tables",
     };
@@ -79,7 +75,7 @@ fn layer(unit: &str) -> Option<usize> {
 /// crate root.
 fn unit(dir: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<String> {
     let is_nested = match (dir, path) {
-        ("model", [_, second, ..]) => ["view", "plan", "validate", "apply"].contains(&second.as_str()),
+        ("model/state", [_, second, ..]) => ["view", "apply"].contains(&second.as_str()),
         ("controller", [first, _, ..]) => first == "services" && modules.contains(&path[..2]),
         _ => false,
     };
@@ -178,22 +174,10 @@ fn an_indirect_cycle_is_found() {
 }
 
 #[test]
-fn an_import_of_plan_or_validate_by_apply_is_found() {
-    for (text, count) in
-        [("use crate::ecs::plan::gpu;", 1), ("use super::validate;", 1), ("use super::view;", 0)]
-    {
-        assert_eq!(upward_imports(&[file("model/src/acm/apply.rs", text)]).len(), count, "{text}");
-    }
-}
-
-#[test]
 fn an_upward_import_is_found_however_it_is_written() {
-    for text in [
-        "use crate::state::State;",
-        "use crate::ecs::{self, task}; fn f() { ecs::view::fit() }",
-        "mod view; fn f() { view::find() }",
-    ] {
-        assert_eq!(upward_imports(&[file("model/src/acm.rs", text)]).len(), 1, "{text}");
-        assert_eq!(upward_imports(&[file("model/src/acm/validate.rs", text)]), Vec::<String>::new());
+    for text in ["use crate::apply::Context;", "use crate::ecs::{self, view}; fn f() { ecs::apply::stop() }"]
+    {
+        assert_eq!(upward_imports(&[file("model/state/src/acm/view.rs", text)]).len(), 1, "{text}");
+        assert_eq!(upward_imports(&[file("model/state/src/acm/apply.rs", text)]), Vec::<String>::new());
     }
 }

@@ -23,7 +23,7 @@ type Names = BTreeMap<Name, bool>;
 #[test]
 fn stored_names_are_locked_with_their_levels() {
     let files = rust();
-    let is_model = |file: &&SourceFile| file.path.starts_with("model/src/") && !file.path.contains("/tests");
+    let is_model = |file: &&SourceFile| file.path.starts_with("model/") && !file.path.contains("/tests");
     let names: Names = files.iter().filter(is_model).flat_map(stored_names).collect();
     let level = known_level(&files);
     let path = root().join("tests/tidy/stored.lock");
@@ -72,8 +72,10 @@ fn parse(lock: &str) -> BTreeMap<Name, u32> {
 }
 
 fn known_level(files: &[SourceFile]) -> u32 {
-    let file =
-        files.iter().find(|file| file.path == "model/src/level.rs").expect("model/src/level.rs exists");
+    let file = files
+        .iter()
+        .find(|file| file.path == "model/state/src/level.rs")
+        .expect("model/state/src/level.rs exists");
     let value = file.text.lines().find_map(|line| line.strip_prefix("pub const SUPPORTED: u32 = "));
     value.and_then(|value| value.trim_end_matches(';').parse().ok()).expect("`SUPPORTED` is a number")
 }
@@ -147,7 +149,7 @@ fn a_rename_a_missing_default_and_a_released_level_are_found() {
         "    Start(u64),",
         "}",
     ];
-    let names = stored_names(&SourceFile { path: "model/src/a.rs".to_owned(), text: text.join("\n") });
+    let names = stored_names(&SourceFile { path: "model/types/src/a.rs".to_owned(), text: text.join("\n") });
     let locked = parse("a::Task id 17\na::Task name 17\na::Command Stop 17\na::Command::Stop id 17\n");
     let expected = [
         "a::Task name was removed or renamed",

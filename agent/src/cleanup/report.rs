@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use berth_model::volume::Source;
 use berth_process::footprint::{Footprint, Survey};
 use berth_proto::agent::v1::{DiskItem, DiskReport, PersistentVolume};
+use berth_types::volume::Source;
 use tokio::time::timeout;
 
 use super::{Cleanup, Options, Parts};

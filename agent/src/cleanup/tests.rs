@@ -41,7 +41,7 @@ async fn host_with(options: Options, sim_options: sim::Options) -> Host {
         Images::new(PullBehavior::Default, 4, runtime.clone(), ledger.clone(), clock.clone(), Vec::new());
     let agent = agent::Options::default();
     let engine_options = engine::Options {
-        capacity: berth_model::ecs::resource::Capacity {
+        capacity: berth_types::ecs::resource::Capacity {
             cpu_units: 4_096,
             memory_mib: 4_096,
             ..Default::default()

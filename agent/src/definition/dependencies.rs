@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::ecs::task::step::{self, Condition, Dependency};
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::task::step::{self, Condition, Dependency};
 
 use crate::{firelens, limits};
 

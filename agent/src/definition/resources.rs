@@ -1,7 +1,7 @@
 //! Computes the resources that a task holds on its instance, which shrink as its containers stop.
 
-use berth_model::ecs::resource::Requirements;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::resource::Requirements;
 
 use super::Definition;
 
@@ -52,7 +52,7 @@ fn of_container(container: &ecs::ContainerDefinition, mode: ecs::NetworkMode) ->
             ecs::TransportProtocol::Tcp | ecs::TransportProtocol::Unspecified => needs.tcp_ports.insert(port),
         };
     }
-    for port in berth_model::ecs::host_port::of(container) {
+    for port in berth_types::ecs::host_port::of(container) {
         let is_udp = port.protocol == ecs::TransportProtocol::Udp;
         let ports = if is_udp { &mut needs.udp_ports } else { &mut needs.tcp_ports };
         ports.insert(port.host);

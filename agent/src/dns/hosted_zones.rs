@@ -221,7 +221,7 @@ mod tests {
             |all: &wire::Names| [0, 1, 2, 3].map(|chance| outcome(all, "split", Rtype::A, 2, chance));
         assert_eq!(chosen(&all), ["public1", "public3", "public3", "public3"]);
         let gone_records = [1, 3].map(|weight| record("public", "split.a.test", Some(weight))).to_vec();
-        berth_model::servicediscovery::name_update::merge(
+        berth_types::servicediscovery::name_update::merge(
             &mut all,
             wire::Names { gone_records, ..Default::default() },
         );

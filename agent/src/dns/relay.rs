@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use berth_model::ec2::network::Block;
-use berth_model::servicediscovery::connect_network::PROXY;
 use berth_process::presence::{self, Status};
 use berth_process::shutdown::OnError;
 use berth_proto::agent::v1 as wire;
+use berth_types::ec2::network::Block;
+use berth_types::servicediscovery::connect_network::PROXY;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;

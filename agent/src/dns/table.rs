@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use berth_model::servicediscovery::name_update::set_key;
 use berth_proto::agent::v1 as wire;
+use berth_types::servicediscovery::name_update::set_key;
 
 use super::aliases::Aliases;
 use super::hosted_zones::HostedZones;
@@ -194,7 +194,7 @@ impl Instance {
             id: String::new(),
             v4: Some(address),
             // Only the names of dual-stack load balancers have AAAA records that reveal this address.
-            v6: Some(berth_model::ec2::ipv6::HOSTS.first() | address.to_ipv6_compatible()),
+            v6: Some(berth_types::ec2::ipv6::HOSTS.first() | address.to_ipv6_compatible()),
             port: 0,
             alias: String::new(),
             is_unhealthy: false,
@@ -251,8 +251,8 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::servicediscovery::name_update::merge;
     use berth_process::entropy::Entropy;
+    use berth_types::servicediscovery::name_update::merge;
 
     use super::*;
 

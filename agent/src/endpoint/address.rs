@@ -9,8 +9,8 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use berth_model::servicediscovery::connect_network::RANGE;
 use berth_process::net::{self, Listen as _, TcpListen};
+use berth_types::servicediscovery::connect_network::RANGE;
 
 use crate::program::run;
 

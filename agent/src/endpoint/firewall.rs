@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_model::ec2::network::Block;
-use berth_model::servicediscovery::connect_network::RANGE;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ec2::network::Block;
+use berth_types::servicediscovery::connect_network::RANGE;
 use futures::future::BoxFuture;
 
 use super::address::{ADDRESS, DNS_PORT};

@@ -10,10 +10,10 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use axum::routing::get;
 use axum::{Router, extract};
-use berth_model::servicediscovery::connect_network::PROXY;
 use berth_process::clock::Clock;
 use berth_process::net::{self, Protocol};
 use berth_process::shutdown::Shutdown;
+use berth_types::servicediscovery::connect_network::PROXY;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use berth_model::ecs::resource::{Requirements, Shortage, fits};
-use berth_model::ecs::task::step::Action;
+use berth_types::ecs::resource::{Requirements, Shortage, fits};
+use berth_types::ecs::task::step::Action;
 
 use super::EventLoop;
 use super::operation::has_port_ranges;

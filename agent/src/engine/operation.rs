@@ -9,13 +9,13 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::step::Action;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::telemetry;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::step::Action;
 use futures::FutureExt as _;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ecs::resource::Capacity;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_proto::agent::v1 as wire;
+use berth_types::ecs::resource::Capacity;
 
 use crate::controllers::Controllers;
 use crate::dns::Dns;

@@ -5,7 +5,6 @@
 //! stopped, because that task's stop was already decided.
 
 use std::collections::BTreeSet;
-
 use std::sync::Arc;
 
 use super::operation::Listing;
@@ -121,7 +120,7 @@ impl EventLoop {
     fn expected_running(&self) -> Vec<String> {
         let containers = self.tasks.values().flat_map(Task::containers);
         let running = containers.filter(|container| {
-            container.observed.stage == berth_model::ecs::task::step::Stage::Running
+            container.observed.stage == berth_types::ecs::task::step::Stage::Running
                 && container.observed.busy.is_none()
         });
         running

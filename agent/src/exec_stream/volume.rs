@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::volume::Source;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::volume_access::Action;
+use berth_types::volume::Source;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::time::timeout;

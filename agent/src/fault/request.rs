@@ -4,7 +4,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use berth_model::core::cidr;
+use berth_types::core::cidr;
 use ipnet::IpNet;
 use serde::Deserialize;
 

@@ -10,8 +10,8 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Duration;
 
-use berth_model::ecs::lease::{DURATION, STOP_TIMEOUT};
 use berth_process::clock::Clock;
+use berth_types::ecs::lease::{DURATION, STOP_TIMEOUT};
 use futures::future::join_all;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::time::{sleep, timeout};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use berth_model::logs::limits::{LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
 use berth_proto::agent::v1 as wire;
+use berth_types::logs::limits::{LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;

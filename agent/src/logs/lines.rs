@@ -1,8 +1,8 @@
 //! Converts the runtime's log records to events. Joins the fragments of a line, and the lines of a multi-line event.
 //! Gives each event a position that stays the same if the log is read again.
 
-use berth_model::core::arn::fnv128;
 use berth_proto::agent::v1 as wire;
+use berth_types::core::arn::fnv128;
 use regex::Regex;
 
 use crate::limits::LOG_EVENT_BYTES;

@@ -191,7 +191,7 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::core::time::Timestamp;
+    use berth_types::core::time::Timestamp;
     use tokio::time::{advance, sleep};
 
     use super::*;

@@ -3,26 +3,25 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use berth_model::ec2::ipv6;
-use berth_model::ec2::network::{format_mac_address, host_name, mac_address_for};
-use berth_model::ecs::task::step::{Health, Stage};
 use berth_proto::AwsName as _;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ec2::ipv6;
+use berth_types::ec2::network::{format_mac_address, host_name, mac_address_for};
+use berth_types::ecs::task::step::{Health, Stage};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
 use super::json::time;
 use super::server::Server;
-use crate::arn;
 use crate::controllers::request;
 use crate::engine::TaskSnapshot;
 use crate::logs::options;
 use crate::network::GATEWAY;
-use crate::pause;
 use crate::runtime::Details;
 use crate::task::container::pairs;
 use crate::task::{Container, unix_ms};
+use crate::{arn, pause};
 
 /// The number of CPU units in one vCPU.
 const UNITS_PER_VCPU: f64 = 1_024.0;

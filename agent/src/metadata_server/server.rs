@@ -9,10 +9,10 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use berth_model::ec2::network::Block;
 use berth_process::clock::Clock;
 use berth_process::net::{self, Protocol};
 use berth_process::shutdown::Shutdown;
+use berth_types::ec2::network::Block;
 use tonic::service::Routes;
 
 use super::credentials::Credentials;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use berth_model::guardduty::finding::SCRIPT_VOLUME;
 use berth_process::clock::Clock;
 use berth_proto::agent::v1::detection::Origin;
 use berth_proto::agent::v1::{DetectedProcess, Detection};
+use berth_types::guardduty::finding::SCRIPT_VOLUME;
 use tokio::sync::{Mutex, mpsc};
 
 use super::event::{Event, Process, Signal, TEXT_BYTES, Version};

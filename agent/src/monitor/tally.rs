@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::guardduty::finding::SCRIPT_VOLUME;
 use berth_proto::agent::v1::Detection;
+use berth_types::guardduty::finding::SCRIPT_VOLUME;
 
 use crate::limits;
 

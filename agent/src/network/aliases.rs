@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use berth_model::servicediscovery::name_update::merge_networks;
 use berth_proto::agent::v1 as wire;
+use berth_types::servicediscovery::name_update::merge_networks;
 
 use super::virtual_ip::VirtualIps;
 use super::{Member, Network, State};

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use berth_model::ec2::network::Block;
+use berth_types::ec2::network::Block;
 use tokio::time::Instant;
 
 use super::firewall::Recheck;

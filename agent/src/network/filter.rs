@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
-use berth_model::ec2::network::Block;
-use berth_model::ecs::host_port::HostPort;
-use berth_model::servicediscovery::connect_network;
 use berth_proto::agent::v1 as wire;
+use berth_types::ec2::network::Block;
+use berth_types::ecs::host_port::HostPort;
+use berth_types::servicediscovery::connect_network;
 
 use self::isolation::{Isolation, ROUTED};
 use super::fleet::{Fleet, Group, Remote, Rule};

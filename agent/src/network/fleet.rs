@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use berth_model::ec2::network::{Block, PublicKey};
-use berth_model::ec2::security_group::Ipv6Block;
 use berth_proto::agent::v1 as wire;
+use berth_types::ec2::network::{Block, PublicKey};
+use berth_types::ec2::security_group::Ipv6Block;
 
 use super::vpc::Vpcs;
 
@@ -120,7 +120,7 @@ impl Fleet {
 }
 
 fn block(text: &str) -> Result<Block, String> {
-    text.parse().map_err(|error: berth_model::ec2::network::ParseBlockError| error.to_string())
+    text.parse().map_err(|error: berth_types::ec2::network::ParseBlockError| error.to_string())
 }
 
 /// Validates a security group id. Ids become part of nftables identifiers, so characters that could change the script's

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
 
-use berth_model::ecs::host_port::{self, HostPort};
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::TransportProtocol;
+use berth_types::ecs::host_port::{self, HostPort};
 
 use super::link;
 use crate::manifest::DesiredTask;

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
-use berth_model::ec2::ipv6::{HOSTS, address, embedded, host_address};
-use berth_model::ec2::network::Block;
-use berth_model::ec2::security_group::Ipv6Block;
-use berth_model::servicediscovery::connect_network;
 use berth_proto::agent::v1 as wire;
+use berth_types::ec2::ipv6::{HOSTS, address, embedded, host_address};
+use berth_types::ec2::network::Block;
+use berth_types::ec2::security_group::Ipv6Block;
+use berth_types::servicediscovery::connect_network;
 
 use super::filter::TABLE;
 use super::fleet::Fleet;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use berth_model::ec2::network::{Block, PublicKey, mac_address_for};
 use berth_process::shutdown::{OnError, Shutdown};
+use berth_types::ec2::network::{Block, PublicKey, mac_address_for};
 use futures::TryStreamExt as _;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::AddressAttribute;

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use berth_model::ec2::network::mac_address_for;
+use berth_types::ec2::network::mac_address_for;
 
 /// The VXLAN link to hosts in other subnets.
 pub(super) const OVERLAY: &str = "berth-vx";

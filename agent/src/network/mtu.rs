@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::net::Ipv4Addr;
 
-use berth_model::ec2::network::Block;
+use berth_types::ec2::network::Block;
 
 use super::link::{OVERLAY, TUNNEL};
 use super::tunnel;

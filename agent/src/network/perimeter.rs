@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use berth_model::ec2::network::Block;
-use berth_model::servicediscovery::connect_network::RANGE;
+use berth_types::ec2::network::Block;
+use berth_types::servicediscovery::connect_network::RANGE;
 
 use super::fleet::Fleet;
 use super::kernel::{OVERLAY_ID, OVERLAY_PORT};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
-use berth_model::ec2::network::{Block, PublicKey, mac_address_for};
+use berth_types::ec2::network::{Block, PublicKey, mac_address_for};
 
 use super::fleet::Peer;
 use super::link::{OVERLAY, TUNNEL, TaskLink};

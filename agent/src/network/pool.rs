@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use berth_model::ec2::network::Block;
+use berth_types::ec2::network::Block;
 use tokio::time::Instant;
 
 use crate::limits::ADDRESS_REUSE_DELAY;

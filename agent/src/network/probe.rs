@@ -7,9 +7,9 @@ use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use berth_model::ec2::network::Block;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::host_fault::Kind;
+use berth_types::ec2::network::Block;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::sleep;

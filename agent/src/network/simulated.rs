@@ -9,12 +9,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ec2::network::{Block, HOST_NETWORKS, list_networks};
 use berth_process::clock::Clock;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::controller_message::Message;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::rpc::Portable as _;
+use berth_types::ec2::network::{Block, HOST_NETWORKS, list_networks};
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::net::{Ipv6Addr, SocketAddrV4};
 use std::path::Path;
 
-use berth_model::ec2::network::{Block, PublicKey};
+use berth_types::ec2::network::{Block, PublicKey};
 
 use super::link::TUNNEL;
 use crate::program::run;

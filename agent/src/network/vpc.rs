@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use berth_model::ec2::network::Block;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::vpc_listener::Scope;
+use berth_types::ec2::network::Block;
 
 /// The parts of the region's VPC configuration that this instance needs. The default VPC has an empty id.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -11,9 +11,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use berth_model::core::mask::Mask;
 use berth_process::clock::Clock;
 use berth_proto::agent::v1::RegistryCredentials;
+use berth_types::core::mask::Mask;
 use bollard::query_parameters::{
     KillContainerOptions, ListContainersOptions, RemoveContainerOptions, StopContainerOptions,
 };

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use berth_model::ec2::network::{TASK_ENI, VPC_CAPABILITY};
-use berth_model::ecs::isolation::SHARED;
-use berth_model::ecs::task_definition::SECRET_FILES;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_proto::agent::v1::RegistryCredentials;
+use berth_types::ec2::network::{TASK_ENI, VPC_CAPABILITY};
+use berth_types::ecs::isolation::SHARED;
+use berth_types::ecs::task_definition::SECRET_FILES;
 use futures::stream::BoxStream;
 
 use super::progress::PullProgress;
@@ -87,11 +87,11 @@ impl Default for Options {
             "ecs.capability.firelens.options.config.s3",
             TASK_ENI,
             VPC_CAPABILITY,
-            berth_model::ec2::ipv6::CAPABILITY,
+            berth_types::ec2::ipv6::CAPABILITY,
             SHARED,
             SECRET_FILES,
-            berth_model::archive::CAPABILITY,
-            berth_model::ecs::host_port::CAPABILITY,
+            berth_types::archive::CAPABILITY,
+            berth_types::ecs::host_port::CAPABILITY,
         ];
         let host = Host {
             cpus: 4,

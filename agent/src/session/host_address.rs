@@ -127,7 +127,7 @@ fn choose(
 
 /// Returns whether another host could reach this one at the address.
 fn is_reachable(address: Ipv4Addr) -> bool {
-    berth_model::ec2::network::is_unicast(address) && !address.is_loopback()
+    berth_types::ec2::network::is_unicast(address) && !address.is_loopback()
 }
 
 /// Returns this host's source address on the route to a controller.

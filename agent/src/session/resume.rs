@@ -1,8 +1,8 @@
 //! Retains DNS names and the task network from one session to the next, so that the controller need not resend them.
 
-use berth_model::task_network::update::merge_digests;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::controller_message::Message as Down;
+use berth_types::task_network::update::merge_digests;
 
 /// The state that is carried over to the next session. It is in memory only, so a restarted agent receives everything
 /// again.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::task_network::update::merge;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::agent_message::Message as Up;
 use berth_proto::agent::v1::controller_message::Message as Down;
 use berth_proto::rpc::Portable as _;
+use berth_types::task_network::update::merge;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
-use berth_model::elbv2::address::Audience;
-use berth_model::ingress::PUBLIC_ADDRESSES;
 use berth_proto::ecs::v1::Attribute;
+use berth_types::elbv2::address::Audience;
+use berth_types::ingress::PUBLIC_ADDRESSES;
 
 use crate::program::run;
 

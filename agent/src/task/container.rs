@@ -1,12 +1,11 @@
 //! The state of one container of a task, and the details that are reported about it.
 
-use berth_model::core::port_range::PortRange;
-use berth_model::ecs::task::step::{Action, Health, ObservedContainer, Stage};
 use berth_proto::ecs::v1 as ecs;
+use berth_types::core::port_range::PortRange;
+use berth_types::ecs::task::step::{Action, Health, ObservedContainer, Stage};
 
-use crate::limits;
 use crate::reserve::Eviction;
-use crate::runtime;
+use crate::{limits, runtime};
 
 /// The exit code of a process killed by SIGKILL.
 pub(crate) const KILLED: i32 = 137;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ecs::resource::Requirements;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::resource::Requirements;
 
 use super::Task;
 use crate::endpoint::Endpoint;

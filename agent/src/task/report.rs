@@ -1,8 +1,8 @@
 //! Builds the status reports that the agent sends for a task.
 
-use berth_model::ecs::task::step::{Health, Stage};
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::task::step::{Health, Stage};
 
 use super::{Container, Task};
 

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use berth_model::ecs::task::step::Stage;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::task::step::Stage;
 
 use super::container::Exit;
 use super::report::unix_ms;

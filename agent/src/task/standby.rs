@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use berth_model::ecs::task::step::{Action, Stage};
+use berth_types::ecs::task::step::{Action, Stage};
 
 use super::Task;
 use crate::manifest::DesiredTask;

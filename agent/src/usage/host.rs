@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use berth_model::condition::trend::Trend;
 use berth_proto::agent::v1::HostSample;
+use berth_types::condition::trend::Trend;
 use tokio::time::Instant;
 
 use crate::disk::{DiskUsage, of_path};

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use berth_model::volume::Source;
 use berth_proto::agent::v1::PersistentVolume;
+use berth_types::volume::Source;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

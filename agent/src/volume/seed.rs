@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use berth_model::volume::Source;
+use berth_types::volume::Source;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;

@@ -6,9 +6,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use berth_model::volume::Source;
 use berth_process::entropy::Entropy;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::volume::Source;
 
 use super::tool;
 use crate::pause::PauseContainers;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use berth_model::volume::Source;
 use berth_proto::agent::v1::PersistentVolume;
+use berth_types::volume::Source;
 
 use crate::runtime::{Writer, label};
 

@@ -14,12 +14,12 @@ use berth_agent::report::Outbox;
 use berth_agent::runtime::docker::Docker;
 use berth_agent::runtime::{LogOptions, Runtime as _, label};
 use berth_agent::task::hooks::image::{Images, PullBehavior};
-use berth_model::ecs::resource::Capacity;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::Shutdown;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::resource::Capacity;
 use futures::StreamExt as _;
 
 use crate::image::{IMAGE, docker, run};

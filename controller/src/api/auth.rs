@@ -12,12 +12,12 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use berth_model::core::time::Timestamp;
-use berth_model::iam::access_key::Role;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use berth_process::token;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::access_key::Role;
 use http::HeaderMap;
 use tonic::Status;
 

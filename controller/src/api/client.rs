@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::access::role_name;
-use berth_model::core::id::Region;
-use berth_model::core::time::Timestamp;
-use berth_model::iam::access_key::Role;
 pub(crate) use berth_stack::Failure;
+use berth_types::access::role_name;
+use berth_types::core::id::Region;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::access_key::Role;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -82,7 +82,7 @@ impl Caller {
 // === impl Client ===
 
 impl Client {
-    pub(crate) fn view(&self) -> berth_model::state::View {
+    pub(crate) fn view(&self) -> berth_state::state::View {
         self.shared.parts.consensus.view()
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use berth_model::watch::limits::OPEN_WATCHES;
+use berth_types::watch::limits::OPEN_WATCHES;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 

@@ -1,13 +1,13 @@
 //! The traits through which the API uses the rest of the controller. The `wiring` module implements them.
 
-use berth_model::command::{Command, Outcome};
-use berth_model::core::id::{InstanceId, Revision};
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
 use berth_proto::admin::v1 as admin;
 use berth_proto::agent::v1 as agent;
 use berth_proto::host::v1::ControllerKeys;
 use berth_proto::peer::v1 as peer;
+use berth_state::command::{Command, Outcome};
+use berth_state::state::View;
+use berth_types::core::id::{InstanceId, Revision};
+use berth_types::core::time::Timestamp;
 use futures::stream::BoxStream;
 use tokio::sync::mpsc;
 use tonic::{Status, async_trait};

@@ -6,9 +6,9 @@
 
 use std::collections::HashMap;
 
-use berth_model::command::Rejection;
-use berth_model::core::error::{ApiError, Exception, Kind};
 use berth_process::token;
+use berth_state::command::Rejection;
+use berth_types::core::error::{ApiError, Exception, Kind};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 

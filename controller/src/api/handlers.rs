@@ -5,14 +5,14 @@ mod typed;
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use berth_model::command::{Command, Outcome, Rejection};
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{Ids, Region, Revision};
-use berth_model::core::time::Timestamp;
-use berth_model::elbv2::address::Pool;
-use berth_model::state::{RegionView, View};
-use berth_model::validate::Admission;
 use berth_process::telemetry;
+use berth_state::command::{Command, Outcome, Rejection};
+use berth_state::state::{RegionView, View};
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{Ids, Region, Revision};
+use berth_types::core::time::Timestamp;
+use berth_types::elbv2::address::Pool;
+use berth_validation::Admission;
 use tokio::sync::Semaphore;
 use tonic::{Extensions, Response, Status};
 use tracing::{Span, debug};
@@ -122,7 +122,7 @@ impl Handlers {
     }
 
     /// The machine drivers, which all regions share.
-    pub(crate) fn drivers(&self) -> berth_model::autoscaling::Drivers {
+    pub(crate) fn drivers(&self) -> berth_types::autoscaling::Drivers {
         self.0.parts.consensus.view().asg().drivers.clone()
     }
 }

@@ -6,18 +6,17 @@
 use std::sync::LazyLock;
 
 use axum::extract::Request;
-use berth_model::core::error::{ApiError, Exception};
 use berth_proto::rpc::server::Check;
+use berth_types::core::error::{ApiError, Exception};
 use tonic::Status;
 use tower::util::MapRequestLayer;
 
 mod table;
 mod walk;
 
+use super::error::IntoStatus as _;
 use table::{Operation, TABLE};
 use walk::Violation;
-
-use super::error::IntoStatus as _;
 
 /// Returns the layer that attaches an operation's length check to the request. The server runs the check once the body
 /// has arrived.
@@ -71,7 +70,7 @@ fn exception(operation: &Operation, path: &str) -> Exception {
         ("cloudtrail", _) => Exception::InvalidLookupAttributes,
         ("cloudwatch", _) => Exception::InvalidParameterValue,
         ("discovery", _) => Exception::InvalidInput,
-        ("sns", _) => berth_model::core::error::SnsError::InvalidParameter.into(),
+        ("sns", _) => berth_types::core::error::SnsError::InvalidParameter.into(),
         // The query protocol reports this exception as ValidationError.
         _ => Exception::InvalidParameter,
     }

@@ -2,8 +2,8 @@
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use berth_model::core::error::ApiError;
 use berth_process::region::METADATA;
+use berth_types::core::error::ApiError;
 
 use super::chain::Next;
 use super::error::IntoStatus;

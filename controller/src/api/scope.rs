@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use berth_model::core::id::Region;
-use berth_model::state::{Installation, RegionView, State, View};
+use berth_state::state::{Installation, RegionView, State, View};
+use berth_types::core::id::Region;
 
 /// A request type that declares whether it applies to one region or to the whole installation. The request may also
 /// name an ECS cluster.
@@ -54,17 +54,17 @@ impl<Q: Send + Sync> ScopedRequest for (String, Q) {
 macro_rules! request_scope {
     (global: $($request:ident),+ $(,)?) => {
         $(impl $crate::api::scope::ScopedRequest for pb::$request {
-            type Scope = berth_model::state::Installation;
+            type Scope = berth_state::state::Installation;
         })+
     };
     (region: $($request:ident),+ $(,)?) => {
         $(impl $crate::api::scope::ScopedRequest for pb::$request {
-            type Scope = berth_model::state::State;
+            type Scope = berth_state::state::State;
         })+
     };
     (cluster(|$this:ident| $cluster:expr): $($request:ident),+ $(,)?) => {
         $(impl $crate::api::scope::ScopedRequest for pb::$request {
-            type Scope = berth_model::state::State;
+            type Scope = berth_state::state::State;
 
             fn cluster(&self) -> Option<&str> {
                 let $this = self;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use axum::routing::Route;
-use berth_model::command::{Command, Envelope, Outcome};
-use berth_model::core::id::Revision;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{Installation, View};
 use berth_process::clock::Clock;
+use berth_state::command::{Command, Envelope, Outcome};
+use berth_state::state::{Installation, View};
+use berth_types::core::id::Revision;
+use berth_types::core::time::Timestamp;
 use tokio::sync::watch;
 use tonic::service::Routes;
 use tower::layer::layer_fn;

@@ -11,8 +11,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::id::Revision;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::id::Revision;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};

@@ -4,8 +4,8 @@ use std::panic::AssertUnwindSafe;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use berth_model::core::error::{ApiError, Exception};
 use berth_process::telemetry;
+use berth_types::core::error::{ApiError, Exception};
 use futures::FutureExt;
 use tokio::time::Instant;
 use tonic::{Code, Status};

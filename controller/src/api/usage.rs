@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_process::token_bucket::{Rate, TokenBucket};
+use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 
 use super::auth::Principal;

@@ -6,8 +6,8 @@ use std::io::{self, BufReader};
 use std::path::Path;
 use std::sync::Arc;
 
-use berth_model::core::digest::Digest;
 use berth_process::backup;
+use berth_types::core::digest::Digest;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use berth_model::core::http_url;
 use berth_process::config::NonZeroDuration;
+use berth_types::core::http_url;
 use http::Uri;
 use serde::{Deserialize, Serialize};
 

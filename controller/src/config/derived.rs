@@ -1,8 +1,8 @@
 //! Derives the settings of the controller's components from its configuration.
 
-use berth_model::ec2::network::{Addressing, AddressingFlags, Block};
-use berth_model::elbv2::address::Pool;
-use berth_model::plan::Policy;
+use berth_planners::Policy;
+use berth_types::ec2::network::{Addressing, AddressingFlags, Block};
+use berth_types::elbv2::address::Pool;
 
 use super::Config;
 use crate::backup::Schedule;

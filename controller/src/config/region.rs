@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::core::id::Region;
 use berth_process::region::is_well_formed;
+use berth_types::core::id::Region;
 
 /// The wildcard that matches every region name.
 const ANY: &str = "*";

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use berth_model::core::time::Timestamp;
-use berth_model::iam::preset::Preset;
-use berth_model::state::Installation;
+use berth_state::state::Installation;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::preset::Preset;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use serde::Deserialize;

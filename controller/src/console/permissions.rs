@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use berth_model::change::Change;
-use berth_model::core::id::{Region, ServiceKey};
-use berth_model::iam::access_key::Role;
 use berth_proto::admin::v1 as admin;
 use berth_proto::capacity::v1 as capacity;
 use berth_proto::cloudwatch::v1 as cloudwatch;
 use berth_proto::ec2::v1 as ec2;
 use berth_proto::ecr::v1 as ecr;
 use berth_proto::ecs::v1 as ecs;
+use berth_state::change::Change;
+use berth_types::core::id::{Region, ServiceKey};
+use berth_types::iam::access_key::Role;
 use http::StatusCode;
 
 use super::login::unauthenticated_response;

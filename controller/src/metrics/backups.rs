@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use berth_model::backup::view::{self, Entry};
-use berth_model::state::Installation;
+use berth_state::backup::view::{self, Entry};
+use berth_state::state::Installation;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use berth_model::condition::{Kind, Severity, view};
+use berth_state::condition::view;
+use berth_types::condition::{Kind, Severity};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use berth_model::core::time::Timestamp;
-use berth_model::level;
-use berth_model::state::View;
 use berth_proto::peer::v1::{GreetResponse, StateDigest};
+use berth_state::level;
+use berth_state::state::View;
+use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::error;

@@ -1,10 +1,10 @@
-//! Raises the feature level of the log ([`berth_model::level`]) as soon as every controller supports the higher level.
+//! Raises the feature level of the log ([`berth_state::level`]) as soon as every controller supports the higher level.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::level;
+use berth_state::command::Command;
+use berth_state::level;
 use tracing::{debug, info};
 
 use super::ControllerId;

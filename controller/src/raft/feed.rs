@@ -7,9 +7,9 @@
 
 use std::sync::Arc;
 
-use berth_model::change::Change;
-use berth_model::core::id::{Region, Revision};
-use berth_model::state::{Installation, View};
+use berth_state::change::Change;
+use berth_state::state::{Installation, View};
+use berth_types::core::id::{Region, Revision};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, watch};
 

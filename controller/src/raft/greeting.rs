@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_model::level;
 use berth_process::backoff::Backoff;
 use berth_proto::peer::v1::{GreetRequest, GreetResponse};
+use berth_state::level;
 use futures::future::join_all;
 use openraft::ServerState;
 use tracing::debug;

@@ -6,10 +6,11 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
-use berth_model::core::id::Revision;
-use berth_model::state::View;
-use berth_model::watch::limits::{CHANGES_PER_REVISION, WATCH_HISTORY, WATCH_REVISIONS};
-use berth_model::watch::{Events, view};
+use berth_state::state::View;
+use berth_state::watch::view;
+use berth_types::core::id::Revision;
+use berth_types::watch::Events;
+use berth_types::watch::limits::{CHANGES_PER_REVISION, WATCH_HISTORY, WATCH_REVISIONS};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::core::error::ApiError;
-use berth_model::core::id::InstanceId;
-use berth_model::host::{parse_key_id, view};
-use berth_model::iam::access_key::Role;
-use berth_model::state::Installation;
 use berth_process::identity::{AccessKey, ClusterIdentity};
 use berth_proto::host::v1::{ControllerKeys, SharedKeySession};
+use berth_state::host::view;
+use berth_state::state::Installation;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::InstanceId;
+use berth_types::host::parse_key_id;
+use berth_types::iam::access_key::Role;
 use parking_lot::Mutex;
 use tonic::{Extensions, Status};
 
@@ -146,7 +147,7 @@ impl HostCredential {
             return None;
         }
         let session = SharedKeySession {
-            host_name: host_name.chars().take(berth_model::host::limits::TEXT_BYTES).collect(),
+            host_name: host_name.chars().take(berth_types::host::limits::TEXT_BYTES).collect(),
             component: component.to_owned(),
             access_key_id: self.key_id.to_string(),
         };

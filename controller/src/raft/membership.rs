@@ -10,9 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use berth_model::level;
 use berth_process::backoff::Backoff;
 use berth_proto::peer::v1 as proto;
+use berth_state::level;
 use openraft::error::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Membership, ServerState};
 use tokio::time::Instant;

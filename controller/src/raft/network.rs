@@ -11,10 +11,10 @@ mod pending;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::core::messagepack::{self, Malformed};
 use berth_process::backoff::Backoff;
 use berth_process::entropy::Entropy;
 use berth_proto::peer::v1::RaftMessage;
+use berth_types::core::messagepack::{self, Malformed};
 use bytes::Bytes;
 use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetwork, RaftNetworkFactory};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use berth_model::command::Reply;
+use berth_state::command::Reply;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
-use berth_model::command::Reply;
-use berth_model::core::id::Revision;
-use berth_model::core::time::Timestamp;
+use berth_state::command::Reply;
+use berth_types::core::id::Revision;
+use berth_types::core::time::Timestamp;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;

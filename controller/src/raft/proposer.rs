@@ -9,11 +9,11 @@
 
 use std::time::Duration;
 
-use berth_model::command::{Command, Envelope, Outcome, Rejection, Reply};
-use berth_model::core::id::Revision;
-use berth_model::core::time::Timestamp;
 use berth_process::backoff::Backoff;
 use berth_process::telemetry;
+use berth_state::command::{Command, Envelope, Outcome, Rejection, Reply};
+use berth_types::core::id::Revision;
+use berth_types::core::time::Timestamp;
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;

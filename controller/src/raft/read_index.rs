@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use berth_model::core::id::Revision;
 use berth_proto::peer::v1::{ReadIndexRequest, ReadIndexResponse};
+use berth_types::core::id::Revision;
 use openraft::Raft;
 use openraft::error::RaftError;
 use tokio::sync::{mpsc, oneshot, watch};

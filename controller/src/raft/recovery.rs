@@ -11,11 +11,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use berth_model::core::time::Timestamp;
-use berth_model::state::Installation;
 use berth_process::backup;
 use berth_process::telemetry::chain;
 use berth_proto::peer::v1::GreetRequest;
+use berth_state::state::Installation;
+use berth_types::core::time::Timestamp;
 use openraft::storage::RaftStateMachine as _;
 use openraft::{BasicNode, CommittedLeaderId, Membership};
 use tracing::{info, warn};

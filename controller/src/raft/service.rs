@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use berth_model::core::messagepack::Malformed;
 use berth_proto::admin::v1::{
     ListControllersRequest, ListControllersResponse, ListReconcilersRequest, ListReconcilersResponse,
     RemoveControllerRequest, RemoveControllerResponse,
@@ -25,6 +24,7 @@ use berth_proto::peer::v1::{
     ReportBeatsRequest, ReportBeatsResponse, ReportSessionsRequest, ReportSessionsResponse, StoreLogsRequest,
     StoreLogsResponse, StoreMetricsRequest, StoreMetricsResponse,
 };
+use berth_types::core::messagepack::Malformed;
 use bytes::Bytes;
 use futures::future::{join_all, ready};
 use futures::stream::{BoxStream, StreamExt};

@@ -15,7 +15,7 @@ use std::io::Cursor;
 use std::path::Path;
 use std::sync::Arc;
 
-use berth_model::state::Installation;
+use berth_state::state::Installation;
 use parking_lot::Mutex;
 
 use super::{Snapshot, SnapshotMeta};
@@ -49,7 +49,7 @@ pub enum SnapshotError {
     #[error("the snapshot cannot be used")]
     Format(#[from] FormatError),
     #[error("the state in the snapshot cannot be read")]
-    State(#[from] berth_model::state::snapshot::DecodeError),
+    State(#[from] berth_state::state::snapshot::DecodeError),
     /// The received snapshot does not match the metadata that the leader sent.
     #[error("the snapshot is {found}, expected {expected}")]
     MetadataMismatch {

@@ -23,10 +23,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::state::Installation;
 use berth_process::entropy::Entropy;
 use berth_process::telemetry::chain;
 use berth_proto::peer::v1::GreetRequest;
+use berth_state::state::Installation;
 use tokio::time::Instant;
 use tracing::warn;
 

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::command::Envelope;
-use berth_model::core::messagepack::Malformed;
-use berth_model::state::Installation;
+use berth_state::command::Envelope;
+use berth_state::state::Installation;
+use berth_types::core::messagepack::Malformed;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend};
 use tokio::time::Instant;

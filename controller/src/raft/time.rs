@@ -14,10 +14,10 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_process::clock::bounded::{Expiry, STEP_MS};
 use berth_process::clock::steady::SteadyClock;
+use berth_types::core::time::Timestamp;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 

@@ -3,7 +3,7 @@
 //! Only the log writer writes here, so that votes and entries reach the disk in the order in which openraft produced
 //! them. See the [parent module](super).
 
-use berth_model::core::messagepack;
+use berth_types::core::messagepack;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::id::Revision;
-use berth_model::state::View;
+use berth_state::state::View;
+use berth_types::core::id::Revision;
 use openraft::ServerState;
 use parking_lot::Mutex;
 use tokio::sync::watch;

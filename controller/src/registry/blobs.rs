@@ -2,9 +2,9 @@
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
-use berth_model::core::digest::Digest;
-use berth_model::ecr::view;
 use berth_proto::ecr::v1 as pb;
+use berth_state::ecr::view;
+use berth_types::core::digest::Digest;
 use http::request::Parts;
 use http::{HeaderName, StatusCode, header};
 

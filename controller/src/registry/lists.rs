@@ -3,11 +3,11 @@
 use std::ops::Bound;
 
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
-use berth_model::core::digest::Digest;
-use berth_model::ecr::manifest::OCI_INDEX;
-use berth_model::ecr::view;
-use berth_model::state::RegionView;
 use berth_proto::ecr::v1 as pb;
+use berth_state::ecr::view;
+use berth_state::state::RegionView;
+use berth_types::core::digest::Digest;
+use berth_types::ecr::manifest::OCI_INDEX;
 use http::header;
 use serde_json::{Value, json};
 

@@ -2,11 +2,11 @@
 
 use axum::body::Body;
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
-use berth_model::core::digest::Algorithm;
-use berth_model::ecr::Reference;
-use berth_model::ecr::limits::MANIFEST_BYTES;
-use berth_model::ecr::manifest::Manifest;
 use berth_proto::ecr::v1 as pb;
+use berth_types::core::digest::Algorithm;
+use berth_types::ecr::Reference;
+use berth_types::ecr::limits::MANIFEST_BYTES;
+use berth_types::ecr::manifest::Manifest;
 use http::{StatusCode, header};
 use hyper::body::Body as _;
 

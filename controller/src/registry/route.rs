@@ -4,8 +4,8 @@
 
 use std::ops::Range;
 
-use berth_model::core::digest::Digest;
-use berth_model::ecr::name;
+use berth_types::core::digest::Digest;
+use berth_types::ecr::name;
 use percent_encoding::percent_decode_str;
 
 use super::failure::{Code, Failure};

@@ -4,9 +4,9 @@ use std::io;
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
-use berth_model::core::digest::Digest;
-use berth_model::ecr::view;
 use berth_proto::ecr::v1 as pb;
+use berth_state::ecr::view;
+use berth_types::core::digest::Digest;
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderName, StatusCode, header};
 use hyper::body::Body as _;

@@ -1,6 +1,6 @@
 //! The conclusion from agents' reports about their neighbours. Sessions draw it, and a reconciler acts on it (ADR 85).
 
-use berth_model::core::id::InstanceId;
+use berth_types::core::id::InstanceId;
 
 /// What the probes between hosts say about a region's instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

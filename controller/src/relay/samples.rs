@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::application_autoscaling::sample::{Sample, TaskUsage};
-use berth_model::application_autoscaling::target_tracking::{PERIOD, WINDOW};
-use berth_model::application_autoscaling::view::take_sample;
-use berth_model::autoscaling::plan::scaling;
-use berth_model::core::id::{InstanceId, Region, ServiceKey, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::state::State;
+use berth_planners::autoscaling::scaling;
 use berth_proto::agent::v1 as wire;
 use berth_proto::peer::v1::ListTaskSamplesRequest;
 use berth_proto::traffic::v1 as traffic;
+use berth_state::application_autoscaling::view::take_sample;
+use berth_state::state::State;
+use berth_types::application_autoscaling::sample::{Sample, TaskUsage};
+use berth_types::application_autoscaling::target_tracking::{PERIOD, WINDOW};
+use berth_types::core::id::{InstanceId, Region, ServiceKey, TaskId};
+use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -220,7 +220,7 @@ impl Series {
     fn requests(
         &mut self,
         view: &State,
-        service: &berth_model::ecs::service::Service,
+        service: &berth_types::ecs::service::Service,
         reports: &[traffic::Report],
     ) -> BTreeMap<Arc<str>, f64> {
         let now = Instant::now();

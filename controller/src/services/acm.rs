@@ -1,12 +1,12 @@
 //! The handlers of AWS Certificate Manager (ACM). Private keys are encrypted before they are proposed, and are sent
 //! only to proxies.
 
-use berth_model::acm::seal_context;
-use berth_model::acm::settings::delegated_name;
-use berth_model::acm::validate::{self, ImportedCertificate};
-use berth_model::core::arn::uuid;
 use berth_proto::acm::v1 as pb;
 use berth_proto::acm::v1::certificates_server::Certificates;
+use berth_types::acm::seal_context;
+use berth_types::acm::settings::delegated_name;
+use berth_types::core::arn::uuid;
+use berth_validation::acm::{self as validate, ImportedCertificate};
 use tonic::Request;
 
 use crate::api::error::IntoStatus as _;

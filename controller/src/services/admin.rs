@@ -1,10 +1,10 @@
 //! The handlers of the admin API: operations that the CLI needs and that have no equivalent in ECS.
 
-use berth_model::core::error::ApiError;
-use berth_model::servicediscovery::validate::describe::{conceal, describe as describe_names};
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::admin_server::Admin;
 use berth_proto::agent::v1::{ConduitOutput, LogChunk};
+use berth_types::core::error::ApiError;
+use berth_validation::servicediscovery::describe::{conceal, describe as describe_names};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use tonic::{Request, Response, Status, Streaming};

@@ -1,8 +1,8 @@
 //! The handlers of Application Auto Scaling, which scales ECS services.
 
-use berth_model::application_autoscaling::validate::{self, policy, schedule};
 use berth_proto::autoscaling::v1 as pb;
 use berth_proto::autoscaling::v1::scalable_targets_server::ScalableTargets;
+use berth_validation::application_autoscaling::{self as validate, policy, schedule};
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::core::error::ApiError;
-use berth_model::core::time::Timestamp;
-use berth_model::logs::Position;
 use berth_proto::audit::v1 as pb;
 use berth_proto::audit::v1::audit_server::Audit;
 use berth_proto::peer::v1 as peer;
+use berth_types::core::error::ApiError;
+use berth_types::core::time::Timestamp;
+use berth_types::logs::Position;
 use tokio::time::Instant;
 use tonic::{Request, Response};
 

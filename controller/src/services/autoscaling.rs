@@ -1,9 +1,9 @@
 //! EC2 Auto Scaling: the handlers of groups, their instances, tags and instance refreshes.
 
-use berth_model::autoscaling::limits::GROUPS;
-use berth_model::autoscaling::validate::{describe, group, instance, process, refresh, tag};
 use berth_proto::asg::v1 as pb;
 use berth_proto::asg::v1::groups_server::Groups;
+use berth_types::autoscaling::limits::GROUPS;
+use berth_validation::autoscaling::{describe, group, instance, process, refresh, tag};
 use tonic::Request;
 
 use crate::api::error::Error;
@@ -125,7 +125,7 @@ impl Groups for Handlers {
         self.read(request, |_, view| {
             Ok(pb::DescribeAccountLimitsResponse {
                 max_number_of_auto_scaling_groups: render::int(GROUPS),
-                max_number_of_launch_configurations: render::int(berth_model::ec2::limits::LAUNCH_TEMPLATES),
+                max_number_of_launch_configurations: render::int(berth_types::ec2::limits::LAUNCH_TEMPLATES),
                 number_of_auto_scaling_groups: render::int(view.asg().groups().count()),
                 number_of_launch_configurations: render::int(
                     view.launch_templates().iter().filter(|it| it.configuration.is_some()).count(),

@@ -1,13 +1,14 @@
 //! The handlers of scheduled backups. The work itself runs on the leader, in `worker` and `restore`.
 
 use berth_backup::repository;
-use berth_model::backup::validate::{self, describe};
-use berth_model::backup::{Command, Plan, Point, Subject, Work, view};
-use berth_model::core::error::ApiError;
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
 use berth_proto::backup::v1 as pb;
 use berth_proto::backup::v1::backups_server::Backups;
+use berth_state::backup::view;
+use berth_state::state::View;
+use berth_types::backup::{Command, Plan, Point, Subject, Work};
+use berth_types::core::error::ApiError;
+use berth_types::core::time::Timestamp;
+use berth_validation::backup::{self as validate, describe};
 use tonic::{Request, Response, Status};
 
 use self::vault::Vault;

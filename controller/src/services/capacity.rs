@@ -1,8 +1,8 @@
 //! The handlers of the capacity API, which lists groups, machines and drivers for `berth capacity` and the console.
 
-use berth_model::ecs::view::name;
 use berth_proto::capacity::v1 as pb;
 use berth_proto::capacity::v1::capacity_server::Capacity;
+use berth_state::ecs::view::name;
 use tonic::{Request, Response, Status};
 
 use crate::api::handlers::{Handlers, Reply, RpcResult};

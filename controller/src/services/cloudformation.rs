@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use berth_model::cloudformation::Command;
-use berth_model::cloudformation::limits::REASON_BYTES;
-use berth_model::cloudformation::view::invalid;
-use berth_model::core::error::ApiError;
-use berth_model::state::State;
-use berth_model::validate::MaybeAccepted;
 use berth_proto::cloudformation::v1 as pb;
 use berth_proto::cloudformation::v1::stacks_server::Stacks;
 use berth_stack::template::Template;
+use berth_state::cloudformation::view::invalid;
+use berth_state::state::State;
+use berth_types::cloudformation::Command;
+use berth_types::cloudformation::limits::REASON_BYTES;
+use berth_types::core::error::ApiError;
+use berth_validation::MaybeAccepted;
 use tonic::{Request, Response};
 
 use self::data_key::compute;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use berth_model::logs::Position;
 use berth_proto::cloudtrail::v1 as pb;
 use berth_proto::cloudtrail::v1::trails_server::Trails;
 use berth_proto::peer::v1 as peer;
+use berth_types::logs::Position;
 use tokio::time::Instant;
 use tonic::{Request, Response};
 

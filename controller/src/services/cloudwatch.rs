@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use berth_model::cloudwatch::metric::Source;
-use berth_model::cloudwatch::validate::samples::{self, Datum};
-use berth_model::cloudwatch::validate::{alarm, describe, mute, read};
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::time::Timestamp;
-use berth_model::state::State;
 use berth_proto::cloudwatch::v1 as pb;
 use berth_proto::cloudwatch::v1::alarms_server::Alarms;
 use berth_proto::cloudwatch::v1::metrics_server::Metrics;
 use berth_proto::peer::v1 as peer;
+use berth_state::state::State;
+use berth_types::cloudwatch::metric::Source;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::time::Timestamp;
+use berth_validation::cloudwatch::samples::{self, Datum};
+use berth_validation::cloudwatch::{alarm, describe, mute, read};
 use tonic::{Request, Response};
 
 use crate::api::error::{Error, IntoStatus as _};

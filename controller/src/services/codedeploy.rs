@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use berth_model::codedeploy::validate::{self, deployment, describe, revision};
-use berth_model::core::error::{ApiError, Exception};
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::rpc::server::{Authorize, Decoded};
+use berth_types::core::error::{ApiError, Exception};
+use berth_validation::codedeploy::{self as validate, deployment, describe, revision};
 use berth_yaml::core_schema::{self, Keys};
 use bytes::Bytes;
 use pb::deployment_groups_server::DeploymentGroups;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::core::error::ApiError;
-use berth_model::ec2::view::vpc::Catalog;
-use berth_model::ec2::zone;
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::networks_server::Networks;
+use berth_state::ec2::view::vpc::Catalog;
+use berth_types::core::error::ApiError;
+use berth_types::ec2::zone;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,9 +1,9 @@
 //! ECR: the API of the built-in image registry. The OCI API in `crate::registry` calls these operations too.
 
-use berth_model::core::error::EcrError;
-use berth_model::ecr::validate::{self, cache, image, lifecycle, repository};
 use berth_proto::ecr::v1 as pb;
 use berth_proto::ecr::v1::registries_server::Registries;
+use berth_types::core::error::EcrError;
+use berth_validation::ecr::{self as validate, cache, image, lifecycle, repository};
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply, RpcResult};

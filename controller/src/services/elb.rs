@@ -1,8 +1,8 @@
 //! The handlers of Classic Load Balancers. They are stored with the other load balancers, in the model's `elbv2`.
 
-use berth_model::elbv2::validate::classic::{self, attribute, instance, listener, network, policy};
 use berth_proto::classic::v1 as pb;
 use berth_proto::classic::v1::classic_load_balancers_server::ClassicLoadBalancers;
+use berth_validation::elbv2::classic::{self, attribute, instance, listener, network, policy};
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply, RpcResult};

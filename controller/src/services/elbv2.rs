@@ -1,10 +1,11 @@
 //! The Elastic Load Balancing handlers for load balancers.
 
-use berth_model::ec2::subnet;
-use berth_model::elbv2::{HOSTED_ZONE, LoadBalancer, validate};
-use berth_model::state::State;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::load_balancers_server::LoadBalancers;
+use berth_state::state::State;
+use berth_types::ec2::subnet;
+use berth_types::elbv2::{HOSTED_ZONE, LoadBalancer};
+use berth_validation::elbv2 as validate;
 use tonic::Request;
 
 use crate::api::error::Error;

@@ -1,11 +1,11 @@
 //! The handlers of EventBridge, and the leader's two jobs that match events and deliver them.
 
-use berth_model::core::error::ApiError;
-use berth_model::core::mask::SEALED_URL_LEVEL;
-use berth_model::events::validate::connection::Sealer;
-use berth_model::events::validate::{bus, connection, destination, event, rule, target};
 use berth_proto::events::v1 as pb;
 use berth_proto::events::v1::event_bridge_server::EventBridge;
+use berth_types::core::error::ApiError;
+use berth_types::core::mask::SEALED_URL_LEVEL;
+use berth_validation::events::connection::Sealer;
+use berth_validation::events::{bus, connection, destination, event, rule, target};
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply, Shared};

@@ -1,8 +1,8 @@
 //! The GuardDuty handlers.
 
-use berth_model::guardduty::validate::{self, coverage, detector, filter, finding};
 use berth_proto::guardduty::v1 as pb;
 use berth_proto::guardduty::v1::guard_duty_server::GuardDuty;
+use berth_validation::guardduty::{self as validate, coverage, detector, filter, finding};
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,9 +1,10 @@
 //! The handlers that operators call to manage join tokens, hosts and key rotation.
 
-use berth_model::core::error::ApiError;
-use berth_model::host::{self, validate};
 use berth_proto::host::v1 as pb;
 use berth_proto::host::v1::hosts_server::Hosts;
+use berth_types::core::error::ApiError;
+use berth_types::host;
+use berth_validation::host as validate;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
@@ -103,7 +104,7 @@ impl Hosts for Handlers {
                 view,
                 region
                     .as_ref()
-                    .map_or_else(|| view.scope().region.as_str(), berth_model::core::id::Region::as_str),
+                    .map_or_else(|| view.scope().region.as_str(), berth_types::core::id::Region::as_str),
                 &view.addressing(&shared.parts.addressing),
                 &samples,
             )?;

@@ -1,9 +1,9 @@
 //! The handlers of the jobs API, Berth's own API for schedules and scheduled rules.
 
-use berth_model::command::Outcome;
-use berth_model::schedules::validate::job as validate;
 use berth_proto::jobs::v1 as pb;
 use berth_proto::jobs::v1::jobs_server::Jobs;
+use berth_state::command::Outcome;
+use berth_validation::schedules::job as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,8 +1,8 @@
 //! The handlers of the placeholders for KMS keys.
 
-use berth_model::placeholder::validate::kms as validate;
 use berth_proto::kms::v1 as pb;
 use berth_proto::kms::v1::keys_server::Keys;
+use berth_validation::placeholder::kms as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

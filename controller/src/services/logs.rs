@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::logs::{LogGroup, Position, validate};
-use berth_model::state::State;
 use berth_proto::logs::v1 as pb;
 use berth_proto::logs::v1::logs_server::Logs;
+use berth_state::state::State;
+use berth_types::logs::{LogGroup, Position};
+use berth_validation::logs as validate;
 use tonic::{Request, Response, Status};
 
 use crate::api::error::{Error, IntoStatus};

@@ -1,8 +1,8 @@
 //! The handlers of the placeholders for DB subnet groups.
 
-use berth_model::placeholder::validate::rds as validate;
 use berth_proto::rds::v1 as pb;
 use berth_proto::rds::v1::subnet_groups_server::SubnetGroups;
+use berth_validation::placeholder::rds as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,12 +1,12 @@
 //! Route 53: the handlers of hosted zones and record sets.
 
-use berth_model::core::error::ApiError;
-use berth_model::route53::Edit;
-use berth_model::route53::validate::{self, read};
-use berth_model::state::Installation;
-use berth_model::validate::Accepted;
 use berth_proto::route53::v1 as pb;
 use berth_proto::route53::v1::hosted_zones_server::HostedZones;
+use berth_state::state::Installation;
+use berth_types::core::error::ApiError;
+use berth_types::route53::Edit;
+use berth_validation::Accepted;
+use berth_validation::route53::{self as validate, read};
 use tonic::Request;
 
 use crate::api::error::Error;

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::s3::validate::{list, object, upload};
-use berth_model::s3::{Object, associated_data};
-use berth_model::state::Installation;
-use berth_model::validate::Admission;
 use berth_proto::s3::v1 as pb;
+use berth_state::state::Installation;
+use berth_types::s3::{Object, associated_data};
+use berth_validation::Admission;
+use berth_validation::s3::{list, object, upload};
 use futures::{StreamExt as _, TryStreamExt as _};
 use pb::objects_server::Objects;
 use tonic::{Request, Response};
@@ -29,7 +29,7 @@ pub(crate) mod limits;
 mod permissions;
 mod reconcile;
 
-pub(crate) use berth_model::s3::validate::{ALGORITHMS, HEADERS};
+pub(crate) use berth_validation::s3::{ALGORITHMS, HEADERS};
 pub(crate) use content::{Incoming, Transfer};
 
 impl Objects for Handlers {

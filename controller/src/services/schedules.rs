@@ -1,11 +1,11 @@
 //! The EventBridge Scheduler handlers.
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::schedules::validate::{self, group};
-use berth_model::schedules::{PRINCIPAL, group_arn};
-use berth_model::state::State;
 use berth_proto::schedules::v1 as pb;
 use berth_proto::schedules::v1::schedules_server::Schedules;
+use berth_state::state::State;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::schedules::{PRINCIPAL, group_arn};
+use berth_validation::schedules::{self as validate, group};
 use tonic::Request;
 
 use crate::api::authorization::trusts_service;
@@ -128,7 +128,7 @@ fn check_call(handlers: &Handlers, target: &pb::Target) -> Result<(), ApiError> 
 fn check_role(handlers: &Handlers, target: &pb::Target, group: &str, view: &State) -> Result<(), ApiError> {
     let (arn, deployment) = (target.role_arn(), handlers.shared().parts.consensus.view());
     let source_arn = group_arn(view.scope(), validate::group_name(group));
-    let reason = match deployment.role(berth_model::access::role_name(arn)) {
+    let reason = match deployment.role(berth_types::access::role_name(arn)) {
         Some(role) if trusts_service(role, PRINCIPAL, &source_arn, &deployment, handlers.shared().now()) => {
             return Ok(());
         }

@@ -1,13 +1,13 @@
 //! The handlers of Berth's scheduling API: placement explanations, drains, interruptions and rebalancing.
 
-use berth_model::core::id::{ClusterName, Ids, InstanceId, ServiceKey};
-use berth_model::core::time::Timestamp;
-use berth_model::scheduling::validate;
-use berth_model::state::State;
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::scheduler_server::Scheduler;
 use berth_scheduler::explain::explain;
 use berth_scheduler::rebalance::{Proposal, Scope, commands, propose};
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, Ids, InstanceId, ServiceKey};
+use berth_types::core::time::Timestamp;
+use berth_validation::scheduling as validate;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;

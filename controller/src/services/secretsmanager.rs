@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::error::ApiError;
-use berth_model::core::time::Timestamp;
-use berth_model::secretsmanager::validate::{self, SealedValue};
-use berth_model::secretsmanager::{Secret, SecretVersion};
-use berth_model::state::State;
 use berth_proto::secretsmanager::v1 as pb;
 use berth_proto::secretsmanager::v1::secrets_server::Secrets;
+use berth_state::state::State;
+use berth_types::core::error::ApiError;
+use berth_types::core::time::Timestamp;
+use berth_types::secretsmanager::{Secret, SecretVersion};
+use berth_validation::secretsmanager::{self as validate, SealedValue};
 use http::Extensions;
 use tonic::{Request, Status};
 

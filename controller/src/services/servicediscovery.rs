@@ -1,9 +1,9 @@
 //! The Cloud Map handlers. This file has the operations on namespaces, asynchronous operations and tags.
 
-use berth_model::servicediscovery::Kind;
-use berth_model::servicediscovery::validate::{self, NamespaceUpdate, NewNamespace};
 use berth_proto::discovery::v1 as pb;
 use berth_proto::discovery::v1::namespaces_server::Namespaces;
+use berth_types::servicediscovery::Kind;
+use berth_validation::servicediscovery::{self as validate, NamespaceUpdate, NewNamespace};
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply, RpcResult};

@@ -1,11 +1,12 @@
 //! The SNS handlers.
 
-use berth_model::core::arn::region_of;
-use berth_model::core::id::Region;
-use berth_model::sns::validate::subscription::{self, Vault};
-use berth_model::sns::{Protocol, Secrets, Subscription, validate};
 use berth_proto::sns::v1 as pb;
 use berth_proto::sns::v1::topics_server::Topics;
+use berth_types::core::arn::region_of;
+use berth_types::core::id::Region;
+use berth_types::sns::{Protocol, Secrets, Subscription};
+use berth_validation::sns as validate;
+use berth_validation::sns::subscription::{self, Vault};
 use subtle::ConstantTimeEq as _;
 use tonic::{Request, Response};
 

@@ -1,14 +1,14 @@
 //! STS: the caller's identity, and temporary credentials.
 
-use berth_model::access::Mode;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::time::Timestamp;
-use berth_model::iam::policy::Context;
-use berth_model::iam::stored_issuer;
-use berth_model::iam::trust::{WebIdentity, allows};
-use berth_model::state::Installation;
 use berth_proto::sts::v1 as pb;
 use berth_proto::sts::v1::security_tokens_server::SecurityTokens;
+use berth_state::state::Installation;
+use berth_types::access::Mode;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::time::Timestamp;
+use berth_types::iam::policy::Context;
+use berth_types::iam::stored_issuer;
+use berth_types::iam::trust::{WebIdentity, allows};
 use tonic::{Request, Response};
 
 use crate::api::audit::record::{ActionCheck, CallRecord, Verdict};

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::access::role_name;
-use berth_model::core::error::ApiError;
-use berth_model::core::id::Region;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::validate::task_endpoint as validate;
-use berth_model::iam::federation::AwsRole;
-use berth_model::state::RegionView;
 use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::task_endpoints_server::TaskEndpoints;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::ecs::v1::task_protections_server::TaskProtections;
+use berth_state::state::RegionView;
+use berth_types::access::role_name;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::Region;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::Task;
+use berth_types::ecs::task_definition::TaskDefinition;
+use berth_types::iam::federation::AwsRole;
+use berth_validation::ecs::task_endpoint as validate;
 use tonic::{Request, Response, Status};
 
 use crate::api::audit::record::CallRecord;

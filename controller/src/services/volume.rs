@@ -2,15 +2,14 @@
 //!
 //! A backup or restore runs in the call that requested it. Moves and deletions run on the leader, in `worker`.
 
-use berth_model::archive::validate as archive;
-use berth_model::core::error::ApiError;
-use berth_model::state::{RegionView, State};
-use berth_model::validate::{Accepted, Admission};
-use berth_model::volume::validate::existing;
-use berth_model::volume::{Command, validate};
 use berth_proto::agent::v1::volume_access::Action;
 use berth_proto::volume::v1 as pb;
 use berth_proto::volume::v1::volumes_server::Volumes;
+use berth_state::state::{RegionView, State};
+use berth_types::core::error::ApiError;
+use berth_types::volume::Command;
+use berth_validation::volume::existing;
+use berth_validation::{Accepted, Admission, archive, volume as validate};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::sync::mpsc;

@@ -1,9 +1,9 @@
 //! Checks the claims in an agent's hello against the agent's credential.
 
-use berth_model::core::id::InstanceId;
-use berth_model::host::validate;
-use berth_model::state::{Installation, State};
 use berth_proto::agent::v1 as pb;
+use berth_state::state::{Installation, State};
+use berth_types::core::id::InstanceId;
+use berth_validation::host as validate;
 use tonic::Status;
 
 use super::{Sessions, proposal_status};
@@ -19,7 +19,7 @@ impl Sessions {
         credential: &HostCredential,
         hello: &mut pb::Hello,
     ) -> Result<(), Status> {
-        let denied = |error: berth_model::core::error::ApiError| Status::permission_denied(error.message);
+        let denied = |error: berth_types::core::error::ApiError| Status::permission_denied(error.message);
         let instance = hello.container_instance_id.parse();
         let instance = instance.map_err(|_| Status::invalid_argument("invalid container instance id"))?;
         let view = self.consensus.view();

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::core::id::Region;
-use berth_model::servicediscovery::view::table::{Table, Update};
-use berth_model::servicediscovery::view::tracker::NameTracker;
-use berth_model::state::{Installation, State};
 use berth_proto::agent::v1 as pb;
+use berth_state::servicediscovery::view::table::{Table, Update};
+use berth_state::servicediscovery::view::tracker::NameTracker;
+use berth_state::state::{Installation, State};
+use berth_types::core::id::Region;
 use tokio::time::sleep;
 
 use super::Sessions;

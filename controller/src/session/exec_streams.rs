@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::core::id::InstanceId;
 use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
+use berth_types::core::id::InstanceId;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::instance_health::{Checks, Fault, Health};
 use berth_proto::agent::v1::{BootReport, HostHealth};
+use berth_state::command::Command;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::instance_health::{Checks, Fault, Health};
 use tokio::time::Instant;
 
 /// The shortest time between log entries that change only the message of a fault, such as a number in it.
@@ -56,8 +56,8 @@ impl ReportedHealth {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::ecs::instance_health::FaultKind;
     use berth_proto::agent::v1::{HostFault, host_fault};
+    use berth_types::ecs::instance_health::FaultKind;
 
     use super::*;
 

@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::id::InstanceId;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{Installation, State};
+use berth_state::state::{Installation, State};
+use berth_types::core::id::InstanceId;
+use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

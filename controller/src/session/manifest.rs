@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::core::id::{Generation, InstanceId, TaskId};
-use berth_model::ec2::network::AwsvpcConfig;
-use berth_model::ecr::view::resolve;
-use berth_model::ecs::task::{DesiredStatus, Task};
-use berth_model::ecs::view::fargate;
-use berth_model::servicediscovery::view::{connect, instances};
-use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::controller_message::Message;
+use berth_state::ecr::view::resolve;
+use berth_state::ecs::view::fargate;
+use berth_state::servicediscovery::view::{connect, instances};
+use berth_state::state::State;
+use berth_types::core::id::{Generation, InstanceId, TaskId};
+use berth_types::ec2::network::AwsvpcConfig;
+use berth_types::ecs::task::{DesiredStatus, Task};
 
 /// The manifest that a session has sent so far, so that the next message can be a delta.
 #[derive(Debug, Default)]
@@ -149,7 +149,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
         message.family = Some(family.daemon().unwrap_or_else(|| family.as_str()).to_owned());
         message.revision = i32::try_from(task.definition.revision).ok();
         if task.service().is_none() {
-            berth_model::ecs::host_port::remove(&mut message);
+            berth_types::ecs::host_port::remove(&mut message);
         }
         if let Some(images) = &task.images {
             for container in &mut message.container_definitions {

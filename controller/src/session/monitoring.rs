@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
-use berth_model::core::id::{Ids, InstanceId, Region};
-use berth_model::guardduty::finding::{SCRIPT_VOLUME, SCRIPT_VOLUME_LEVEL};
-use berth_model::guardduty::limits::REPORT_INTERVAL;
-use berth_model::guardduty::validate::report;
-use berth_model::guardduty::{SensorStatus, view};
-use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
+use berth_state::guardduty::view;
+use berth_state::state::State;
+use berth_types::core::id::{Ids, InstanceId, Region};
+use berth_types::guardduty::SensorStatus;
+use berth_types::guardduty::finding::{SCRIPT_VOLUME, SCRIPT_VOLUME_LEVEL};
+use berth_types::guardduty::limits::REPORT_INTERVAL;
+use berth_validation::guardduty::report;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::Instant;

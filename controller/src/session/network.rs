@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::core::id::{InstanceId, Region};
-use berth_model::ec2::network::AddressingFlags;
-use berth_model::task_network::view::{Fleet, NetworkUpdate};
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::controller_message::Message;
+use berth_state::task_network::view::{Fleet, NetworkUpdate};
+use berth_types::core::id::{InstanceId, Region};
+use berth_types::ec2::network::AddressingFlags;
 use tokio::time::Instant;
 
 use super::Sessions;

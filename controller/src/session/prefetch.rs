@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use berth_model::core::id::{DeploymentId, Region, ServiceKey};
-use berth_model::ecr::view::resolve;
-use berth_model::ecs::service::Rollout;
-use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 use berth_scheduler::prefetch::{prefetch, volume_move};
+use berth_state::ecr::view::resolve;
+use berth_state::state::State;
+use berth_types::core::id::{DeploymentId, Region, ServiceKey};
+use berth_types::ecs::service::Rollout;
 use tokio::time::Instant;
 
 use super::registry::Registry;

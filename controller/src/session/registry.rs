@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::core::id::InstanceId;
-use berth_model::ec2::network::Block;
 use berth_proto::agent::v1 as pb;
+use berth_types::core::id::InstanceId;
+use berth_types::ec2::network::Block;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::command::Command;
-use berth_model::core::id::{InstanceId, TaskId};
-use berth_model::ecs::command::TaskReport;
-use berth_model::ecs::validate::report::observed;
-use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
+use berth_state::command::Command;
+use berth_state::state::State;
+use berth_types::core::id::{InstanceId, TaskId};
+use berth_types::ecs::command::TaskReport;
+use berth_validation::ecs::report::observed;
 
 use crate::limits::REPORTS_PER_COMMAND;
 use crate::raft::proposer::{ProposeError, Proposer};

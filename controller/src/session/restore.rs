@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::core::id::{ClusterName, InstanceId, ServiceKey, ServiceName};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::validate::report::observed;
-use berth_model::elbv2::view::handover;
-use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
+use berth_state::elbv2::view::handover;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, InstanceId, ServiceKey, ServiceName};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::Task;
+use berth_validation::ecs::report::observed;
 
 /// After a restore from a backup, how long an old task keeps running once its service has healthy tasks again. This
 /// lets proxies stop routing to the task, and lets its requests finish.

@@ -2,14 +2,14 @@
 
 mod pacing;
 
-use berth_model::command::Envelope;
-use berth_model::core::id::ClusterName;
-use berth_model::core::time::Timestamp;
-use berth_model::core::wire::Wire;
-use berth_model::ec2::network::{Addressing, TASK_ENI};
-use berth_model::ecs::cluster::{Cluster, ClusterStatus};
-use berth_model::state::Installation;
 use berth_proto::ecs::v1 as ecs;
+use berth_state::command::Envelope;
+use berth_state::state::Installation;
+use berth_types::core::id::ClusterName;
+use berth_types::core::time::Timestamp;
+use berth_types::core::wire::Wire;
+use berth_types::ec2::network::{Addressing, TASK_ENI};
+use berth_types::ecs::cluster::{Cluster, ClusterStatus};
 
 use super::network::SentNetwork;
 use super::*;

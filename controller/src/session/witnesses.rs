@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::id::InstanceId;
-use berth_model::ec2::network::Block;
 use berth_proto::agent::v1::SilentPeers;
+use berth_types::core::id::InstanceId;
+use berth_types::ec2::network::Block;
 
 /// The number of hosts that watch each host, and that each host watches.
 pub(super) const WITNESSES: usize = 2;

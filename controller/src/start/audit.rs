@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
-use berth_model::core::arn::Scope;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use berth_process::shutdown::{OnError, Shutdown};
+use berth_types::core::arn::Scope;
 use futures::future::join3;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

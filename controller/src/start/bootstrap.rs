@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use berth_model::command::{Bootstrap, Command};
-use berth_model::core::arn::Scope;
-use berth_model::core::id::Ids;
-use berth_model::core::time::Timestamp;
-use berth_model::ec2::network::InitialAddressing;
-use berth_model::ecs::validate::cluster;
-use berth_model::elbv2::address::Pool;
-use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
-use berth_model::state::View;
-use berth_model::validate::Admission;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::{self, ClusterIdentity};
 use berth_proto::ecs::v1::CreateClusterRequest;
+use berth_state::command::{Bootstrap, Command};
+use berth_state::state::View;
+use berth_types::core::arn::Scope;
+use berth_types::core::id::Ids;
+use berth_types::core::time::Timestamp;
+use berth_types::ec2::network::InitialAddressing;
+use berth_types::elbv2::address::Pool;
+use berth_types::iam::access_key::{AccessKey, KeyStatus, Role};
+use berth_validation::Admission;
+use berth_validation::ecs::cluster;
 
 use super::Error;
 use crate::api::auth::SealingKey;

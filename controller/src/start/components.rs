@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::command::Command;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
@@ -12,6 +11,7 @@ use berth_process::net::WebConnector;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::agents_server::AgentsServer;
 use berth_proto::traffic::v1::proxies_server::ProxiesServer;
+use berth_state::command::Command;
 use prometheus_client::registry::Registry;
 use tonic::service::Routes;
 

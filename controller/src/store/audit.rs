@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_proto::peer::v1 as pb;
+use berth_types::core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use tonic::{Status, async_trait};
 

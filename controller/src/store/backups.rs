@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use berth_backup::protocol::{Request, Server};
-use berth_model::backup::location::Location;
+use berth_types::backup::location::Location;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use object_store::path::Path;

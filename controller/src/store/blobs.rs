@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use berth_model::core::digest::Digest;
-use berth_model::state::View;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::blob::v1::blob_peers_server::BlobPeersServer;
+use berth_state::state::View;
+use berth_types::core::digest::Digest;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use prometheus_client::registry::Registry;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_model::state::Installation;
+use berth_state::state::Installation;
 
 /// How long blobs and logs from before a restore are retained, in case the wrong backup was restored.
 pub(crate) const RESTORE_HOLD: Duration = Duration::from_secs(7 * 24 * 3_600);

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::cloudwatch::histogram::Histogram;
-use berth_model::cloudwatch::metric::{METRIC_RETENTION, Metric, Point, RESOLUTION, Source, Stats};
-use berth_model::core::time::Timestamp;
 use berth_proto::peer::v1 as peer;
+use berth_types::cloudwatch::histogram::Histogram;
+use berth_types::cloudwatch::metric::{METRIC_RETENTION, Metric, Point, RESOLUTION, Source, Stats};
+use berth_types::core::time::Timestamp;
 use parking_lot::{Mutex, RwLock};
 
 mod block;
@@ -31,13 +31,12 @@ pub mod remote_write;
 pub use copy::backfill;
 pub use maintenance::maintain;
 
+use crate::limits::{METRICS, METRICS_PER_NAMESPACE};
 use block::Block;
 use chunk::MINUTES;
 use journal::{Journal, Record};
 use key::Key;
 use quota::Quotas;
-
-use crate::limits::{METRICS, METRICS_PER_NAMESPACE};
 
 /// The metric store's subdirectory of the data directory.
 const DIR: &str = "metrics";

@@ -1,15 +1,15 @@
 //! Receives access log lines from proxies, and stores them in the log archive.
 
-use berth_model::core::arn::Scope;
-use berth_model::core::id::Region;
-use berth_model::elbv2::LoadBalancer;
-use berth_model::elbv2::log::{self, Log};
-use berth_model::logs::Position;
-use berth_model::logs::limits::{LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
-use berth_model::servicediscovery::view::access_log;
-use berth_model::state::State;
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as pb;
+use berth_state::servicediscovery::view::access_log;
+use berth_state::state::State;
+use berth_types::core::arn::Scope;
+use berth_types::core::id::Region;
+use berth_types::elbv2::LoadBalancer;
+use berth_types::elbv2::log::{self, Log};
+use berth_types::logs::Position;
+use berth_types::logs::limits::{LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
 use tonic::Status;
 
 use super::Proxies;

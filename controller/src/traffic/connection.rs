@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::elbv2::compatibility::{WITH_UPDATES, downgrade_table};
 use berth_process::tls::{Certificate, PROXY_NAME};
 use berth_proto::traffic::v1 as pb;
+use berth_types::elbv2::compatibility::{WITH_UPDATES, downgrade_table};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;

@@ -19,7 +19,7 @@ pub async fn report(proxies: Proxies, proxy_reports: ProxyReports) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let is_needed = |view: &berth_model::state::State| view.elb().addresses().next().is_some();
+        let is_needed = |view: &berth_state::state::State| view.elb().addresses().next().is_some();
         if !proxies.consensus.view().every_region().any(is_needed) {
             continue;
         }

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use berth_model::elbv2::login::SECRET_SUBJECT;
-use berth_model::elbv2::view::login;
-use berth_model::iam;
-use berth_model::state::{State, View};
 use berth_process::shutdown::OnError;
 use berth_proto::traffic::v1 as pb;
+use berth_state::elbv2::view::login;
+use berth_state::state::{State, View};
+use berth_types::elbv2::login::SECRET_SUBJECT;
+use berth_types::iam;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;

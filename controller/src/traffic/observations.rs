@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use berth_model::elbv2::health;
 use berth_proto::peer::v1::{DescribeTargetsRequest, ReportObservationsRequest, ReportSessionsRequest};
 use berth_proto::traffic::v1 as pb;
+use berth_types::elbv2::health;
 use prost::Message as _;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::async_trait;

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use berth_model::ec2::network::{Block, is_private};
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::elbv2::LoadBalancer;
-use berth_model::elbv2::attribute::DENY_PUBLIC_IPV6;
-use berth_model::ingress::view::public_addresses;
-use berth_model::state::State;
+use berth_state::ingress::view::public_addresses;
+use berth_state::state::State;
+use berth_types::ec2::network::{Block, is_private};
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::elbv2::LoadBalancer;
+use berth_types::elbv2::attribute::DENY_PUBLIC_IPV6;
 
 /// Returns CIDR blocks. Without an internal listener there are none, so that a new host does not wake every proxy.
 pub(super) fn list(region: &State) -> Vec<String> {

@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::application_autoscaling::plan::sleep;
-use berth_model::core::id::{Ids, ServiceKey};
-use berth_model::core::time::Timestamp;
-use berth_model::elbv2::plan::address::LiveProxy;
-use berth_model::elbv2::plan::target_health::Planner;
-use berth_model::elbv2::plan::votes::Proxy;
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
+use berth_planners::application_autoscaling::sleep;
+use berth_planners::elbv2::address::LiveProxy;
+use berth_planners::elbv2::target_health::Planner;
+use berth_planners::elbv2::votes::Proxy;
 use berth_proto::peer::v1::ProxyStatus;
 use berth_proto::traffic::v1 as pb;
+use berth_state::state::State;
+use berth_types::core::id::{Ids, ServiceKey};
+use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -1,8 +1,8 @@
 //! Tests of how proxy reports travel from a session to the leader.
 
-use berth_model::core::time::Timestamp;
-use berth_model::state::State;
 use berth_proto::peer::v1::ProxyStatus;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
 use pb::TargetHealth::{self, Draining, Healthy, Unhealthy, Unspecified};
 use prost::Message as _;
 use tokio::time::advance;
@@ -166,7 +166,7 @@ async fn silent_proxies_are_kept_only_while_a_fleet_reconnects() {
             advance(Duration::from_secs(1)).await;
             seconds += 1;
             leader.observe(Vec::from_iter((seconds <= reconnects).then(|| status(silent))), &[]);
-            leader.plan(&view, berth_model::level::SUPPORTED, Timestamp::default());
+            leader.plan(&view, berth_state::level::SUPPORTED, Timestamp::default());
         }
         assert_eq!(seconds, expected, "{silent} are silent, with reconnects for {reconnects} s");
     }

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::application_autoscaling::plan::sleep;
-use berth_model::core::id::{Ids, Region, ServiceKey};
+use berth_planners::application_autoscaling::sleep;
+use berth_types::core::id::{Ids, Region, ServiceKey};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -4,10 +4,10 @@
 //! All other controllers are queried at once, and the first that reports the session is used. Only that query may be
 //! repeated: the exec stream itself is opened once, on a dedicated connection.
 
-use berth_model::core::id::InstanceId;
 use berth_proto::agent::v1 as agent;
 use berth_proto::peer::v1 as peer;
 use berth_proto::peer::v1::open_conduit_request::Message;
+use berth_types::core::id::InstanceId;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered, StreamExt};
 use futures::{FutureExt, SinkExt};

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use berth_model::condition::trend::Trend;
 use berth_process::footprint::{Survey, quoted};
 use berth_proto::admin::v1::Controller;
 use berth_proto::agent::v1::{DiskItem, DiskReport};
 use berth_proto::peer::v1::{InspectRequest, Inspection};
+use berth_types::condition::trend::Trend;
 use parking_lot::Mutex;
 use prost_types::Timestamp;
 use tokio::time::{Instant, timeout};

@@ -1,8 +1,8 @@
 //! Reads the resource usage of tasks, from the controller that has their agent's session or from the leader.
 
-use berth_model::core::id::InstanceId;
 use berth_proto::agent::v1 as agent;
 use berth_proto::peer::v1 as peer;
+use berth_types::core::id::InstanceId;
 use tonic::async_trait;
 
 use super::{PEER_TIMEOUT, UsageRouter, unavailable};

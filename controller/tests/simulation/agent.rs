@@ -106,7 +106,7 @@ impl Agent {
 
     /// Makes the host a member of the task network, whose hosts probe each other.
     pub(crate) fn with_task_network(mut self) -> Self {
-        let name = Some(berth_model::ec2::network::TASK_ENI.to_owned());
+        let name = Some(berth_types::ec2::network::TASK_ENI.to_owned());
         self.hello.attributes.push(ecs::Attribute { name, ..Default::default() });
         self.hello.takes_network_deltas = false;
         self

@@ -34,7 +34,7 @@ fn a_controller_below_the_feature_level_cannot_join() {
     scenario(1, async |world| {
         let peer = Api::new(&world, world.signer(&world.identity().peer_key));
         let request =
-            json!({"controller_id": 7, "address": "test:7400", "level": berth_model::level::SUPPORTED - 1});
+            json!({"controller_id": 7, "address": "test:7400", "level": berth_state::level::SUPPORTED - 1});
         let status = peer.call("peer.Join", request).await.unwrap_err();
         assert!(status.message().contains("upgrade this controller"), "{status}");
         let listed = world.api().must_call("admin.ListControllers", json!({})).await;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use berth_model::elbv2::compatibility::WITH_UPDATES;
 use berth_proto::traffic::v1 as pb;
 use berth_proto::traffic::v1::proxies_client::ProxiesClient;
+use berth_types::elbv2::compatibility::WITH_UPDATES;
 use futures::channel::mpsc;
 use prost::Message as _;
 use tokio::time::{sleep, timeout};

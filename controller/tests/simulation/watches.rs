@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
-use berth_model::watch::limits::WATCH_HISTORY;
 use berth_proto::admin::v1::resource_event::Resource;
 use berth_proto::admin::v1::watches_client::WatchesClient;
 use berth_proto::admin::v1::{
     ResourceEventType as Type, WatchCursor, WatchResourcesRequest, WatchResourcesResponse,
 };
+use berth_types::watch::limits::WATCH_HISTORY;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;

@@ -3,21 +3,18 @@
 
 use std::time::Instant;
 
-use berth_model::autoscaling::plan::{explain, plan};
-use berth_model::autoscaling::{Command as GroupCommand, Driver, Group, Shape};
-use berth_model::command::Command;
-use berth_model::core::id::Ids;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::capacity_provider::CapacityProvider;
-use berth_model::ecs::service::Service;
-use berth_model::plan::Policy;
+use berth_planners::Policy;
+use berth_planners::autoscaling::{explain, plan};
 use berth_proto::ecs::v1 as pb;
 use berth_scheduler::service;
-
-#[path = "../../src/fixture.rs"]
-mod fixture;
-
-use fixture::{Machine, SeededRng};
+use berth_state::command::Command;
+use berth_state::fixture;
+use berth_state::fixture::{Machine, SeededRng};
+use berth_types::autoscaling::{Command as GroupCommand, Driver, Group, Shape};
+use berth_types::core::id::Ids;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::capacity_provider::CapacityProvider;
+use berth_types::ecs::service::Service;
 
 const TASKS: u32 = 10_000;
 const NAME: &str = "pool";

@@ -5,20 +5,17 @@ use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use berth_model::command::Command;
-use berth_model::core::id::{ClusterName, Ids, InstanceId, TaskId};
-use berth_model::ecs::command::TaskReport;
-use berth_model::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::ecs::service::Service;
-use berth_model::ecs::task::TaskStatus;
-use berth_model::plan::Policy;
+use berth_planners::Policy;
 use berth_scheduler::placement::{CountScope, Placer, Request};
 use berth_scheduler::service::plan;
-
-#[path = "../../src/fixture.rs"]
-mod fixture;
-
-use fixture::{CLUSTER, Machine, definition, instance, service, service_key};
+use berth_state::command::Command;
+use berth_state::fixture;
+use berth_state::fixture::{CLUSTER, Machine, definition, instance, service, service_key};
+use berth_types::core::id::{ClusterName, Ids, InstanceId, TaskId};
+use berth_types::ecs::command::TaskReport;
+use berth_types::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
+use berth_types::ecs::service::Service;
+use berth_types::ecs::task::TaskStatus;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 

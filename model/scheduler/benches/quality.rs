@@ -3,17 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::core::id::{ClusterName, InstanceId};
-use berth_model::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::ecs::resource::{Requirements, fits};
-use berth_model::ecs::service::Service;
-use berth_model::ecs::task_definition::TaskDefinition;
 use berth_scheduler::placement::{CountScope, Placer, Request};
-
-#[path = "../../src/fixture.rs"]
-mod fixture;
-
-use fixture::{CLUSTER, Machine, SeededRng, definition, instance, service, service_key, service_task};
+use berth_state::fixture::{
+    CLUSTER, Machine, SeededRng, definition, instance, service, service_key, service_task,
+};
+use berth_types::core::id::{ClusterName, InstanceId};
+use berth_types::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
+use berth_types::ecs::resource::{Requirements, fits};
+use berth_types::ecs::service::Service;
+use berth_types::ecs::task_definition::TaskDefinition;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 /// The host sizes of two fleets: one uniform, and one with four sizes. The binpack strategy fills the smallest hosts

@@ -6,16 +6,15 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::core::id::{ClusterName, InstanceId};
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::quota::Budget;
-use berth_model::ecs::resource::{Requirements, fits};
-use berth_model::ecs::service::{Rollout, Service};
-use berth_model::ecs::task::DesiredStatus;
-use berth_model::ecs::view::fit::{Conditions, Images};
-use berth_model::ecs::view::kept_room;
-use berth_model::state::State;
-use berth_model::volume;
+use berth_state::ecs::view::fit::{Conditions, Images};
+use berth_state::ecs::view::kept_room;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, InstanceId};
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::quota::Budget;
+use berth_types::ecs::resource::{Requirements, fits};
+use berth_types::ecs::service::{Rollout, Service};
+use berth_types::ecs::task::DesiredStatus;
 
 mod waiting;
 
@@ -213,8 +212,8 @@ impl<'a> List<'a, '_> {
         for volume in view.volumes_in(cluster) {
             let operation = volume.active_operation().filter(|it| it.from != Some(it.to));
             let Some(host) = operation.and_then(|it| view.instance(it.to)) else { continue };
-            for (service, _) in
-                volume::view::mounting_services(view, volume).filter(|(it, _)| seen.insert(&it.key))
+            for (service, _) in berth_state::volume::view::mounting_services(view, volume)
+                .filter(|(it, _)| seen.insert(&it.key))
             {
                 let Some(definition) = view.task_definition(&service.task_definition) else { continue };
                 for _ in 0..service.desired_count {

@@ -4,15 +4,15 @@
 //! enforces the deadline, at which it stops the remaining tasks regardless of those bounds. Tasks of DAEMON services
 //! are left to the service planner, which stops them once all other tasks have stopped.
 
-use berth_model::core::id::TaskId;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::ecs::limits::COMMANDS_PER_PLAN;
-use berth_model::ecs::placement::rejection::PlacementFailure;
-use berth_model::ecs::service::{Service, ServiceStatus};
-use berth_model::ecs::task::{DesiredStatus, StopCode, Task};
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
+use berth_state::state::State;
+use berth_types::core::id::TaskId;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::limits::COMMANDS_PER_PLAN;
+use berth_types::ecs::placement::rejection::PlacementFailure;
+use berth_types::ecs::service::{Service, ServiceStatus};
+use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
 
 /// The phase of an instance's drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

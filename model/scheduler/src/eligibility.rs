@@ -1,13 +1,12 @@
 //! What a deployment may use: which hosts, and how many tasks more or fewer than desired.
 
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::ecs::service::{Deployment, Service};
-use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::fault::{can_host, uses_network};
-use berth_model::ecs::view::fit::{Conditions, Images};
-use berth_model::ecs::view::launch::{LaunchSettings, is_in_pool};
-use berth_model::state::State;
-use berth_model::volume;
+use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::fault::{can_host, uses_network};
+use berth_state::ecs::view::fit::{Conditions, Images};
+use berth_state::ecs::view::launch::{LaunchSettings, is_in_pool};
+use berth_state::state::State;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::service::{Deployment, Service};
 
 /// The numbers of tasks between which a service stays while its tasks are replaced.
 #[derive(Clone, Copy, Default)]
@@ -21,7 +20,9 @@ pub(crate) struct Bounds {
 
 pub(crate) fn bounds(view: &State, service: &Service, deployment: &Deployment) -> Bounds {
     let writes = view.task_definition(&deployment.task_definition).is_some_and(|definition| {
-        volume::view::claims(view, Some(service), &definition.facts).iter().any(|claim| claim.is_writable)
+        berth_state::volume::view::claims(view, Some(service), &definition.facts)
+            .iter()
+            .any(|claim| claim.is_writable)
     });
     let is_exclusive = writes || service.settings.at_most_one;
     // Auto scaling may have raised the desired count of an `atMostOne` service.

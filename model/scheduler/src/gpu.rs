@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::gpu::free;
-use berth_model::state::State;
+use berth_state::ecs::view::gpu::free;
+use berth_state::state::State;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::task::Task;
 
 /// Assigns free GPUs of its instance to each placed task that needs them. GPUs given to earlier tasks in the slice
 /// count as taken.
@@ -21,13 +21,13 @@ pub fn assign(view: &State, tasks: &mut [Task]) {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::command::{Command, Outcome};
-    use berth_model::core::id::TaskId;
-    use berth_model::ecs::command::StartTasks;
-    use berth_model::ecs::resource::Shortage;
+    use berth_state::command::{Command, Outcome};
+    use berth_state::fixture::{Machine, definition, instance, task};
+    use berth_types::core::id::TaskId;
+    use berth_types::ecs::command::StartTasks;
+    use berth_types::ecs::resource::Shortage;
 
     use super::*;
-    use crate::fixture::{Machine, definition, instance, task};
 
     #[test]
     fn no_gpu_is_assigned_twice() {

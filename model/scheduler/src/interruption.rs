@@ -7,16 +7,16 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::ecs::interruption::{
+use berth_planners::Plan;
+use berth_state::command::Command;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::interruption::{
     HOURS, INTERRUPTED, Interruption, NOTICE, REASON, hours, is_task_interrupted,
 };
-use berth_model::ecs::limits::COMMANDS_PER_PLAN;
-use berth_model::ecs::task::{DesiredStatus, StopCode, Task};
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_types::ecs::limits::COMMANDS_PER_PLAN;
+use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
 
 /// The stop timeout of a container that does not set its own. Source: ECS agent, `ECS_CONTAINER_STOP_TIMEOUT`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -27,7 +27,4 @@ pub mod scale_in;
 pub mod service;
 
 #[cfg(test)]
-#[path = "../../src/fixture.rs"]
-mod fixture;
-#[cfg(test)]
 mod tests;

@@ -15,27 +15,27 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use berth_model::core::id::{ClusterName, Ids, InstanceId, ServiceKey, ServiceName, TaskId};
-use berth_model::ecs::capacity_provider::required_by;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::limits::STRATEGIES;
-use berth_model::ecs::placement::{
+use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::fit::{Conditions, Images, InstanceLoad};
+use berth_state::ecs::view::launch::is_in_pool;
+use berth_state::ecs::view::strategy::effective_strategies;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, Ids, InstanceId, ServiceKey, ServiceName, TaskId};
+use berth_types::ecs::capacity_provider::required_by;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::limits::STRATEGIES;
+use berth_types::ecs::placement::{
     Decision, DecisionMethod, PackField, PlacementRules, SpreadField, Strategy,
 };
-use berth_model::ecs::quota::Budget;
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::{DesiredStatus, Task};
-use berth_model::ecs::task_definition::Facts;
-use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::fit::{Conditions, Images, InstanceLoad};
-use berth_model::ecs::view::launch::is_in_pool;
-use berth_model::ecs::view::strategy::effective_strategies;
-use berth_model::state::State;
+use berth_types::ecs::quota::Budget;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::{DesiredStatus, Task};
+use berth_types::ecs::task_definition::Facts;
 
 use super::ranking::{Prefer, Ranking, Score};
 use crate::claims::{self, Claim};
 
-pub use berth_model::ecs::placement::rejection::{Failure, InstanceRejection, Reason};
+pub use berth_types::ecs::placement::rejection::{Failure, InstanceRejection, Reason};
 pub use explain::Rejections;
 pub(super) use explain::dedup_key;
 use ranked::RankedCandidates;

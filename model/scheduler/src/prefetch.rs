@@ -5,16 +5,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::service::{Rollout, Service};
-use berth_model::ecs::task::Task;
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::fit::{Conditions, Images};
-use berth_model::ecs::view::launch::{LaunchSettings, is_in_pool};
-use berth_model::state::State;
-use berth_model::volume;
+use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::fit::{Conditions, Images};
+use berth_state::ecs::view::launch::{LaunchSettings, is_in_pool};
+use berth_state::state::State;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::service::{Rollout, Service};
+use berth_types::ecs::task::Task;
+use berth_types::ecs::task_definition::TaskDefinition;
+use berth_types::volume;
 
 /// The number of hosts that prefetch images for each task still to be placed.
 const HOSTS_PER_TASK: usize = 3;
@@ -71,7 +71,7 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
 
 /// Returns the operation that is taking one of the service's volumes to another host.
 pub fn volume_move<'a>(view: &'a State, service: &Service) -> Option<&'a volume::Operation> {
-    volume::view::claims_of(view, service).iter().find_map(|claim| {
+    berth_state::volume::view::claims_of(view, service).iter().find_map(|claim| {
         view.volume(&service.key.cluster, &claim.name)?.active_operation().filter(|it| it.from != Some(it.to))
     })
 }
@@ -93,13 +93,13 @@ fn images(definition: &TaskDefinition) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::command::Command;
-    use berth_model::core::id::DeploymentId;
-    use berth_model::ecs::command::StartTasks;
     use berth_proto::ecs::v1 as pb;
+    use berth_state::command::Command;
+    use berth_state::fixture::{self, Machine};
+    use berth_types::core::id::DeploymentId;
+    use berth_types::ecs::command::StartTasks;
 
     use super::*;
-    use crate::fixture::{self, Machine};
 
     fn machine(hosts: u128, desired: u32) -> Machine {
         let mut machine = Machine::new();
@@ -115,7 +115,7 @@ mod tests {
         let credentials = pb::RepositoryCredentials { credentials_parameter: Some("secret".into()) };
         let private =
             pb::ContainerDefinition { repository_credentials: Some(credentials), ..container("private:1") };
-        definition.definition = berth_model::core::wire::Wire::new(pb::TaskDefinition {
+        definition.definition = berth_types::core::wire::Wire::new(pb::TaskDefinition {
             container_definitions: vec![container("app:1"), container("app:1"), private],
             ..Default::default()
         });
@@ -172,7 +172,7 @@ mod tests {
     fn nothing_is_prefetched_after_a_deployment_completes() {
         let mut machine = machine(1, 0);
         let service = machine.state.service(&fixture::service_key("one")).unwrap().clone();
-        let advance = berth_model::ecs::command::AdvanceService {
+        let advance = berth_types::ecs::command::AdvanceService {
             key: service.key.clone(),
             generation: service.generation,
             rollouts: vec![(service.deployments[0].id, Rollout::Completed, String::new())],

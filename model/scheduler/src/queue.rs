@@ -17,15 +17,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{ClusterName, Ids, TaskId};
-use berth_model::core::limits::TASKS_PER_COMMAND;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::{PlaceTasks, QueuedPlacement, StopTasks};
-use berth_model::ecs::limits::{COMMANDS_PER_PLAN, PLACED_PER_PLAN};
-use berth_model::ecs::task::{StopCode, Task};
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
+use berth_state::command::Command;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, Ids, TaskId};
+use berth_types::core::limits::TASKS_PER_COMMAND;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::{PlaceTasks, QueuedPlacement, StopTasks};
+use berth_types::ecs::limits::{COMMANDS_PER_PLAN, PLACED_PER_PLAN};
+use berth_types::ecs::task::{StopCode, Task};
 
 use self::kinds::Placers;
 use self::order::QueueOrder;

@@ -16,8 +16,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use berth_model::ecs::limits::STRATEGIES;
-use berth_model::ecs::placement::{SpreadField, Strategy};
+use berth_types::ecs::limits::STRATEGIES;
+use berth_types::ecs::placement::{SpreadField, Strategy};
 
 /// The sort key that ranks a placement candidate; lower is better. Fields are compared in declaration order, so earlier
 /// fields take precedence.

@@ -17,27 +17,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::command::Command;
-use berth_model::core::id::{ClusterName, Ids, InstanceId, ServiceKey, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::StartTasks;
-use berth_model::ecs::placement::{Decision, PlacementRules, SpreadField, Strategy};
-use berth_model::ecs::service::{Deployment, Service, ServiceStatus};
-use berth_model::ecs::task::Task;
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::fit::Images;
-use berth_model::ecs::view::launch::LaunchSettings;
-use berth_model::ecs::view::strategy::ineligibility_reason;
-use berth_model::plan::{Plan, Policy};
-use berth_model::state::State;
-use berth_model::volume;
-use spread::{Hosts, Spread};
+use berth_planners::{Plan, Policy};
+use berth_state::command::Command;
+use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::fit::Images;
+use berth_state::ecs::view::launch::LaunchSettings;
+use berth_state::ecs::view::strategy::ineligibility_reason;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, Ids, InstanceId, ServiceKey, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::StartTasks;
+use berth_types::ecs::placement::{Decision, PlacementRules, SpreadField, Strategy};
+use berth_types::ecs::service::{Deployment, Service, ServiceStatus};
+use berth_types::ecs::task::Task;
+use berth_types::ecs::task_definition::TaskDefinition;
 
 use super::gpu;
 use super::placement::{CountScope, Placer, Request};
 use super::scale_in::{Order, TaskCondition};
 use super::service::start::Template;
+use spread::{Hosts, Spread};
 
 mod spread;
 
@@ -106,7 +105,7 @@ pub fn propose(
         if !is_asked {
             continue;
         }
-        if service.settings.at_most_one || !volume::view::claims_of(view, service).is_empty() {
+        if service.settings.at_most_one || !berth_state::volume::view::claims_of(view, service).is_empty() {
             let reason = "it uses a persistent volume or runs at most one task";
             proposal.skipped.push((service.key.clone(), reason.to_owned()));
             continue;
@@ -342,7 +341,7 @@ impl<'a> Rebalancer<'a> {
     fn place(
         &self,
         (definition, rules): (&TaskDefinition, &PlacementRules),
-        needs: &berth_model::ecs::resource::Requirements,
+        needs: &berth_types::ecs::resource::Requirements,
         moves: &[Move],
         leaving: &BTreeSet<TaskId>,
     ) -> Option<(InstanceId, Decision)> {

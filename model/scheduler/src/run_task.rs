@@ -3,25 +3,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::command::Command;
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{ClusterName, InstanceId, TaskId};
-use berth_model::ecs::capacity_provider;
-use berth_model::ecs::cluster::Cluster;
-use berth_model::ecs::command::StartTasks;
-use berth_model::ecs::limits::TASKS_PER_RUN;
-use berth_model::ecs::placement::{Decision, DecisionMethod, PlacementRules};
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::validate::launch::Launch;
-use berth_model::ecs::validate::task::template::{TaskParams, Template};
-use berth_model::ecs::validate::task::token;
-use berth_model::ecs::view::capacity_provider::{CapacitySource, is_pinned};
-use berth_model::ecs::view::fit::Images;
-use berth_model::ecs::view::{fargate, name};
-use berth_model::state::State;
-use berth_model::validate::{Admission, check_names};
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::ecs::view::capacity_provider::{CapacitySource, is_pinned};
+use berth_state::ecs::view::fit::Images;
+use berth_state::ecs::view::{fargate, name};
+use berth_state::state::State;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{ClusterName, InstanceId, TaskId};
+use berth_types::ecs::capacity_provider;
+use berth_types::ecs::cluster::Cluster;
+use berth_types::ecs::command::StartTasks;
+use berth_types::ecs::limits::TASKS_PER_RUN;
+use berth_types::ecs::placement::{Decision, DecisionMethod, PlacementRules};
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::Task;
+use berth_validation::ecs::launch::Launch;
+use berth_validation::ecs::task::template::{TaskParams, Template};
+use berth_validation::ecs::task::token;
+use berth_validation::{Admission, check_names};
 
 use crate::gpu;
 use crate::placement::{CountScope, Failure, Placer, Request};
@@ -41,7 +41,7 @@ pub struct Start {
     pub command: Option<Command>,
     /// The tasks for the response: those in `command`, or those that an earlier call with the same client token
     /// started. Tasks that are rejected when the command is applied are never created: see
-    /// [`berth_model::ecs::validate::task::placement_failures`].
+    /// [`berth_validation::ecs::task::placement_failures`].
     pub tasks: Vec<TaskId>,
     /// The reasons why the remaining tasks could not be placed.
     pub failures: Vec<pb::Failure>,

@@ -7,13 +7,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::limits::STRATEGIES;
-use berth_model::ecs::placement::{PackField, SpreadField, Strategy};
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::strategy::effective_strategies;
-use berth_model::state::State;
+use berth_state::ecs::view::strategy::effective_strategies;
+use berth_state::state::State;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::limits::STRATEGIES;
+use berth_types::ecs::placement::{PackField, SpreadField, Strategy};
+use berth_types::ecs::task::Task;
 
 use super::placement::pseudo_random;
 use super::ranking::{CellId, Prefer, Ranking, Score};

@@ -19,19 +19,19 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, Ids, ServiceKey, TaskId};
-use berth_model::core::limits::TASKS_PER_COMMAND;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::{AdvanceService, RolloutStep, StopTasks};
-use berth_model::ecs::limits::COMMANDS_PER_PLAN;
-use berth_model::ecs::service::task_set::Controller;
-use berth_model::ecs::service::{
+use berth_planners::{Plan, Policy};
+use berth_state::command::Command;
+use berth_state::state::State;
+use berth_types::core::id::{DeploymentId, Ids, ServiceKey, TaskId};
+use berth_types::core::limits::TASKS_PER_COMMAND;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::{AdvanceService, RolloutStep, StopTasks};
+use berth_types::ecs::limits::COMMANDS_PER_PLAN;
+use berth_types::ecs::service::task_set::Controller;
+use berth_types::ecs::service::{
     CRASH_LOOP_WINDOW, Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceStatus,
 };
-use berth_model::ecs::task::{DesiredStatus, StopCode};
-use berth_model::plan::{Plan, Policy};
-use berth_model::state::State;
+use berth_types::ecs::task::{DesiredStatus, StopCode};
 
 use self::health::Readiness;
 use self::inventory::{Disposition, Inventory, LiveTask, earliest};

@@ -5,11 +5,11 @@ mod capacity_provider;
 mod condition;
 mod daemon;
 mod fixtures;
-#[path = "../../src/validate/tests/json.rs"]
+#[path = "../../tests/json.rs"]
 pub(crate) mod json;
 mod random;
 mod schedule;
 mod task;
 mod volume;
-#[path = "../../src/validate/tests/world.rs"]
+#[path = "../../tests/world.rs"]
 pub(crate) mod world;

@@ -38,4 +38,4 @@ target = Path(os.environ.get("BERTH_CACHE", WORK)) / "rust-example"
 run("cargo", "build", "--quiet", folder="rust", CARGO_TARGET_DIR=str(target), CARGO_PROFILE_DEV_DEBUG="none", CARGO_INCREMENTAL="0")
 shutil.copy(target / "debug/example", WORK / "rust")
 locked = (WORK / "rust/Cargo.lock").read_text()
-assert not [name for name in ("berth-model", "berth-controller", "berth-agent", "berth-proxy", "openraft", "sled", "bollard") if name in locked]
+assert not [name for name in ("berth-types", "berth-controller", "berth-agent", "berth-proxy", "openraft", "sled", "bollard") if name in locked]

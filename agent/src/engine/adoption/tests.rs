@@ -1,6 +1,6 @@
 //! Tests how a restarted agent adopts the containers that it finds.
 
-use berth_model::ecs::task::step::Health;
+use berth_types::ecs::task::step::Health;
 
 use super::*;
 use crate::definition::Interner;

@@ -3,9 +3,9 @@
 use std::io::{self, BufReader, Seek as _};
 use std::path::PathBuf;
 
-use berth_model::archive::named_by;
-use berth_model::volume::{Source, task_volume_name};
 use berth_proto::ecs::v1::DockerArchive;
+use berth_types::archive::named_by;
+use berth_types::volume::{Source, task_volume_name};
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::io::StreamReader;
 

@@ -1,6 +1,6 @@
 //! The final checks before creating or starting a container that has persistent volumes or needs the host's lease.
 
-use berth_model::volume::{Claim, Source};
+use berth_types::volume::{Claim, Source};
 
 use super::{Operator, VOLUME};
 use crate::manifest::DesiredTask;

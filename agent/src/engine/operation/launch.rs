@@ -6,26 +6,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ecs::host_port;
-use berth_model::ecs::task::step::Action;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::host_port;
+use berth_types::ecs::task::step::Action;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::prerequisites::Prerequisites;
 use super::{CREATE, CreatedContainer, NETWORK, Operator, Outcome, PULL, START, VOLUME};
 use crate::definition::Definition;
-use crate::firelens;
-use crate::limits;
-use crate::logs;
 use crate::manifest::DesiredTask;
-use crate::pause;
 use crate::pull::Workload;
 use crate::runtime::{self, ContainerSpec, Error, Mount, Runtime};
 use crate::task::Task;
 use crate::task::hooks::firelens::{Router, SOCKET_DIR};
 use crate::task::hooks::{resources, secrets};
 use crate::task_files::TaskFiles;
+use crate::{firelens, limits, logs, pause};
 
 /// The error when a container needs secret files or routes logs, but this host cannot mount files into containers.
 const NO_FILES: &str = "\
@@ -57,7 +54,7 @@ pub(super) struct Ports {
 
 /// Returns whether the container at index `at` maps a port range in `bridge` mode, for which host ports must be
 /// allocated.
-pub(in crate::engine) fn has_port_ranges(definition: &Definition, at: usize) -> bool {
+pub(crate) fn has_port_ranges(definition: &Definition, at: usize) -> bool {
     definition.network_mode() == ecs::NetworkMode::Bridge
         && definition.containers.get(at).is_some_and(|container| {
             container.port_mappings.iter().any(|mapping| mapping.container_port_range.is_some())

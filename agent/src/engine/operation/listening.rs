@@ -25,7 +25,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Operator {
     /// Returns an operation that completes when the task listens on all its service ports, or the wait times out.
-    pub(in crate::engine) fn await_ports(self: &Arc<Self>, task: &Task) -> BoxFuture<'static, Outcome> {
+    pub(crate) fn await_ports(self: &Arc<Self>, task: &Task) -> BoxFuture<'static, Outcome> {
         let (operator, id) = (Arc::clone(self), task.desired().id.clone());
         let (ports, address) = (task.desired().awaited_ports.clone(), task.address());
         let containers: Vec<String> =

@@ -1,6 +1,6 @@
 //! What a container needs from the controllers, and the check of that for a standby task.
 
-use berth_model::ecs::task::step::Action;
+use berth_types::ecs::task::step::Action;
 use futures::future::BoxFuture;
 
 use super::Outcome;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::ecs::resource::Capacity;
 use berth_process::shutdown::Shutdown;
+use berth_types::ecs::resource::Capacity;
 
 use super::super::*;
 use crate::definition::Interner;

@@ -1,8 +1,8 @@
 //! Replaces the files of a volume: stages the new ones, keeps the old ones if that is wanted, and commits.
 
-use berth_model::volume::Source;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::volume_access::Action;
+use berth_types::volume::Source;
 use futures::StreamExt as _;
 
 use super::{Volumes, failed, pipe};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::volume::Source;
 use berth_proto::agent::v1 as wire;
+use berth_types::volume::Source;
 use tokio::time::timeout;
 
 use super::{Volumes, failed};

@@ -2,8 +2,8 @@
 //!
 //! Source: OpenTelemetry semantic conventions, registry: `aws`, `cloud`, `container`, `host`, `log`, `service`.
 
-use berth_model::core::arn::region_of;
 use berth_proto::agent::v1::ContainerLogEvent;
+use berth_types::core::arn::region_of;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, InstrumentationScope, KeyValue};

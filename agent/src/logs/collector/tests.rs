@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::logs::limits::{LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
 use berth_process::entropy::Entropy;
 use berth_process::net::{self, Listen as _};
 use berth_process::shutdown::{OnError, Shutdown};
+use berth_types::logs::limits::{LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
 use opentelemetry_proto::tonic::collector::logs::v1::logs_service_server::{LogsService, LogsServiceServer};
 use opentelemetry_proto::tonic::collector::logs::v1::{ExportLogsPartialSuccess, ExportLogsServiceResponse};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use berth_model::ec2::ipv6::{HOSTS, RANGE, embedded, host_address};
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::vpc_listener::Scope;
+use berth_types::ec2::ipv6::{HOSTS, RANGE, embedded, host_address};
 
 use super::isolation::{braced, write_chain};
 use super::{EGRESS, Entry, Filter, INGRESS, TABLE, named_group, set_name, traffic, write_set};
@@ -99,7 +99,7 @@ impl Inputs {
 
 impl Filter {
     /// Returns the `nft` script that replaces the whole IPv6 table.
-    pub(in crate::network) fn ipv6_script(&self) -> String {
+    pub(crate) fn ipv6_script(&self) -> String {
         let outward = if self.encrypted { TUNNEL } else { OVERLAY };
         let mut text = format!("define range = {RANGE}\ndefine outward = {outward:?}\n");
         self.write_ipv6(&mut text).expect("writing to a string cannot fail");

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
-use berth_model::ec2::network::Block;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::vpc_listener::Scope;
+use berth_types::ec2::network::Block;
 
 use super::write_set;
 use crate::endpoint::ADDRESS as ENDPOINT;

@@ -5,7 +5,7 @@
 
 use std::net::Ipv4Addr;
 
-use berth_model::task_network::{EXEMPT_GROUP, OWN_HOST_GROUP};
+use berth_types::task_network::{EXEMPT_GROUP, OWN_HOST_GROUP};
 
 use super::isolation::{HOSTS, write_chain};
 use super::published::TRANSLATED;

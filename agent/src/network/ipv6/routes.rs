@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
-use berth_model::ec2::ipv6::{HOSTS, RANGE, address};
-use berth_model::ec2::network::{Block, mac_address_for};
-use berth_model::ec2::security_group::Ipv6Block;
+use berth_types::ec2::ipv6::{HOSTS, RANGE, address};
+use berth_types::ec2::network::{Block, mac_address_for};
+use berth_types::ec2::security_group::Ipv6Block;
 use futures::TryStreamExt as _;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags};
@@ -49,7 +49,7 @@ struct Found {
 }
 
 /// Configures the task's end of its link. `handle` belongs to the task's namespace.
-pub(in crate::network) async fn set_up_task(handle: &Handle, link: u32, own: Ipv6Addr) -> Result<(), Error> {
+pub(crate) async fn set_up_task(handle: &Handle, link: u32, own: Ipv6Addr) -> Result<(), Error> {
     add_address(handle, link, own).await?;
     handle
         .neighbours()

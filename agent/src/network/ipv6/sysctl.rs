@@ -10,17 +10,17 @@ const SETTINGS: &str = "/proc/sys/net/ipv6/conf";
 const FOR_TASKS: &str = "27";
 
 /// Returns whether the kernel has IPv6 and the operator has not disabled it.
-pub(in crate::network) fn is_enabled() -> bool {
+pub(crate) fn is_enabled() -> bool {
     ["all", "lo"].iter().all(|link| read(link, "disable_ipv6").is_ok_and(|value| value == "0"))
 }
 
 /// Enables IPv6 on a link, without autoconfiguration.
-pub(in crate::network) fn enable(link: &str) -> Result<(), String> {
+pub(crate) fn enable(link: &str) -> Result<(), String> {
     write(link, "accept_ra", "0")?;
     write(link, "disable_ipv6", "0")
 }
 
-pub(in crate::network) fn disable(link: &str) -> Result<(), String> {
+pub(crate) fn disable(link: &str) -> Result<(), String> {
     write(link, "disable_ipv6", "1")
 }
 

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, sockopt};
 
 /// The first bytes of the payload of a probe that takes the path of tasks.
-pub(in crate::network) const PATH_MARKER: [u8; 4] = *b"brtP";
+pub(crate) const PATH_MARKER: [u8; 4] = *b"brtP";
 /// The first bytes of the payload of a probe that goes from host to host.
 const HOST_MARKER: [u8; 4] = *b"brtH";
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::ec2::network::Block;
+use berth_types::ec2::network::Block;
 
 use super::echo::Received;
 use crate::limits::PROBE_SILENT_STEPS;

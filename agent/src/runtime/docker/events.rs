@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use berth_model::ecs::task::step::Health;
+use berth_types::ecs::task::step::Health;
 use bollard::models::EventMessage;
 use bollard::query_parameters::EventsOptions;
 use futures::StreamExt as _;

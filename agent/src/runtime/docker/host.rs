@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use berth_model::ecs::isolation::SANDBOX;
+use berth_types::ecs::isolation::SANDBOX;
 use bollard::Docker as Client;
 use bollard::models::SystemInfo;
 

@@ -10,10 +10,10 @@ use std::io::ErrorKind;
 use std::net::{Ipv6Addr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
-use berth_model::core::port_range::PortRange;
-use berth_model::ecs::resource::Requirements;
 use berth_proto::AwsName;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::core::port_range::PortRange;
+use berth_types::ecs::resource::Requirements;
 use parking_lot::Mutex;
 
 use crate::runtime::{ContainerSpec, Error};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::core::mask::Mask;
+use berth_types::core::mask::Mask;
 use bollard::auth::DockerCredentials;
 use bollard::models::ContainerInspectResponse;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::ecs::task::step::Health;
+use berth_types::ecs::task::step::Health;
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary,
     ContainerSummaryStateEnum, HealthStatusEnum,

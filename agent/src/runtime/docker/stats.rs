@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::time::Timestamp;
+use berth_types::core::time::Timestamp;
 use bollard::query_parameters::StatsOptions;
 use futures::StreamExt as _;
 use parking_lot::Mutex;

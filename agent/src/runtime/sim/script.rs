@@ -21,7 +21,7 @@
 
 use std::time::Duration;
 
-use berth_model::ecs::task::step::Health;
+use berth_types::ecs::task::step::Health;
 
 /// The simulated behaviour of an image's containers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

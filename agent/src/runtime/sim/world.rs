@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use berth_model::core::port_range::PortRange;
-use berth_model::ecs::task::step::Health;
 use berth_process::clock::Clock;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::core::port_range::PortRange;
+use berth_types::ecs::task::step::Health;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::ecs::task_definition::is_secret_file;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::task_definition::is_secret_file;
 
 use crate::controllers::{Client, Controllers, call_with_retries, request};
 use crate::limits::SECRETS_TIMEOUT;

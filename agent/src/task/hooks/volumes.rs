@@ -1,8 +1,8 @@
 //! Sets up a container's volumes: host directories, task-scoped volumes, shared volumes and network file systems.
 
-use berth_model::volume::{Source, task_volume_name};
 use berth_proto::agent::v1::PersistentVolume;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::volume::{Source, task_volume_name};
 
 use super::{Context, Task};
 use crate::file_system::{self, FileSystems};
@@ -13,7 +13,7 @@ use crate::runtime::{ContainerSpec, Mount, Volume, label};
 pub fn of_task(task: &Task, instance_id: &str, known: &FileSystems) -> Result<Vec<Volume>, String> {
     let volumes = &task.desired().definition.message.volumes;
     let has_archive = |volume: &ecs::Volume| {
-        berth_model::archive::named_by(&task.desired().definition.message).any(|it| it.volume == volume.name)
+        berth_types::archive::named_by(&task.desired().definition.message).any(|it| it.volume == volume.name)
     };
     let made = volumes.iter().filter(|volume| host_path(volume).is_none() && !has_archive(volume));
     made.map(|volume| of_definition(task, volume, instance_id, known)).collect()

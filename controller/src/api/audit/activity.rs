@@ -7,9 +7,9 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use berth_model::core::arn::fnv128;
-use berth_model::logs::Position;
 use berth_proto::peer::v1::LogEvent;
+use berth_types::core::arn::fnv128;
+use berth_types::logs::Position;
 
 use super::event::{truncated, verdict};
 use super::limits::{ALLOWED_PAIRS, NOT_ALLOWED_PAIRS, TEXT_BYTES};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use berth_model::core::arn::Scope;
-use berth_model::iam::access_key::Role;
 use berth_proto::schema::Message;
+use berth_types::core::arn::Scope;
+use berth_types::iam::access_key::Role;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tonic::{Code, Status};

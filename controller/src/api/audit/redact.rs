@@ -6,9 +6,9 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
-use berth_model::core::http_url;
-use berth_model::core::mask::Mask;
 use berth_proto::schema::{self, Cardinality, Kind};
+use berth_types::core::http_url;
+use berth_types::core::mask::Mask;
 use serde_json::{Map, Value};
 
 use super::decoded::{Decoded, Value as Field};

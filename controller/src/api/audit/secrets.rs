@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::core::mask::Mask;
+use berth_types::core::mask::Mask;
 
 #[derive(Clone, Default)]
 pub(crate) struct CallerSecrets {

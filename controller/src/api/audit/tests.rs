@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use berth_model::core::arn::Scope;
-use berth_model::core::error::ApiError;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_proto::peer::v1 as peer;
+use berth_types::core::arn::Scope;
+use berth_types::core::error::ApiError;
 use proptest::prelude::*;
 use prost::Message as _;
 use prost_reflect::{

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use berth_model::core::arn::{Scope, uuid};
-use berth_model::logs::Position;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_proto::peer::v1::{LogEvent, StoreLogsRequest};
+use berth_types::core::arn::{Scope, uuid};
+use berth_types::logs::Position;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! Decides which gRPC services each type of credential may call. Paths are `/package.Service/Method`.
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::iam::access_key::Role;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::iam::access_key::Role;
 
 use super::super::error::{Error, Unauthenticated};
 use super::Principal;

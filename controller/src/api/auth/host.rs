@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use berth_model::core::id::InstanceId;
-use berth_model::core::time::Timestamp;
-use berth_model::host::view::{active, denied};
-use berth_model::host::{Component, parse_key_id};
-use berth_model::iam::access_key::Role;
-use berth_model::validate::Accepted;
 use berth_process::token::proof::{self, Proof};
 use berth_process::token::{self, verify_host};
+use berth_state::host::view::{active, denied};
+use berth_types::core::id::InstanceId;
+use berth_types::core::time::Timestamp;
+use berth_types::host::{Component, parse_key_id};
+use berth_types::iam::access_key::Role;
+use berth_validation::Accepted;
 use tonic::Status;
 
 use super::super::chain::Next;

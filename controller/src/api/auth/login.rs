@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::time::Timestamp;
-use berth_model::iam::limits::LOGIN_GRACE;
-use berth_model::iam::login::{Command, Provider, Session};
-use berth_model::iam::validate::login as validate;
-use berth_model::state::View;
 use berth_process::oidc::{self, Attempt, Callback, Tokens};
 use berth_proto::admin::v1 as pb;
+use berth_state::state::View;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::time::Timestamp;
+use berth_types::iam::limits::LOGIN_GRACE;
+use berth_types::iam::login::{Command, Provider, Session};
+use berth_validation::iam::login as validate;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::http_url;
-use berth_model::iam::{IdentityProvider, stored_issuer};
 use berth_process::jwt::{KeySet, Token, seconds};
 use berth_process::oidc::{self, LEEWAY_S};
 use berth_process::telemetry::chain;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::http_url;
+use berth_types::iam::{IdentityProvider, stored_issuer};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;

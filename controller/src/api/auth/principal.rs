@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use berth_model::access::role_name;
-use berth_model::core::arn::Scope;
-use berth_model::core::id::Region;
-use berth_model::core::time::Timestamp;
-use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
-use berth_model::state::{Installation, View};
 use berth_process::net::Encrypted;
+use berth_state::state::{Installation, View};
+use berth_types::access::role_name;
+use berth_types::core::arn::Scope;
+use berth_types::core::id::Region;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::access_key::{AccessKey, KeyStatus, Role};
 use http::{Extensions, HeaderMap};
 use serde::{Deserialize, Serialize};
 use tonic::transport::server::TcpConnectInfo;

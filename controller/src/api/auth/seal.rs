@@ -3,9 +3,9 @@
 
 use std::fmt;
 
-use berth_model::state::View;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
+use berth_state::state::View;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 /// Encrypts and decrypts secrets, with the keys of all generations in the identity file.

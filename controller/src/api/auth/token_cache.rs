@@ -61,7 +61,7 @@ impl TokenCache {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::iam::access_key::Role;
+    use berth_types::iam::access_key::Role;
 
     use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::net::Ipv4Addr;
 
-use berth_model::access::grace::Grace;
-use berth_model::core::arn::Scope;
-use berth_model::core::time::Timestamp;
-use berth_model::iam::policy::Context;
+use berth_types::access::grace::Grace;
+use berth_types::core::arn::Scope;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::policy::Context;
 
 use super::needs::{Need, Needs};
 

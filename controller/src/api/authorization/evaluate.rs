@@ -9,16 +9,16 @@
 
 use std::sync::LazyLock;
 
-use berth_model::access::{Mode, Restriction};
-use berth_model::core::id::{ClusterName, Region};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::Task;
-use berth_model::iam;
-use berth_model::iam::access_key::Role;
-use berth_model::iam::policy::{
+use berth_state::state::{Installation, State, View};
+use berth_types::access::{Mode, Restriction};
+use berth_types::core::id::{ClusterName, Region};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::Task;
+use berth_types::iam;
+use berth_types::iam::access_key::Role;
+use berth_types::iam::policy::{
     self, AttachedPolicy, Caller, Context, Decision, Document, Policies, Request,
 };
-use berth_model::state::{Installation, State, View};
 
 use super::needs::{Need, Needs, Rule};
 use super::resources::{self, CLUSTER};
@@ -183,7 +183,7 @@ impl<'a> Identity<'a> {
             return identity;
         }
         if let Some(task) = &principal.task {
-            let role = berth_model::access::role_name(&task.role_arn);
+            let role = berth_types::access::role_name(&task.role_arn);
             let mut identity = Self::of_role(role, &task.task_id, deployment);
             let home = deployment.in_region(task.region.as_deref().map(Region::new).as_ref());
             let cluster = ClusterName::new(&task.cluster);
@@ -313,7 +313,7 @@ impl<'a> Identity<'a> {
             Some(Restriction::Passed(_)) => "a stack, rule or schedule has passed it",
             Some(Restriction::PolicyRemoved) => "its last policy was removed",
         };
-        let role = berth_model::access::role_name(self.role_arn.as_deref().unwrap_or_default());
+        let role = berth_types::access::role_name(self.role_arn.as_deref().unwrap_or_default());
         format!("{reason}. Attach a policy to the role {role}, which has no default rights since {cause}")
     }
 

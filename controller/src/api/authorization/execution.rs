@@ -3,14 +3,14 @@
 //! Without an execution role, the caller that registered or ran the task needed permission to read its secrets (see
 //! `Needs::run`). Only a later change of their owner is checked here.
 
-use berth_model::access::role_name;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::Task;
-use berth_model::iam::preset::{self, CLUSTER_TAG};
-use berth_model::iam::view::owner;
-use berth_model::secretsmanager::validate::find;
-use berth_model::secretsmanager::validate::reference::Source;
-use berth_model::state::{RegionView, View};
+use berth_state::iam::view::owner;
+use berth_state::state::{RegionView, View};
+use berth_types::access::role_name;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::Task;
+use berth_types::iam::preset::{self, CLUSTER_TAG};
+use berth_validation::secretsmanager::find;
+use berth_validation::secretsmanager::reference::Source;
 
 use super::context::set_internal;
 use super::evaluate::{Identity, denial};

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::access::grace::Grace;
-use berth_model::core::id::Region;
-use berth_model::core::time::Timestamp;
-use berth_model::ecr::view::resolve;
-use berth_model::ecs::task::Task;
-use berth_model::iam::policy::{Context, Document};
-use berth_model::iam::preset;
-use berth_model::state::{RegionView, View};
+use berth_state::ecr::view::resolve;
+use berth_state::state::{RegionView, View};
+use berth_types::access::grace::Grace;
+use berth_types::core::id::Region;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::Task;
+use berth_types::iam::policy::{Context, Document};
+use berth_types::iam::preset;
 
 use super::execution::{ExecutionRole, evaluate_without_role};
 use super::needs::Need;
@@ -69,7 +69,7 @@ pub(crate) fn warnings(deployment: &View, now: Timestamp) -> Vec<String> {
     let mut all = trust_warnings(deployment, now);
     for region in deployment.every_region() {
         let home = deployment.in_region(Some(&Region::new(&region.scope().region)));
-        all.extend(berth_model::sns::view::upgrade_warnings(region, now));
+        all.extend(berth_state::sns::view::upgrade_warnings(region, now));
         let mut seen = BTreeSet::new();
         let covered =
             home.tasks().filter(|task| !task.is_stopped() && home.is_covered_by(home.grace(), task));

@@ -4,17 +4,18 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::core::id::{ClusterName, Region, ServiceKey, TaskDefinitionKey};
-use berth_model::ecr::name::{LocalImage, Reference};
-use berth_model::ecr::view::resolve;
-use berth_model::ecs::service::{Service, ServiceStatus};
-use berth_model::ecs::task_definition::TaskDefinitionStatus;
-use berth_model::ecs::view::name;
-use berth_model::schedules::{JobKey, view as jobs};
-use berth_model::secretsmanager::validate::reference::{FILES, Source};
-use berth_model::state::{State, View};
-use berth_model::volume;
 use berth_proto::ecs::v1 as ecs;
+use berth_state::ecr::view::resolve;
+use berth_state::ecs::view::name;
+use berth_state::schedules::view as jobs;
+use berth_state::state::{State, View};
+use berth_types::core::id::{ClusterName, Region, ServiceKey, TaskDefinitionKey};
+use berth_types::ecr::name::{LocalImage, Reference};
+use berth_types::ecs::service::{Service, ServiceStatus};
+use berth_types::ecs::task_definition::TaskDefinitionStatus;
+use berth_types::schedules::JobKey;
+use berth_types::volume;
+use berth_validation::secretsmanager::reference::{FILES, Source};
 
 use super::workload::read_permission;
 use super::{Needs, Workload, resources};

@@ -1,9 +1,9 @@
 //! Shows tests what an operation's declaration requires.
 
-use berth_model::core::time::Timestamp;
-use berth_model::iam::access_key::Role;
-use berth_model::iam::policy::Context;
-use berth_model::state::View;
+use berth_state::state::View;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::access_key::Role;
+use berth_types::iam::policy::Context;
 
 use super::needs::Rule;
 use super::{Needs, Operations, context};

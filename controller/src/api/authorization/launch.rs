@@ -2,11 +2,11 @@
 //!
 //! They include overrides and defaults, so that a request cannot avoid a `Deny` by leaving a field out.
 
-use berth_model::core::arn::resource_part;
-use berth_model::ecs::validate::launch::default_strategy;
-use berth_model::ecs::validate::task_definition::size;
-use berth_model::ecs::view::name;
 use berth_proto::ecs::v1 as ecs;
+use berth_state::ecs::view::name;
+use berth_types::core::arn::resource_part;
+use berth_validation::ecs::launch::default_strategy;
+use berth_validation::ecs::task_definition::size;
 
 use super::{Needs, Resource, Workload};
 

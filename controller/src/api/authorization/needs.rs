@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::access::role_name;
-use berth_model::iam::policy::Document;
-use berth_model::state::{RegionView, View};
+use berth_state::state::{RegionView, View};
+use berth_types::access::role_name;
+use berth_types::iam::policy::Document;
 
 use super::resources;
 use crate::api::auth::Principal;

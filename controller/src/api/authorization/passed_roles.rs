@@ -4,9 +4,9 @@
 //! administrator may hand out default rights, so the restriction is committed before the call's handler runs.
 
 use axum::body::{Body, to_bytes};
-use berth_model::access::{self, grace};
-use berth_model::command::Command;
-use berth_model::core::error::ApiError;
+use berth_state::command::Command;
+use berth_types::access::{self, grace};
+use berth_types::core::error::ApiError;
 
 use super::needs::Rule;
 use super::{Guard, Needs};

@@ -3,8 +3,8 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use berth_model::core::id::Region;
-use berth_model::state::RegionView;
+use berth_state::state::RegionView;
+use berth_types::core::id::Region;
 
 use super::{Call, Guard};
 

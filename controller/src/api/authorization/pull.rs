@@ -5,13 +5,13 @@
 
 use std::sync::LazyLock;
 
-use berth_model::access::role_name;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::id::ClusterName;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::iam::policy::{AttachedPolicy, Context, Document, Policies};
-use berth_model::state::{RegionView, View};
+use berth_state::state::{RegionView, View};
+use berth_types::access::role_name;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::id::ClusterName;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::iam::policy::{AttachedPolicy, Context, Document, Policies};
 
 use super::context::set_internal;
 use super::evaluate::{Identity, denial};

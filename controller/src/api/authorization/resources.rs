@@ -4,20 +4,20 @@
 //! request spells it. A resource that does not exist gets the ARN that it would have. A reference that the handler will
 //! reject resolves to `*`.
 
-use berth_model::access::role_name;
-use berth_model::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
-use berth_model::core::tag::Tag;
-use berth_model::ec2::security_group::SecurityGroup;
-use berth_model::ec2::view::vpc::default_vpc_id;
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::view::name;
-use berth_model::iam::preset::{CLUSTER_TAG, OWNER_KEY};
-use berth_model::iam::view::owner;
-use berth_model::s3::view as s3;
-use berth_model::secretsmanager::validate as secrets;
-use berth_model::ssm::validate::parameter as parameters;
-use berth_model::state::{Installation, State};
 use berth_proto::ecs::v1 as ecs;
+use berth_state::ec2::view::vpc::default_vpc_id;
+use berth_state::ecs::view::name;
+use berth_state::iam::view::owner;
+use berth_state::s3::view as s3;
+use berth_state::state::{Installation, State};
+use berth_types::access::role_name;
+use berth_types::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
+use berth_types::core::tag::Tag;
+use berth_types::ec2::security_group::SecurityGroup;
+use berth_types::ecs::task_definition::TaskDefinition;
+use berth_types::iam::preset::{CLUSTER_TAG, OWNER_KEY};
+use berth_validation::secretsmanager as secrets;
+use berth_validation::ssm::parameter as parameters;
 
 use super::{Needs, Resource};
 
@@ -169,7 +169,7 @@ pub(crate) fn secret(reference: &str, view: &State) -> Resource {
 
 /// Returns the IAM resource for an ECR repository, with its tags and its policy.
 pub(crate) fn repository(name: &str, view: &State) -> Resource {
-    let resource = Resource::new(berth_model::ecr::view::arn(name, view));
+    let resource = Resource::new(berth_state::ecr::view::arn(name, view));
     match view.ecr().repositories.get(name) {
         Some(found) => resource.tags(&found.resource_tags).policy(found.policy.as_ref()),
         None => resource,
@@ -198,7 +198,7 @@ pub(crate) fn parameter(reference: &str, view: &State) -> Resource {
                 .tags(&found.tags)
         }
         None => {
-            if let Some(name) = berth_model::ec2::image::public_name(reference) {
+            if let Some(name) = berth_types::ec2::image::public_name(reference) {
                 return Resource::new(public_parameter(name, view));
             }
             let in_arn = reference.split_once(":parameter/").filter(|(start, _)| start.starts_with("arn:"));

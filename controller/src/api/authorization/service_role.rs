@@ -1,8 +1,8 @@
 //! Authorises actions of an event target's role that are not API calls, such as invoking a webhook.
 
-use berth_model::access::role_name;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{RegionView, View};
+use berth_state::state::{RegionView, View};
+use berth_types::access::role_name;
+use berth_types::core::time::Timestamp;
 
 use super::Resource;
 use super::context::set_internal;

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::access::role_name;
-use berth_model::core::id::Region;
-use berth_model::ecs::task_definition::router_file;
-use berth_model::ecs::view::name;
-use berth_model::iam::access_key::Role;
-use berth_model::s3;
-use berth_model::secretsmanager::validate::reference::Source;
-use berth_model::state::{RegionView, View};
 use berth_proto::ecs::v1 as ecs;
+use berth_state::ecs::view::name;
+use berth_state::state::{RegionView, View};
+use berth_types::access::role_name;
+use berth_types::core::id::Region;
+use berth_types::ecs::task_definition::router_file;
+use berth_types::iam::access_key::Role;
+use berth_types::s3;
+use berth_validation::secretsmanager::reference::Source;
 
 use super::host_access::{self, borrows_volume};
 use super::needs::Rule;
@@ -130,7 +130,7 @@ pub(super) fn read_permission(
         }
         // An ARN that matches no S3 object is later read as an SSM parameter, so authorise it without any bucket
         // policy.
-        Source::Object(arn) => match s3::view::locate(arn, deployment) {
+        Source::Object(arn) => match berth_state::s3::view::locate(arn, deployment) {
             Some(found) => ("s3:GetObject", resources::object(found.bucket_name, found.key, deployment)),
             None => ("s3:GetObject", Resource::new(*arn)),
         },

@@ -10,10 +10,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use berth_model::command::{Command, Outcome};
-use berth_model::core::error::ApiError;
-use berth_model::state::{State, View};
-use berth_model::validate::{Accepted, Admission, MaybeAccepted};
+use berth_state::command::{Command, Outcome};
+use berth_state::state::{State, View};
+use berth_types::core::error::ApiError;
+use berth_validation::{Accepted, Admission, MaybeAccepted};
 use futures::future::BoxFuture;
 use tonic::{Request, Response, Status};
 

@@ -38,17 +38,17 @@ pub(super) enum Kind {
 /// The payload types of sequenced messages.
 pub(super) mod payload {
     /// Stream data: the session's input or output.
-    pub(in super::super) const OUTPUT: u32 = 1;
+    pub(crate) const OUTPUT: u32 = 1;
     /// The size of the client's terminal.
-    pub(in super::super) const SIZE: u32 = 3;
+    pub(crate) const SIZE: u32 = 3;
     /// The server's handshake request.
-    pub(in super::super) const HANDSHAKE_REQUEST: u32 = 5;
+    pub(crate) const HANDSHAKE_REQUEST: u32 = 5;
     /// The client's response to the handshake request.
-    pub(in super::super) const HANDSHAKE_RESPONSE: u32 = 6;
+    pub(crate) const HANDSHAKE_RESPONSE: u32 = 6;
     /// The server's confirmation that the handshake is complete.
-    pub(in super::super) const HANDSHAKE_COMPLETE: u32 = 7;
+    pub(crate) const HANDSHAKE_COMPLETE: u32 = 7;
     /// A numeric control flag, such as the request to terminate the session.
-    pub(in super::super) const FLAG: u32 = 10;
+    pub(crate) const FLAG: u32 = 10;
 }
 
 /// A decoded data channel message.

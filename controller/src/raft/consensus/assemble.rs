@@ -40,7 +40,7 @@ pub(super) async fn start_with<L: Log>(
     setup: Setup,
     node_context: NodeContext,
     log: L,
-    (snapshots, newest): (SnapshotStore, Option<(SnapshotMeta, berth_model::state::Installation)>),
+    (snapshots, newest): (SnapshotStore, Option<(SnapshotMeta, berth_state::state::Installation)>),
 ) -> Result<Consensus, StartError> {
     let Setup { address, config, clock, entropy, peer_key, cluster, shutdown, .. } = setup;
     let NodeContext { id, peers, generation, joining, disk } = node_context;

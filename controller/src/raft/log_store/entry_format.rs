@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use berth_model::core::messagepack;
+use berth_types::core::messagepack;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

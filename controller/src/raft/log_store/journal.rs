@@ -13,7 +13,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use berth_model::core::messagepack;
+use berth_types::core::messagepack;
 use serde::{Deserialize, Serialize};
 
 use super::super::LogId;
@@ -145,7 +145,7 @@ fn next(bytes: &[u8], generation: u64) -> Option<(OwnedRecord, &[u8])> {
 /// Reads arbitrary bytes as a journal, and checks that they yield no more records than could fit. A fuzz target in
 /// `fuzz/` and the unit tests call this.
 #[cfg(any(test, fuzzing))]
-pub(in super::super) fn fuzz(bytes: &[u8], generation: u64) {
+pub(crate) fn fuzz(bytes: &[u8], generation: u64) {
     assert!(read(bytes, generation).len() <= bytes.len() / HEADER_BYTES);
 }
 

@@ -36,7 +36,7 @@ pub(super) struct WatermarkFile {
 }
 
 /// The name of the file in the data directory that records how far the Raft log has been synced.
-pub(in super::super) const FILE: &str = "synced";
+pub(crate) const FILE: &str = "synced";
 
 /// The size of the file's four `u64` values. The first 8 bytes of their SHA-256 follow them.
 const NUMBERS: usize = 4 * 8;

@@ -5,7 +5,7 @@ use std::io::{Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use berth_model::state::Installation;
+use berth_state::state::Installation;
 use parking_lot::Mutex;
 use tracing::warn;
 

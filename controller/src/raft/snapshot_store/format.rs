@@ -9,7 +9,7 @@
 //! | | openraft's snapshot metadata, as MessagePack with field names |
 //! | | the state, to the end, in the model's own format |
 
-use berth_model::core::messagepack;
+use berth_types::core::messagepack;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 use super::super::SnapshotMeta;

@@ -1,7 +1,7 @@
 //! Tests of a Raft cluster: writes, reads, the loss of the leader, and restarts.
 
-use berth_model::command::Outcome;
 use berth_process::telemetry::test::capture;
+use berth_state::command::Outcome;
 use futures::future::join_all;
 use tokio::time::Instant;
 

@@ -5,10 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use berth_model::command::{Command, Outcome};
-use berth_model::core::id::Revision;
-use berth_model::core::time::Timestamp;
-use berth_model::iam::access_key::{AccessKey as StoredKey, Role};
 use berth_process::clock::Clock;
 use berth_process::config::NonZeroDuration;
 use berth_process::entropy::Entropy;
@@ -17,6 +13,10 @@ use berth_process::net::{self, Connector, Listen};
 use berth_process::ops::Readiness;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::OpenLogs;
+use berth_state::command::{Command, Outcome};
+use berth_types::core::id::Revision;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::access_key::{AccessKey as StoredKey, Role};
 use tempfile::TempDir;
 use tonic::Status;
 
@@ -258,7 +258,7 @@ pub(super) fn put(name: &str, bytes: usize) -> Command {
         sealed_secret: vec![7; bytes],
         role: Role::Admin,
         created_at: Timestamp::from_unix_ms(1),
-        status: berth_model::iam::access_key::KeyStatus::Active,
+        status: berth_types::iam::access_key::KeyStatus::Active,
         last_used_at: None,
         user: None,
         expires_at: None,

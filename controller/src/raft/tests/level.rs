@@ -1,8 +1,8 @@
 //! Tests that a command is not proposed if some controller may be too old to understand it.
 
-use berth_model::command::Command;
-use berth_model::level::SUPPORTED;
 use berth_process::shutdown::Shutdown;
+use berth_state::command::Command;
+use berth_state::level::SUPPORTED;
 
 use super::harness::Cluster;
 use crate::raft::proposer::ProposeError;

@@ -9,12 +9,12 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::acm::{self, Certificate, Failure, seal_context};
-use berth_model::command::{Command, Rejection};
-use berth_model::core::time::Timestamp;
-use berth_model::core::wire::Wire;
 use berth_process::entropy::Entropy;
 use berth_process::telemetry::chain;
+use berth_state::command::{Command, Rejection};
+use berth_types::acm::{self, Certificate, Failure, seal_context};
+use berth_types::core::time::Timestamp;
+use berth_types::core::wire::Wire;
 use futures::FutureExt as _;
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus, RetryPolicy,

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use berth_driver::dns::{Update, error, over_tcp, question};
-use berth_model::acm::settings::is_in_zone;
-use berth_model::acm::validate::settings::{dns_address, dns_host};
 use berth_process::entropy::Entropy;
 use berth_proto::admin::v1::AcmeSettings;
+use berth_types::acm::settings::is_in_zone;
+use berth_validation::acm::settings::{dns_address, dns_host};
 use domain::base::Message;
 pub(crate) use domain::base::Rtype;
 use domain::base::iana::Rcode;

@@ -1,6 +1,6 @@
 //! The private keys of requested certificates.
 
-use berth_model::acm::Certificate;
+use berth_types::acm::Certificate;
 use rcgen::{Error, KeyPair};
 use rsa::RsaPrivateKey;
 use rsa::pkcs8::EncodePrivateKey as _;

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use berth_model::core::error::{ApiError, Exception};
 use berth_process::signing_key::certified_key;
 use berth_proto::acm::v1 as pb;
+use berth_types::core::error::{ApiError, Exception};
 use prost_types::Timestamp;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -1,7 +1,7 @@
 //! The IAM permissions that each Certificate Manager operation requires.
 
-use berth_model::state::State;
 use berth_proto::acm::v1 as pb;
+use berth_state::state::State;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 

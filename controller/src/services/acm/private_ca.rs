@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use berth_model::acm::{self, CA_SEAL_CONTEXT, Certificate, PrivateCa, seal_context};
-use berth_model::command::{Command, Rejection};
-use berth_model::core::time::Timestamp;
-use berth_model::core::wire::Wire;
-use berth_model::state::{State, View};
 use berth_process::telemetry::chain;
+use berth_state::command::{Command, Rejection};
+use berth_state::state::{State, View};
+use berth_types::acm::{self, CA_SEAL_CONTEXT, Certificate, PrivateCa, seal_context};
+use berth_types::core::time::Timestamp;
+use berth_types::core::wire::Wire;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,

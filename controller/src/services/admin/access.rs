@@ -1,8 +1,8 @@
 //! The handlers of DescribeAccessMode and UpdateAccessMode.
 
-use berth_model::access::validate;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::access_server::Access;
+use berth_validation::access as validate;
 use tonic::Request;
 
 use crate::api::auth::Principal;

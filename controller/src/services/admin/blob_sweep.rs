@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
+use berth_state::state::View;
+use berth_types::core::time::Timestamp;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

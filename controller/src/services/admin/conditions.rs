@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use berth_model::condition::validate::{INSTALLATION_CA, Observed, assess, settings};
-use berth_model::condition::{Resource, SEAL_CONTEXT, view};
-use berth_model::core::schedule::zone;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{State, View};
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::conditions_server::Conditions;
 use berth_proto::peer::v1::InspectRequest;
+use berth_state::condition::view;
+use berth_state::state::{State, View};
+use berth_types::condition::{Resource, SEAL_CONTEXT};
+use berth_types::core::schedule::zone;
+use berth_types::core::time::Timestamp;
+use berth_validation::condition::{INSTALLATION_CA, Observed, assess, settings};
 use futures::future::join_all;
 use tonic::{Request, Response};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use berth_model::blob::view::names;
-use berth_model::core::error::ApiError;
 use berth_proto::admin::v1 as pb;
+use berth_state::blob::view::names;
+use berth_types::core::error::ApiError;
 use tokio::time::{Instant, sleep};
 
 use crate::api::error::Error;

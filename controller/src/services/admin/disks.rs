@@ -1,15 +1,15 @@
 //! The handlers of `berth disk`.
 
-use berth_model::core::error::ApiError;
-use berth_model::retention::{self, Reach};
-use berth_model::state::State;
-use berth_model::volume::view::encloses;
-use berth_model::volume::{Source, Volume};
 use berth_process::footprint::quoted;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::disks_server::Disks;
 use berth_proto::agent::v1::{DiskItem, DiskReport, ReadDisks, ReadUsage};
 use berth_proto::peer::v1::InspectRequest;
+use berth_state::state::State;
+use berth_state::volume::view::encloses;
+use berth_types::core::error::ApiError;
+use berth_types::retention::{self, Reach};
+use berth_types::volume::{Source, Volume};
 use futures::future::join_all;
 use tonic::{Request, Response};
 
@@ -47,10 +47,12 @@ async fn of_controllers(shared: &Shared, prune: bool) -> Result<Vec<DiskReport>,
     let (items, commands) = compute::run_for_request(move || {
         let items = whole
             .every_region()
-            .flat_map(|region| retention::view::items(region, Reach::Prune, now))
+            .flat_map(|region| berth_state::retention::view::items(region, Reach::Prune, now))
             .collect();
-        let commands =
-            whole.every_region().filter(|_| prune).flat_map(|region| retention::plan::prune(region, now));
+        let commands = whole
+            .every_region()
+            .filter(|_| prune)
+            .flat_map(|region| berth_planners::retention::prune(region, now));
         (items, Vec::from_iter(commands))
     })
     .await;

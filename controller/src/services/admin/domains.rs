@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
 
-use berth_model::acm::limits::ACME_SETTING_BYTES;
-use berth_model::acm::settings::SEAL_CONTEXT;
-use berth_model::acm::validate::settings::{self, SealedSecrets};
-use berth_model::core::error::ApiError;
-use berth_model::core::id::ServiceKey;
-use berth_model::ecs::validate::domain as validate;
-use berth_model::state::State;
 use berth_process::telemetry::chain;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::domains_server::Domains;
+use berth_state::state::State;
+use berth_types::acm::limits::ACME_SETTING_BYTES;
+use berth_types::acm::settings::SEAL_CONTEXT;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::ServiceKey;
+use berth_validation::acm::settings::{self, SealedSecrets};
+use berth_validation::ecs::domain as validate;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::core::error::ApiError;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::dry_runs_server::DryRuns;
 use berth_proto::rpc::client::Client;
 use berth_proto::schema::METHODS;
+use berth_types::core::error::ApiError;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::time::{Instant, timeout_at};

@@ -6,12 +6,12 @@
 //! with an error.
 
 use async_stream::try_stream;
-use berth_model::core::id::{ClusterName, Region, Revision};
-use berth_model::core::limits::HISTORY_ENTRIES;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::view::name;
-use berth_model::state::{HistoryEntry, State};
 use berth_proto::admin::v1 as pb;
+use berth_state::ecs::view::name;
+use berth_state::state::{HistoryEntry, State};
+use berth_types::core::id::{ClusterName, Region, Revision};
+use berth_types::core::limits::HISTORY_ENTRIES;
+use berth_types::core::time::Timestamp;
 use futures::StreamExt;
 use tonic::Status;
 

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{Region, TaskId};
-use berth_model::ecs::command::TaskNote;
-use berth_model::ecs::validate::execute_command::{self as validate, OptIn};
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::conduit_request::Message;
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::{ConduitOutput, OpenConduit};
+use berth_state::command::Command;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{Region, TaskId};
+use berth_types::ecs::command::TaskNote;
+use berth_validation::ecs::execute_command::{self as validate, OptIn};
 use futures::StreamExt;
 use futures::future::ready;
 use tokio::sync::mpsc;

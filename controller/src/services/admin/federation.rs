@@ -2,15 +2,15 @@
 
 use aws_smithy_types::DateTime;
 use aws_smithy_types::date_time::Format;
-use berth_model::core::error::ApiError;
-use berth_model::core::time::Timestamp;
-use berth_model::iam::federation::{DISCOVERY_PATH, Federation, KEY_SET_PATH, OVERLAP, SigningKey};
-use berth_model::iam::validate::federation::{self as validate, NewKeys};
-use berth_model::state::Installation;
-use berth_model::validate::Admission;
 use berth_process::telemetry::chain;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::federation_server;
+use berth_state::state::Installation;
+use berth_types::core::error::ApiError;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::federation::{DISCOVERY_PATH, Federation, KEY_SET_PATH, OVERLAP, SigningKey};
+use berth_validation::Admission;
+use berth_validation::iam::federation::{self as validate, NewKeys};
 use bytes::Bytes;
 use http::header;
 use serde_json::Value;

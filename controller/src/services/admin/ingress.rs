@@ -1,9 +1,10 @@
 //! The handlers of ingress.
 
-use berth_model::ingress::{SEAL_CONTEXT, validate};
-use berth_model::state::State;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::ingress_server::Ingress;
+use berth_state::state::State;
+use berth_types::ingress::SEAL_CONTEXT;
+use berth_validation::ingress as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,12 +1,12 @@
 //! The admin API's handlers for access keys.
 
-use berth_model::core::time::Timestamp;
-use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
-use berth_model::iam::preset::Preset;
-use berth_model::iam::validate::access_key::{self as validate, GeneratedKey};
-use berth_model::state::Installation;
 use berth_process::identity;
 use berth_proto::admin::v1 as pb;
+use berth_state::state::Installation;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::access_key::{AccessKey, KeyStatus, Role};
+use berth_types::iam::preset::Preset;
+use berth_validation::iam::access_key::{self as validate, GeneratedKey};
 use tonic::{Request, Response};
 
 use crate::api::auth::Principal;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::id::Region;
-use berth_model::ecs::view::name;
 use berth_proto::admin::v1 as pb;
+use berth_state::ecs::view::name;
+use berth_types::core::id::Region;
 use tonic::Status;
 
 use crate::api::error::{Error, IntoStatus};

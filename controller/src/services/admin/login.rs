@@ -1,13 +1,13 @@
 //! The handlers of single sign-on.
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::iam::login::{Command, Mapping, SECRET_SUBJECT, Session};
-use berth_model::iam::stored_issuer;
-use berth_model::iam::validate::login::{self as validate, Prepared};
-use berth_model::state::Installation;
-use berth_model::validate::Accepted;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::logins_server::Logins;
+use berth_state::state::Installation;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::iam::login::{Command, Mapping, SECRET_SUBJECT, Session};
+use berth_types::iam::stored_issuer;
+use berth_validation::Accepted;
+use berth_validation::iam::login::{self as validate, Prepared};
 use tonic::{Request, Response, Status};
 
 use crate::api::auth::login::{self, Completed, Progress};

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::id::Region;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::name;
-use berth_model::state::State;
 use berth_proto::admin::v1 as pb;
 use berth_proto::agent::v1::{LogChunk, OpenLogs};
+use berth_state::ecs::view::name;
+use berth_state::state::State;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::id::Region;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::Task;
 use futures::StreamExt;
 use futures::stream;
 use tonic::Status;

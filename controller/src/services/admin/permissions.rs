@@ -1,12 +1,12 @@
 //! The IAM permissions that each operation of the administration API requires.
 
-use berth_model::core::id::Region;
-use berth_model::ecs::validate::execute_command;
-use berth_model::ecs::validate::service_deployment::roll_back_target;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::conduit_request::Message;
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::ecs::v1::LogDriver;
+use berth_types::core::id::Region;
+use berth_validation::ecs::execute_command;
+use berth_validation::ecs::service_deployment::roll_back_target;
 
 use crate::api::authorization::resources::{self, security_group};
 use crate::api::authorization::{Needs, Operations, Resource, Workload, declare};

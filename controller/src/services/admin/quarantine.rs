@@ -1,8 +1,8 @@
 //! The handlers of quarantine.
 
-use berth_model::ecs::validate::quarantine as validate;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::quarantines_server::Quarantines;
+use berth_validation::ecs::quarantine as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,10 +1,10 @@
 //! The handlers of reboots.
 
-use berth_model::command::Command;
-use berth_model::ecs::plan::disruption::Surroundings;
-use berth_model::reboot::validate;
+use berth_planners::ecs::disruption::Surroundings;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::reboots_server::Reboots;
+use berth_state::command::Command;
+use berth_validation::reboot as validate;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::plan::disruption::Surroundings;
-use berth_model::plan::Plan;
-use berth_model::state::State;
-use berth_model::{ecs, ingress, reboot};
+use berth_planners::Plan;
+use berth_planners::ecs::disruption::Surroundings;
 use berth_process::shutdown::Shutdown;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
+use berth_types::{ecs, ingress, reboot};
 
 use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 
@@ -25,7 +25,7 @@ pub(super) fn start_reaper(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
 }
 
 fn plan_reaper(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
-    context.expire(|now| ecs::plan::reaper::plan(view, now, &context.policy))
+    context.expire(|now| berth_planners::ecs::reaper::plan(view, now, &context.policy))
 }
 
 pub(super) fn start_quarantine(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
@@ -47,7 +47,7 @@ pub(super) fn start_ingress(context: &Context, shutdown: &Shutdown) -> Box<dyn G
 
 fn plan_ingress(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
     let (silent, _) = (context.liveness)(view);
-    ingress::plan::plan(view, &(context.proxy_hosts)(view), &silent)
+    berth_planners::ingress::plan(view, &(context.proxy_hosts)(view), &silent)
 }
 
 /// The regions share their controllers, so the home region's key plans the reboots of all.
@@ -58,12 +58,12 @@ pub(super) fn start_reboots(context: &Context, shutdown: &Shutdown) -> Box<dyn G
 
 fn plan_reboots(context: &Context, _: &State, _: &WholeRegion, now: Timestamp) -> Plan {
     let whole = (context.view)();
-    if !reboot::plan::has_work(&whole) {
+    if !berth_planners::reboot::has_work(&whole) {
         return Plan::default();
     }
     let silent = whole.every_region().flat_map(|region| (context.liveness)(region).0.into_keys()).collect();
     let proxies = whole.every_region().flat_map(|region| (context.proxy_hosts)(region)).collect();
-    reboot::plan::plan(
+    berth_planners::reboot::plan(
         &Surroundings { silent, ..Surroundings::new(&whole, &(context.controllers)()) },
         &proxies,
         now,

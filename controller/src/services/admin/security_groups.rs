@@ -1,8 +1,8 @@
 //! The admin API's handlers for security groups.
 
-use berth_model::ec2::security_group::{self, SecurityGroup};
-use berth_model::ec2::validate;
 use berth_proto::admin::v1 as pb;
+use berth_types::ec2::security_group::{self, SecurityGroup};
+use berth_validation::ec2 as validate;
 use tonic::Request;
 
 use crate::api::error::Error;

@@ -1,8 +1,8 @@
 //! The `ReadUsage` handler: finds the task and queries its agent.
 
-use berth_model::core::id::Region;
 use berth_proto::admin::v1 as pb;
 use berth_proto::agent::v1::ReadUsage;
+use berth_types::core::id::Region;
 use tonic::Status;
 
 use super::logs::find;

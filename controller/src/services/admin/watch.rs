@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use async_stream::try_stream;
-use berth_model::core::id::Revision;
-use berth_model::state::View;
-use berth_model::watch::limits::{EVENTS_PER_RESPONSE, HEARTBEAT};
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::watches_server::Watches;
+use berth_state::state::View;
+use berth_types::core::id::Revision;
+use berth_types::watch::limits::{EVENTS_PER_RESPONSE, HEARTBEAT};
 use futures::StreamExt as _;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};

@@ -1,8 +1,8 @@
 //! The IAM permissions that each Application Auto Scaling operation requires.
 
-use berth_model::application_autoscaling::validate::{self, Reference};
-use berth_model::state::State;
 use berth_proto::autoscaling::v1 as pb;
+use berth_state::state::State;
+use berth_validation::application_autoscaling::{self as validate, Reference};
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 

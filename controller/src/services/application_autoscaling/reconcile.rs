@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use berth_model::application_autoscaling;
-use berth_model::application_autoscaling::target_tracking::PERIOD;
-use berth_model::core::id::{Ids, ServiceKey};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::validate::service::lifetime;
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
 use berth_process::shutdown::Shutdown;
+use berth_state::state::State;
+use berth_types::application_autoscaling;
+use berth_types::application_autoscaling::target_tracking::PERIOD;
+use berth_types::core::id::{Ids, ServiceKey};
+use berth_types::core::time::Timestamp;
+use berth_validation::ecs::service::lifetime;
 
 use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 
@@ -36,7 +36,7 @@ fn scaled_services(view: &State) -> Vec<ServiceKey> {
 
 fn plan_scaling(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    application_autoscaling::plan::plan(
+    berth_planners::application_autoscaling::plan(
         view,
         key,
         (&(context.loads)(view, key, now), &(context.metrics)(view)),

@@ -1,10 +1,10 @@
 //! The handlers for lifecycle hooks, warm pools, load balancers and notifications of Auto Scaling groups. None of
 //! these has an effect in Berth, but Terraform reads them.
 
-use berth_model::autoscaling::validate::balancer::{self, List};
-use berth_model::autoscaling::validate::{bounds, find, warm_pool};
 use berth_proto::asg::v1 as pb;
 use berth_proto::asg::v1::attachments_server::Attachments;
+use berth_validation::autoscaling::balancer::{self, List};
+use berth_validation::autoscaling::{bounds, find, warm_pool};
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,8 +1,8 @@
 //! The handlers of launch configurations.
 
-use berth_model::autoscaling::validate::configuration;
 use berth_proto::asg::v1 as pb;
 use berth_proto::asg::v1::launch_configurations_server::LaunchConfigurations;
+use berth_validation::autoscaling::configuration;
 use tonic::Request;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare};

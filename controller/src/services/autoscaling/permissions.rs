@@ -1,9 +1,9 @@
 //! The IAM permissions that each EC2 Auto Scaling operation requires.
 
-use berth_model::autoscaling::validate::{configuration, referenced_template};
-use berth_model::autoscaling::view;
-use berth_model::state::State;
 use berth_proto::asg::v1 as pb;
+use berth_state::autoscaling::view;
+use berth_state::state::State;
+use berth_validation::autoscaling::{configuration, referenced_template};
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use berth_model::autoscaling::{self, view::machine_of};
-use berth_model::change::Change;
-use berth_model::core::id::Ids;
-use berth_model::core::time::Timestamp;
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
+use berth_state::autoscaling::view::machine_of;
+use berth_state::change::Change;
+use berth_state::state::State;
+use berth_types::autoscaling;
+use berth_types::core::id::Ids;
+use berth_types::core::time::Timestamp;
 
 use crate::reconcile::{Context, Group, RegionalKey, row};
 
@@ -71,5 +72,5 @@ fn names(view: &State) -> Vec<String> {
 
 fn plan(context: &Context, view: &State, name: &str, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    autoscaling::plan::plan(view, &(context.view)(), name, now, &mut ids)
+    berth_planners::autoscaling::plan(view, &(context.view)(), name, now, &mut ids)
 }

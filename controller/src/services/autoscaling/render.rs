@@ -1,14 +1,15 @@
 //! Groups, machines, activities and refreshes as the EC2 Auto Scaling API returns them.
 
-use berth_model::autoscaling::activity::ActivityStatus;
-use berth_model::autoscaling::group::GroupTag;
-use berth_model::autoscaling::refresh::Outcome;
-use berth_model::autoscaling::validate::instance::TerminatedInstances;
-use berth_model::autoscaling::validate::tag::RESOURCE_TYPE;
-use berth_model::autoscaling::{Activity, Group, Machine, Refresh, view};
-use berth_model::core::time::Timestamp;
-use berth_model::state::State;
 use berth_proto::asg::v1 as pb;
+use berth_state::autoscaling::view;
+use berth_state::state::State;
+use berth_types::autoscaling::activity::ActivityStatus;
+use berth_types::autoscaling::group::GroupTag;
+use berth_types::autoscaling::refresh::Outcome;
+use berth_types::autoscaling::{Activity, Group, Machine, Refresh};
+use berth_types::core::time::Timestamp;
+use berth_validation::autoscaling::instance::TerminatedInstances;
+use berth_validation::autoscaling::tag::RESOURCE_TYPE;
 use serde_json::json;
 
 /// Renders a group without its instances. Unset settings get AWS's defaults, which Terraform reads back.

@@ -1,9 +1,9 @@
 //! The handlers and permissions for the scaling policies and scheduled actions of Auto Scaling groups.
 
-use berth_model::autoscaling::scaling::split_policy_arn;
-use berth_model::autoscaling::validate::scaling::{policy, schedule};
 use berth_proto::asg::v1 as pb;
 use berth_proto::asg::v1::policies_server::Policies;
+use berth_types::autoscaling::scaling::split_policy_arn;
+use berth_validation::autoscaling::scaling::{policy, schedule};
 use tonic::Request;
 
 use super::permissions::group;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_driver::{Code, Drivers, Verb};
-use berth_model::autoscaling::driver::{ErrorCode, Failure};
-use berth_model::autoscaling::limits::MESSAGE_BYTES;
-use berth_model::command::{Command, Outcome};
-use berth_model::core::time::Timestamp;
+use berth_state::command::{Command, Outcome};
+use berth_types::autoscaling::driver::{ErrorCode, Failure};
+use berth_types::autoscaling::limits::MESSAGE_BYTES;
+use berth_types::core::time::Timestamp;
 
 pub(super) use self::catalog::Catalogs;
 pub(super) use self::machine::Machines;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use berth_backup::protocol;
 use berth_backup::repository::Point;
-use berth_model::core::time::Timestamp;
-use berth_model::volume::Method;
+use berth_types::core::time::Timestamp;
+use berth_types::volume::Method;
 
 use super::vault::Vault;
 use crate::services::volume::access::Failure;

@@ -9,10 +9,10 @@ use std::io::{self, Cursor, Read};
 use std::sync::Arc;
 
 use berth_backup::repository::{Chunking, Item, Point, Reader};
-use berth_model::backup::Subject;
-use berth_model::blob::view::referenced;
-use berth_model::logs::Position;
 use berth_proto::peer::v1 as peer;
+use berth_state::blob::view::referenced;
+use berth_types::backup::Subject;
+use berth_types::logs::Position;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use prost::Message as _;

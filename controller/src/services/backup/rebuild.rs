@@ -8,15 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_backup::repository::{Content, Key, Point, Repository, is_damage};
-use berth_model::backup::validate::recovery;
-use berth_model::backup::{Plan, SEAL_CONTEXT, Subject, view};
-use berth_model::command::Envelope;
-use berth_model::core::time::Timestamp;
-use berth_model::state::Installation;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::{CONTROLLER_FILE, ClusterIdentity};
 use berth_proto::peer::v1::StoreLogsRequest;
+use berth_state::backup::view;
+use berth_state::command::Envelope;
+use berth_state::state::Installation;
+use berth_types::backup::{Plan, SEAL_CONTEXT, Subject};
+use berth_types::core::time::Timestamp;
+use berth_validation::backup::recovery;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use serde::Deserialize;
@@ -83,7 +84,7 @@ pub async fn fetch(input: impl Read, directory: &Path) -> io::Result<String> {
     let saved = fs::read(directory.join(STATE))?;
     let (header, state) = berth_process::backup::read(&saved).map_err(io::Error::other)?;
     let mut state = Installation::decode_snapshot(state).map_err(io::Error::other)?;
-    if state.level() > berth_model::level::SUPPORTED {
+    if state.level() > berth_state::level::SUPPORTED {
         return Err(io::Error::other(format!("the backup needs Berth {} or later", header.version)));
     }
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use berth_backup::protocol::{self, Request};
 use berth_backup::repository::Point;
-use berth_model::backup::validate::recovery::{self, Uptime};
-use berth_model::backup::{Command, Subject, Work, view};
-use berth_model::core::id::Ids;
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
-use berth_model::volume::{Method, Operation, Phase, Progress, Step, Volume};
 use berth_proto::agent::v1::volume_access::Action;
+use berth_state::backup::view;
+use berth_state::state::View;
+use berth_types::backup::{Command, Subject, Work};
+use berth_types::core::id::Ids;
+use berth_types::core::time::Timestamp;
+use berth_types::volume::{Method, Operation, Phase, Progress, Step, Volume};
+use berth_validation::backup::recovery::{self, Uptime};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 

@@ -4,10 +4,11 @@ use std::io;
 
 use berth_backup::protocol::Request;
 use berth_backup::repository::{Chunking, Key, Point, Repository};
-use berth_model::backup::{Plan, SEAL_CONTEXT, Subject, view};
-use berth_model::core::time::Timestamp;
-use berth_model::state::Installation;
 use berth_proto::backup::v1 as pb;
+use berth_state::backup::view;
+use berth_state::state::Installation;
+use berth_types::backup::{Plan, SEAL_CONTEXT, Subject};
+use berth_types::core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::api::handlers::Shared;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use berth_backup::protocol::{Job, Method, Request, Summary};
 use berth_backup::repository::{Chunking, Point};
-use berth_model::backup::view::Entry;
-use berth_model::core::id::InstanceId;
-use berth_model::state::State;
-use berth_model::volume::{self, Volume, label};
 use berth_proto::agent::v1 as agent;
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::volume_access::Action;
+use berth_state::backup::view::Entry;
+use berth_state::state::State;
+use berth_types::core::id::InstanceId;
+use berth_types::volume::{self, Volume, label};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::oneshot;
@@ -116,9 +116,9 @@ impl Member {
         let failed = |why: &str| Failure::Permanent(why.to_owned());
         let (region, volume) =
             entry.volume.filter(|_| entry.has_data()).ok_or_else(|| failed("it holds no data yet"))?;
-        let host = volume::validate::connected_host(volume, region)
+        let host = berth_validation::volume::connected_host(volume, region)
             .map_err(|_| failed("its host is not connected"))?;
-        if !volume::view::can_back_up(region, host) {
+        if !berth_state::volume::view::can_back_up(region, host) {
             return Err(failed("the agent of its host cannot make backups; upgrade it"));
         }
         let (vault, latest) =
@@ -135,7 +135,7 @@ impl Member {
     async fn save_dump(&self, shared: &Arc<Shared>, command: &agent::OpenConduit) -> Result<Point, Failure> {
         self.vault.prepare(Chunking::Content, None).await?;
         let (mut relay, at_ms) = (self.start(shared, &Job::Dump)?, shared.now().unix_ms());
-        let subject = (berth_model::backup::DUMP_COMMAND.to_owned(), DUMP_TIMEOUT);
+        let subject = (berth_types::backup::DUMP_COMMAND.to_owned(), DUMP_TIMEOUT);
         let mut output =
             access::open_stream(shared, self.host, command.clone(), subject, stream::empty().boxed())
                 .ready_chunks(64);
@@ -156,17 +156,21 @@ impl Member {
 }
 
 fn dump_command(region: &State, volume: &Volume) -> Option<agent::OpenConduit> {
-    volume::view::users(region, volume).filter(|(task, _)| task.is_running()).find_map(|(task, _)| {
-        let (container, line) =
-            label::dump_command(&region.task_definition(&task.definition)?.definition, &volume.source)?;
-        let command =
-            agent::Command { arguments: ["sh", "-c", line].map(str::to_owned).into(), ..Default::default() };
-        let target = Some(agent::ConduitTarget { target: Some(Target::Command(command)) });
-        Some(agent::OpenConduit {
-            task_id: task.id.to_string(),
-            container: container.to_owned(),
-            target,
-            ..Default::default()
-        })
-    })
+    berth_state::volume::view::users(region, volume).filter(|(task, _)| task.is_running()).find_map(
+        |(task, _)| {
+            let (container, line) =
+                label::dump_command(&region.task_definition(&task.definition)?.definition, &volume.source)?;
+            let command = agent::Command {
+                arguments: ["sh", "-c", line].map(str::to_owned).into(),
+                ..Default::default()
+            };
+            let target = Some(agent::ConduitTarget { target: Some(Target::Command(command)) });
+            Some(agent::OpenConduit {
+                task_id: task.id.to_string(),
+                container: container.to_owned(),
+                target,
+                ..Default::default()
+            })
+        },
+    )
 }

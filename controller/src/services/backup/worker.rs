@@ -7,9 +7,10 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use berth_backup::repository::{self, Chunking, Point, Retention};
-use berth_model::backup::{Command, Status, Subject, Work, view};
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
+use berth_state::backup::view;
+use berth_state::state::View;
+use berth_types::backup::{Command, Status, Subject, Work};
+use berth_types::core::time::Timestamp;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::RwLock;
@@ -112,7 +113,7 @@ impl Worker for Backups {
         };
         for ((subject, status), (backup, error)) in subjects.into_iter().zip(results) {
             if let Some(error) = &error {
-                tracing::warn!(%subject, ?work, error = berth_model::backup::public_error(error), "a backup job failed");
+                tracing::warn!(%subject, ?work, error = berth_types::backup::public_error(error), "a backup job failed");
             }
             let (served, point) = (status.attempts(work).requested, backup.as_ref().map(point));
             let report = Command::Report {

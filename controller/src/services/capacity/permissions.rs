@@ -3,8 +3,8 @@
 //! A group's description names tasks and volumes, so a group counts as a resource of the cluster that its machines
 //! join.
 
-use berth_model::autoscaling::view::arn;
 use berth_proto::capacity::v1 as pb;
+use berth_state::autoscaling::view::arn;
 
 use super::render::cluster_of;
 use crate::api::authorization::{Operations, Resource, declare, resources};

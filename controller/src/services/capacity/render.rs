@@ -3,19 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use berth_model::autoscaling::group::TemplateRef;
-use berth_model::autoscaling::machine::Phase;
-use berth_model::autoscaling::refresh::Outcome;
-use berth_model::autoscaling::tuning::{self, Tuning};
-use berth_model::autoscaling::view::{self as groups, launch};
-use berth_model::autoscaling::{Activity, Driver, Drivers, Group, Machine, Refresh, Shape, plan};
-use berth_model::core::id::ClusterName;
-use berth_model::core::time::Timestamp;
-use berth_model::ec2::image;
-use berth_model::ecs::capacity_provider::CapacityProvider;
-use berth_model::ecs::view::capacity_provider as providers;
-use berth_model::state::State;
+use berth_planners::autoscaling as plan;
 use berth_proto::capacity::v1 as pb;
+use berth_state::autoscaling::view::{self as groups, launch};
+use berth_state::ecs::view::capacity_provider as providers;
+use berth_state::state::State;
+use berth_types::autoscaling::group::TemplateRef;
+use berth_types::autoscaling::machine::Phase;
+use berth_types::autoscaling::refresh::Outcome;
+use berth_types::autoscaling::tuning::{self, Tuning};
+use berth_types::autoscaling::{Activity, Driver, Drivers, Group, Machine, Refresh, Shape};
+use berth_types::core::id::ClusterName;
+use berth_types::core::time::Timestamp;
+use berth_types::ec2::image;
+use berth_types::ecs::capacity_provider::CapacityProvider;
 
 pub(super) fn driver(driver: &Driver) -> pb::Driver {
     let image = |name: &String| pb::Image { name: name.clone(), image_id: image::id(&driver.name, name) };

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use berth_model::cloudformation::view::{arn, invalid};
-use berth_model::cloudformation::{
+use berth_proto::cloudformation::v1 as pb;
+use berth_state::cloudformation::view::{arn, invalid};
+use berth_state::state::State;
+use berth_types::cloudformation::{
     ChangeSet, Command, DETAILS_LEVEL, Edit, OnFailure, Operation, Source, Status, Verb,
 };
-use berth_model::core::error::{ApiError, StackError};
-use berth_model::state::State;
-use berth_model::validate::MaybeAccepted;
-use berth_proto::cloudformation::v1 as pb;
+use berth_types::core::error::{ApiError, StackError};
+use berth_validation::MaybeAccepted;
 
 use super::operation::Prepared;
 use super::proposal::{self, Purpose, StackInput, propose};

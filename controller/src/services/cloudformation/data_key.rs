@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use berth_model::cloudformation::{Definition, PhysicalResource, Resource, Sealed, Stack};
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::state::State;
 use berth_process::entropy::Entropy;
 use berth_stack::blueprint::{Blueprint, Inputs, Scope};
 use berth_stack::resource;
 use berth_stack::template::Template;
+use berth_state::state::State;
+use berth_types::cloudformation::{Definition, PhysicalResource, Resource, Sealed, Stack};
+use berth_types::core::error::{ApiError, Exception};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

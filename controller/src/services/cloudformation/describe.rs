@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::cloudformation::view::invalid;
-use berth_model::cloudformation::{Resource, Stack};
-use berth_model::core::error::ApiError;
-use berth_model::core::page::{self, Page};
-use berth_model::state::State;
 use berth_proto::cloudformation::v1 as pb;
+use berth_state::cloudformation::view::invalid;
+use berth_state::state::State;
+use berth_types::cloudformation::{Resource, Stack};
+use berth_types::core::error::ApiError;
+use berth_types::core::page::{self, Page};
 
 use super::data_key::{DataKey, compute, scope};
 use super::reader::Reader;

@@ -13,8 +13,8 @@ mod step;
 use std::fmt;
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
+use berth_state::state::View;
+use berth_types::core::time::Timestamp;
 
 use self::runner::Runner;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};

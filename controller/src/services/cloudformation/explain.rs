@@ -1,11 +1,11 @@
 //! Adds to a change set why each property changes, and its values before and after. Secrets are masked here, before
 //! the values are stored.
 
-use berth_model::cloudformation::limits::CHANGE_VALUE_BYTES;
-use berth_model::cloudformation::{Cause, PlannedChange, Stack, Verb};
-use berth_model::core::mask::{MASKED, Mask};
 use berth_stack::blueprint::{Blueprint, Inputs, Resolve};
 use berth_stack::resource::Properties;
+use berth_types::cloudformation::limits::CHANGE_VALUE_BYTES;
+use berth_types::cloudformation::{Cause, PlannedChange, Stack, Verb};
+use berth_types::core::mask::{MASKED, Mask};
 use serde_json::Value;
 
 use super::data_key::DataKey;

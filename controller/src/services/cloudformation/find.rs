@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use berth_model::cloudformation::view::invalid;
-use berth_model::cloudformation::{ChangeSet, Stack, Status};
-use berth_model::core::error::{ApiError, StackError};
-use berth_model::state::State;
 use berth_proto::cloudformation::v1 as pb;
+use berth_state::cloudformation::view::invalid;
+use berth_state::state::State;
+use berth_types::cloudformation::{ChangeSet, Stack, Status};
+use berth_types::core::error::{ApiError, StackError};
 
 /// Finds a stack by name or ARN. An ARN also finds a recently deleted stack.
 pub(super) fn stack<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Stack>, ApiError> {

@@ -1,12 +1,12 @@
 //! Validates the requests that start, stop and resume the operations of a stack.
 
-use berth_model::cloudformation::view::invalid;
-use berth_model::cloudformation::{Command, Edit, OnFailure, Operation, Phase, Source, Stack, Status, Verb};
-use berth_model::core::error::{ApiError, StackError};
-use berth_model::state::State;
-use berth_model::validate::MaybeAccepted;
 use berth_proto::cloudformation::v1 as pb;
 use berth_stack::limits::NESTING;
+use berth_state::cloudformation::view::invalid;
+use berth_state::state::State;
+use berth_types::cloudformation::{Command, Edit, OnFailure, Operation, Phase, Source, Stack, Status, Verb};
+use berth_types::core::error::{ApiError, StackError};
+use berth_validation::MaybeAccepted;
 
 use super::proposal::{Proposal, Purpose, StackInput, propose};
 use super::session::{

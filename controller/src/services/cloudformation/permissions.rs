@@ -1,9 +1,10 @@
 //! The IAM permissions that each CloudFormation operation requires. A stack's own calls are authorised when it makes
 //! them.
 
-use berth_model::cloudformation::{Stack, view};
-use berth_model::state::State;
 use berth_proto::cloudformation::v1 as pb;
+use berth_state::cloudformation::view;
+use berth_state::state::State;
+use berth_types::cloudformation::Stack;
 
 use super::stack_client::SERVICE_PRINCIPAL;
 use super::{find, source};

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::cloudformation::view::export_conflicts;
-use berth_model::cloudformation::{
-    PlannedChange, Policy, Replacement, Resource, ResourceStatus, Stack, Tables, Verb,
-};
 use berth_stack::blueprint::{self, Blueprint, Node, type_of};
 use berth_stack::dynamic;
 use berth_stack::resource::Properties;
 use berth_stack::template::is_unknown;
+use berth_state::cloudformation::view::export_conflicts;
+use berth_types::cloudformation::{
+    PlannedChange, Policy, Replacement, Resource, ResourceStatus, Stack, Tables, Verb,
+};
 use serde_json::Value;
 
 use super::data_key::DataKey;

@@ -5,15 +5,15 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::cloudformation::view::invalid;
-use berth_model::cloudformation::{Definition, PlannedChange, Stack};
-use berth_model::core::error::{ApiError, Exception, StackError};
-use berth_model::core::tag;
-use berth_model::state::RegionView;
 use berth_proto::cloudformation::v1 as pb;
 use berth_stack::blueprint::{Blueprint, Inputs, Lookup, Scope};
 use berth_stack::template::{Argument, PatternBudget, Template};
 use berth_stack::{Api as _, Failure, nested};
+use berth_state::cloudformation::view::invalid;
+use berth_state::state::RegionView;
+use berth_types::cloudformation::{Definition, PlannedChange, Stack};
+use berth_types::core::error::{ApiError, Exception, StackError};
+use berth_types::core::tag;
 use serde_json::{Value, json};
 
 use super::data_key::{DataKey, compute};
@@ -347,7 +347,7 @@ async fn look_up(lookup: &Lookup, target_stack: &TargetStack) -> Result<Value, F
                 .find(|it| it["OutputKey"] == *key);
             output
                 .map(|it| it["OutputValue"].clone())
-                .filter(|value| value != berth_model::core::mask::MASKED)
+                .filter(|value| value != berth_types::core::mask::MASKED)
                 .ok_or_else(|| {
                     Failure::new(format!("The stack {stack} has no output {key} that the caller may read."))
                 })

@@ -3,11 +3,11 @@
 
 use std::any::Any;
 
-use berth_model::cloudformation::{Output, Stack};
-use berth_model::core::mask::MASKED;
 use berth_proto::cloudformation::v1 as pb;
 use berth_proto::ssm::v1::{GetParameterRequest, GetParametersRequest};
 use berth_stack::blueprint::Inputs;
+use berth_types::cloudformation::{Output, Stack};
+use berth_types::core::mask::MASKED;
 use tonic::Request;
 
 use super::data_key::DataKey;

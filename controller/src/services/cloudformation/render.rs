@@ -1,13 +1,13 @@
 //! Renders stacks, change sets and templates as API messages.
 
-use berth_model::cloudformation::{
-    Cause, ChangeSet, Definition, Event, OnFailure, PlannedChange, Replacement, Resource, Stack, Status, Verb,
-};
-use berth_model::core::mask::MASKED;
-use berth_model::core::time::Timestamp;
 use berth_proto::cloudformation::v1 as pb;
 use berth_stack::blueprint::{Inputs, type_of, unsupported};
 use berth_stack::template::Template;
+use berth_types::cloudformation::{
+    Cause, ChangeSet, Definition, Event, OnFailure, PlannedChange, Replacement, Resource, Stack, Status, Verb,
+};
+use berth_types::core::mask::MASKED;
+use berth_types::core::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::data_key::DataKey;
@@ -39,7 +39,7 @@ fn tags(definition: &Definition) -> Vec<pb::Tag> {
 
 pub(super) fn stack(
     stack: &Stack,
-    outputs: &[berth_model::cloudformation::Output],
+    outputs: &[berth_types::cloudformation::Output],
     key: Option<&DataKey>,
 ) -> pb::Stack {
     let (definition, operation) = (stack.definition.as_deref(), stack.operation.as_deref());

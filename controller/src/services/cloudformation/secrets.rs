@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::cloudformation::Stack;
 use berth_stack::blueprint::Blueprint;
 use berth_stack::resource::Properties;
 use berth_stack::template::{Argument, Template};
+use berth_types::cloudformation::Stack;
 use serde_json::Value;
 
 use super::data_key::DataKey;

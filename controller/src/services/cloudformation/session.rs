@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use berth_model::cloudformation::view::{arn, invalid};
-use berth_model::cloudformation::{
+use berth_proto::cloudformation::v1 as pb;
+use berth_state::cloudformation::view::{arn, invalid};
+use berth_state::state::{RegionView, State};
+use berth_types::cloudformation::{
     Begin, Command, Edit, OnFailure, Operation, Origin, Phase, Source, Stack, Status, Verb,
 };
-use berth_model::core::arn::uuid;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::id::Region;
-use berth_model::state::{RegionView, State};
-use berth_proto::cloudformation::v1 as pb;
+use berth_types::core::arn::uuid;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::id::Region;
 use tonic::Request;
 
 use super::data_key::{DataKey, scope};
@@ -98,7 +98,7 @@ pub(super) fn origin(stack: &Stack) -> Origin {
         .map_or(Origin::Generation(stack.generation), |it| Origin::Operation(it.id.clone(), it.phase))
 }
 
-pub(super) fn command(stack: &Stack, edits: Vec<Edit>) -> berth_model::command::Command {
+pub(super) fn command(stack: &Stack, edits: Vec<Edit>) -> berth_state::command::Command {
     Command { stack: stack.id.clone(), origin: origin(stack), edits }.into()
 }
 

@@ -1,10 +1,10 @@
 //! Loads a request's template. A `TemplateURL` only names a bucket and a key in Berth's own S3, and is never fetched
 //! over HTTP.
 
-use berth_model::cloudformation::view::invalid;
-use berth_model::core::error::ApiError;
-use berth_model::s3::view::{arn, locate};
 use berth_stack::limits::{BODY_BYTES, TEMPLATE_BYTES};
+use berth_state::cloudformation::view::invalid;
+use berth_state::s3::view::{arn, locate};
+use berth_types::core::error::ApiError;
 use percent_encoding::percent_decode_str;
 
 use crate::api::error::Error;

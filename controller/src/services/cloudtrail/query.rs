@@ -1,9 +1,9 @@
 //! Validates a `LookupEvents` request, and matches audit records against it.
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::logs::Position;
 use berth_proto::cloudtrail::v1 as pb;
 use berth_proto::peer::v1::LogEvent;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::logs::Position;
 use serde_json::Value;
 
 /// The maximum page size. Source: CloudTrail API, `MaxResults`.
@@ -147,7 +147,7 @@ fn is_named(arn: &str, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::logs::pattern::Pattern;
+    use berth_types::logs::pattern::Pattern;
     use proptest::prelude::*;
 
     use super::*;

@@ -6,13 +6,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use berth_model::cloudwatch::limits::NOTIFICATION_AGE_SECONDS;
-use berth_model::cloudwatch::{ActionOutcome, Alarm, Command as Change, NOTIFY_LEVEL, Notification};
-use berth_model::command::Command;
-use berth_model::core::arn::uuid;
-use berth_model::core::http_url;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{State, View};
+use berth_state::command::Command;
+use berth_state::state::{State, View};
+use berth_types::cloudwatch::limits::NOTIFICATION_AGE_SECONDS;
+use berth_types::cloudwatch::{ActionOutcome, Alarm, Command as Change, NOTIFY_LEVEL, Notification};
+use berth_types::core::arn::uuid;
+use berth_types::core::http_url;
+use berth_types::core::time::Timestamp;
 use serde_json::json;
 
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};

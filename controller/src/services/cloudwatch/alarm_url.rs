@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::cloudwatch::{Alarm, Command as Change};
-use berth_model::command::Command;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::http_url;
-use berth_model::core::mask::{self, MASKED, SEALED_URL_LEVEL};
-use berth_model::core::wire::Wire;
-use berth_model::state::State;
-use berth_model::validate::Accepted;
 use berth_proto::cloudwatch::v1 as pb;
+use berth_state::command::Command;
+use berth_state::state::State;
+use berth_types::cloudwatch::{Alarm, Command as Change};
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::http_url;
+use berth_types::core::mask::{self, MASKED, SEALED_URL_LEVEL};
+use berth_types::core::wire::Wire;
+use berth_validation::Accepted;
 use tonic::Request;
 
 use crate::api::authorization::probe::Probe;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::state::{Installation, View};
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as traffic;
+use berth_state::state::{Installation, View};
+use berth_types::core::time::Timestamp;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::timeout;

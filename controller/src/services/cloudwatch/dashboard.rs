@@ -1,8 +1,8 @@
 //! The handlers of CloudWatch dashboards.
 
-use berth_model::cloudwatch::validate::dashboard;
 use berth_proto::cloudwatch::v1 as pb;
 use berth_proto::cloudwatch::v1::dashboards_server::Dashboards;
+use berth_validation::cloudwatch::dashboard;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,9 +1,9 @@
 //! The IAM permissions that each CloudWatch operation requires.
 
-use berth_model::cloudwatch::dashboard;
-use berth_model::cloudwatch::validate::alarm::tags_of;
-use berth_model::state::State;
 use berth_proto::cloudwatch::v1 as pb;
+use berth_state::state::State;
+use berth_types::cloudwatch::dashboard;
+use berth_validation::cloudwatch::alarm::tags_of;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare};
 

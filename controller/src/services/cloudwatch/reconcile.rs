@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use berth_model::change::Change;
-use berth_model::cloudwatch;
-use berth_model::core::id::Ids;
-use berth_model::core::time::Timestamp;
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
+use berth_state::change::Change;
+use berth_state::state::State;
+use berth_types::cloudwatch;
+use berth_types::core::id::Ids;
+use berth_types::core::time::Timestamp;
 
 use crate::reconcile::{Context, Group, RegionalKey, WholeRegion, row, whole_region};
 
@@ -44,5 +44,5 @@ fn plan_alarms(context: &Context, view: &State, _: &WholeRegion, now: Timestamp)
         return Plan::default();
     }
     let mut ids = Ids::from_seed(context.entropy.u128());
-    cloudwatch::plan::plan(view, &(context.metrics)(view), now, &mut ids)
+    berth_planners::cloudwatch::plan(view, &(context.metrics)(view), now, &mut ids)
 }

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
+use berth_state::state::View;
+use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

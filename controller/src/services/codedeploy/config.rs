@@ -1,8 +1,8 @@
 //! The handlers of CodeDeploy deployment configurations.
 
-use berth_model::codedeploy::validate::config;
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::codedeploy::v1::deployment_configs_server::DeploymentConfigs;
+use berth_validation::codedeploy::config;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

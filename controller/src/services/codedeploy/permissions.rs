@@ -1,10 +1,10 @@
 //! The IAM permissions that each CodeDeploy operation requires.
 
-use berth_model::codedeploy::validate::{self, deployment};
-use berth_model::ecs::limits::HOOKS;
-use berth_model::ecs::view::name;
-use berth_model::state::State;
 use berth_proto::codedeploy::v1 as pb;
+use berth_state::ecs::view::name;
+use berth_state::state::State;
+use berth_types::ecs::limits::HOOKS;
+use berth_validation::codedeploy::{self as validate, deployment};
 
 use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, resources};
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::autoscaling::Drivers;
-use berth_model::autoscaling::view::launch::shape_of;
-use berth_model::core::error::{ApiError, Ec2Error, Exception};
-use berth_model::ec2::{image, instance_type};
-use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
+use berth_state::autoscaling::view::launch::shape_of;
+use berth_state::state::State;
+use berth_types::autoscaling::Drivers;
+use berth_types::core::error::{ApiError, Ec2Error, Exception};
+use berth_types::ec2::{image, instance_type};
 
 use super::select::{Filterable, Selection, select, text_of};
 

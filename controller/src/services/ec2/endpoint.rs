@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::ec2::validate::vpc::endpoint::{
-    self as validate, FULL_ACCESS, GATEWAY_SERVICES, prefix_list_id, service, service_name,
-};
-use berth_model::ec2::view::vpc::Catalog;
-use berth_model::ec2::vpc::{Endpoint, Kind, Resource};
-use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::endpoints_server::Endpoints;
+use berth_state::ec2::view::vpc::Catalog;
+use berth_state::state::State;
+use berth_types::ec2::vpc::{Endpoint, Kind, Resource};
+use berth_validation::ec2::vpc::endpoint::{
+    self as validate, FULL_ACCESS, GATEWAY_SERVICES, prefix_list_id, service, service_name,
+};
 use tonic::Request;
 
 use super::render::{group_identifier, tags, text};

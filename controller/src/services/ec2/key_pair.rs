@@ -1,10 +1,10 @@
 //! The handlers and messages of EC2 key pairs.
 
-use berth_model::core::error::Exception;
-use berth_model::ec2::validate::vpc::key_pair;
-use berth_model::ec2::vpc::{KeyPair, Kind, Resource};
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::key_pairs_server::KeyPairs;
+use berth_types::core::error::Exception;
+use berth_types::ec2::vpc::{KeyPair, Kind, Resource};
+use berth_validation::ec2::vpc::key_pair;
 use tonic::Request;
 
 use super::render::{tags, text};

@@ -3,16 +3,16 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use berth_model::core::error::{ApiError, Ec2Error, Exception};
-use berth_model::ec2::image;
-use berth_model::ec2::launch_template::{DEFAULT, LATEST, LaunchTemplate, Version};
-use berth_model::ec2::validate::launch_template as validate;
-use berth_model::ec2::view::launch_template::{find, version};
-use berth_model::ssm::parameter::{Parameter, ParameterType};
-use berth_model::ssm::validate::parameter;
-use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::launch_templates_server::LaunchTemplates;
+use berth_state::ec2::view::launch_template::{find, version};
+use berth_state::state::State;
+use berth_types::core::error::{ApiError, Ec2Error, Exception};
+use berth_types::ec2::image;
+use berth_types::ec2::launch_template::{DEFAULT, LATEST, LaunchTemplate, Version};
+use berth_types::ssm::parameter::{Parameter, ParameterType};
+use berth_validation::ec2::launch_template as validate;
+use berth_validation::ssm::parameter;
 use tonic::Request;
 
 use super::render::tags;

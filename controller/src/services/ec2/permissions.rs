@@ -1,12 +1,12 @@
 //! The IAM permissions that each EC2 operation requires.
 
-use berth_model::ec2::image;
-use berth_model::ec2::validate::permission::find_group;
-use berth_model::ec2::validate::tag::group_of;
-use berth_model::ec2::view::launch_template::find;
-use berth_model::ec2::vpc::Spec;
-use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
+use berth_state::ec2::view::launch_template::find;
+use berth_state::state::State;
+use berth_types::ec2::image;
+use berth_types::ec2::vpc::Spec;
+use berth_validation::ec2::permission::find_group;
+use berth_validation::ec2::tag::group_of;
 
 use crate::api::authorization::resources::{arn, in_vpc, parameter, security_group};
 use crate::api::authorization::{Needs, Operations, Resource, declare};

@@ -1,11 +1,11 @@
 //! The handlers and messages of managed prefix lists.
 
-use berth_model::core::error::Exception;
-use berth_model::ec2::validate::vpc::prefix_list;
-use berth_model::ec2::view::vpc::Catalog;
-use berth_model::ec2::vpc::{Kind, PrefixList, Resource};
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::prefix_lists_server::PrefixLists;
+use berth_state::ec2::view::vpc::Catalog;
+use berth_types::core::error::Exception;
+use berth_types::ec2::vpc::{Kind, PrefixList, Resource};
+use berth_validation::ec2::vpc::prefix_list;
 use tonic::Request;
 
 use super::render::{tags, text};

@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::autoscaling::Machine;
-use berth_model::autoscaling::machine::Phase;
-use berth_model::ec2::network::{format_mac_address, host_name, interface_id, mac_address_for};
-use berth_model::ec2::subnet;
-use berth_model::ec2::view::network::subnet_of;
-use berth_model::ec2::view::subnet::zone_name;
-use berth_model::ec2::view::vpc::{Catalog, default_vpc_id, vpc_of_subnets};
-use berth_model::ecs::attribute::CPU_ARCHITECTURE;
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::fargate;
-use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
+use berth_state::ec2::view::network::subnet_of;
+use berth_state::ec2::view::subnet::zone_name;
+use berth_state::ec2::view::vpc::{Catalog, default_vpc_id, vpc_of_subnets};
+use berth_state::ecs::view::fargate;
+use berth_state::state::State;
+use berth_types::autoscaling::Machine;
+use berth_types::autoscaling::machine::Phase;
+use berth_types::ec2::network::{format_mac_address, host_name, interface_id, mac_address_for};
+use berth_types::ec2::subnet;
+use berth_types::ecs::attribute::CPU_ARCHITECTURE;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::task::Task;
 
 pub(super) mod group;
 pub(super) mod route;
@@ -92,7 +92,7 @@ pub(super) fn reservations(catalog: &Catalog<'_>) -> Vec<pb::Reservation> {
 
 fn machine(machine: &Machine, catalog: &Catalog<'_>) -> pb::Instance {
     let (spec, view) = (&machine.spec, catalog.view);
-    let host = berth_model::autoscaling::view::host(view, machine).map(|host| instance(host, catalog));
+    let host = berth_state::autoscaling::view::host(view, machine).map(|host| instance(host, catalog));
     let host = host.unwrap_or_default();
     let (code, state) = match machine.phase {
         Phase::Planned | Phase::Creating => (0, "pending"),

@@ -1,9 +1,9 @@
 //! The handlers of route tables, gateways and elastic IP addresses.
 
-use berth_model::ec2::validate::vpc::{gateway, ipv6, route};
-use berth_model::ec2::vpc::{Address, EgressOnlyGateway};
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::routes_server::Routes;
+use berth_types::ec2::vpc::{Address, EgressOnlyGateway};
+use berth_validation::ec2::vpc::{gateway, ipv6, route};
 use tonic::Request;
 
 use super::render::route as render;

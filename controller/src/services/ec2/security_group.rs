@@ -1,9 +1,9 @@
 //! The EC2 handlers that create and change security groups.
 
-use berth_model::ec2::security_group::Direction;
-use berth_model::ec2::validate::permission as validate;
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::security_groups_server::SecurityGroups;
+use berth_types::ec2::security_group::Direction;
+use berth_validation::ec2::permission as validate;
 use tonic::Request;
 
 use super::render;

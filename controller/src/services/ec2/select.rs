@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use berth_model::core::error::{ApiError, Exception};
 use berth_proto::ec2::v1 as pb;
+use berth_types::core::error::{ApiError, Exception};
 
 mod filter;
 pub(super) mod vpc;

@@ -1,8 +1,8 @@
 //! The handlers of EC2 tags. The tags of hosts are listed here, but set through the ECS API.
 
-use berth_model::ec2::validate::tag::{Edit, edit};
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::tags_server::Tags;
+use berth_validation::ec2::tag::{Edit, edit};
 use tonic::Request;
 
 use super::render;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::core::error::{ApiError, Ec2Error};
-use berth_model::ec2::validate::vpc::{self as validate, acl, ipv6, subnet};
-use berth_model::ec2::view::vpc::Catalog;
-use berth_model::ec2::vpc::{Cidr, IpRange, Ipv6Association, Kind, Resource, Vpc};
-use berth_model::state::State;
-use berth_model::validate::{Admission, MaybeAccepted};
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::vpcs_server::Vpcs;
+use berth_state::ec2::view::vpc::Catalog;
+use berth_state::state::State;
+use berth_types::core::error::{ApiError, Ec2Error};
+use berth_types::ec2::vpc::{Cidr, IpRange, Ipv6Association, Kind, Resource, Vpc};
+use berth_validation::ec2::vpc::{self as validate, acl, ipv6, subnet};
+use berth_validation::{Admission, MaybeAccepted};
 use tonic::Request;
 
 use super::render::vpc as render;

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use berth_model::core::digest::{Algorithm, Digest};
-use berth_model::core::error::{ApiError, EcrError, Exception};
-use berth_model::ecr::{self, Reference, view};
-use berth_model::state::RegionView;
+use berth_state::ecr::view;
+use berth_state::state::RegionView;
+use berth_types::core::digest::{Algorithm, Digest};
+use berth_types::core::error::{ApiError, EcrError, Exception};
+use berth_types::ecr::{self, Reference};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use ring::digest::{SHA256, SHA512};
@@ -186,7 +187,7 @@ impl Content {
         command: ecr::Command,
     ) -> Result<RegionView, Error> {
         let level = self.0.parts.consensus.view().level();
-        let command = berth_model::command::Command::from(command).at_level(level);
+        let command = berth_state::command::Command::from(command).at_level(level);
         let (revision, _) = self.0.parts.consensus.propose(view.addressed(command)).await?;
         Ok(self.0.wait_for_revision(revision).await?.in_region(view.region()))
     }

@@ -1,13 +1,14 @@
 //! Storing and reading manifests.
 
-use berth_model::core::digest::{Algorithm, Digest};
-use berth_model::core::error::{ApiError, EcrError, Exception};
-use berth_model::ecr::limits::{BATCH, MANIFEST_BYTES};
-use berth_model::ecr::manifest::Manifest;
-use berth_model::ecr::validate::{self, image};
-use berth_model::ecr::{Command, PutImage, name, view};
-use berth_model::state::{RegionView, State};
 use berth_proto::ecr::v1 as pb;
+use berth_state::ecr::view;
+use berth_state::state::{RegionView, State};
+use berth_types::core::digest::{Algorithm, Digest};
+use berth_types::core::error::{ApiError, EcrError, Exception};
+use berth_types::ecr::limits::{BATCH, MANIFEST_BYTES};
+use berth_types::ecr::manifest::Manifest;
+use berth_types::ecr::{Command, PutImage, name};
+use berth_validation::ecr::{self as validate, image};
 use tonic::{Request, Response};
 
 use super::content::{self, Content, Error, blob_error, bytes_stream, digest_of};

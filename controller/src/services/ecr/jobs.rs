@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::ecr::{Command, plan};
-use berth_model::retention::{self, Reach};
-use berth_model::state::{State, View};
+use berth_planners::ecr as plan;
+use berth_state::state::{State, View};
+use berth_types::core::time::Timestamp;
+use berth_types::ecr::Command;
+use berth_types::retention::{self, Reach};
 use tokio::time::sleep;
 
 use super::content::Content;
@@ -65,7 +66,7 @@ impl Worker for Collector {
             let Some(repository) = state.ecr().repositories.get(&name) else {
                 return (Vec::new(), None, Vec::new(), state);
             };
-            let builds = |reach| retention::plan::builds(repository, &state, reach);
+            let builds = |reach| berth_planners::retention::builds(repository, &state, reach);
             let early = Vec::from_iter(builds(Reach::Pressure).into_iter().chain(plan::reclaim(repository)));
             (plan::collect(repository, &state, now, grace), builds(Reach::Routine), early, state)
         })

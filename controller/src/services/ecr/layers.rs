@@ -1,12 +1,13 @@
 //! Uploading, finding and downloading layers.
 
-use berth_model::core::digest::Digest;
-use berth_model::core::error::{ApiError, EcrError};
-use berth_model::ecr::limits::PART_BYTES;
-use berth_model::ecr::validate::{self, layer};
-use berth_model::ecr::{Command, name, view};
-use berth_model::state::RegionView;
 use berth_proto::ecr::v1 as pb;
+use berth_state::ecr::view;
+use berth_state::state::RegionView;
+use berth_types::core::digest::Digest;
+use berth_types::core::error::{ApiError, EcrError};
+use berth_types::ecr::limits::PART_BYTES;
+use berth_types::ecr::{Command, name};
+use berth_validation::ecr::{self as validate, layer};
 use tonic::{Request, Response};
 
 use super::content::{Content, Error, blob_error, bytes_stream};

@@ -1,9 +1,9 @@
 //! The IAM permissions that each ECR operation requires.
 
-use berth_model::ecr::Reference;
-use berth_model::ecr::validate::{image, repository};
-use berth_model::state::State;
 use berth_proto::ecr::v1 as pb;
+use berth_state::state::State;
+use berth_types::ecr::Reference;
+use berth_validation::ecr::{image, repository};
 
 use crate::api::authorization::{Needs, Operations, declare, resources};
 

@@ -3,14 +3,15 @@
 use std::io;
 use std::time::Duration;
 
-use berth_model::core::digest::{Algorithm, Digest};
-use berth_model::ecr::limits::MANIFEST_BYTES;
-use berth_model::ecr::manifest::{DOCKER_IMAGE, DOCKER_INDEX, OCI_IMAGE, OCI_INDEX};
-use berth_model::ecr::validate::{cache, check_registry};
-use berth_model::ecr::{CacheRule, Reference, view};
-use berth_model::state::State;
 use berth_process::telemetry::chain;
 use berth_proto::ecr::v1 as pb;
+use berth_state::ecr::view;
+use berth_state::state::State;
+use berth_types::core::digest::{Algorithm, Digest};
+use berth_types::ecr::limits::MANIFEST_BYTES;
+use berth_types::ecr::manifest::{DOCKER_IMAGE, DOCKER_INDEX, OCI_IMAGE, OCI_INDEX};
+use berth_types::ecr::{CacheRule, Reference};
+use berth_validation::ecr::{cache, check_registry};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use http::{Method, StatusCode, header};

@@ -1,8 +1,8 @@
 //! The handlers of ECS account settings.
 
-use berth_model::ecs::validate::account_setting as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::account_settings_server::AccountSettings;
+use berth_validation::ecs::account_setting as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,8 +1,8 @@
 //! The handlers of ECS capacity providers.
 
-use berth_model::ecs::validate::capacity_provider as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::capacity_providers_server::CapacityProviders;
+use berth_validation::ecs::capacity_provider as validate;
 use tonic::Request;
 
 use super::render::cluster::{self, Include};

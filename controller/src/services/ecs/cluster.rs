@@ -1,9 +1,9 @@
 //! The handlers of ECS clusters.
 
-use berth_model::core::enums;
-use berth_model::ecs::validate::cluster as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::clusters_server::Clusters;
+use berth_types::core::enums;
+use berth_validation::ecs::cluster as validate;
 use tonic::Request;
 
 use super::render::cluster::{self as render, Include};

@@ -1,10 +1,10 @@
 //! The handlers of container instances and their attributes.
 
-use berth_model::core::enums;
-use berth_model::ecs::validate::container_instance as validate;
-use berth_model::ecs::view::name;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::container_instances_server::ContainerInstances;
+use berth_state::ecs::view::name;
+use berth_types::core::enums;
+use berth_validation::ecs::container_instance as validate;
 use tonic::Request;
 
 use super::render::container_instance::{self as render, Include};

@@ -1,8 +1,8 @@
 //! The handlers of managed daemons and their task definitions.
 
-use berth_model::ecs::validate::daemon::{self as validate, definition, deployment};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::daemons_server::Daemons;
+use berth_validation::ecs::daemon::{self as validate, definition, deployment};
 use tonic::Request;
 
 use super::render::daemon as render;

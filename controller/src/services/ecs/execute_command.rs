@@ -3,11 +3,11 @@
 //! Nothing is stored until the client connects. The token holds everything that the session is allowed to do, and the
 //! session id prevents the token from being reused.
 
-use berth_model::core::error::ApiError;
-use berth_model::ecs::validate::execute_command as validate;
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::commands_server::Commands;
+use berth_state::state::State;
+use berth_types::core::error::ApiError;
+use berth_validation::ecs::execute_command as validate;
 use tonic::Request;
 
 use crate::api::auth::Principal;

@@ -1,8 +1,8 @@
 //! The handlers of ECS Express services.
 
-use berth_model::ecs::validate::express_gateway_service as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::express_gateway_services_server::ExpressGatewayServices;
+use berth_validation::ecs::express_gateway_service as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,8 +1,8 @@
 //! The handlers of ECS gateways.
 
-use berth_model::ecs::validate::gateway as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::gateways_server::Gateways;
+use berth_validation::ecs::gateway as validate;
 use tonic::Request;
 
 use crate::api::error::Error;

@@ -1,11 +1,11 @@
 //! The IAM permissions that each ECS operation requires. Source: the Service Authorization Reference for ECS.
 
-use berth_model::core::arn::resource_part;
-use berth_model::ecs::validate::gateway;
-use berth_model::ecs::view::name;
-use berth_model::state::State;
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::name;
+use berth_state::state::State;
+use berth_types::core::arn::resource_part;
+use berth_validation::ecs::gateway;
 
 use crate::api::authorization::resources::{self, pairs};
 use crate::api::authorization::{Needs, Operations, Resource, declare};

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use berth_model::change::Change;
-use berth_model::command::Command;
-use berth_model::core::id::{ClusterName, Ids, InstanceId, ServiceKey};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::interruption::{self, HOURS, INTERRUPTED};
-use berth_model::ecs::service::ServiceStatus;
-use berth_model::ecs::view::fargate;
-use berth_model::plan::{Plan, Policy};
-use berth_model::state::State;
+use berth_planners::{Plan, Policy};
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
+use berth_state::change::Change;
+use berth_state::command::Command;
+use berth_state::ecs::view::fargate;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, Ids, InstanceId, ServiceKey};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs;
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::interruption::{self, HOURS, INTERRUPTED};
+use berth_types::ecs::service::ServiceStatus;
 
 use crate::reconcile::{Context, Group, RegionalKey, WholeRegion, row, whole_region};
 use crate::relay::peer_evidence::PeerEvidence;
@@ -189,10 +189,10 @@ fn plan_queue(context: &Context, view: &State, cluster: &ClusterName, now: Times
 
 fn plan_instances(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
     let (silent, returned) = (context.liveness)(view);
-    let mut plan = ecs::plan::instance::plan(view, &silent, now, &context.policy);
+    let mut plan = berth_planners::ecs::instance::plan(view, &silent, now, &context.policy);
     match (context.peer_evidence)(view) {
         PeerEvidence::Unreachable(id) if plan.commands.is_empty() => {
-            let early = ecs::plan::instance::plan_unreachable(view, id, now, &context.policy);
+            let early = berth_planners::ecs::instance::plan_unreachable(view, id, now, &context.policy);
             let waits_for_timeout = early.commands.is_empty();
             tracing::info!(container_instance = %id, waits_for_timeout, "a host's neighbours cannot reach it either");
             plan.merge(early);
@@ -205,7 +205,7 @@ fn plan_instances(context: &Context, view: &State, _: &WholeRegion, now: Timesta
             tracing::info!(container_instance = %id, "declaring a container instance lost");
         }
     }
-    plan.commands.extend(ecs::plan::instance::plan_reconnections(view, &returned, now));
+    plan.commands.extend(berth_planners::ecs::instance::plan_reconnections(view, &returned, now));
     plan
 }
 

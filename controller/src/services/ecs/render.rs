@@ -1,12 +1,12 @@
 //! Renders ECS resources as response messages, with exactly the fields that ECS returns. Client input is echoed
 //! unchanged, and the other fields are filled in here.
 
-use berth_model::core::enums;
-use berth_model::core::error::ApiError;
-use berth_model::core::tag::Tag;
-use berth_model::core::time::Timestamp;
 use berth_proto::AwsName;
 use berth_proto::ecs::v1 as pb;
+use berth_types::core::enums;
+use berth_types::core::error::ApiError;
+use berth_types::core::tag::Tag;
+use berth_types::core::time::Timestamp;
 
 pub(super) mod capacity_provider;
 pub(super) mod cluster;

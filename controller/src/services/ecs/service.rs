@@ -1,8 +1,8 @@
 //! The handlers of ECS services.
 
-use berth_model::ecs::validate::service as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::services_server::Services;
+use berth_validation::ecs::service as validate;
 use tonic::Request;
 
 use super::render::{Tags, service as render};

@@ -1,11 +1,11 @@
 //! The handlers of service deployments and service revisions.
 
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{ServiceDeploymentId, ServiceKey};
-use berth_model::ecs::validate::service_deployment as validate;
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::service_deployments_server::ServiceDeployments;
+use berth_state::state::State;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{ServiceDeploymentId, ServiceKey};
+use berth_validation::ecs::service_deployment as validate;
 use tonic::Request;
 
 use super::render::service_deployment as render;
@@ -90,8 +90,8 @@ fn brief(key: &ServiceKey, id: ServiceDeploymentId, view: &State) -> Option<pb::
 pub(crate) fn roll_back(
     request: &berth_proto::admin::v1::RollBackServiceRequest,
     view: &State,
-    admission: &mut berth_model::validate::Admission,
-) -> Result<((ServiceKey, ServiceDeploymentId), berth_model::command::Command), ApiError> {
+    admission: &mut berth_validation::Admission,
+) -> Result<((ServiceKey, ServiceDeploymentId), berth_state::command::Command), ApiError> {
     let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let (cluster, service) = (text(&request.cluster), text(&request.service));
     let revision = text(&request.service_revision);

@@ -1,8 +1,8 @@
 //! The handlers of the ECS agent operations: endpoint discovery and state change reports.
 
-use berth_model::ecs::validate::state_change::{self as validate, ACKNOWLEDGMENT};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::state_changes_server::StateChanges;
+use berth_validation::ecs::state_change::{self as validate, ACKNOWLEDGMENT};
 use tonic::Request;
 
 use crate::api::error::Error;

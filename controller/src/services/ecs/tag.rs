@@ -1,8 +1,8 @@
 //! The handlers that tag existing ECS resources.
 
-use berth_model::ecs::validate::tag as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::tags_server::Tags;
+use berth_validation::ecs::tag as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,13 +1,13 @@
 //! The handlers of ECS tasks.
 
-use berth_model::command::Outcome;
-use berth_model::ecs::validate::task as validate;
-use berth_model::ecs::view::name;
-use berth_model::state::State;
-use berth_model::validate::MaybeAccepted;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::tasks_server::Tasks;
 use berth_scheduler::run_task::{self, Start};
+use berth_state::command::Outcome;
+use berth_state::ecs::view::name;
+use berth_state::state::State;
+use berth_validation::MaybeAccepted;
+use berth_validation::ecs::task as validate;
 use tonic::Request;
 
 use super::render::{Tags, task as render};

@@ -1,9 +1,9 @@
 //! The handlers of ECS task definitions.
 
-use berth_model::core::enums;
-use berth_model::ecs::validate::task_definition as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_definitions_server::TaskDefinitions;
+use berth_types::core::enums;
+use berth_validation::ecs::task_definition as validate;
 use tonic::Request;
 
 use super::render::{tags, task_definition as render};

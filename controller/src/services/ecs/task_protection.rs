@@ -1,10 +1,10 @@
 //! The handlers of task scale-in protection.
 
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::validate::task_protection::{self as validate, ProtectionResult};
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_protections_server::TaskProtections;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
+use berth_validation::ecs::task_protection::{self as validate, ProtectionResult};
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, RpcResult};
@@ -41,7 +41,7 @@ impl TaskProtections for Handlers {
 }
 
 fn render(protection_result: &ProtectionResult, view: &State, now: Timestamp) -> Vec<pb::ProtectedTask> {
-    let render = |id: &berth_model::core::id::TaskId| {
+    let render = |id: &berth_types::core::id::TaskId| {
         let until = view.protected_until(*id, now);
         pb::ProtectedTask {
             task_arn: Some(view.scope().task(&protection_result.cluster, *id)),

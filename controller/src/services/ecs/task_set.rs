@@ -1,10 +1,10 @@
 //! The handlers of ECS task sets.
 
-use berth_model::core::id::{DeploymentId, ServiceKey};
-use berth_model::ecs::validate::task_set as validate;
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_sets_server::TaskSets;
+use berth_state::state::State;
+use berth_types::core::id::{DeploymentId, ServiceKey};
+use berth_validation::ecs::task_set as validate;
 use tonic::Request;
 
 use super::render::{Tags, service as render};

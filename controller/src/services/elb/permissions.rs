@@ -1,8 +1,8 @@
 //! The IAM permissions that each operation on Classic Load Balancers requires.
 
-use berth_model::elbv2::classic;
-use berth_model::state::State;
 use berth_proto::classic::v1 as pb;
+use berth_state::state::State;
+use berth_types::elbv2::classic;
 
 use crate::api::authorization::{Operations, Resource, declare};
 

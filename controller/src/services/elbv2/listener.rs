@@ -1,11 +1,11 @@
 //! The handlers of load balancer listeners.
 
-use berth_model::elbv2::validate::action;
-use berth_model::elbv2::validate::listener::{self as validate, ListenerKey};
-use berth_model::elbv2::{Listener, LoadBalancer};
-use berth_model::state::State;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::listeners_server::Listeners;
+use berth_state::state::State;
+use berth_types::elbv2::{Listener, LoadBalancer};
+use berth_validation::elbv2::action;
+use berth_validation::elbv2::listener::{self as validate, ListenerKey};
 use tonic::Request;
 
 use super::DELETED_ERROR;

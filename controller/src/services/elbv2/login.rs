@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::time::Timestamp;
-use berth_model::elbv2::login::{KEY_SUBJECT, SECRET_SUBJECT};
-use berth_model::elbv2::{self, validate, view};
-use berth_model::state::{State, View};
 use berth_process::telemetry::chain;
 use berth_proto::elb::v2 as pb;
+use berth_state::command::Command;
+use berth_state::elbv2::view;
+use berth_state::state::{State, View};
+use berth_types::core::time::Timestamp;
+use berth_types::elbv2;
+use berth_types::elbv2::login::{KEY_SUBJECT, SECRET_SUBJECT};
+use berth_validation::elbv2 as validate;
 use rcgen::KeyPair;
 
 use crate::api::error::Error;

@@ -1,10 +1,10 @@
 //! The IAM permissions that each Elastic Load Balancing operation requires.
 
-use berth_model::elbv2::limits::REVOCATION_LISTS;
-use berth_model::elbv2::tls_policy;
-use berth_model::elbv2::validate::tag;
-use berth_model::state::State;
 use berth_proto::elb::v2 as pb;
+use berth_state::state::State;
+use berth_types::elbv2::limits::REVOCATION_LISTS;
+use berth_types::elbv2::tls_policy;
+use berth_validation::elbv2::tag;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::elbv2;
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
 use berth_process::shutdown::Shutdown;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
+use berth_types::elbv2;
 
 use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 
@@ -33,5 +33,7 @@ fn plan_addresses(context: &Context, view: &State, _: &WholeRegion, _: Timestamp
     if view.elb().addresses().next().is_none() || (context.view)().is_drill() {
         return Plan::default();
     }
-    (context.holders)(view).map(|proxies| elbv2::plan::address::plan(view, &proxies)).unwrap_or_default()
+    (context.holders)(view)
+        .map(|proxies| berth_planners::elbv2::address::plan(view, &proxies))
+        .unwrap_or_default()
 }

@@ -1,9 +1,9 @@
 //! The handlers of listener rules.
 
-use berth_model::elbv2::validate::rule as validate;
-use berth_model::state::State;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::rules_server::Rules;
+use berth_state::state::State;
+use berth_validation::elbv2::rule as validate;
 use tonic::Request;
 
 use crate::api::error::Error;

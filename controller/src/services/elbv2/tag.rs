@@ -1,8 +1,8 @@
 //! The handlers for the tags of load balancers and their related resources.
 
-use berth_model::elbv2::validate::tag as validate;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::tags_server::Tags;
+use berth_validation::elbv2::tag as validate;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;

@@ -1,10 +1,10 @@
 //! The handlers of target groups and their targets.
 
-use berth_model::elbv2::TargetGroup;
-use berth_model::elbv2::validate::{target, target_group as validate};
-use berth_model::state::State;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::target_groups_server::TargetGroups;
+use berth_state::state::State;
+use berth_types::elbv2::TargetGroup;
+use berth_validation::elbv2::{target, target_group as validate};
 use tonic::Request;
 
 use super::DELETED_ERROR;

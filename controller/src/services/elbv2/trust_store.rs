@@ -1,8 +1,8 @@
 //! The handlers of trust stores.
 
-use berth_model::elbv2::validate::trust_store as validate;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::trust_stores_server::TrustStores;
+use berth_validation::elbv2::trust_store as validate;
 use tonic::Request;
 
 use self::file::{BUNDLE, REVOCATION_LIST};

@@ -4,18 +4,19 @@
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use berth_model::core::arn::fnv128;
-use berth_model::core::error::ApiError;
-use berth_model::core::id::Region;
-use berth_model::core::time::Timestamp;
-use berth_model::events::inbox::{self, CustomEvent};
-use berth_model::events::input::{Input, PredefinedVariables};
-use berth_model::events::outbox::{Attempt, Delivery, DeliveryError, Origin};
-use berth_model::events::target::{Destination, Retry};
-use berth_model::events::{Command, view};
-use berth_model::logs::{self, Position};
-use berth_model::state::{RegionView, View};
 use berth_proto::peer::v1 as peer;
+use berth_state::events::view;
+use berth_state::state::{RegionView, View};
+use berth_types::core::arn::fnv128;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::Region;
+use berth_types::core::time::Timestamp;
+use berth_types::events::Command;
+use berth_types::events::inbox::{self, CustomEvent};
+use berth_types::events::input::{Input, PredefinedVariables};
+use berth_types::events::outbox::{Attempt, Delivery, DeliveryError, Origin};
+use berth_types::events::target::{Destination, Retry};
+use berth_types::logs::{self, Position};
 use futures::FutureExt as _;
 use serde_json::Value;
 
@@ -239,12 +240,12 @@ impl Call<'_> {
     /// Writes the event to a log group. The event's position in the log stream is derived from the delivery, so a
     /// repeated attempt adds no duplicate.
     async fn log(&self, arn: &str, input: &str) -> Result<(), Failure> {
-        let name = logs::validate::name_of(arn, &self.target_region).map_err(rejected)?;
+        let name = berth_validation::logs::name_of(arn, &self.target_region).map_err(rejected)?;
         self.check_role("logs:PutLogEvents", resources::log_stream(name, self.name(), &self.target_region))?;
         let group_id = self
             .target_region
             .log_group(name)
-            .ok_or_else(logs::validate::group_not_found)
+            .ok_or_else(berth_validation::logs::group_not_found)
             .map_err(rejected)?
             .id;
         // AWS requires the input transformer of a log group target to produce `timestamp` and `message`.
@@ -349,7 +350,7 @@ pub(super) fn rejected(error: ApiError) -> Failure {
 mod tests {
     use std::sync::Arc;
 
-    use berth_model::events::target::Target;
+    use berth_types::events::target::Target;
 
     use super::*;
 

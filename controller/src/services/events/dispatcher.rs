@@ -9,10 +9,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::events::outbox::{Attempt, Delivery, DeliveryError, Origin, Queue, Slot};
-use berth_model::events::{AttemptResult, Command, view};
-use berth_model::state::{RegionView, State, View};
+use berth_state::events::view;
+use berth_state::state::{RegionView, State, View};
+use berth_types::core::time::Timestamp;
+use berth_types::events::outbox::{Attempt, Delivery, DeliveryError, Origin, Queue, Slot};
+use berth_types::events::{AttemptResult, Command};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::task::JoinSet;
@@ -186,7 +187,7 @@ impl Dispatcher {
         results: Vec<AttemptResult>,
     ) -> Result<BTreeSet<Slot>, ProposeError> {
         let slots = results.iter().map(|settled| settled.slot).collect();
-        let command = berth_model::command::Command::from(Command::Settle(results))
+        let command = berth_state::command::Command::from(Command::Settle(results))
             .in_region(regional_key.region.as_ref());
         loop {
             match self.job.proposer.propose(command.clone()).await {
@@ -267,8 +268,8 @@ impl QueueRun {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::events::outbox::Outbox;
-    use berth_model::events::target::{Destination, Target};
+    use berth_types::events::outbox::Outbox;
+    use berth_types::events::target::{Destination, Target};
 
     use super::*;
 

@@ -1,9 +1,10 @@
 //! The IAM permissions that each EventBridge operation requires.
 
-use berth_model::events::event::{arn, split_arn};
-use berth_model::events::{RuleKey, TaggedResource, view};
-use berth_model::state::State;
 use berth_proto::events::v1 as pb;
+use berth_state::events::view;
+use berth_state::state::State;
+use berth_types::events::event::{arn, split_arn};
+use berth_types::events::{RuleKey, TaggedResource};
 use serde_json::Value;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
@@ -123,7 +124,7 @@ fn target(target: &pb::Target, needs: &mut Needs<'_>) {
     let (arn, view) = (target.arn(), needs.view);
     match split_arn(arn) {
         Some(("logs", _)) => {
-            let group = berth_model::logs::validate::name_of(arn, view).unwrap_or(arn);
+            let group = berth_validation::logs::name_of(arn, view).unwrap_or(arn);
             needs.also("logs:PutLogEvents", resources::log_stream(group, "*", view));
         }
         Some(("sns", _)) => needs.also("sns:Publish", Resource::new(arn)),

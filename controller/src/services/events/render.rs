@@ -1,13 +1,13 @@
 //! Berth's own events in AWS's formats. Sources: the ECS developer guide, "Automate responses to Amazon ECS errors using
 //! EventBridge"; the CloudWatch user guide, "Alarm events and EventBridge"; the ECR user guide, "Amazon ECR events".
 
-use berth_model::core::arn::fnv128;
-use berth_model::core::id::Ids;
-use berth_model::ecs::service::Rollout;
-use berth_model::events::event::Event;
-use berth_model::events::inbox::{Entry, EventPayload, Kind, Position};
-use berth_model::guardduty::view::finding;
-use berth_model::state::State;
+use berth_state::guardduty::view::finding;
+use berth_state::state::State;
+use berth_types::core::arn::fnv128;
+use berth_types::core::id::Ids;
+use berth_types::ecs::service::Rollout;
+use berth_types::events::event::Event;
+use berth_types::events::inbox::{Entry, EventPayload, Kind, Position};
 use prost::Message as _;
 use serde_json::{Value, json};
 

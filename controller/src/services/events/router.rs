@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use berth_model::command::Command;
-use berth_model::core::id::Region;
-use berth_model::core::time::Timestamp;
-use berth_model::events::inbox::{Entry, Position};
-use berth_model::events::pattern::Fields;
-use berth_model::events::view::Indexes;
-use berth_model::events::{self, RoutedEvent};
-use berth_model::state::{State, View};
+use berth_state::command::Command;
+use berth_state::events::view::Indexes;
+use berth_state::state::{State, View};
+use berth_types::core::id::Region;
+use berth_types::core::time::Timestamp;
+use berth_types::events::inbox::{Entry, Position};
+use berth_types::events::pattern::Fields;
+use berth_types::events::{self, RoutedEvent};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use berth_model::core::id::Generation;
-use berth_model::events::input::Json;
-use berth_model::events::outbox::Delivery;
-use berth_model::events::validate::connection;
-use berth_model::events::validate::destination::endpoint;
-use berth_model::events::{Connection, input, view};
-use berth_model::state::State;
 use berth_process::telemetry::chain;
 use berth_proto::events::v1 as pb;
+use berth_state::events::view;
+use berth_state::state::State;
+use berth_types::core::id::Generation;
+use berth_types::events::input::Json;
+use berth_types::events::outbox::Delivery;
+use berth_types::events::{Connection, input};
+use berth_validation::events::connection;
+use berth_validation::events::destination::endpoint;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use parking_lot::Mutex;
@@ -271,8 +272,8 @@ impl RequestBuilder {
 mod tests {
     use std::sync::Arc;
 
-    use berth_model::core::time::Timestamp;
-    use berth_model::events::target::{Destination, Target};
+    use berth_types::core::time::Timestamp;
+    use berth_types::events::target::{Destination, Target};
 
     use super::*;
 

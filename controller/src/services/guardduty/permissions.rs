@@ -1,9 +1,9 @@
 //! The IAM permissions that each GuardDuty operation requires. As on AWS, findings have no resource-level permissions.
 
-use berth_model::guardduty::detector_arn;
-use berth_model::guardduty::validate::tags_of;
-use berth_model::state::State;
 use berth_proto::guardduty::v1 as pb;
+use berth_state::state::State;
+use berth_types::guardduty::detector_arn;
+use berth_validation::guardduty::tags_of;
 
 use crate::api::authorization::{Operations, Resource, declare};
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use berth_model::guardduty::plan;
-use berth_model::state::State;
+use berth_planners::guardduty as plan;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
+use berth_state::state::State;
 
 use crate::reconcile::{Context, Group, RegionalKey, row};
 

@@ -1,12 +1,12 @@
 //! The handlers that hosts call: joining, and refreshing a credential.
 
-use berth_model::host::validate::{self, HashedToken};
-use berth_model::host::{ID_PREFIX, parse_key_id};
 use berth_process::identity::{AccessKey, Role};
 use berth_process::tls::Pin;
 use berth_process::token;
 use berth_proto::host::v1 as pb;
 use berth_proto::host::v1::host_credentials_server::HostCredentials;
+use berth_types::host::{ID_PREFIX, parse_key_id};
+use berth_validation::host::{self as validate, HashedToken};
 use ring::digest::{SHA256, digest};
 use tonic::{Request, Response};
 

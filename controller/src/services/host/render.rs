@@ -1,10 +1,10 @@
 //! Hosts and join tokens as the API returns them.
 
-use berth_model::core::id::Region;
-use berth_model::core::time::Timestamp;
-use berth_model::host::{Host, JoinToken};
-use berth_model::state::Installation;
 use berth_proto::host::v1 as pb;
+use berth_state::state::Installation;
+use berth_types::core::id::Region;
+use berth_types::core::time::Timestamp;
+use berth_types::host::{Host, JoinToken};
 
 pub(super) fn token(token: &JoinToken, view: &Installation, now: Timestamp) -> pb::JoinToken {
     let status = match (token.uses >= token.max_uses, now >= token.expires_at) {

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::error::ApiError;
-use berth_model::host::view::sealed_values;
-use berth_model::host::{self, validate};
-use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
-use berth_model::state::Installation;
 use berth_process::identity::{self, ClusterIdentity, KeyKind};
 use berth_proto::host::v1 as pb;
+use berth_state::host::view::sealed_values;
+use berth_state::state::Installation;
+use berth_types::core::error::ApiError;
+use berth_types::host;
+use berth_types::iam::access_key::{AccessKey, KeyStatus, Role};
+use berth_validation::host as validate;
 
 use crate::api::error::Error;
 use crate::api::handlers::Shared;

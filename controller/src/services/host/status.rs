@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::error::ApiError;
-use berth_model::core::id::InstanceId;
-use berth_model::core::page::{self, Order};
-use berth_model::ec2::network::Addressing;
-use berth_model::ecs::attribute::CPU_ARCHITECTURE;
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::state::Installation;
 use berth_proto::agent::v1::HostSample;
 use berth_proto::host::v1 as pb;
+use berth_state::state::Installation;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::InstanceId;
+use berth_types::core::page::{self, Order};
+use berth_types::ec2::network::Addressing;
+use berth_types::ecs::attribute::CPU_ARCHITECTURE;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
 
 /// The default and maximum size of a page. A host takes about 250 bytes.
 const PAGE_HOSTS: u16 = 1_000;

@@ -7,12 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::time::Timestamp;
-use berth_model::host::view::sealed_values;
-use berth_model::host::{self, ResealedValue, validate};
-use berth_model::iam::access_key::Role;
-use berth_model::state::{State, View};
+use berth_state::command::Command;
+use berth_state::host::view::sealed_values;
+use berth_state::state::{State, View};
+use berth_types::core::time::Timestamp;
+use berth_types::host::{self, ResealedValue};
+use berth_types::iam::access_key::Role;
+use berth_validation::host as validate;
 use parking_lot::Mutex;
 use ring::aead::NONCE_LEN;
 use tokio::time::Instant;

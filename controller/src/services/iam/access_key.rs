@@ -1,13 +1,13 @@
 //! The handlers for the credentials of IAM users. Access keys are the only supported kind.
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::time::Timestamp;
-use berth_model::iam::validate::access_key::{self as validate, GeneratedKey};
-use berth_model::iam::validate::user;
 use berth_process::identity;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::access_keys_server::AccessKeys;
 use berth_proto::iam::v1::other_credentials_server::OtherCredentials;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::time::Timestamp;
+use berth_validation::iam::access_key::{self as validate, GeneratedKey};
+use berth_validation::iam::user;
 use tonic::Request;
 
 use super::macros::{changes, paged, reads};

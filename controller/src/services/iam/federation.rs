@@ -1,9 +1,9 @@
 //! IAM's handlers for outbound identity federation.
 
-use berth_model::core::error::FederationError;
-use berth_model::iam::validate::federation as validate;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::outbound_federation_server::OutboundFederation;
+use berth_types::core::error::FederationError;
+use berth_validation::iam::federation as validate;
 use tonic::Request;
 
 use super::macros::{changes, reads};

@@ -1,9 +1,9 @@
 //! The handlers for IAM groups.
 
-use berth_model::iam::validate::identity::Identity;
-use berth_model::iam::validate::{group as validate, user};
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::groups_server::Groups;
+use berth_validation::iam::identity::Identity;
+use berth_validation::iam::{group as validate, user};
 use tonic::Request;
 
 use super::macros::{changes, paged, reads};

@@ -1,8 +1,8 @@
 //! The handlers for IAM instance profiles.
 
-use berth_model::iam::validate::instance_profile as validate;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::instance_profiles_server::InstanceProfiles;
+use berth_validation::iam::instance_profile as validate;
 use tonic::Request;
 
 use super::macros::{changes, paged, reads};

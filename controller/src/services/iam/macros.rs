@@ -33,7 +33,7 @@ macro_rules! reads {
 macro_rules! paged {
     ($response:ident.$field:ident, $request:ident, $items:expr, $key:expr, $render:expr) => {{
         let (marker, max_items) = ($request.marker.as_deref(), $request.max_items);
-        let page = berth_model::iam::validate::page($items, $key, marker, max_items);
+        let page = berth_validation::iam::page($items, $key, marker, max_items);
         let mut response = pb::$response::default();
         (response.is_truncated, response.marker) = (Some(page.next_token.is_some()), page.next_token);
         response.$field = page.items.into_iter().map($render).collect();

@@ -1,9 +1,9 @@
 //! The handlers for IAM managed policies.
 
-use berth_model::iam::validate::identity::Identity;
-use berth_model::iam::validate::managed_policy as validate;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::policies_server::Policies;
+use berth_validation::iam::identity::Identity;
+use berth_validation::iam::managed_policy as validate;
 use tonic::Request;
 
 use super::macros::{changes, paged, reads};

@@ -1,9 +1,10 @@
 //! The permissions that each IAM operation requires. Source: the Service Authorization Reference for IAM.
 
-use berth_model::iam::entity::{Header, arn, split_arn};
-use berth_model::iam::{stored_issuer, validate};
-use berth_model::state::Installation;
 use berth_proto::iam::v1 as pb;
+use berth_state::state::Installation;
+use berth_types::iam::entity::{Header, arn, split_arn};
+use berth_types::iam::stored_issuer;
+use berth_validation::iam as validate;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare};
 

@@ -1,8 +1,8 @@
 //! The handlers for IAM identity providers.
 
-use berth_model::iam::validate::provider;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::identity_providers_server::IdentityProviders;
+use berth_validation::iam::provider;
 use tonic::Request;
 
 use super::macros::{changes, paged, reads};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::iam::Role;
-use berth_model::iam::access_key::{AccessKey, KeyStatus};
-use berth_model::iam::entity::{Group, InstanceProfile, ManagedPolicy, User, Version};
-use berth_model::iam::policy::Document;
-use berth_model::state::Installation;
 use berth_proto::iam::v1 as pb;
+use berth_state::state::Installation;
+use berth_types::iam::Role;
+use berth_types::iam::access_key::{AccessKey, KeyStatus};
+use berth_types::iam::entity::{Group, InstanceProfile, ManagedPolicy, User, Version};
+use berth_types::iam::policy::Document;
 
 /// For each managed policy, the number of its attachments and of its uses as a permissions boundary.
 pub(super) struct Usage<'a>(BTreeMap<&'a str, (i32, i32)>);

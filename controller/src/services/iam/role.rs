@@ -1,10 +1,10 @@
 //! The handlers for IAM roles.
 
-use berth_model::iam::validate;
-use berth_model::iam::validate::identity::Identity;
-use berth_model::iam::validate::service_linked;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::roles_server::Roles;
+use berth_validation::iam as validate;
+use berth_validation::iam::identity::Identity;
+use berth_validation::iam::service_linked;
 use tonic::Request;
 
 use super::macros::{changes, paged, reads};

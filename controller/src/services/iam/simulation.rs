@@ -1,8 +1,8 @@
 //! The handlers for IAM policy simulation.
 
-use berth_model::iam::validate::simulation as validate;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::simulations_server::Simulations;
+use berth_validation::iam::simulation as validate;
 
 use super::macros::reads;
 use crate::api::handlers::Handlers;

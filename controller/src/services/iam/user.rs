@@ -1,9 +1,9 @@
 //! The handlers for IAM users.
 
-use berth_model::iam::validate::identity::Identity;
-use berth_model::iam::validate::user as validate;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::users_server::Users;
+use berth_validation::iam::identity::Identity;
+use berth_validation::iam::user as validate;
 use tonic::Request;
 
 use super::macros::{changes, paged, reads};

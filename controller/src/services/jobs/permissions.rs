@@ -1,9 +1,10 @@
 //! The IAM permissions that each operation of the jobs API requires. A job belongs to the clusters in which it runs
 //! tasks.
 
-use berth_model::ecs::view::name;
-use berth_model::schedules::{JobKey, view};
 use berth_proto::jobs::v1 as pb;
+use berth_state::ecs::view::name;
+use berth_state::schedules::view;
+use berth_types::schedules::JobKey;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 

@@ -1,10 +1,11 @@
 //! Renders jobs and their runs as API messages.
 
-use berth_model::core::time::Timestamp;
-use berth_model::schedules::run::Run;
-use berth_model::schedules::{JobKey, view};
-use berth_model::state::State;
 use berth_proto::jobs::v1 as pb;
+use berth_state::schedules::view;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
+use berth_types::schedules::JobKey;
+use berth_types::schedules::run::Run;
 
 /// Renders a job. A deleted job has only its name and its run history.
 pub(super) fn job(key: &JobKey, state: &State) -> pb::Job {

@@ -1,11 +1,11 @@
 //! The operations on log streams and log events, which read and write the log archive.
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::page::Order;
-use berth_model::logs::Position;
-use berth_model::logs::validate::event::{EventQuery, StreamQuery, ValidatedPut, stream_not_found};
 use berth_proto::logs::v1 as pb;
 use berth_proto::peer::v1 as peer;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::page::Order;
+use berth_types::logs::Position;
+use berth_validation::logs::event::{EventQuery, StreamQuery, ValidatedPut, stream_not_found};
 use tonic::Status;
 
 use super::position;

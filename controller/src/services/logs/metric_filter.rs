@@ -1,8 +1,8 @@
 //! The handlers for metric filters. [`super::filtering`] applies the filters.
 
-use berth_model::logs::validate::metric_filter;
 use berth_proto::logs::v1 as pb;
 use berth_proto::logs::v1::metric_filters_server::MetricFilters;
+use berth_validation::logs::metric_filter;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

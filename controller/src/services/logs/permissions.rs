@@ -1,8 +1,8 @@
 //! The IAM permissions that each CloudWatch Logs operation requires.
 
-use berth_model::logs::validate::name_of;
-use berth_model::state::State;
 use berth_proto::logs::v1 as pb;
+use berth_state::state::State;
+use berth_validation::logs::name_of;
 
 use crate::api::authorization::{Operations, Resource, declare, resources};
 

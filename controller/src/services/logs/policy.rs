@@ -1,8 +1,8 @@
 //! The handlers for CloudWatch Logs resource policies.
 
-use berth_model::logs::validate::policy;
 use berth_proto::logs::v1 as pb;
 use berth_proto::logs::v1::resource_policies_server::ResourcePolicies;
+use berth_validation::logs::policy;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_stream::stream;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::logs::Position;
-use berth_model::logs::validate::tail::TailQuery;
 use berth_proto::logs::v1 as pb;
 use berth_proto::peer::v1 as peer;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::logs::Position;
+use berth_validation::logs::tail::TailQuery;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::time::{Instant, MissedTickBehavior, interval};

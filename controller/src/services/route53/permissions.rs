@@ -1,8 +1,8 @@
 //! The IAM permissions that each Route 53 operation requires. Source: Service Authorization Reference, "Amazon Route
 //! 53".
 
-use berth_model::route53::{record, short_id};
 use berth_proto::route53::v1 as pb;
+use berth_types::route53::{record, short_id};
 
 use crate::api::authorization::{Needs, Operations, Resource, declare};
 

@@ -1,12 +1,12 @@
 //! Stores and reads the archives of secrets, which are encrypted and split into parts as objects are.
 
-use berth_model::archive::validate;
-use berth_model::core::error::ApiError;
-use berth_model::s3::Part;
-use berth_model::secretsmanager::Secret;
-use berth_model::state::State;
 use berth_proto::s3::v1::Content;
 use berth_proto::volume::v1::PutArchivePartRequest;
+use berth_state::state::State;
+use berth_types::core::error::ApiError;
+use berth_types::s3::Part;
+use berth_types::secretsmanager::Secret;
+use berth_validation::archive as validate;
 
 use super::cipher::DataKey;
 use super::content::{Incoming, Source};

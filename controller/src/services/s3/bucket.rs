@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::error::ApiError;
-use berth_model::core::wire::Wire;
-use berth_model::s3::Setting;
-use berth_model::s3::validate::bucket;
-use berth_model::state::Installation;
-use berth_model::validate::Admission;
 use berth_proto::s3::v1 as pb;
+use berth_state::state::Installation;
+use berth_types::core::error::ApiError;
+use berth_types::core::wire::Wire;
+use berth_types::s3::Setting;
+use berth_validation::Admission;
+use berth_validation::s3::bucket;
 use pb::buckets_server::Buckets;
 use tonic::Request;
 

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use berth_model::core::error::{ApiError, S3Error};
-use berth_model::s3::UploadedPart;
 use berth_proto::s3::v1 as pb;
+use berth_types::core::error::{ApiError, S3Error};
+use berth_types::s3::UploadedPart;
 use ring::digest;
 use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5};
 use xxhash_rust::xxh3::Xxh3;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use async_stream::try_stream;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use berth_model::s3::Part;
 use berth_process::entropy::Entropy;
+use berth_types::s3::Part;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -114,7 +114,7 @@ impl DataKey {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::core::digest::{Algorithm, Digest};
+    use berth_types::core::digest::{Algorithm, Digest};
     use futures::executor::block_on;
     use proptest::prelude::*;
 

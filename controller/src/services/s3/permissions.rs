@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::s3::validate::{bucket, upload};
 use berth_proto::s3::v1 as pb;
+use berth_validation::s3::{bucket, upload};
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 

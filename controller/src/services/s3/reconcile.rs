@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::plan::Plan;
-use berth_model::s3;
-use berth_model::state::State;
+use berth_planners::Plan;
 use berth_process::shutdown::Shutdown;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
+use berth_types::s3;
 
 use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 
@@ -22,6 +22,6 @@ fn plan_expiry(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -
     if view.region().is_some() {
         Plan::default()
     } else {
-        context.expire(|now| s3::plan::plan(&(context.view)(), now))
+        context.expire(|now| berth_planners::s3::plan(&(context.view)(), now))
     }
 }

@@ -1,9 +1,9 @@
 //! The IAM permissions that each EventBridge Scheduler operation requires.
 
-use berth_model::schedules::validate::{self, group_name};
-use berth_model::schedules::{JobKey, PRINCIPAL, group_arn};
-use berth_model::state::State;
 use berth_proto::schedules::v1 as pb;
+use berth_state::state::State;
+use berth_types::schedules::{JobKey, PRINCIPAL, group_arn};
+use berth_validation::schedules::{self as validate, group_name};
 
 use crate::api::authorization::{Operations, Resource, declare};
 

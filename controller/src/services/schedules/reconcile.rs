@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use berth_model::change::Change;
-use berth_model::core::time::Timestamp;
-use berth_model::plan::Plan;
-use berth_model::schedules::{JobKey, plan, view};
-use berth_model::state::State;
+use berth_planners::{Plan, schedules as plan};
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
+use berth_state::change::Change;
+use berth_state::schedules::view;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
+use berth_types::schedules::JobKey;
 
 use crate::reconcile::{Context, Group, RegionalKey, row};
 

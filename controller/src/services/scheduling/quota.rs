@@ -1,8 +1,8 @@
 //! The handlers for the quotas of clusters.
 
-use berth_model::scheduling::validate::quota;
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::quotas_server::Quotas;
+use berth_validation::scheduling::quota;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use berth_model::core::id::{ClusterName, Ids};
-use berth_model::core::time::Timestamp;
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, Ids};
+use berth_types::core::time::Timestamp;
 
 use crate::reconcile::{Context, Group, RegionalKey, row};
 

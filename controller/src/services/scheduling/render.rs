@@ -1,15 +1,15 @@
 //! Renders placement explanations, drains and rebalancing proposals as API messages.
 
-use berth_model::core::id::{ClusterName, InstanceId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::placement::rejection::{InstanceRejection, PlacementFailure, Reason};
-use berth_model::state::State;
 use berth_proto::scheduler::v1 as pb;
 use berth_scheduler::drain::{Blocker, Phase, progress};
 use berth_scheduler::explain::Explanation;
 use berth_scheduler::queue::Position;
 use berth_scheduler::rebalance::{Move, Proposal};
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, InstanceId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::placement::rejection::{InstanceRejection, PlacementFailure, Reason};
 
 use crate::services::ecs::render::task::decision;
 

@@ -1,7 +1,7 @@
 //! The IAM permissions that each Secrets Manager operation requires.
 
-use berth_model::secretsmanager::validate;
 use berth_proto::secretsmanager::v1 as pb;
+use berth_validation::secretsmanager as validate;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 

@@ -1,8 +1,8 @@
 //! The handlers for Cloud Map instances, the endpoints that are registered with a service.
 
-use berth_model::servicediscovery::validate::instance as validate;
 use berth_proto::discovery::v1 as pb;
 use berth_proto::discovery::v1::instances_server::Instances;
+use berth_validation::servicediscovery::instance as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,8 +1,8 @@
 //! The handlers for Cloud Map services.
 
-use berth_model::servicediscovery::validate::name as validate;
 use berth_proto::discovery::v1 as pb;
 use berth_proto::discovery::v1::services_server::Services;
+use berth_validation::servicediscovery::name as validate;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -1,9 +1,9 @@
 //! The IAM permissions that each Cloud Map operation requires.
 
-use berth_model::servicediscovery::CloudMapService;
-use berth_model::servicediscovery::validate::{self, instance, name};
-use berth_model::state::State;
 use berth_proto::discovery::v1 as pb;
+use berth_state::state::State;
+use berth_types::servicediscovery::CloudMapService;
+use berth_validation::servicediscovery::{self as validate, instance, name};
 
 use crate::api::authorization::{Needs, Operations, Resource, declare};
 

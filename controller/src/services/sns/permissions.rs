@@ -1,8 +1,8 @@
 //! The IAM permissions that each SNS operation requires.
 
-use berth_model::sns::{Subscription, topic_arn};
-use berth_model::state::State;
 use berth_proto::sns::v1 as pb;
+use berth_state::state::State;
+use berth_types::sns::{Subscription, topic_arn};
 
 use crate::api::authorization::{Operations, Resource, declare};
 

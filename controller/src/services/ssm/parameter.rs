@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::ec2::image;
-use berth_model::ssm::parameter::{Parameter, ParameterType, ParameterVersion};
-use berth_model::ssm::validate::parameter as validate;
-use berth_model::state::State;
 use berth_proto::ssm::v1 as pb;
 use berth_proto::ssm::v1::parameters_server::Parameters;
+use berth_state::state::State;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::ec2::image;
+use berth_types::ssm::parameter::{Parameter, ParameterType, ParameterVersion};
+use berth_validation::ssm::parameter as validate;
 use tonic::Request;
 
 use super::public;

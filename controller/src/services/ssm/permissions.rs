@@ -1,8 +1,8 @@
 //! The IAM permissions that each Systems Manager operation requires.
 
-use berth_model::ec2::image;
-use berth_model::ssm::validate::session;
 use berth_proto::ssm::v1 as pb;
+use berth_types::ec2::image;
+use berth_validation::ssm::session;
 
 use crate::api::auth::grant;
 use crate::api::authorization::resources::{self, parameter};

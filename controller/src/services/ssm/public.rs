@@ -1,11 +1,11 @@
 //! AWS's public parameters that name the ECS-optimised images and Fluent Bit. They are computed, and the same in every region.
 
-use berth_model::core::error::ApiError;
-use berth_model::core::page::{self, Order};
-use berth_model::core::time::Timestamp;
-use berth_model::ec2::image;
-use berth_model::state::State;
 use berth_proto::ssm::v1 as pb;
+use berth_state::state::State;
+use berth_types::core::error::ApiError;
+use berth_types::core::page::{self, Order};
+use berth_types::core::time::Timestamp;
+use berth_types::ec2::image;
 
 use crate::api::authorization::resources::public_parameter;
 

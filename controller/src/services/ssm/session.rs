@@ -1,10 +1,10 @@
 //! The handlers for StartSession, ResumeSession and TerminateSession.
 
-use berth_model::core::error::ApiError;
-use berth_model::ssm::validate::session::{self, SessionKind};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ssm::v1 as ssm;
 use berth_proto::ssm::v1::sessions_server::Sessions;
+use berth_types::core::error::ApiError;
+use berth_validation::ssm::session::{self, SessionKind};
 use tonic::{Request, Response};
 
 use crate::api::auth::grant::{Grant, GrantedCommand, GrantedPort, WebSocketBaseUrl};

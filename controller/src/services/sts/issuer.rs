@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use axum::response::IntoResponse as _;
 use axum::routing::{MethodRouter, get};
-use berth_model::core::time::Timestamp;
-use berth_model::iam::federation::{DISCOVERY_PATH, Federation, KEY_SET_PATH};
-use berth_model::iam::validate::federation::{self as validate, NewKeys, Subject};
-use berth_model::state::Installation;
 use berth_proto::sts::v1 as pb;
 use berth_proto::sts::v1::web_identity_tokens_server::WebIdentityTokens;
+use berth_state::state::Installation;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::federation::{DISCOVERY_PATH, Federation, KEY_SET_PATH};
+use berth_validation::iam::federation::{self as validate, NewKeys, Subject};
 use http::{StatusCode, header};
 use serde_json::Value;
 use tonic::service::Routes;

@@ -1,7 +1,7 @@
 //! The IAM permissions that each STS operation requires.
 
-use berth_model::iam::validate::federation::DEFAULT_TOKEN_S;
 use berth_proto::sts::v1 as pb;
+use berth_validation::iam::federation::DEFAULT_TOKEN_S;
 
 use crate::api::authorization::{Operations, Resource, declare};
 

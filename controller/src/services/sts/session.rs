@@ -1,13 +1,13 @@
 //! Builds a role session from a request: its name, duration, policies and tags.
 
-use berth_model::access::{self, Mode};
-use berth_model::core::arn::{Scope, fnv128};
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::tag;
-use berth_model::iam::policy::{Document, Kind};
-use berth_model::state::Installation;
 use berth_proto::ecs::v1::Tag;
 use berth_proto::sts::v1 as pb;
+use berth_state::state::Installation;
+use berth_types::access::{self, Mode};
+use berth_types::core::arn::{Scope, fnv128};
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::tag;
+use berth_types::iam::policy::{Document, Kind};
 
 use crate::api::auth::RoleSession;
 use crate::api::error::Error;

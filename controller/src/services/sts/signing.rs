@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::iam::federation::{Algorithm, SEAL_CONTEXT, SigningKey};
-use berth_model::iam::validate::federation::UnsignedToken;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::iam::federation::{Algorithm, SEAL_CONTEXT, SigningKey};
+use berth_validation::iam::federation::UnsignedToken;
 use ring::digest::{SHA256, digest};
 use ring::rand::SystemRandom;
 use ring::signature::{

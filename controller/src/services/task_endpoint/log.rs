@@ -1,14 +1,15 @@
 //! Receives container logs from agents and writes them to the log archive.
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::ecs::validate::task_endpoint;
-use berth_model::logs::limits::{LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
-use berth_model::logs::{Position, validate};
 use berth_proto::agent::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::logs::v1 as logs;
 use berth_proto::logs::v1::logs_server::Logs as _;
 use berth_proto::peer::v1 as peer;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::logs::Position;
+use berth_types::logs::limits::{LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
+use berth_validation::ecs::task_endpoint;
+use berth_validation::logs as validate;
 use tonic::{Code, Request, Status};
 
 use super::Caller;

@@ -3,17 +3,17 @@
 //! Every call is authorised separately, so that any controller can continue a download. An instance can read a
 //! repository only if one of its own tasks, or a service of its cluster, refers to it.
 
-use berth_model::core::digest::Digest;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::id::{ClusterName, ServiceKey, ServiceName};
-use berth_model::ecr::view::resolve;
-use berth_model::ecr::{LocalImage, Reference};
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::validate::task_endpoint as validate;
-use berth_model::state::RegionView;
 use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::image_pulls_server::ImagePulls;
+use berth_state::ecr::view::resolve;
+use berth_state::state::RegionView;
+use berth_types::core::digest::Digest;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::id::{ClusterName, ServiceKey, ServiceName};
+use berth_types::ecr::{LocalImage, Reference};
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_validation::ecs::task_endpoint as validate;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::ecs::environment_file;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::task_definition::{TaskDefinition, router_file};
-use berth_model::s3;
-use berth_model::secretsmanager::validate::reference::{self, Source, Value};
-use berth_model::state::{RegionView, View};
 use berth_proto::agent::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
+use berth_state::state::{RegionView, View};
+use berth_types::ecs::environment_file;
+use berth_types::ecs::task::Task;
+use berth_types::ecs::task_definition::{TaskDefinition, router_file};
+use berth_types::s3;
+use berth_validation::secretsmanager::reference::{self, Source, Value};
 use tonic::{Code, Status};
 
 use crate::api::audit::record::CallRecord;
@@ -120,7 +120,7 @@ impl Shared {
         let view = reference_resolver
             .authorized_region(reference, &source)
             .map_err(|text| failed(&in_step(text)))?;
-        let found = s3::view::locate(reference, reference_resolver.deployment)
+        let found = berth_state::s3::view::locate(reference, reference_resolver.deployment)
             .filter(|_| matches!(source, Source::Object(_)));
         let Some(found) = found else {
             return self.open(reference::resolve_file(reference, &view).map_err(in_step));

@@ -1,8 +1,5 @@
 //! Tests of the admin API, which the CLI calls, and fakes for its dependencies.
 
-use berth_model::core::id::InstanceId;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::{Observed, TaskStatus};
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::conduit_request::Message;
 use berth_proto::agent::v1::conduit_input::Input;
@@ -12,6 +9,9 @@ use berth_proto::agent::v1::{
     LogSource as Output_, OpenConduit, OpenLogs, ReadUsage, TaskSample, Usage, UsageSample,
 };
 use berth_proto::peer::v1 as peer;
+use berth_types::core::id::InstanceId;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::{Observed, TaskStatus};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::sync::mpsc;
@@ -306,7 +306,7 @@ cases!(
         let bytes = parts.concat();
         let (header, state) = berth_process::backup::read(&bytes).unwrap();
         assert_eq!(header.cluster_id, controller.identity.cluster_id);
-        let state = berth_model::state::Installation::decode_snapshot(state).unwrap();
+        let state = berth_state::state::Installation::decode_snapshot(state).unwrap();
         assert_eq!(state.task_definitions().count(), 1);
     }),
     (ReadUsage, Succeeded, usage_is_read_from_the_tasks_agent, async |controller| {

@@ -1,11 +1,11 @@
 //! Tests of the ECS operations that Amazon's container agent calls, and of ExecuteCommand.
 
-use berth_model::command::Command;
-use berth_model::core::id::TaskId;
-use berth_model::ecs::task::{ContainerObservation, Observed, TaskStatus};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::commands_client::CommandsClient;
 use berth_proto::ecs::v1::state_changes_client::StateChangesClient;
+use berth_state::command::Command;
+use berth_types::core::id::TaskId;
+use berth_types::ecs::task::{ContainerObservation, Observed, TaskStatus};
 
 use super::cases;
 use super::controller::{Controller, SignedChannel, exception, exception_and_message};

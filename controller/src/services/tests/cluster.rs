@@ -1,8 +1,8 @@
 //! Tests of the ECS cluster operations.
 
-use berth_model::command::Command;
-use berth_model::ecs::cluster::ClusterStatus;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_types::ecs::cluster::ClusterStatus;
 
 use super::cases;
 use super::controller::{exception, exception_and_message};
@@ -97,7 +97,7 @@ cases!(
         let running = controller.run("small").await;
         controller.run("small").await;
         controller
-            .report_status(super::fixture::id_of(&running), berth_model::ecs::task::TaskStatus::Running);
+            .report_status(super::fixture::id_of(&running), berth_types::ecs::task::TaskStatus::Running);
         controller.serve("web", "small", 0).await;
         let request = describe(&[], &[pb::ClusterField::Statistics]);
         let answer = controller.clusters().describe_clusters(request).await.unwrap().into_inner();
@@ -216,7 +216,7 @@ cases!(
         assert_eq!(exception(client.delete_cluster(delete("nowhere")).await), "ClusterNotFoundException");
     }),
     (DeleteCluster, Rejected, a_cluster_deleted_by_another_meanwhile_is_not_found, async |controller| {
-        let name = berth_model::core::id::ClusterName::new("default");
+        let name = berth_types::core::id::ClusterName::new("default");
         controller.consensus.inject_races([vec![Command::DeleteCluster(name.clone())]]);
         let answer = controller.clusters().delete_cluster(delete("default")).await;
         assert_eq!(exception(answer), "ClusterNotFoundException");

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::ecs::task::TaskStatus;
 use berth_proto::agent::v1::{ContainerSample, HostSample, TaskSample, UsageSample};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::peer::v1::MetricPoint;
 use berth_proto::traffic::v1 as traffic;
+use berth_types::ecs::task::TaskStatus;
 
 use super::controller::Controller;
 use super::fixture::web_container;

@@ -1,10 +1,10 @@
 //! Tests of the operations on conditions and disks.
 
-use berth_model::host::view::sealed_values;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::UpdateNotificationSettingsRequest as Update;
 use berth_proto::admin::v1::conditions_client::ConditionsClient;
 use berth_proto::admin::v1::disks_client::DisksClient;
+use berth_state::host::view::sealed_values;
 
 use super::cases;
 use super::controller::{Controller, SignedChannel, exception};

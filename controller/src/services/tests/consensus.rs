@@ -4,12 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use berth_model::command::{Command, Envelope, Outcome};
-use berth_model::core::id::Revision;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{Installation, View, invariant};
 use berth_process::clock::Clock;
 use berth_process::telemetry;
+use berth_state::command::{Command, Envelope, Outcome};
+use berth_state::state::{Installation, View, invariant};
+use berth_types::core::id::Revision;
+use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::async_trait;

@@ -1,7 +1,7 @@
 //! Tests of the operations on container instances and their attributes.
 
-use berth_model::command::Command;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
 
 use super::cases;
 use super::controller::{Controller, exception};

@@ -3,11 +3,6 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use berth_model::command::{Bootstrap, Command};
-use berth_model::core::arn::Scope;
-use berth_model::core::time::Timestamp;
-use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
-use berth_model::state::View;
 use berth_process::clock::{Clock, ManualClock};
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
@@ -27,6 +22,11 @@ use berth_proto::ecs::v1::tasks_client::TasksClient;
 use berth_proto::peer::v1::StoreMetricsRequest;
 use berth_proto::scheduler::v1::quotas_client::QuotasClient;
 use berth_proto::scheduler::v1::scheduler_client::SchedulerClient;
+use berth_state::command::{Bootstrap, Command};
+use berth_state::state::View;
+use berth_types::core::arn::Scope;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::access_key::{AccessKey, KeyStatus, Role};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use tonic::service::Routes;
@@ -129,16 +129,16 @@ impl Controller {
             audit: crate::api::audit::Trail::new(None, Default::default(), clock.clone(), entropy.clone()),
             clock: clock.clone(),
             entropy,
-            policy: berth_model::plan::Policy::default(),
+            policy: berth_planners::Policy::default(),
             calls_per_key: 1_000,
             state_budget_mib: STATE_BUDGET_MIB,
             host_key_renewal: std::time::Duration::from_secs(3_600),
             regions: Regions::new("us-east-1", &["eu-west-1".to_owned()]),
-            addressing: berth_model::ec2::network::AddressingFlags::default(),
+            addressing: berth_types::ec2::network::AddressingFlags::default(),
             web: crate::web::Client::new(PROVIDERS.1.clone(), clock.clone(), None)
                 .expect("the HTTP client can be built"),
             traffic_domain: "localhost".to_owned(),
-            pool: berth_model::elbv2::address::Pool::default(),
+            pool: berth_types::elbv2::address::Pool::default(),
             acme: crate::api::AcmeConfig::default(),
             aws_address: "127.0.0.1:7402".to_owned(),
             smtp: crate::web::mail::Config::default(),

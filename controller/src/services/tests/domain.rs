@@ -1,9 +1,9 @@
 //! Tests of the operations on domains and on the ACME settings.
 
-use berth_model::host::SealedRecord;
-use berth_model::host::view::sealed_values;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::domains_client::DomainsClient;
+use berth_state::host::view::sealed_values;
+use berth_types::host::SealedRecord;
 
 use super::cases;
 use super::controller::{Controller, SignedChannel, exception};

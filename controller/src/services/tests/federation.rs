@@ -4,9 +4,6 @@ use std::sync::Arc;
 
 use aws_smithy_types::DateTime;
 use aws_smithy_types::date_time::Format;
-use berth_model::host::view::sealed_values;
-use berth_model::host::{self, ResealedValue, SealedRecord};
-use berth_model::iam::federation::OVERLAP;
 use berth_process::jwt::{KeySet, Token};
 use berth_process::net::{Listen as _, Protocol, bind, serve_as};
 use berth_process::shutdown::{OnError, Shutdown};
@@ -16,6 +13,9 @@ use berth_proto::iam::v1 as iam;
 use berth_proto::iam::v1::roles_client::RolesClient;
 use berth_proto::sts::v1::GetWebIdentityTokenRequest;
 use berth_proto::sts::v1::web_identity_tokens_client::WebIdentityTokensClient;
+use berth_state::host::view::sealed_values;
+use berth_types::host::{self, ResealedValue, SealedRecord};
+use berth_types::iam::federation::OVERLAP;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ cases!(
                 sealed: vec![1],
             })
             .collect();
-        controller.consensus.apply(host::validate::command(host::Command::Reseal(values))).unwrap();
+        controller.consensus.apply(berth_validation::host::command(host::Command::Reseal(values))).unwrap();
         let after = controller.view().federation().cloned().unwrap();
         assert_eq!(after.current.iter().chain(&after.next).filter(|key| key.sealed == [1]).count(), 4);
     }),

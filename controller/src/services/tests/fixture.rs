@@ -1,16 +1,16 @@
 //! Fixtures for API tests: task definitions, container instances, services and task reports.
 
-use berth_model::command::Command;
-use berth_model::core::id::{ClusterName, DeploymentId, Ids, InstanceId, ServiceKey, ServiceName, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::{StartTasks, TaskReport};
-use berth_model::ecs::service::Service;
-use berth_model::ecs::task::{
+use berth_planners::Policy;
+use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_types::core::id::{ClusterName, DeploymentId, Ids, InstanceId, ServiceKey, ServiceName, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::{StartTasks, TaskReport};
+use berth_types::ecs::service::Service;
+use berth_types::ecs::task::{
     ContainerObservation, ContainerStatus, DesiredStatus, Health, Observed, Owner, PortBinding, Task,
     TaskStatus,
 };
-use berth_model::plan::Policy;
-use berth_proto::ecs::v1 as pb;
 
 use super::controller::{Controller, NOW_MS};
 

@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::autoscaling::{Driver, Shape};
-use berth_model::command::{Command, Envelope};
-use berth_model::state::Installation;
 use berth_process::entropy::Entropy;
+use berth_state::command::{Command, Envelope};
+use berth_state::state::Installation;
+use berth_types::autoscaling::{Driver, Shape};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
@@ -72,7 +72,7 @@ async fn generated_requests_cause_no_panic_and_break_no_invariant() {
         std::env::var("BERTH_RECORD").ok().map(|level| level.parse().expect("BERTH_RECORD is a number"));
     let mut failures = Vec::new();
     for seed in 1..=seeds {
-        let mut run = Run::start(seed, recorded_level.unwrap_or(berth_model::level::SUPPORTED)).await;
+        let mut run = Run::start(seed, recorded_level.unwrap_or(berth_state::level::SUPPORTED)).await;
         for region in REGIONS {
             run.create_resources(region).await;
             run.check_snapshot_and_log();
@@ -101,7 +101,7 @@ async fn generated_requests_cause_no_panic_and_break_no_invariant() {
 
 /// Creates the resources of `seeds.txt`. Returns their controller, and the requests that made them by gRPC path.
 pub(super) async fn seeded() -> (Controller, BTreeMap<String, Vec<DynamicMessage>>) {
-    let mut run = Run::start(1, berth_model::level::SUPPORTED).await;
+    let mut run = Run::start(1, berth_state::level::SUPPORTED).await;
     run.create_resources(REGIONS[0]).await;
     (run.controller, run.corpus)
 }
@@ -143,7 +143,7 @@ impl Run {
             shapes: vec![shape],
             ..Driver::default()
         });
-        controller.consensus.apply(berth_model::autoscaling::Command::PutDriver(driver).into()).unwrap();
+        controller.consensus.apply(berth_types::autoscaling::Command::PutDriver(driver).into()).unwrap();
         let generator = Generator::new(seed, &controller.identity.admin_key.access_key_id);
         let (corpus, errors, succeeded, failures) = Default::default();
         let routes = services::routes(&controller.api, tonic::service::Routes::default());

@@ -1,14 +1,15 @@
 //! Tests of authentication, and of which calls each kind of key may make.
 
-use berth_model::command::Command;
-use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
+use std::time::Duration;
+
 use berth_process::entropy::Entropy;
 use berth_process::identity;
 use berth_process::token;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::clusters_client::ClustersClient;
 use berth_proto::ecs::v1::container_instances_client::ContainerInstancesClient;
-use std::time::Duration;
+use berth_state::command::Command;
+use berth_types::iam::access_key::{AccessKey, KeyStatus, Role};
 use tonic::{Code, Request, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;

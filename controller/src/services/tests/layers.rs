@@ -1,11 +1,11 @@
 //! Tests of the API middleware (request ids, error reasons, concurrency limits, tracing), and of in-process calls.
 
-use berth_model::command::Command;
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::id::ClusterName;
-use berth_model::iam::access_key::Role;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::clusters_client::ClustersClient;
+use berth_state::command::Command;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::id::ClusterName;
+use berth_types::iam::access_key::Role;
 use tonic::service::Routes;
 use tonic::{Code, Request, Status};
 use tonic_reflection::pb::v1::ServerReflectionRequest;
@@ -84,7 +84,7 @@ async fn proposal_errors_map_to_status_codes_and_retry_hints() {
         (ProposeError::TooLarge { bytes: 2 }, (Code::InvalidArgument, false)),
         (ProposeError::Rejected(limited.into()), (Code::ResourceExhausted, false)),
         (
-            ProposeError::Rejected(berth_model::command::Rejection::Malformed("odd".into())),
+            ProposeError::Rejected(berth_state::command::Rejection::Malformed("odd".into())),
             (Code::Internal, false),
         ),
     ];

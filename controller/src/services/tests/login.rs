@@ -1,15 +1,15 @@
 //! Tests of single sign-on, against a provider that approves every device at once. `tests/e2e/login.rs` has a real one.
 
 use axum::routing::{any, post};
-use berth_model::command::Command;
-use berth_model::host::view::sealed_values;
-use berth_model::host::{self, ResealedValue, SealedRecord};
-use berth_model::iam::login::LEVEL;
 use berth_process::net::{Listen as _, Protocol, bind, serve_as};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::logins_client::LoginsClient;
+use berth_state::command::Command;
+use berth_state::host::view::sealed_values;
+use berth_types::host::{self, ResealedValue, SealedRecord};
+use berth_types::iam::login::LEVEL;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, Header, encode};
 use serde_json::{Value, json};
@@ -136,7 +136,10 @@ async fn a_key_rotation_reaches_the_client_secret_and_the_refresh_tokens() {
         secrets.extend(controller.api.authenticator().unseal(&value.subject, value.sealed));
         let resealed =
             ResealedValue { record: value.record, old_prefix: value.sealed[..12].to_vec(), sealed: vec![7] };
-        controller.consensus.apply(host::validate::command(host::Command::Reseal(vec![resealed]))).unwrap();
+        controller
+            .consensus
+            .apply(berth_validation::host::command(host::Command::Reseal(vec![resealed])))
+            .unwrap();
     }
     assert_eq!(secrets, ["refresh", "secret"]);
     let view = controller.view();

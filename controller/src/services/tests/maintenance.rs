@@ -1,9 +1,9 @@
 //! Tests of the operations on ingress and reboots. The simulation has whole rounds.
 
-use berth_model::host::view::sealed_values;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::ingress_client::IngressClient;
 use berth_proto::admin::v1::reboots_client::RebootsClient;
+use berth_state::host::view::sealed_values;
 
 use super::cases;
 use super::controller::{Controller, SignedChannel, exception};

@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_model::access::{LEVEL, Mode};
-use berth_model::command::Command;
 use berth_process::token::Signer;
 use berth_proto::DESCRIPTOR_SET;
 use berth_proto::admin::v1 as admin;
@@ -15,6 +13,8 @@ use berth_proto::iam::v1 as iam;
 use berth_proto::iam::v1::roles_client::RolesClient;
 use berth_proto::sts::v1 as sts;
 use berth_proto::sts::v1::security_tokens_client::SecurityTokensClient;
+use berth_state::command::Command;
+use berth_types::access::{LEVEL, Mode};
 use bytes::Bytes;
 use http_body_util::Full;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
@@ -52,7 +52,7 @@ fn methods() -> Vec<(String, MethodDescriptor)> {
 
 #[test]
 fn every_operation_declares_its_permissions() {
-    let user = Principal::of_key("BK", berth_model::iam::access_key::Role::User);
+    let user = Principal::of_key("BK", berth_types::iam::access_key::Role::User);
     let mut expected = BTreeSet::new();
     for (path, method) in methods() {
         if auth::check(&path, Some(&user)).is_err() || !auth::is_under_policies(&path, &user) {

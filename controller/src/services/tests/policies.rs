@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::iam::built_in;
-use berth_model::iam::policy::{AttachedPolicy, Caller, Context, Policies, Request, evaluate, keys};
+use berth_types::iam::built_in;
+use berth_types::iam::policy::{AttachedPolicy, Caller, Context, Policies, Request, evaluate, keys};
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, Kind, ReflectMessage as _, Value};
 

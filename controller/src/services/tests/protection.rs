@@ -1,8 +1,8 @@
 //! Tests of task scale-in protection.
 
-use berth_model::ecs::task::TaskStatus;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_protections_client::TaskProtectionsClient;
+use berth_types::ecs::task::TaskStatus;
 
 use super::cases;
 use super::controller::{Controller, SignedChannel, exception};

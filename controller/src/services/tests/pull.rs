@@ -1,7 +1,5 @@
 //! Tests of which image repositories and archives an agent may read.
 
-use berth_model::command::Command;
-use berth_model::ecs::container_instance::ContainerInstance;
 use berth_process::entropy::Entropy;
 use berth_process::token::Signer;
 use berth_process::token::proof::Proof;
@@ -10,6 +8,8 @@ use berth_proto::agent::v1::image_pulls_client::ImagePullsClient;
 use berth_proto::agent::v1::image_use::Workload;
 use berth_proto::ecr::v1::CreateRepositoryRequest;
 use berth_proto::ecr::v1::registries_client::RegistriesClient;
+use berth_state::command::Command;
+use berth_types::ecs::container_instance::ContainerInstance;
 use tonic::Code;
 
 use super::controller::Controller;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use berth_model::core::digest::Algorithm;
-use berth_model::ecr::Reference;
-use berth_model::ecr::limits::CACHE_FRESHNESS;
-use berth_model::ecr::manifest::OCI_IMAGE;
 use berth_proto::ecr::v1::CreatePullThroughCacheRuleRequest;
 use berth_proto::ecr::v1::registries_client::RegistriesClient;
+use berth_types::core::digest::Algorithm;
+use berth_types::ecr::Reference;
+use berth_types::ecr::limits::CACHE_FRESHNESS;
+use berth_types::ecr::manifest::OCI_IMAGE;
 use http::{Method, StatusCode, Uri};
 use parking_lot::Mutex;
 use serde_json::json;

@@ -1,11 +1,5 @@
 //! Tests of the operations of quarantine, and of its effect on credentials.
 
-use berth_model::command::Command;
-use berth_model::core::id::{Ids, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::quarantine::Command as Step;
-use berth_model::ecs::task::TaskStatus;
-use berth_model::guardduty::validate::report;
 use berth_process::token::Signer;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::admin_client::AdminClient;
@@ -13,6 +7,12 @@ use berth_proto::admin::v1::quarantines_client::QuarantinesClient;
 use berth_proto::agent::v1 as agent;
 use berth_proto::guardduty::v1 as guardduty;
 use berth_proto::guardduty::v1::guard_duty_client::GuardDutyClient;
+use berth_state::command::Command;
+use berth_types::core::id::{Ids, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::quarantine::Command as Step;
+use berth_types::ecs::task::TaskStatus;
+use berth_validation::guardduty::report;
 
 use super::cases;
 use super::controller::{Controller, SignedChannel, exception};

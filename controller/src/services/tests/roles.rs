@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::core::pattern::matches_wildcard;
-use berth_model::iam::access_key::Role;
-use berth_model::iam::built_in;
 use berth_process::token::Signer;
 use berth_proto::admin::v1::CreateAccessKeyRequest;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::core::pattern::matches_wildcard;
+use berth_types::iam::access_key::Role;
+use berth_types::iam::built_in;
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use serde_json::Value;
@@ -137,13 +137,13 @@ async fn only_the_listed_reads_name_another_cluster() {
     let (before, mut host) = (controller.view(), super::fixture::instance_registration("a"));
     let required = before.task_definitions().flat_map(|it| &it.facts.required_attributes).map(String::as_str);
     let names = BTreeSet::from_iter(
-        required.chain([berth_model::volume::CAPABILITY, berth_model::ecs::lease::CAPABILITY]),
+        required.chain([berth_types::volume::CAPABILITY, berth_types::ecs::lease::CAPABILITY]),
     );
     host.attributes = names.into_iter().map(|name| super::fixture::attribute(name, "")).collect();
     controller.instances().register_container_instance(host).await.unwrap();
     controller.run("db").await;
     let view = controller.view();
-    assert!(berth_model::backup::view::entries(&view).any(|it| it.volume.is_some()));
+    assert!(berth_state::backup::view::entries(&view).any(|it| it.volume.is_some()));
     let mut names =
         ["ledger", "payroll", "preview", "default/", "shop.example.test"].map(str::to_owned).to_vec();
     names

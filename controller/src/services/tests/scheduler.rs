@@ -1,9 +1,9 @@
 //! Tests of the scheduling API: placement explanations, drains and rebalancing.
 
-use berth_model::ecs::task::TaskStatus;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::explain_request::Subject;
+use berth_types::ecs::task::TaskStatus;
 
 use super::cases;
 use super::controller::{Controller, exception};

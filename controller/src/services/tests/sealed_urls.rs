@@ -1,13 +1,13 @@
 //! The encrypted URLs of alarms and API destinations.
 
-use berth_model::command::Command;
-use berth_model::core::mask::SEALED_URL_LEVEL;
-use berth_model::host::view::sealed_values;
-use berth_model::host::{self, ResealedValue, SealedRecord};
 use berth_proto::cloudwatch::v1::PutCompositeAlarmRequest;
 use berth_proto::cloudwatch::v1::alarms_client::AlarmsClient;
 use berth_proto::events::v1 as pb;
 use berth_proto::events::v1::event_bridge_client::EventBridgeClient;
+use berth_state::command::Command;
+use berth_state::host::view::sealed_values;
+use berth_types::core::mask::SEALED_URL_LEVEL;
+use berth_types::host::{self, ResealedValue, SealedRecord};
 
 use super::controller::Controller;
 
@@ -52,7 +52,10 @@ async fn a_key_rotation_reaches_both_kinds() {
         assert!(controller.api.authenticator().unseal(&value.subject, value.sealed).unwrap().contains(URL));
         let resealed =
             ResealedValue { record: value.record, old_prefix: value.sealed.to_vec(), sealed: vec![7] };
-        controller.consensus.apply(host::validate::command(host::Command::Reseal(vec![resealed]))).unwrap();
+        controller
+            .consensus
+            .apply(berth_validation::host::command(host::Command::Reseal(vec![resealed])))
+            .unwrap();
     }
     let view = controller.view();
     assert_eq!(sealed_values(&view, &view).filter(|it| it.sealed == [7]).count(), 2);

@@ -1,10 +1,10 @@
 //! Tests of the ECS service operations.
 
-use berth_model::command::Command;
-use berth_model::ecs::command::{AdvanceService, ServiceUpdate};
-use berth_model::ecs::service::Rollout;
-use berth_model::ecs::task::TaskStatus;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_types::ecs::command::{AdvanceService, ServiceUpdate};
+use berth_types::ecs::service::Rollout;
+use berth_types::ecs::task::TaskStatus;
 
 use super::cases;
 use super::controller::{Controller, code_and_retry, exception, exception_and_message};

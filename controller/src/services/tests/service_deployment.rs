@@ -1,10 +1,10 @@
 //! Tests of the operations on service deployments and service revisions.
 
-use berth_model::command::Command;
-use berth_model::ecs::command::{AdvanceService, RolloutStep};
-use berth_model::ecs::service::rollout::ServiceDeploymentStatus;
 use berth_proto::admin::v1 as admin;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_types::ecs::command::{AdvanceService, RolloutStep};
+use berth_types::ecs::service::rollout::ServiceDeploymentStatus;
 
 use super::cases;
 use super::controller::{Controller, exception, exception_and_message};

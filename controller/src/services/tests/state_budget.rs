@@ -69,8 +69,8 @@ async fn deleting_frees_room_in_the_state_budget() {
         .await
         .unwrap();
     let task_definitions = controller.view().task_definitions().take(3).map(|it| it.key.clone()).collect();
-    let forget = berth_model::command::Forget { task_definitions, ..Default::default() };
-    controller.consensus.apply(berth_model::command::Command::Forget(forget)).unwrap();
+    let forget = berth_state::command::Forget { task_definitions, ..Default::default() };
+    controller.consensus.apply(berth_state::command::Command::Forget(forget)).unwrap();
     // Advance time until the state's size is measured again.
     tokio::time::pause();
     tokio::time::advance(std::time::Duration::from_secs(600)).await;

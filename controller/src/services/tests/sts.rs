@@ -3,7 +3,6 @@
 use axum::routing::get;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use berth_model::command::Command;
 use berth_process::net::{Listen as _, Protocol, bind, serve_as};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::tls::CertificateAuthority;
@@ -13,6 +12,7 @@ use berth_proto::iam::v1::roles_client::RolesClient;
 use berth_proto::sts::v1 as pb;
 use berth_proto::sts::v1::security_tokens_client::SecurityTokensClient;
 use berth_proto::sts::v1::security_tokens_server::SecurityTokens as _;
+use berth_state::command::Command;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 

@@ -1,13 +1,13 @@
 //! Tests of the ECS task operations.
 
-use berth_model::command::Command;
-use berth_model::core::id::{InstanceId, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::StartTasks;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::task::{Observed, Stop, StopCode, Task, TaskStatus};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::scheduler::v1::{ExplainRequest, explain_request};
+use berth_state::command::Command;
+use berth_types::core::id::{InstanceId, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::StartTasks;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::task::{Observed, Stop, StopCode, Task, TaskStatus};
 use tonic::Code;
 use tonic_types::StatusExt;
 
@@ -283,7 +283,7 @@ cases!(
         let id = id_of(&controller.run("web").await);
         let at = Timestamp::from_unix_ms(NOW_MS + 2_000);
         let mut web = running_web();
-        web.last_status = berth_model::ecs::task::ContainerStatus::Stopped;
+        web.last_status = berth_types::ecs::task::ContainerStatus::Stopped;
         web.exit_code = Some(137);
         web.reason = "OutOfMemoryError: Container killed due to memory usage".into();
         let reason = "Essential container in task exited".into();

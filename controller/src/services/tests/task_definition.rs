@@ -1,7 +1,7 @@
 //! Tests of the ECS task definition operations.
 
-use berth_model::command::Command;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
 
 use super::cases;
 use super::controller::{code_and_retry, exception, exception_and_message};

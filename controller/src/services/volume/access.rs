@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::id::InstanceId;
-use berth_model::volume::Volume;
 use berth_proto::agent::v1 as agent;
 use berth_proto::agent::v1::conduit_input::Input;
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::volume_access::Action;
+use berth_types::core::id::InstanceId;
+use berth_types::volume::Volume;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use tokio::sync::mpsc;

@@ -1,10 +1,10 @@
 //! Reads the volumes that an image of the built-in registry declares.
 
-use berth_model::core::digest::Digest;
-use berth_model::ecr::Reference;
-use berth_model::ecr::manifest::Manifest;
-use berth_model::ecr::view::resolve;
 use berth_proto::volume::v1 as pb;
+use berth_state::ecr::view::resolve;
+use berth_types::core::digest::Digest;
+use berth_types::ecr::Reference;
+use berth_types::ecr::manifest::Manifest;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use serde_json::Value;
@@ -50,5 +50,5 @@ pub(super) async fn describe(
 fn first_platform(manifest: &[u8]) -> Option<Digest> {
     let index: Value = serde_json::from_slice(manifest).ok()?;
     let entry = index["manifests"].as_array()?.iter().find(|entry| entry["platform"]["os"] == "linux")?;
-    berth_model::ecr::name::digest(entry["digest"].as_str()?).ok()
+    berth_types::ecr::name::digest(entry["digest"].as_str()?).ok()
 }

@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{InstanceId, Region};
-use berth_model::state::{RegionView, State};
-use berth_model::volume::{self, Kind, Method, Operation, Phase, Progress, Source, Step, Volume, view};
 use berth_proto::agent::v1::VolumeAccess;
 use berth_proto::agent::v1::volume_access::Action;
+use berth_state::command::Command;
+use berth_state::state::{RegionView, State};
+use berth_state::volume::view;
+use berth_types::core::id::{InstanceId, Region};
+use berth_types::volume::{self, Kind, Method, Operation, Phase, Progress, Source, Step, Volume};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -136,7 +137,7 @@ impl Job {
         let kept = Volume { name: name.clone(), source: Source::Docker(name.clone()), ..volume.clone() };
         match self.call(self.operation.to, &kept, Action::Probe, no_input()).await {
             Ok(found) if found.is_empty() => return Ok(None),
-            Ok(_) if self.shared.parts.consensus.view().level() >= berth_model::backup::LEVEL => {}
+            Ok(_) if self.shared.parts.consensus.view().level() >= berth_types::backup::LEVEL => {}
             _ => return Ok(Some(format!("Any replaced data is kept in the Docker volume {name}."))),
         }
         self.record_for(std::slice::from_ref(volume), Step::Keep(name.clone())).await?;

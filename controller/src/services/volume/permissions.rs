@@ -1,7 +1,7 @@
 //! The IAM permissions that each persistent volume operation requires.
 
-use berth_model::ecs::view::name;
 use berth_proto::volume::v1 as pb;
+use berth_state::ecs::view::name;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
 use crate::limits::AUTHORIZATION_CHECKS;
@@ -52,7 +52,7 @@ pub(super) fn declare(operations: &mut Operations) {
     });
     declare!(operations, DescribeImageVolumesRequest, |request, needs| {
         needs.no_permission();
-        let Some(image) = berth_model::ecr::view::resolve(&request.image, needs.view) else {
+        let Some(image) = berth_state::ecr::view::resolve(&request.image, needs.view) else {
             return needs.also("ecr:DescribeRegistry", Resource::any());
         };
         needs.also("ecr:BatchGetImage", resources::repository(&image.repository, needs.view));

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::archive;
-use berth_model::core::time::Timestamp;
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
 use berth_process::shutdown::Shutdown;
+use berth_state::state::State;
+use berth_types::archive;
+use berth_types::core::time::Timestamp;
 
 use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 
@@ -18,7 +18,7 @@ pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
 }
 
 fn plan_expiry(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {
-    let mut plan = context.expire(|now| archive::plan::plan(view, now));
-    plan.merge(context.expire(|now| berth_model::retention::plan::plan(view, now)));
+    let mut plan = context.expire(|now| berth_planners::archive::plan(view, now));
+    plan.merge(context.expire(|now| berth_planners::retention::plan(view, now)));
     plan
 }

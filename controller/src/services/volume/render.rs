@@ -1,12 +1,13 @@
 //! Volumes as the API returns them.
 
-use berth_model::backup::validate::describe;
-use berth_model::backup::view::Entry;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{Installation, State};
-use berth_model::volume::view::writers::undeclared;
-use berth_model::volume::{Operation, Volume, view};
 use berth_proto::volume::v1 as pb;
+use berth_state::backup::view::Entry;
+use berth_state::state::{Installation, State};
+use berth_state::volume::view;
+use berth_state::volume::view::writers::undeclared;
+use berth_types::core::time::Timestamp;
+use berth_types::volume::{Operation, Volume};
+use berth_validation::backup::describe;
 
 pub(super) fn volumes<'a>(
     volumes: impl IntoIterator<Item = &'a Volume>,

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use berth_model::core::error::ApiError;
-use berth_model::core::id::InstanceId;
-use berth_model::state::State;
-use berth_model::volume::Volume;
-use berth_model::volume::validate::existing::{Finding, Findings, Search};
 use berth_proto::agent::v1::volume_access::Action;
+use berth_state::state::State;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::InstanceId;
+use berth_types::volume::Volume;
+use berth_validation::volume::existing::{Finding, Findings, Search};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tonic::{Request, Status};
 

@@ -7,10 +7,10 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::id::ClusterName;
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
-use berth_model::volume::{Kind, Operation, Volume};
+use berth_state::state::View;
+use berth_types::core::id::ClusterName;
+use berth_types::core::time::Timestamp;
+use berth_types::volume::{Kind, Operation, Volume};
 
 use super::access::Failure;
 use super::operation;

@@ -1,15 +1,15 @@
 //! The part of a session that is about the host itself: its lease, its health and its reboots.
 
-use berth_model::ecs::boot;
-use berth_model::reboot;
-use berth_model::state::State;
 use berth_proto::agent::v1::{Lease, controller_message};
+use berth_state::state::State;
+use berth_types::ecs::boot;
+use berth_types::reboot;
 use futures::FutureExt as _;
 
 use super::{Connection, EndReason};
 
 impl Connection {
-    /// A lease needs a linearizable read that shows the instance as connected; see `berth_model::ecs::lease`. On a slow
+    /// A lease needs a linearizable read that shows the instance as connected; see `berth_types::ecs::lease`. On a slow
     /// link that takes longer than a heartbeat, so the session goes on meanwhile, and ignores further requests.
     pub(super) fn request_lease(&mut self, lease: Lease) {
         let (consensus, id) = (self.sessions.consensus.clone(), self.instance);
@@ -38,7 +38,7 @@ impl Connection {
         let (view, level) = (self.view(), self.sessions.consensus.view().level());
         let Some(known) = view.instance(self.instance) else { return };
         let report = self.health.boot.as_ref().filter(|_| level >= boot::LEVEL);
-        let command = report.and_then(|report| reboot::view::record(known, report));
+        let command = report.and_then(|report| berth_state::reboot::view::record(known, report));
         if let Some(command) =
             command.or_else(|| self.health.next_command(self.instance, &known.health, level))
         {
@@ -49,8 +49,9 @@ impl Connection {
 
     pub(super) async fn send_orders(&mut self, view: &State) -> Result<(), EndReason> {
         let host = view.instance(self.instance).filter(|host| !host.boot.report.boot_id.is_empty());
-        let orders =
-            host.map(|host| reboot::view::orders(view, host, self.sessions.consensus.view().is_drill()));
+        let orders = host.map(|host| {
+            berth_state::reboot::view::orders(view, host, self.sessions.consensus.view().is_drill())
+        });
         let Some(orders) = orders.filter(|orders| self.sent_orders.as_ref() != Some(orders)) else {
             return Ok(());
         };

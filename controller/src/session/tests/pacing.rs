@@ -2,11 +2,11 @@
 
 use std::convert::Infallible;
 
-use berth_model::core::id::Ids;
-use berth_model::servicediscovery::Kind;
-use berth_model::servicediscovery::validate::{self, NewNamespace};
-use berth_model::validate::Admission;
 use berth_process::identity::ClusterIdentity;
+use berth_types::core::id::Ids;
+use berth_types::servicediscovery::Kind;
+use berth_validation::Admission;
+use berth_validation::servicediscovery::{self as validate, NewNamespace};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::codec::Codec as _;
 
@@ -17,7 +17,7 @@ async fn sessions(turn_queue: TurnQueue) -> Sessions {
     let shutdown = Shutdown::new();
     let consensus = harness::Cluster::new(72).in_memory(&shutdown).await;
     consensus.bootstrap().await.unwrap();
-    consensus.proposer().propose(Command::RaiseLevel(berth_model::level::SUPPORTED)).await.unwrap();
+    consensus.proposer().propose(Command::RaiseLevel(berth_state::level::SUPPORTED)).await.unwrap();
     consensus.proposer().propose(Command::CreateCluster(cluster())).await.unwrap();
     Sessions::new(consensus, Default::default(), turn_queue, Entropy::seeded(1), shutdown)
 }

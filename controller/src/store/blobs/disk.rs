@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use berth_model::core::digest::Digest;
 use berth_process::clock::Clock;
 use berth_proto::peer::v1::BlobRoom;
+use berth_types::core::digest::Digest;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use berth_model::core::digest::{Algorithm, Digest};
+use berth_types::core::digest::{Algorithm, Digest};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use ring::digest::{Context, SHA256, SHA512};

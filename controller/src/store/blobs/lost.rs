@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::core::digest::Digest;
-use berth_model::state::View;
+use berth_state::state::View;
+use berth_types::core::digest::Digest;
 use futures::future::try_join_all;
 
 use super::bucket::newest;

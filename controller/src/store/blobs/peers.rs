@@ -9,10 +9,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::digest::Digest;
 use berth_process::token::Signer;
 use berth_proto::blob::v1 as pb;
 use berth_proto::blob::v1::blob_peers_client::BlobPeersClient;
+use berth_types::core::digest::Digest;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;

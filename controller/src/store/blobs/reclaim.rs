@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use berth_model::core::digest::Digest;
+use berth_types::core::digest::Digest;
 use futures::future::join_all;
 use tracing::{debug, info};
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use berth_model::blob::view::referenced;
-use berth_model::core::digest::Digest;
-use berth_model::state::View;
 use berth_process::backoff::Backoff;
+use berth_state::blob::view::referenced;
+use berth_state::state::View;
+use berth_types::core::digest::Digest;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep, timeout};

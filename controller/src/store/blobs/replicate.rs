@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::{Arc, Weak};
 
-use berth_model::core::digest::Digest;
 use berth_process::shutdown::OnError;
+use berth_types::core::digest::Digest;
 use futures::future::try_join;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;

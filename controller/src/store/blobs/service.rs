@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use berth_model::core::digest::Digest;
 use berth_proto::blob::v1 as pb;
 use berth_proto::blob::v1::blob_peers_server::BlobPeers;
+use berth_types::core::digest::Digest;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
-use berth_model::core::digest::{Algorithm, Digest};
+use berth_types::core::digest::{Algorithm, Digest};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::join;

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::blob::view::referenced;
-use berth_model::core::digest::Digest;
-use berth_model::state::View;
 use berth_process::reconcile::progress;
+use berth_state::blob::view::referenced;
+use berth_state::state::View;
+use berth_types::core::digest::Digest;
 use object_store::path::Path;
 use tracing::{info, warn};
 

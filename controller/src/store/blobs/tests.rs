@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
 
-use berth_model::core::digest::Algorithm;
 use berth_process::clock::ManualClock;
+use berth_types::core::digest::Algorithm;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::memory::InMemory;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};

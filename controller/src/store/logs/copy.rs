@@ -6,8 +6,8 @@
 
 use std::ops::Bound;
 
-use berth_model::logs::Position;
 use berth_proto::peer::v1 as pb;
+use berth_types::logs::Position;
 use fjall::Keyspace;
 use pb::{CopyLogsCursor as Cursor, LogArchiveMark as Mark, LogCopyProgress as Progress};
 

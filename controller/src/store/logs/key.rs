@@ -1,6 +1,6 @@
 //! The on-disk keys of log streams and events, encoded so that byte order equals read order.
 
-use berth_model::logs::Position;
+use berth_types::logs::Position;
 
 /// The length of an event's key, which holds the stream number, timestamp, order and origin.
 const EVENT_BYTES: usize = 32;

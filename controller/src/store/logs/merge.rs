@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use berth_model::core::limits::LOG_BYTES_PER_RESPONSE;
-use berth_model::logs::Position;
 use berth_proto::peer::v1 as pb;
+use berth_types::core::limits::LOG_BYTES_PER_RESPONSE;
+use berth_types::logs::Position;
 
 /// Merges the events that a majority of the controllers returned, and removes duplicates.
 pub(super) fn events(

@@ -3,15 +3,14 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
-use berth_model::core::limits::LOG_BYTES_PER_RESPONSE;
-use berth_model::logs::Position;
-use berth_model::logs::pattern::Pattern;
 use berth_proto::peer::v1 as pb;
+use berth_types::core::limits::LOG_BYTES_PER_RESPONSE;
+use berth_types::logs::Position;
+use berth_types::logs::pattern::Pattern;
+use tokio::time::Instant;
 
 use super::disk::Inner;
 use super::key;
-use tokio::time::Instant;
-
 use crate::limits::{ARCHIVE_SCAN_BYTES, ARCHIVE_SCAN_TIME, ARCHIVE_STREAMS_PER_LIST};
 
 /// One input of the merge: the events of one stream in one slice (arrival-time partition) of the archive.

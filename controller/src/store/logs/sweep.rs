@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
 use berth_proto::peer::v1::LogStreamRecord;
+use berth_types::core::time::Timestamp;
 
 use super::Disk;
 use super::writer::Change;

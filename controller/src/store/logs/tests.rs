@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::logs::Position;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::peer::v1 as pb;
+use berth_types::core::time::Timestamp;
+use berth_types::logs::Position;
 
 use super::sweep::Expiry;
 use super::writer::Change;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::logs::Position;
 use berth_process::entropy::Entropy;
 use berth_proto::peer::v1 as pb;
+use berth_types::logs::Position;
 use fjall::{Keyspace, OwnedWriteBatch, PersistMode};
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};

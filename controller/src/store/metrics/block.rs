@@ -137,7 +137,7 @@ impl Block {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::cloudwatch::metric::{Metric, Stats};
+    use berth_types::cloudwatch::metric::{Metric, Stats};
 
     use super::*;
 

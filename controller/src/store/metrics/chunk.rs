@@ -6,7 +6,7 @@
 
 use std::io::{self, Read as _, Write as _};
 
-use berth_model::cloudwatch::metric::Stats;
+use berth_types::cloudwatch::metric::Stats;
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;

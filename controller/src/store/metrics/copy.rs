@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_proto::peer::v1 as peer;
+use berth_types::core::time::Timestamp;
 use tokio::time::{sleep, timeout};
 
 use super::chunk::{self, MINUTES, Minutes};

@@ -3,9 +3,9 @@
 
 use std::fmt::Write as _;
 
-use berth_model::cloudwatch::metric::{Statistic, Stats};
-use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
+use berth_types::cloudwatch::metric::{Statistic, Stats};
+use berth_types::core::time::Timestamp;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;

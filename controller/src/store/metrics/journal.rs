@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 
-use berth_model::cloudwatch::metric::Stats;
+use berth_types::cloudwatch::metric::Stats;
 
 use super::key::Key;
 

@@ -1,8 +1,8 @@
 //! The storage key of a metric: its region, namespace, name, dimensions and unit.
 
-use berth_model::cloudwatch::metric::Metric;
-use berth_model::cloudwatch::validate::samples::is_built_in;
-use berth_model::core::arn::fnv128;
+use berth_types::cloudwatch::metric::Metric;
+use berth_types::core::arn::fnv128;
+use berth_validation::cloudwatch::samples::is_built_in;
 
 /// The identity of a stored metric.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

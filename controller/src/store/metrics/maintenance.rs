@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use berth_model::cloudwatch::metric::Stats;
 use berth_process::clock::Clock;
+use berth_types::cloudwatch::metric::Stats;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::block::{self, Block};
@@ -68,7 +68,7 @@ pub async fn maintain(store: MetricStore, clock: Clock) {
     let mut reported: Option<Instant> = None;
     loop {
         ticks.tick().await;
-        let now = minute(berth_model::core::time::Timestamp::from_unix_ms(clock.unix_ms()));
+        let now = minute(berth_types::core::time::Timestamp::from_unix_ms(clock.unix_ms()));
         let round = store.clone();
         let done = crate::threads::compute::run_now(move || round.maintain_once(now)).await;
         if let Err(error) = done

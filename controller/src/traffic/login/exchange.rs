@@ -1,11 +1,11 @@
 //! Exchanges an authorization code or a refresh token for a user's session.
 
-use berth_model::elbv2::login::EVERYONE;
-use berth_model::iam::login::Provider;
 use berth_process::jwt::Token;
 use berth_process::oidc::{self, Attempt, Claims, Client, Tokens};
 use berth_process::telemetry::chain;
 use berth_proto::traffic::v1 as pb;
+use berth_types::elbv2::login::EVERYONE;
+use berth_types::iam::login::Provider;
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use serde::de::DeserializeOwned;

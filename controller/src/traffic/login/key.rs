@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
-use berth_model::core::arn::uuid;
-use berth_model::elbv2::login::KEY_SUBJECT;
-use berth_model::state::State;
+use berth_state::state::State;
+use berth_types::core::arn::uuid;
+use berth_types::elbv2::login::KEY_SUBJECT;
 use rcgen::KeyPair;
 use ring::digest::{SHA256, digest};
 use ring::hmac;

@@ -3,16 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use berth_model::core::id::{InstanceId, ServiceKey};
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::placement::rejection::{InstanceRejection, Reason};
-use berth_model::ecs::resource::{Requirements, fits};
-use berth_model::ecs::service::{Deployment, Service};
-use berth_model::ecs::task::DesiredStatus;
-use berth_model::ecs::task_definition::Facts;
-use berth_model::ecs::view::capacity_provider::is_pinned;
-use berth_model::ecs::view::fit::Conditions;
-use berth_model::state::State;
+use berth_state::ecs::view::capacity_provider::is_pinned;
+use berth_state::ecs::view::fit::Conditions;
+use berth_state::state::State;
+use berth_types::core::id::{InstanceId, ServiceKey};
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::placement::rejection::{InstanceRejection, Reason};
+use berth_types::ecs::resource::{Requirements, fits};
+use berth_types::ecs::service::{Deployment, Service};
+use berth_types::ecs::task::DesiredStatus;
+use berth_types::ecs::task_definition::Facts;
 
 use super::{Claim, List, Rank};
 use crate::eligibility::{bounds, usable_hosts};

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, InstanceId, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::{NewDeployment, ServiceUpdate, SetInstanceStatus, TaskProtection};
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::service::{DeploymentBounds, Service};
-use berth_model::ecs::task::DesiredStatus;
+use berth_state::command::Command;
+use berth_state::fixture::{Machine, definition, instance, service, service_task, task};
+use berth_types::core::id::{DeploymentId, InstanceId, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::{NewDeployment, ServiceUpdate, SetInstanceStatus, TaskProtection};
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::service::{DeploymentBounds, Service};
+use berth_types::ecs::task::DesiredStatus;
 
 use super::{Phase, plan, progress};
-use crate::fixture::{Machine, definition, instance, service, service_task, task};
 
 /// Returns a state machine whose instance 1 runs task 1 of the service `web` and the standalone task 2.
 fn machine(bounds: DeploymentBounds) -> Machine {

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use berth_model::core::id::ClusterName;
-use berth_model::ecs::resource::{Requirements, Shortage};
+use berth_types::core::id::ClusterName;
+use berth_types::ecs::resource::{Requirements, Shortage};
 
 use crate::claims::{Claim, Rank};
 use crate::placement::{Rejections, Request};

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, InstanceId, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::attribute::Attributes;
-use berth_model::ecs::capacity_provider::SPOT;
-use berth_model::ecs::task::{DesiredStatus, StopCode, Task};
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::fixture::{Machine, definition, instance, service, service_task, task};
+use berth_types::core::id::{DeploymentId, InstanceId, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::attribute::Attributes;
+use berth_types::ecs::capacity_provider::SPOT;
+use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
 
 use super::{HOURS, Interruption, NOTICE, plan};
-use crate::fixture::{Machine, definition, instance, service, service_task, task};
 
 fn on_spot(task: Task) -> Task {
     let spec = pb::Task { capacity_provider_name: Some(SPOT.to_owned()), ..pb::Task::default() };

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::core::id::{ClusterName, InstanceId};
-use berth_model::ecs::resource::fits;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::view::fit::{Conditions, Images};
-use berth_model::ecs::view::kept_room;
-use berth_model::state::State;
+use berth_state::ecs::view::fit::{Conditions, Images};
+use berth_state::ecs::view::kept_room;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, InstanceId};
+use berth_types::ecs::resource::fits;
+use berth_types::ecs::service::Service;
 
 use super::{Candidate, CountScope, Request};
 

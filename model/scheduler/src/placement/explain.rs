@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::limits::REJECTION_GROUPS;
-use berth_model::ecs::placement::rejection::{Failure, InstanceRejection, PlacementFailure, Reason};
-use berth_model::ecs::quota::{Budget, QuotaExcess};
-use berth_model::ecs::resource::Requirements;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::limits::REJECTION_GROUPS;
+use berth_types::ecs::placement::rejection::{Failure, InstanceRejection, PlacementFailure, Reason};
+use berth_types::ecs::quota::{Budget, QuotaExcess};
+use berth_types::ecs::resource::Requirements;
 
 /// The reasons why each instance of the cluster rejected a task that could not be placed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Rejections {
                 // ECS's wording alone would point to a constraint that the user never wrote.
                 for reason in &closest.reasons {
                     if let Reason::MemberOf(needed) = reason
-                        && needed.ends_with(berth_model::ec2::view::subnet::DELETED)
+                        && needed.ends_with(berth_state::ec2::view::subnet::DELETED)
                     {
                         text.push_str(&format!(" The task needs a {needed}."));
                     }

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::ecs::limits::DECISION_FILTERS;
-use berth_model::ecs::resource::Requirements;
+use berth_types::ecs::limits::DECISION_FILTERS;
+use berth_types::ecs::resource::Requirements;
 
 use super::Reason;
 use crate::ranking::{CellId, Ranking};

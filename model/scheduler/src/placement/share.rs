@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::fit::InstanceLoad;
+use berth_state::ecs::view::fit::InstanceLoad;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::Task;
 
 use super::CountScope;
 use super::{InstanceRejection, Placer};

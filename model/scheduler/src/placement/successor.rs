@@ -1,9 +1,9 @@
 //! Places a task that starts only after its predecessor has stopped, and so may use the predecessor's room.
 
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::placement::Decision;
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::Task;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::placement::Decision;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::Task;
 
 use super::{InstanceRejection, Placer, Rejections};
 

@@ -3,20 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::core::id::{ClusterName, DeploymentId, InstanceId, TaskId};
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::ecs::limits::TASKS_PER_INSTANCE;
-use berth_model::ecs::placement::{Constraint, Decision, PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::ecs::resource::{Requirements, Shortage, fits};
-use berth_model::ecs::task::{DesiredStatus, Owner, StopCode, Task};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::state::State;
+use berth_state::fixture::{
+    CLUSTER, Machine, SeededRng, definition, instance, service, service_key, service_task, task,
+};
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, DeploymentId, InstanceId, TaskId};
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::limits::TASKS_PER_INSTANCE;
+use berth_types::ecs::placement::{Constraint, Decision, PackField, PlacementRules, SpreadField, Strategy};
+use berth_types::ecs::resource::{Requirements, Shortage, fits};
+use berth_types::ecs::task::{DesiredStatus, Owner, StopCode, Task};
+use berth_types::ecs::task_definition::TaskDefinition;
 use proptest::prelude::*;
 
 use super::{CountScope, Placer, Reason, Request, effective_strategies, interval};
-use crate::fixture::{
-    CLUSTER, Machine, SeededRng, definition, instance, service, service_key, service_task, task,
-};
 
 mod explain;
 mod strategy;
@@ -89,11 +89,11 @@ fn case(seeded_rng: &mut SeededRng) -> Case {
         let id = InstanceId::new(u128::from(number));
         if seeded_rng.percent(10) {
             let command =
-                berth_model::ecs::command::SetInstanceStatus::new(vec![id], InstanceStatus::Draining);
-            machine.must_apply(berth_model::command::Command::SetInstanceStatus(command));
+                berth_types::ecs::command::SetInstanceStatus::new(vec![id], InstanceStatus::Draining);
+            machine.must_apply(berth_state::command::Command::SetInstanceStatus(command));
         }
         if seeded_rng.percent(10) {
-            machine.must_apply(berth_model::command::Command::SetInstanceConnected { id, connected: false });
+            machine.must_apply(berth_state::command::Command::SetInstanceConnected { id, connected: false });
         }
     }
     let rules = rules(seeded_rng);
@@ -105,11 +105,11 @@ fn host(number: u128, seeded_rng: &mut SeededRng) -> ContainerInstance {
     let zone = *seeded_rng.pick(&["a", "b", "c"]);
     let mut host = instance(number, zone, seeded_rng.small(2000), seeded_rng.small(2000));
     if seeded_rng.percent(10) {
-        host.attributes.remove(berth_model::ecs::attribute::AVAILABILITY_ZONE);
+        host.attributes.remove(berth_types::ecs::attribute::AVAILABILITY_ZONE);
     }
     if seeded_rng.percent(80) {
         host.attributes
-            .put(berth_model::ecs::attribute::CPU_ARCHITECTURE, Some(*seeded_rng.pick(&ARCHITECTURES)));
+            .put(berth_types::ecs::attribute::CPU_ARCHITECTURE, Some(*seeded_rng.pick(&ARCHITECTURES)));
     }
     host.capacity.gpu_ids = (0..seeded_rng.below(4)).map(|number| format!("gpu-{number}")).collect();
     for name in ["rack", "ssd"] {
@@ -140,8 +140,8 @@ fn populate(
         };
         let service = task.service().map(|key| (key, owner.generation));
         let tasks = vec![task];
-        machine.must_apply(berth_model::command::Command::StartTasks(
-            berth_model::ecs::command::StartTasks { service, tasks },
+        machine.must_apply(berth_state::command::Command::StartTasks(
+            berth_types::ecs::command::StartTasks { service, tasks },
         ));
         let id = TaskId::new(id);
         if machine.state.task(id).is_none() {
@@ -154,8 +154,8 @@ fn populate(
                 leaving.insert(id);
             }
             3 => {
-                machine.must_apply(berth_model::command::Command::StopTasks(
-                    berth_model::ecs::command::StopTasks {
+                machine.must_apply(berth_state::command::Command::StopTasks(
+                    berth_types::ecs::command::StopTasks {
                         service: None,
                         tasks: vec![id],
                         code: StopCode::UserInitiated,
@@ -172,7 +172,7 @@ fn populate(
 fn rules(seeded_rng: &mut SeededRng) -> PlacementRules {
     let all = [
         Strategy::Spread(SpreadField::Instance),
-        Strategy::Spread(SpreadField::Attribute(berth_model::ecs::attribute::AVAILABILITY_ZONE.into())),
+        Strategy::Spread(SpreadField::Attribute(berth_types::ecs::attribute::AVAILABILITY_ZONE.into())),
         Strategy::Spread(SpreadField::Attribute("rack".into())),
         Strategy::Binpack(PackField::Cpu),
         Strategy::Binpack(PackField::Memory),
@@ -204,7 +204,7 @@ impl Case {
         let needs = definition.facts.requirements();
         let tasks = state
             .tasks_on(instance.id)
-            .filter(|task| task.observed.last_status <= berth_model::ecs::task::TaskStatus::Running);
+            .filter(|task| task.observed.last_status <= berth_types::ecs::task::TaskStatus::Running);
         let distinct = self.rules.constraints.contains(&Constraint::DistinctInstance);
         let has_one = state.tasks_on(instance.id).any(|task| !task.is_stopped() && self.is_counted(task));
         instance.takes_tasks()
@@ -217,7 +217,7 @@ impl Case {
                 }
             })
             && definition.facts.cpu_architecture.as_deref().is_none_or(|needed| {
-                instance.attribute(berth_model::ecs::attribute::CPU_ARCHITECTURE) == Some(needed)
+                instance.attribute(berth_types::ecs::attribute::CPU_ARCHITECTURE) == Some(needed)
             })
             && definition.facts.required_attributes.iter().all(|name| instance.has_attribute(name))
             && fits(&needs, &instance.capacity, &instance.held).is_ok()
@@ -296,7 +296,7 @@ impl Case {
             u32::try_from(state.instances().count()).expect("the count fits in u32")
         );
         let filtered: u32 = decision.filtered.iter().map(|(_, instances)| instances).sum();
-        let is_complete = decision.filtered.len() < berth_model::ecs::limits::DECISION_FILTERS;
+        let is_complete = decision.filtered.len() < berth_types::ecs::limits::DECISION_FILTERS;
         prop_assert!(!is_complete || decision.fitting + filtered == decision.asked, "{:?}", decision);
         let instance = state.instance(chosen).expect("the chosen instance exists");
         prop_assert_eq!(&*decision.zone, instance.zone());
@@ -332,7 +332,7 @@ fn is_true(reason: &Reason, instance: &ContainerInstance, needs: &Requirements) 
         Reason::Attribute(name) => !instance.has_attribute(name),
         Reason::MemberOf(_) | Reason::DistinctInstance | Reason::AwaitsDaemon(_) | Reason::Volume(..) => true,
         Reason::Architecture { needed, .. } => {
-            instance.attribute(berth_model::ecs::attribute::CPU_ARCHITECTURE) != Some(needed)
+            instance.attribute(berth_types::ecs::attribute::CPU_ARCHITECTURE) != Some(needed)
         }
         Reason::Full(tasks) => {
             usize::try_from(*tasks).expect("the count fits in usize") >= TASKS_PER_INSTANCE

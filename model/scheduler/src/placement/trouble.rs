@@ -2,11 +2,11 @@
 //!
 //! A host that fails fast stays the emptiest, so without this every strategy would choose it again.
 
-use berth_model::ecs::instance_health::{FaultKind, Impairment};
-use berth_model::ecs::placement::rejection::Reason;
-use berth_model::ecs::service::{Service, ServiceAction};
-use berth_model::ecs::task::StopCode;
-use berth_model::ecs::view::fault::{can_host, uses_network};
+use berth_state::ecs::view::fault::{can_host, uses_network};
+use berth_types::ecs::instance_health::{FaultKind, Impairment};
+use berth_types::ecs::placement::rejection::Reason;
+use berth_types::ecs::service::{Service, ServiceAction};
+use berth_types::ecs::task::StopCode;
 
 use super::Placer;
 

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use berth_model::core::id::{ClusterName, InstanceId, TaskDefinitionKey};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::placement::untried_hosts;
-use berth_model::state::State;
+use berth_state::ecs::view::placement::untried_hosts;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, InstanceId, TaskDefinitionKey};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::Task;
 
 /// After this long, a task that has not failed yet tries the host again.
 const PASSED_OVER_FOR: Duration = Duration::from_secs(60);

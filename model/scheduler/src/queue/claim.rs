@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_model::core::id::InstanceId;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::Task;
+use berth_types::core::id::InstanceId;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::Task;
 
 use super::CLAIM_DELAY;
 use super::kinds::Placers;

@@ -4,17 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use berth_model::core::id::{ClusterName, InstanceId, TaskDefinitionKey};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::placement::{Decision, PlacementRules};
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::{FailedStart, Owner, Task};
-use berth_model::ecs::view::capacity_provider::CapacitySource;
-use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::fit::Images;
-use berth_model::ecs::view::placement::untried_hosts;
-use berth_model::state::State;
+use berth_state::ecs::view::capacity_provider::CapacitySource;
+use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::fit::Images;
+use berth_state::ecs::view::placement::untried_hosts;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, InstanceId, TaskDefinitionKey};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::placement::{Decision, PlacementRules};
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::{FailedStart, Owner, Task};
 
 use super::bad_hosts::BadHosts;
 use crate::claims::Claim;

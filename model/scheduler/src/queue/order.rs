@@ -4,12 +4,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::core::id::{ClusterName, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::fargate;
-use berth_model::state::State;
+use berth_state::ecs::view::fargate;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::task::Task;
 
 use super::claim::claimed_at;
 use super::priority;

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::command::QueueTasks;
-use berth_model::ecs::task::{DesiredStatus, Queueing, TaskStatus};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::state::invariant::check;
+use berth_state::fixture::{CLUSTER, Machine, SeededRng, definition, instance, task};
+use berth_state::state::invariant::check;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::command::QueueTasks;
+use berth_types::ecs::task::{DesiredStatus, Queueing, TaskStatus};
+use berth_types::ecs::task_definition::TaskDefinition;
 use proptest::prelude::*;
 
 use super::*;
-use crate::fixture::{CLUSTER, Machine, SeededRng, definition, instance, task};
 
 /// A simulated cluster with its task queue.
 struct World {
@@ -77,7 +77,7 @@ impl World {
                     placed.extend(place.placings.iter().map(|placing| placing.task));
                 }
                 let outcome = self.machine.must_apply(command);
-                if let berth_model::command::Outcome::Started { refused } = outcome {
+                if let berth_state::command::Outcome::Started { refused } = outcome {
                     assert_eq!(refused, Vec::new(), "what was planned fits");
                 }
                 assert_eq!(check(&self.machine.state), Vec::<String>::new());
@@ -288,7 +288,7 @@ fn a_queue_is_bounded() {
         });
         Command::QueueTasks(QueueTasks { cluster: CLUSTER.into(), tasks: tasks.collect() })
     };
-    for _ in 0..berth_model::ecs::limits::QUEUED_TASKS / TASKS_PER_COMMAND {
+    for _ in 0..berth_types::ecs::limits::QUEUED_TASKS / TASKS_PER_COMMAND {
         world.machine.must_apply(batch(TASKS_PER_COMMAND));
     }
     let refused = world.machine.apply(batch(1)).expect_err("the queue is full");
@@ -354,7 +354,7 @@ proptest! {
         let claims = state.queued_in(&CLUSTER.into()).any(|task| {
             task.scheduling.queue.is_some_and(|queue| queue.claimed_at.is_some())
         });
-        let mut kinds = Placers::new(state, &world.machine.state.cluster(&CLUSTER.into()).expect("the cluster exists").name, 0, crate::fixture::START);
+        let mut kinds = Placers::new(state, &world.machine.state.cluster(&CLUSTER.into()).expect("the cluster exists").name, 0, berth_state::fixture::START);
         for task in state.queued_in(&CLUSTER.into()) {
             prop_assert!(claims || kinds.place(task).is_none(), "{} would fit", task.id);
         }

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::core::id::InstanceId;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::launch::is_in_pool;
-use berth_model::ecs::view::strategy::effective_strategies;
+use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::launch::is_in_pool;
+use berth_state::ecs::view::strategy::effective_strategies;
+use berth_types::core::id::InstanceId;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::service::Service;
+use berth_types::ecs::task::Task;
 
 use super::{SpreadField, State, Strategy};
 

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{ClusterName, Ids, TaskId};
-use berth_model::core::wire::Wire;
-use berth_model::ecs::command::TaskProtection;
-use berth_model::ecs::placement::{Constraint, PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::ecs::service::{DeploymentBounds, Service};
-use berth_model::ecs::task::{DesiredStatus, Task, TaskStatus};
-use berth_model::plan::{Plan, Policy};
+use berth_planners::{Plan, Policy};
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::fixture::{CLUSTER, Machine, SeededRng, definition, instance, service, service_key};
+use berth_types::core::id::{ClusterName, Ids, TaskId};
+use berth_types::core::wire::Wire;
+use berth_types::ecs::command::TaskProtection;
+use berth_types::ecs::placement::{Constraint, PackField, PlacementRules, SpreadField, Strategy};
+use berth_types::ecs::service::{DeploymentBounds, Service};
+use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
 use proptest::prelude::*;
 
 use super::{Scope, ineligibility_reason, plan, propose};
-use crate::fixture::{CLUSTER, Machine, SeededRng, definition, instance, service, service_key};
 
 struct World {
     machine: Machine,
@@ -136,8 +136,8 @@ fn zones_are_evened_out_when_one_comes_back() {
     let mut world = World::new(&[(1, "a"), (2, "b")]);
     world.create(8);
     world.run(30);
-    let id = berth_model::core::id::InstanceId::new(2);
-    let connect = |connected| berth_model::command::Command::SetInstanceConnected { id, connected };
+    let id = berth_types::core::id::InstanceId::new(2);
+    let connect = |connected| berth_state::command::Command::SetInstanceConnected { id, connected };
     world.machine.must_apply(connect(false));
     world.run(60);
     assert_eq!(world.by_instance()[&1], 8);
@@ -229,8 +229,8 @@ fn services_that_cannot_be_improved_take_turns_with_one_that_can() {
     for (number, service) in (0..).zip(all) {
         for id in [2 * number, 2 * number + 1] {
             let mut task =
-                crate::fixture::service_task(id, 1, &definition, &service, service.deployments[0].id);
-            task.observed = crate::fixture::observation(1, TaskStatus::Running, world.machine.now);
+                berth_state::fixture::service_task(id, 1, &definition, &service, service.deployments[0].id);
+            task.observed = berth_state::fixture::observation(1, TaskStatus::Running, world.machine.now);
             world.machine.state.put_task(task);
         }
         world.machine.state.put_service(Service { steady: true, ..service });

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::error::ApiError;
-use berth_model::core::id::TaskId;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::QueueTasks;
-use berth_model::ecs::task::{Queueing, Task};
-use berth_model::ecs::validate::task::template::Template;
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::state::State;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::TaskId;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::QueueTasks;
+use berth_types::ecs::task::{Queueing, Task};
+use berth_validation::ecs::task::template::Template;
 
 use super::Start;
 

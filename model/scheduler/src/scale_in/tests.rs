@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ecs::attribute::AVAILABILITY_ZONE;
-use berth_model::ecs::placement::{PackField, SpreadField, Strategy};
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::strategy::effective_strategies;
-use berth_model::state::State;
+use berth_state::ecs::view::strategy::effective_strategies;
+use berth_state::fixture::{Machine, START, SeededRng, definition, instance, task};
+use berth_state::state::State;
+use berth_types::ecs::attribute::AVAILABILITY_ZONE;
+use berth_types::ecs::placement::{PackField, SpreadField, Strategy};
+use berth_types::ecs::task::Task;
 use proptest::prelude::*;
 
 use super::{Order, TaskCondition};
-use crate::fixture::{Machine, START, SeededRng, definition, instance, task};
 use crate::placement::pseudo_random;
 
 const SEED: u64 = 3;

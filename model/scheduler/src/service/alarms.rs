@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use berth_model::cloudwatch::evaluate::AlarmState;
-use berth_model::cloudwatch::{Alarm, AlarmInput};
-use berth_model::core::time::Timestamp;
+use berth_types::cloudwatch::evaluate::AlarmState;
+use berth_types::cloudwatch::{Alarm, AlarmInput};
+use berth_types::core::time::Timestamp;
 
 use super::Planner;
 use super::health::started_at;

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use berth_model::core::backoff::exponential;
-use berth_model::core::id::Ids;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::service::Deployment;
-use berth_model::plan::Policy;
+use berth_planners::Policy;
+use berth_types::core::backoff::exponential;
+use berth_types::core::id::Ids;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::service::Deployment;
 
 /// A service event reports a crash loop after this many consecutive crashes. Tasks that fail together count once.
 pub(super) const CRASH_LOOP_THRESHOLD: u32 = 3;

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::id::TaskId;
-use berth_model::ecs::service::{NewEvent, Service};
-use berth_model::ecs::task::{Health, Task};
-use berth_model::elbv2::view::admission;
-use berth_model::elbv2::view::target::target_endpoints;
-use berth_model::state::State;
+use berth_state::elbv2::view::admission;
+use berth_state::elbv2::view::target::target_endpoints;
+use berth_state::state::State;
+use berth_types::core::id::TaskId;
+use berth_types::ecs::service::{NewEvent, Service};
+use berth_types::ecs::task::{Health, Task};
 
 /// The most tasks that get an event of their own when they fail together. More would push out the service's history.
 const EVENTS_PER_ROUND: usize = 3;

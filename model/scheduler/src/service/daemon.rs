@@ -9,30 +9,30 @@
 //!   last to stop.
 //! * Nothing is planned for a lost instance, because the status of its task is unknown.
 //! * A task on an instance that no longer matches is stopped.
-//! * A managed daemon ([`berth_model::ecs::daemon`]) replaces at least one task at a time and waits for its bake time after
+//! * A managed daemon ([`berth_types::ecs::daemon`]) replaces at least one task at a time and waits for its bake time after
 //!   each batch. After a deployment that failed without a rollback, it replaces none but still fills vacant instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, Ids, InstanceId, TaskId};
-use berth_model::core::limits::TASKS_PER_COMMAND;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::capacity_provider::ATTRIBUTE;
-use berth_model::ecs::command::{AdvanceService, RolloutStep, StartTasks};
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::ecs::daemon::Settings;
-use berth_model::ecs::instance_health::FaultKind;
-use berth_model::ecs::placement::rejection::InstanceRejection;
-use berth_model::ecs::placement::{Decision, DecisionMethod, PlacementRules};
-use berth_model::ecs::service::{Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceAction};
-use berth_model::ecs::task::{DesiredStatus, Task, TaskStatus};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::view::fit::{Conditions, Images};
-use berth_model::ecs::view::launch;
-use berth_model::plan::{Plan, Policy};
-use berth_model::state::State;
+use berth_planners::{Plan, Policy};
+use berth_state::command::Command;
+use berth_state::ecs::view::fit::{Conditions, Images};
+use berth_state::ecs::view::launch;
+use berth_state::state::State;
+use berth_types::core::id::{DeploymentId, Ids, InstanceId, TaskId};
+use berth_types::core::limits::TASKS_PER_COMMAND;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::capacity_provider::ATTRIBUTE;
+use berth_types::ecs::command::{AdvanceService, RolloutStep, StartTasks};
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::daemon::Settings;
+use berth_types::ecs::instance_health::FaultKind;
+use berth_types::ecs::placement::rejection::InstanceRejection;
+use berth_types::ecs::placement::{Decision, DecisionMethod, PlacementRules};
+use berth_types::ecs::service::{Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceAction};
+use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
+use berth_types::ecs::task_definition::TaskDefinition;
 
 use super::health::{HealthEvaluator, Readiness, started_at};
 use super::inventory::{is_crash_of_last_round, is_taking_over, pace_of};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use berth_model::core::id::DeploymentId;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::capacity_provider::CAPACITY_TIMEOUT;
-use berth_model::ecs::service::rollout::TaskFailure;
-use berth_model::ecs::service::shifting::ALL;
-use berth_model::ecs::service::{Deployment, NewEvent, Service, ServiceAction};
+use berth_types::core::id::DeploymentId;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::capacity_provider::CAPACITY_TIMEOUT;
+use berth_types::ecs::service::rollout::TaskFailure;
+use berth_types::ecs::service::shifting::ALL;
+use berth_types::ecs::service::{Deployment, NewEvent, Service, ServiceAction};
 
 use crate::placement::dedup_key;
 

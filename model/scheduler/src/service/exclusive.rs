@@ -1,9 +1,9 @@
 //! Holds back the starts of services whose tasks must not overlap with their replacements, until the old tasks are
 //! observed to have stopped, or their host's lease has expired.
 
-use berth_model::ecs::lease;
-use berth_model::ecs::service::NewEvent;
-use berth_model::ecs::task::{DesiredStatus, Task};
+use berth_types::ecs::lease;
+use berth_types::ecs::service::NewEvent;
+use berth_types::ecs::task::{DesiredStatus, Task};
 
 use super::inventory::Inventory;
 use super::{Planner, push_stops};

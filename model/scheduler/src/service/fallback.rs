@@ -1,11 +1,11 @@
 //! What happens when the tasks of a deployment cannot start.
 
-use berth_model::command::Command;
-use berth_model::core::id::DeploymentId;
-use berth_model::ecs::command::RolloutStep;
-use berth_model::ecs::resource::fits;
-use berth_model::ecs::service::Rollout;
-use berth_model::ecs::task::Task;
+use berth_state::command::Command;
+use berth_types::core::id::DeploymentId;
+use berth_types::ecs::command::RolloutStep;
+use berth_types::ecs::resource::fits;
+use berth_types::ecs::service::Rollout;
+use berth_types::ecs::task::Task;
 
 use super::inventory::Inventory;
 use super::{Planner, advance, events};

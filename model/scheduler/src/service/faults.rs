@@ -1,9 +1,9 @@
 //! Relates the faults of hosts to a service: whether a better host exists, and whether a deployment must wait.
 
-use berth_model::ecs::instance_health::FaultKind;
-use berth_model::ecs::service::{Deployment, Service};
-use berth_model::ecs::view::fargate;
-use berth_model::state::State;
+use berth_state::ecs::view::fargate;
+use berth_state::state::State;
+use berth_types::ecs::instance_health::FaultKind;
+use berth_types::ecs::service::{Deployment, Service};
 
 use crate::eligibility::suitable_hosts;
 

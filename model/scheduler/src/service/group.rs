@@ -1,10 +1,10 @@
 //! Holds back the stops of a service while another member of its group is down.
 
-use berth_model::command::Command;
-use berth_model::ecs::plan::disruption::{self, Subject};
-use berth_model::ecs::service::NewEvent;
-use berth_model::ecs::task::StopCode;
-use berth_model::ecs::view::service_group;
+use berth_planners::ecs::disruption::{self, Subject};
+use berth_state::command::Command;
+use berth_state::ecs::view::service_group;
+use berth_types::ecs::service::NewEvent;
+use berth_types::ecs::task::StopCode;
 
 use super::Planner;
 

@@ -4,15 +4,15 @@ use std::cell::OnceCell;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::instance_health::FaultKind;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::task::{Health, Task, TaskStatus};
-use berth_model::ecs::task_definition::Facts;
-use berth_model::elbv2::TaskTargetStatus;
-use berth_model::plan::Policy;
-use berth_model::state::State;
+use berth_planners::Policy;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::instance_health::FaultKind;
+use berth_types::ecs::service::Service;
+use berth_types::ecs::task::{Health, Task, TaskStatus};
+use berth_types::ecs::task_definition::Facts;
+use berth_types::elbv2::TaskTargetStatus;
 
 /// How long after a fault of the network failed load balancer checks are still blamed on it. With ELB's defaults, a
 /// target is healthy again after five checks that are 30 seconds apart.

@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use berth_model::command::Command;
-use berth_model::core::id::TaskId;
-use berth_model::core::mask;
-use berth_model::ecs::capacity_provider::{self, Distribution};
-use berth_model::ecs::command::{AdvanceService, RolloutStep, StartTasks, StopTasks};
-use berth_model::ecs::limits::QUEUED_TASKS;
-use berth_model::ecs::placement::PlacementRules;
-use berth_model::ecs::service::rollout::{HookRun, HookStatus, ServiceDeployment, Stage};
-use berth_model::ecs::service::settings::{Hook, HookAction, HookTarget};
-use berth_model::ecs::service::{Deployment, Service};
-use berth_model::ecs::task::{DesiredStatus, Owner, Queueing, StopCode, Task};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::view::capacity_provider::CapacitySource;
-use berth_model::ecs::view::fit::Images;
-use berth_model::ecs::view::launch::{self, LaunchSettings};
-use berth_model::state::State;
+use berth_state::command::Command;
+use berth_state::ecs::view::capacity_provider::CapacitySource;
+use berth_state::ecs::view::fit::Images;
+use berth_state::ecs::view::launch::{self, LaunchSettings};
+use berth_state::state::State;
+use berth_types::core::id::TaskId;
+use berth_types::core::mask;
+use berth_types::ecs::capacity_provider::{self, Distribution};
+use berth_types::ecs::command::{AdvanceService, RolloutStep, StartTasks, StopTasks};
+use berth_types::ecs::limits::QUEUED_TASKS;
+use berth_types::ecs::placement::PlacementRules;
+use berth_types::ecs::service::rollout::{HookRun, HookStatus, ServiceDeployment, Stage};
+use berth_types::ecs::service::settings::{Hook, HookAction, HookTarget};
+use berth_types::ecs::service::{Deployment, Service};
+use berth_types::ecs::task::{DesiredStatus, Owner, Queueing, StopCode, Task};
+use berth_types::ecs::task_definition::TaskDefinition;
 
 use super::rollout::{outcome, release_container};
 use super::start::Template;

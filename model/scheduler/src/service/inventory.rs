@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use berth_model::core::id::{DeploymentId, TaskDefinitionKey, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::instance_health::FaultKind;
-use berth_model::ecs::interruption;
-use berth_model::ecs::service::settings::RollingUpdate;
-use berth_model::ecs::service::{Deployment, STABLE_RUN, Service};
-use berth_model::ecs::task::{DesiredStatus, Task, TaskStatus};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::view::quarantine;
-use berth_model::plan::Policy;
-use berth_model::state::{EndedResource, State};
+use berth_planners::Policy;
+use berth_state::ecs::view::quarantine;
+use berth_state::state::{EndedResource, State};
+use berth_types::core::id::{DeploymentId, TaskDefinitionKey, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::instance_health::FaultKind;
+use berth_types::ecs::interruption;
+use berth_types::ecs::service::settings::RollingUpdate;
+use berth_types::ecs::service::{Deployment, STABLE_RUN, Service};
+use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
+use berth_types::ecs::task_definition::TaskDefinition;
 
 use super::faults;
 use super::health::{HealthEvaluator, Readiness, started_at};

@@ -6,18 +6,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::InstanceId;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::RecordAvailability;
-use berth_model::ecs::limits::COMMANDS_PER_PLAN;
-use berth_model::ecs::service::availability::{Availability, Outage, OutageCause};
-use berth_model::ecs::service::task_set::Controller;
-use berth_model::ecs::service::{
+use berth_planners::{Plan, Policy};
+use berth_state::command::Command;
+use berth_state::state::State;
+use berth_types::core::id::InstanceId;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::RecordAvailability;
+use berth_types::ecs::limits::COMMANDS_PER_PLAN;
+use berth_types::ecs::service::availability::{Availability, Outage, OutageCause};
+use berth_types::ecs::service::task_set::Controller;
+use berth_types::ecs::service::{
     CRASH_LOOP_WINDOW, Deployment, NewEvent, STABLE_RUN, Service, ServiceAction, ServiceStatus,
 };
-use berth_model::plan::{Plan, Policy};
-use berth_model::state::State;
 
 use self::tasks::Tasks;
 use super::backoff::CRASH_LOOP_THRESHOLD;

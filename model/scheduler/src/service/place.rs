@@ -7,20 +7,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use berth_model::command::Command;
-use berth_model::core::id::TaskId;
-use berth_model::core::limits::TASKS_PER_COMMAND;
-use berth_model::ec2::security_group::DEFAULT_GROUP;
-use berth_model::ecs::capacity_provider::{self, Distribution, pool};
-use berth_model::ecs::command::{PlaceTasks, QueuedPlacement, StartTasks, StopTasks};
-use berth_model::ecs::limits::QUEUED_TASKS;
-use berth_model::ecs::placement::PlacementRules;
-use berth_model::ecs::service::{NewEvent, ServiceAction};
-use berth_model::ecs::task::{StopCode, Task};
-use berth_model::ecs::task_definition::{Facts, TaskDefinition};
-use berth_model::ecs::view::capacity_provider::{CapacitySource, is_pinned, strategy_hint};
-use berth_model::ecs::view::fit::Images;
-use berth_model::ecs::view::launch::{self, LaunchSettings};
+use berth_state::command::Command;
+use berth_state::ecs::view::capacity_provider::{CapacitySource, is_pinned, strategy_hint};
+use berth_state::ecs::view::fit::Images;
+use berth_state::ecs::view::launch::{self, LaunchSettings};
+use berth_types::core::id::TaskId;
+use berth_types::core::limits::TASKS_PER_COMMAND;
+use berth_types::ec2::security_group::DEFAULT_GROUP;
+use berth_types::ecs::capacity_provider::{self, Distribution, pool};
+use berth_types::ecs::command::{PlaceTasks, QueuedPlacement, StartTasks, StopTasks};
+use berth_types::ecs::limits::QUEUED_TASKS;
+use berth_types::ecs::placement::PlacementRules;
+use berth_types::ecs::service::{NewEvent, ServiceAction};
+use berth_types::ecs::task::{StopCode, Task};
+use berth_types::ecs::task_definition::{Facts, TaskDefinition};
 
 use super::inventory::Inventory;
 use super::start::{PlacementResult, Template};
@@ -147,7 +147,7 @@ impl<'a> Planner<'a, '_> {
         let is_missing = |id: &&str| {
             self.view.security_group(id).is_none()
                 && *id != DEFAULT_GROUP
-                && !berth_model::ec2::subnet::is_default(id)
+                && !berth_types::ec2::subnet::is_default(id)
         };
         let named = task.network.as_ref()?.security_groups.iter().map(String::as_str);
         let missing = named.filter(is_missing).collect::<Vec<_>>().join(", ");

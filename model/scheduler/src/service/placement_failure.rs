@@ -1,9 +1,9 @@
 //! Stores on a service the reasons why its tasks could not be placed.
 
-use berth_model::command::Command;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::RecordPlacementFailure;
-use berth_model::ecs::service::Service;
+use berth_state::command::Command;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::RecordPlacementFailure;
+use berth_types::ecs::service::Service;
 
 use super::start::PlacementResult;
 

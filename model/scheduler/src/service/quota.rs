@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::ecs::command::AdvanceService;
-use berth_model::ecs::quota::QuotaExcess;
-use berth_model::ecs::service::{NewEvent, ServiceAction};
-use berth_model::ecs::task::DesiredStatus;
+use berth_state::command::Command;
+use berth_types::ecs::command::AdvanceService;
+use berth_types::ecs::quota::QuotaExcess;
+use berth_types::ecs::service::{NewEvent, ServiceAction};
+use berth_types::ecs::task::DesiredStatus;
 
 use super::inventory::Inventory;
 use super::{PLACEMENT_RETRY, Planner, advance, events};

@@ -4,19 +4,19 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, TaskId};
-use berth_model::ecs::command::{AdvanceService, RolloutStep};
-use berth_model::ecs::resource::{Requirements, fits};
-use berth_model::ecs::service::rollout::{
+use berth_state::command::Command;
+use berth_state::ecs::view::capacity_provider::CapacitySource;
+use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::launch::{LaunchSettings, is_in_pool};
+use berth_types::core::id::{DeploymentId, TaskId};
+use berth_types::ecs::command::{AdvanceService, RolloutStep};
+use berth_types::ecs::resource::{Requirements, fits};
+use berth_types::ecs::service::rollout::{
     Rollback, ServiceDeployment, ServiceDeploymentStatus, ServiceRevision, Stage, StopKind,
 };
-use berth_model::ecs::service::{Deployment, Rollout, STABLE_RUN, Service};
-use berth_model::ecs::task::StopCode;
-use berth_model::ecs::task_definition::Facts;
-use berth_model::ecs::view::capacity_provider::CapacitySource;
-use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::launch::{LaunchSettings, is_in_pool};
+use berth_types::ecs::service::{Deployment, Rollout, STABLE_RUN, Service};
+use berth_types::ecs::task::StopCode;
+use berth_types::ecs::task_definition::Facts;
 
 use super::alarms::Verdict;
 use super::health::{Readiness, started_at};
@@ -321,7 +321,7 @@ impl Planner<'_, '_> {
         }
         let instances = fargate::hosts(view, cluster, is_fargate).filter(|instance| instance.takes_tasks());
         let mut instances = instances.filter(|it| pools.iter().any(|pool| is_in_pool(it, *pool))).peekable();
-        let could = |instance: &std::sync::Arc<berth_model::ecs::container_instance::ContainerInstance>| {
+        let could = |instance: &std::sync::Arc<berth_types::ecs::container_instance::ContainerInstance>| {
             facts.required_attributes.iter().all(|name| instance.has_attribute(name))
                 && fits(&needs, &instance.capacity, &Requirements::default()).is_ok()
         };
@@ -391,7 +391,7 @@ fn newly_unhealthy(inventory: &Inventory<'_>) -> Vec<TaskId> {
 /// have run for `STABLE_RUN`.
 fn has_recovered(inventory: &Inventory<'_>, record: &ServiceDeployment, planner: &Planner<'_, '_>) -> bool {
     let in_loop = planner.target.crashes >= 2;
-    let is_proof = |task: &berth_model::ecs::task::Task| {
+    let is_proof = |task: &berth_types::ecs::task::Task| {
         record.failed_at.is_none_or(|at| task.created_at >= at)
             && (!in_loop || planner.now.since(started_at(task)) >= STABLE_RUN)
     };
@@ -410,7 +410,7 @@ pub(super) fn release_container(overrides: Option<&berth_proto::ecs::v1::TaskOve
 
 /// Returns the result of a lifecycle hook's stopped task: `Ok` if its essential containers exited with 0, and otherwise
 /// the reason for the failure.
-pub(super) fn outcome(task: &berth_model::ecs::task::Task, facts: &Facts) -> Result<(), String> {
+pub(super) fn outcome(task: &berth_types::ecs::task::Task, facts: &Facts) -> Result<(), String> {
     let essential = |name: &str| facts.containers.iter().any(|known| known.name == name && known.essential);
     // Only the container of a release command counts, because its sidecars are killed when it exits.
     let release = release_container(task.overrides.as_deref());

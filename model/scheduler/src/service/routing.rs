@@ -4,12 +4,12 @@
 //! at the group in use, whether or not the service names the rule. The exception is target groups that also have other
 //! targets. For those, only the rules that the service names are changed, and only during a deployment.
 
-use berth_model::ecs::command::AdvanceService;
-use berth_model::ecs::service::shifting::ALL;
-use berth_model::ecs::service::{Service, ServiceStatus};
-use berth_model::ecs::task::{DesiredStatus, Task};
-use berth_model::elbv2::view::weight::{self, Weights};
 use berth_proto::ecs::v1 as pb;
+use berth_state::elbv2::view::weight::{self, Weights};
+use berth_types::ecs::command::AdvanceService;
+use berth_types::ecs::service::shifting::ALL;
+use berth_types::ecs::service::{Service, ServiceStatus};
+use berth_types::ecs::task::{DesiredStatus, Task};
 
 use super::health::Readiness;
 use super::inventory::Inventory;

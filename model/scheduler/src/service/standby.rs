@@ -3,17 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::command::Command;
-use berth_model::core::id::{InstanceId, TaskId};
-use berth_model::core::limits::TASKS_PER_COMMAND;
-use berth_model::ecs::command::{PlaceTasks, QueuedPlacement};
-use berth_model::ecs::placement::rejection::Reason;
-use berth_model::ecs::room;
-use berth_model::ecs::task::{DesiredStatus, Task};
-use berth_model::ecs::view::placement::obstacles;
-use berth_model::plan::Policy;
-use berth_model::state::State;
-use berth_model::volume::obstacle::Obstacle;
+use berth_planners::Policy;
+use berth_state::command::Command;
+use berth_state::ecs::view::placement::obstacles;
+use berth_state::state::State;
+use berth_types::core::id::{InstanceId, TaskId};
+use berth_types::core::limits::TASKS_PER_COMMAND;
+use berth_types::ecs::command::{PlaceTasks, QueuedPlacement};
+use berth_types::ecs::placement::rejection::Reason;
+use berth_types::ecs::room;
+use berth_types::ecs::task::{DesiredStatus, Task};
+use berth_types::volume::obstacle::Obstacle;
 
 use super::inventory::Inventory;
 use super::{Planner, events, push_stops};

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use berth_model::core::id::{Ids, InstanceId};
-use berth_model::core::tag::Tag;
-use berth_model::core::time::Timestamp;
-use berth_model::core::wire::Wire;
-use berth_model::ec2::network::AwsvpcConfig;
-use berth_model::ecs::placement::Decision;
-use berth_model::ecs::resource::Requirements;
-use berth_model::ecs::service::{Deployment, Service};
-use berth_model::ecs::task::{DesiredStatus, Observed, Owner, Scheduling, Task};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::view::fargate;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::fargate;
+use berth_types::core::id::{Ids, InstanceId};
+use berth_types::core::tag::Tag;
+use berth_types::core::time::Timestamp;
+use berth_types::core::wire::Wire;
+use berth_types::ec2::network::AwsvpcConfig;
+use berth_types::ecs::placement::Decision;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::service::{Deployment, Service};
+use berth_types::ecs::task::{DesiredStatus, Observed, Owner, Scheduling, Task};
+use berth_types::ecs::task_definition::TaskDefinition;
 
 use crate::placement::Rejections;
 
@@ -42,11 +42,11 @@ impl Template {
         now: Timestamp,
     ) -> Self {
         let needs = definition.facts.requirements();
-        let (kind, name) = berth_model::core::arn::kind_and_name(&service.key);
+        let (kind, name) = berth_types::core::arn::kind_and_name(&service.key);
         let revision = service.records.revisions.get(&deployment.id);
         let images = revision.map(|revision| &revision.images).filter(|images| !images.is_empty());
         let task = Task {
-            id: berth_model::core::id::TaskId::new(0),
+            id: berth_types::core::id::TaskId::new(0),
             cluster: service.key.cluster.clone(),
             instance: InstanceId::UNPLACED,
             definition: deployment.task_definition.clone(),

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::core::id::TaskId;
-use berth_model::ecs::capacity_provider::Distribution;
-use berth_model::ecs::interruption;
-use berth_model::ecs::task::{StopCode, Task};
+use berth_types::core::id::TaskId;
+use berth_types::ecs::capacity_provider::Distribution;
+use berth_types::ecs::interruption;
+use berth_types::ecs::task::{StopCode, Task};
 
 use super::health::Readiness;
 use super::inventory::{Disposition, Inventory, LiveTask};

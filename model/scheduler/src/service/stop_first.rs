@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::core::id::TaskId;
-use berth_model::ecs::service::NewEvent;
-use berth_model::ecs::task::Task;
+use berth_types::core::id::TaskId;
+use berth_types::ecs::service::NewEvent;
+use berth_types::ecs::task::Task;
 
 use super::health::Readiness;
 use super::inventory::{Disposition, Inventory, LiveTask};

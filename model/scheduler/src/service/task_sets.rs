@@ -1,14 +1,14 @@
 //! Plans services with an external deployment controller: keeps each task set at its share of the desired count.
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, Ids, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::{AdvanceService, ChangeTaskSets, TaskSetChange};
-use berth_model::ecs::service::task_set::{TaskSet, TaskSetStatus};
-use berth_model::ecs::service::{DeploymentBounds, DeploymentStatus, NewEvent, Service};
-use berth_model::ecs::task::DesiredStatus;
-use berth_model::ecs::view::launch;
-use berth_model::state::State;
+use berth_state::command::Command;
+use berth_state::ecs::view::launch;
+use berth_state::state::State;
+use berth_types::core::id::{DeploymentId, Ids, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::{AdvanceService, ChangeTaskSets, TaskSetChange};
+use berth_types::ecs::service::task_set::{TaskSet, TaskSetStatus};
+use berth_types::ecs::service::{DeploymentBounds, DeploymentStatus, NewEvent, Service};
+use berth_types::ecs::task::DesiredStatus;
 
 use super::inventory::Inventory;
 use super::{Plan, Planner, Policy, events, push_stops};
@@ -74,9 +74,9 @@ fn service_for_task_set(service: &Service, set: &TaskSet) -> Service {
         task_definition: deployment.task_definition.clone(),
         bounds: DeploymentBounds::default(),
         deployments: vec![deployment],
-        spec: berth_model::core::wire::Wire::new(spec),
-        records: berth_model::ecs::service::rollout::Records::default(),
-        settings: berth_model::ecs::service::settings::DeploymentSettings::default(),
+        spec: berth_types::core::wire::Wire::new(spec),
+        records: berth_types::ecs::service::rollout::Records::default(),
+        settings: berth_types::ecs::service::settings::DeploymentSettings::default(),
         ..service.clone()
     }
 }

@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, Ids, InstanceId, ServiceDeploymentId, TaskId};
-use berth_model::ecs::command::{NewDeployment, ServiceUpdate, SetInstanceStatus};
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::service::rollout::NewRecord;
-use berth_model::ecs::service::{DeploymentBounds, Service};
-use berth_model::ecs::task::{DesiredStatus, Task, TaskStatus};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::plan::{Plan, Policy};
+use berth_planners::{Plan, Policy};
+use berth_state::command::Command;
+use berth_state::fixture::{Machine, definition, instance, service, service_key};
+use berth_types::core::id::{DeploymentId, Ids, InstanceId, ServiceDeploymentId, TaskId};
+use berth_types::ecs::command::{NewDeployment, ServiceUpdate, SetInstanceStatus};
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::service::rollout::NewRecord;
+use berth_types::ecs::service::{DeploymentBounds, Service};
+use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
+use berth_types::ecs::task_definition::TaskDefinition;
 
 use super::plan;
-use crate::fixture::{Machine, definition, instance, service, service_key};
 
 mod alarms;
 mod bounds;

@@ -7,18 +7,18 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, Ids, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::{AdvanceService, RolloutStep};
-use berth_model::ecs::service::rollout::{Records, ServiceDeployment, ServiceRevision, Stage};
-use berth_model::ecs::service::settings::DeploymentSettings;
-use berth_model::ecs::service::shifting::{ALL, ShiftStrategy};
-use berth_model::ecs::service::{Deployment, DeploymentBounds, DeploymentStatus, Service};
-use berth_model::ecs::task::Task;
-use berth_model::ecs::view::launch;
-use berth_model::elbv2::view::weight::{self, Weights};
-use berth_model::state::State;
+use berth_state::command::Command;
+use berth_state::ecs::view::launch;
+use berth_state::elbv2::view::weight::{self, Weights};
+use berth_state::state::State;
+use berth_types::core::id::{DeploymentId, Ids, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::{AdvanceService, RolloutStep};
+use berth_types::ecs::service::rollout::{Records, ServiceDeployment, ServiceRevision, Stage};
+use berth_types::ecs::service::settings::DeploymentSettings;
+use berth_types::ecs::service::shifting::{ALL, ShiftStrategy};
+use berth_types::ecs::service::{Deployment, DeploymentBounds, DeploymentStatus, Service};
+use berth_types::ecs::task::Task;
 
 use super::health::Readiness;
 use super::hooks::Gate;

@@ -5,24 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::autoscaling::driver::{ErrorCode, Failure};
-use berth_model::autoscaling::machine::{Machine, Phase};
-use berth_model::autoscaling::plan::{Explanation, explain, plan};
-use berth_model::autoscaling::{self, Driver, Group, Shape, Step};
-use berth_model::command::{Command, Outcome};
-use berth_model::core::id::{ClusterName, Ids, InstanceId, TaskId};
-use berth_model::core::wire::Wire;
-use berth_model::ecs::capacity_provider::CapacityProvider;
-use berth_model::ecs::command::ServiceUpdate;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::task::{DesiredStatus, TaskStatus};
-use berth_model::host;
-use berth_model::host::Host;
-use berth_model::plan::Policy;
-use berth_model::state::invariant;
+use berth_planners::Policy;
+use berth_planners::autoscaling::{Explanation, explain, plan};
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::{Command, Outcome};
+use berth_state::fixture;
+use berth_state::state::invariant;
+use berth_types::autoscaling::driver::{ErrorCode, Failure};
+use berth_types::autoscaling::machine::{Machine, Phase};
+use berth_types::autoscaling::{self, Driver, Group, Shape, Step};
+use berth_types::core::id::{ClusterName, Ids, InstanceId, TaskId};
+use berth_types::core::wire::Wire;
+use berth_types::ecs::capacity_provider::CapacityProvider;
+use berth_types::ecs::command::ServiceUpdate;
+use berth_types::ecs::service::Service;
+use berth_types::ecs::task::{DesiredStatus, TaskStatus};
+use berth_types::host;
+use berth_types::host::Host;
 
-use crate::fixture;
 use crate::{drain, queue, service};
 
 mod faults;
@@ -169,7 +169,7 @@ impl World {
     }
 
     fn task_on(&self, machine: &Machine) -> TaskId {
-        autoscaling::view::tasks(&self.cluster.state, machine).next().unwrap().id
+        berth_state::autoscaling::view::tasks(&self.cluster.state, machine).next().unwrap().id
     }
 
     fn explanation(&self) -> Explanation {

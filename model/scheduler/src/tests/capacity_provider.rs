@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use berth_model::autoscaling::{self, Driver, Drivers, Group, Shape};
-use berth_model::command::{Command, Outcome};
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{Ids, InstanceId, ServiceKey};
-use berth_model::ec2::subnet;
-use berth_model::ecs::capacity_provider::{ATTRIBUTE, CAPACITY_TIMEOUT};
-use berth_model::ecs::task::Task;
-use berth_model::ecs::validate::{capacity_provider, cluster, container_instance, service, task};
-use berth_model::ecs::view::capacity_provider::{group_of, settings, used_by};
-use berth_model::validate::Accepted;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::{Command, Outcome};
+use berth_state::ecs::view::capacity_provider::{group_of, settings, used_by};
+use berth_types::autoscaling::{self, Driver, Drivers, Group, Shape};
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{Ids, InstanceId, ServiceKey};
+use berth_types::ec2::subnet;
+use berth_types::ecs::capacity_provider::{ATTRIBUTE, CAPACITY_TIMEOUT};
+use berth_types::ecs::task::Task;
+use berth_validation::Accepted;
+use berth_validation::ecs::{capacity_provider, cluster, container_instance, service, task};
 use serde_json::{Value as Json, json};
 
 use crate::explain::explain;

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::condition::limits::CAUSE_LENGTH;
-use berth_model::condition::plan::{Check, plan};
-use berth_model::condition::validate::{assess, settings};
-use berth_model::condition::{Condition, Kind, Resource, Severity};
-use berth_model::core::messagepack::encoded_len;
-use berth_model::ecs::service::rollout::TaskFailure;
-use berth_model::ecs::view::room;
+use berth_planners::condition::{Check, plan};
 use berth_proto::admin::v1::UpdateNotificationSettingsRequest;
+use berth_state::ecs::view::room;
+use berth_state::fixture::service_key;
+use berth_types::condition::limits::CAUSE_LENGTH;
+use berth_types::condition::{Condition, Kind, Resource, Severity};
+use berth_types::core::messagepack::encoded_len;
+use berth_types::ecs::service::rollout::TaskFailure;
+use berth_validation::condition::{assess, settings};
 use proptest::prelude::*;
 use serde_json::json;
 
 use self::site::{DAY, HOUR, MINUTE, Site};
-use crate::fixture::service_key;
 
 mod site;
 mod walk;

@@ -2,27 +2,27 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{Ids, ServiceKey, ServiceName, TaskDefinitionKey};
-use berth_model::core::wire::Wire;
-use berth_model::ecs::attribute::Attributes;
-use berth_model::ecs::capacity_provider::ATTRIBUTE;
-use berth_model::ecs::cluster::Cluster;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::plan::reaper;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::service::rollout::ServiceDeploymentStatus;
-use berth_model::ecs::task::{DesiredStatus, Task};
-use berth_model::ecs::validate::daemon::definition;
-use berth_model::elbv2::address::Pool;
-use berth_model::plan::Policy;
-use berth_model::state::{State, invariant};
-use berth_model::validate::Admission;
+use berth_planners::Policy;
+use berth_planners::ecs::reaper;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::fixture::{self, Machine};
+use berth_state::state::{State, invariant};
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{Ids, ServiceKey, ServiceName, TaskDefinitionKey};
+use berth_types::core::wire::Wire;
+use berth_types::ecs::attribute::Attributes;
+use berth_types::ecs::capacity_provider::ATTRIBUTE;
+use berth_types::ecs::cluster::Cluster;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::service::Service;
+use berth_types::ecs::service::rollout::ServiceDeploymentStatus;
+use berth_types::ecs::task::{DesiredStatus, Task};
+use berth_types::elbv2::address::Pool;
+use berth_validation::Admission;
+use berth_validation::ecs::daemon::definition;
 use serde_json::{Value as Json, json};
 
-use crate::fixture::{self, Machine};
 use crate::service;
 use crate::tests::json::message;
 use crate::tests::world::with;
@@ -100,7 +100,7 @@ impl World {
         let base =
             json!({"daemonName": "logs", "daemonTaskDefinitionArn": "logs:1", "capacityProviderArns": ["a"]});
         let mut admission = self.admission();
-        let (_, command) = berth_model::ecs::validate::daemon::create(
+        let (_, command) = berth_validation::ecs::daemon::create(
             &message(&with(&base, changes)),
             self.view(),
             &mut admission,
@@ -112,7 +112,7 @@ impl World {
         let base =
             json!({"daemonArn": ARN, "daemonTaskDefinitionArn": "logs", "capacityProviderArns": ["a"]});
         let mut admission = self.admission();
-        let (_, command) = berth_model::ecs::validate::daemon::update(
+        let (_, command) = berth_validation::ecs::daemon::update(
             &message(&with(&base, changes)),
             self.view(),
             &mut admission,
@@ -123,7 +123,7 @@ impl World {
 
     fn delete(&mut self) -> Result<(), ApiError> {
         let (_, command) =
-            berth_model::ecs::validate::daemon::delete(&message(&json!({"daemonArn": ARN})), self.view())?;
+            berth_validation::ecs::daemon::delete(&message(&json!({"daemonArn": ARN})), self.view())?;
         self.machine.must_apply(command);
         Ok(())
     }

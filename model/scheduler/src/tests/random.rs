@@ -2,13 +2,13 @@
 //! from its description.
 #![allow(clippy::wildcard_enum_match_arm, reason = "descriptors have kinds that the ECS API does not use")]
 
-use berth_model::core::id::Ids;
-use berth_model::core::time::Timestamp;
-use berth_model::ec2::network::Addressing;
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::validate::{cluster, container_instance, report, service, task, task_definition};
 use berth_proto::agent::v1 as agent;
 use berth_proto::ecs::v1 as pb;
+use berth_types::core::id::Ids;
+use berth_types::core::time::Timestamp;
+use berth_types::ec2::network::Addressing;
+use berth_types::ecs::task_definition::TaskDefinition;
+use berth_validation::ecs::{cluster, container_instance, report, service, task, task_definition};
 use proptest::prelude::*;
 use prost::Message;
 use prost_reflect::{
@@ -170,7 +170,7 @@ fn as_request(definition: &TaskDefinition) -> pb::RegisterTaskDefinitionRequest 
         requires_compatibilities: described.requires_compatibilities,
         cpu: described.cpu,
         memory: described.memory,
-        tags: berth_model::core::tag::render(&definition.tags),
+        tags: berth_types::core::tag::render(&definition.tags),
         pid_mode: described.pid_mode,
         ipc_mode: described.ipc_mode,
         proxy_configuration: described.proxy_configuration,

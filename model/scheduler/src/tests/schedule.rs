@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::command::{Envelope, Rejection, Reply};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::TaskReport;
-use berth_model::ecs::task::{
+use berth_planners::schedules::*;
+use berth_state::command::Command;
+use berth_state::command::{Envelope, Rejection, Reply};
+use berth_state::schedules::view;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::TaskReport;
+use berth_types::ecs::task::{
     ContainerObservation, ContainerStatus, DesiredStatus, Health, Observed, TaskStatus,
 };
-use berth_model::events::outbox::Origin;
-use berth_model::schedules::limits::ENDED_RUNS;
-use berth_model::schedules::limits::{ACTIVE_RUNS, DELETED_JOB_RETENTION};
-use berth_model::schedules::plan::*;
-use berth_model::schedules::run::{Run, Status};
-use berth_model::schedules::{Attempt, DEFAULT_GROUP, validate};
-use berth_model::schedules::{JobKey, view};
-use berth_model::validate::Admission;
+use berth_types::events::outbox::Origin;
+use berth_types::schedules::JobKey;
+use berth_types::schedules::limits::ENDED_RUNS;
+use berth_types::schedules::limits::{ACTIVE_RUNS, DELETED_JOB_RETENTION};
+use berth_types::schedules::run::{Run, Status};
+use berth_types::schedules::{Attempt, DEFAULT_GROUP};
+use berth_validation::{Admission, schedules as validate};
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
@@ -96,7 +97,7 @@ impl Fixture {
     }
 
     /// Runs the task of the oldest pending delivery.
-    fn deliver(&mut self) -> berth_model::core::id::TaskId {
+    fn deliver(&mut self) -> berth_types::core::id::TaskId {
         let mut admission = self.admission();
         let request = message(&json!({"taskDefinition": "web"}));
         let start = crate::run_task::run(&request, &self.world.state, &mut admission).unwrap();
@@ -106,7 +107,7 @@ impl Fixture {
         id
     }
 
-    fn exit(&mut self, task: berth_model::core::id::TaskId, code: i32) {
+    fn exit(&mut self, task: berth_types::core::id::TaskId, code: i32) {
         let container = ContainerObservation {
             name: "web".to_owned(),
             runtime_id: String::new(),
@@ -130,7 +131,7 @@ impl Fixture {
         self.advance(0);
     }
 
-    fn is_stopping(&self, task: berth_model::core::id::TaskId) -> bool {
+    fn is_stopping(&self, task: berth_types::core::id::TaskId) -> bool {
         self.world.state.task(task).unwrap().desired == DesiredStatus::Stopped
     }
 }
@@ -237,7 +238,7 @@ fn a_one_time_schedule_runs_within_its_window_and_then_deletes_itself() {
         "ScheduleExpressionTimezone": "Europe/Berlin",
         "ActionAfterCompletion": "DELETE",
         "FlexibleTimeWindow": {"Mode": "FLEXIBLE", "MaximumWindowInMinutes": 10},
-        "Target": {"Arn": berth_model::sns::topic_arn(&scope, "a"), "RoleArn": scope.role("/", "a")},
+        "Target": {"Arn": berth_types::sns::topic_arn(&scope, "a"), "RoleArn": scope.role("/", "a")},
     });
     let (state, mut admission) = (clock.world.state.clone(), clock.admission());
     let mut create =

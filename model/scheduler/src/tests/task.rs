@@ -1,14 +1,14 @@
 //! Tests of the validation rules for RunTask, StartTask, StopTask and the other task operations.
 
-use berth_model::command::{Command, Outcome};
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{ClusterName, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::StartTasks;
-use berth_model::ecs::isolation;
-use berth_model::ecs::task::Task;
-use berth_model::ecs::validate::task;
-use berth_model::ecs::view::task_count;
+use berth_state::command::{Command, Outcome};
+use berth_state::ecs::view::task_count;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{ClusterName, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::StartTasks;
+use berth_types::ecs::isolation;
+use berth_types::ecs::task::Task;
+use berth_validation::ecs::task;
 use serde_json::{Value as Json, json};
 
 use crate::run_task::Start;

@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use berth_model::backup::validate::recovery::Uptime;
-use berth_model::command::Command;
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{ClusterName, Ids, InstanceId};
-use berth_model::ecs::command::SetInstanceStatus;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::instance_health::{Fault, FaultKind};
-use berth_model::ecs::task::{DesiredStatus, Task};
-use berth_model::ecs::{self, lease};
-use berth_model::plan::Policy;
-use berth_model::state::{Installation, State};
-use berth_model::validate::{Accepted, Admission};
-use berth_model::volume::{self, Action, Source, Step, Volume, validate};
+use berth_planners::Policy;
 use berth_proto::agent::v1::PersistentVolume;
 use berth_proto::volume::v1 as pb;
+use berth_state::command::Command;
+use berth_state::fixture::{self, Machine, SeededRng, service_key};
+use berth_state::state::{Installation, State};
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{ClusterName, Ids, InstanceId};
+use berth_types::ecs::command::SetInstanceStatus;
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::instance_health::{Fault, FaultKind};
+use berth_types::ecs::lease;
+use berth_types::ecs::task::{DesiredStatus, Task};
+use berth_types::volume::{self, Action, Source, Step, Volume};
+use berth_validation::backup::recovery::Uptime;
+use berth_validation::{Accepted, Admission, volume as validate};
 use serde_json::{Value as Json, json};
 
-use crate::fixture::{self, Machine, SeededRng, service_key};
 use crate::tests::json::message;
 use crate::tests::world::{World, verdict, with};
 
@@ -40,7 +40,7 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        Self::at_level(berth_model::level::SUPPORTED)
+        Self::at_level(berth_state::level::SUPPORTED)
     }
 
     fn at_level(level: u32) -> Self {
@@ -83,7 +83,7 @@ impl Cluster {
 
     fn register(&mut self, definition: &Json) -> Result<(), ApiError> {
         self.call(
-            |it, view, admission| ecs::validate::task_definition::register(it, view, admission),
+            |it, view, admission| berth_validation::ecs::task_definition::register(it, view, admission),
             message(definition),
         )
         .map(drop)
@@ -92,13 +92,16 @@ impl Cluster {
     fn create(&mut self, name: &str, volumes: &[(&str, bool)], more: Json) -> Result<(), ApiError> {
         self.register(&definition(name, volumes))?;
         let request = with(&json!({"serviceName": name, "taskDefinition": name, "desiredCount": 1}), more);
-        self.call(ecs::validate::service::create, message(&request)).map(drop)
+        self.call(berth_validation::ecs::service::create, message(&request)).map(drop)
     }
 
     fn deploy(&mut self, name: &str, volumes: &[(&str, bool)]) {
         self.register(&definition(name, volumes)).unwrap();
-        self.call(ecs::validate::service::update, message(&json!({"service": name, "taskDefinition": name})))
-            .unwrap();
+        self.call(
+            berth_validation::ecs::service::update,
+            message(&json!({"service": name, "taskDefinition": name})),
+        )
+        .unwrap();
     }
 
     fn plan(&mut self) {
@@ -229,7 +232,7 @@ fn replacement_starts_on_the_same_host_after_the_old_writer_exits() {
     let old = cluster.only("db");
     cluster.deploy("db", &[("rows", true)]);
     cluster.plan();
-    cluster.machine.observe(old.id, |seen| seen.last_status = berth_model::ecs::task::TaskStatus::Stopping);
+    cluster.machine.observe(old.id, |seen| seen.last_status = berth_types::ecs::task::TaskStatus::Stopping);
     cluster.wait(Duration::from_secs(600));
     assert_eq!((cluster.only("db").id, cluster.only("db").desired), (old.id, DesiredStatus::Stopped));
     cluster.run();

@@ -4,17 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::core::id::{InstanceId, TaskDefinitionKey, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::TaskReport;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::task::{
+use berth_state::fixture::SeededRng;
+use berth_state::state::State;
+use berth_types::core::id::{InstanceId, TaskDefinitionKey, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::TaskReport;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::task::{
     ContainerObservation, ContainerStatus, DesiredStatus, Health, Observed, PortBinding, Stop, StopCode,
     TaskStatus,
 };
-use berth_model::state::State;
-
-use crate::fixture::SeededRng;
 
 const SLOW_PULL: Duration = Duration::from_secs(30);
 
@@ -69,7 +68,7 @@ pub(crate) struct LocalTask {
 
 impl Agent {
     pub(crate) fn new(mut offer: ContainerInstance) -> Self {
-        offer.attributes.put(berth_model::ecs::room::STANDBY_CAPABILITY, None);
+        offer.attributes.put(berth_types::ecs::room::STANDBY_CAPABILITY, None);
         let never = Timestamp::from_unix_ms(0);
         Self {
             offer,
@@ -99,7 +98,7 @@ impl Agent {
         self.off_until = until;
         for local in self.tasks.values_mut().filter(|local| local.observed.last_status < TaskStatus::Stopped)
         {
-            let reason = berth_model::ecs::task::host_fault::HOST_RESTARTED.into();
+            let reason = berth_types::ecs::task::host_fault::HOST_RESTARTED.into();
             local.observed.stop = Some(Stop { code: StopCode::EssentialContainerExited, reason, at: now });
             local.stop(now);
         }

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use berth_model::core::id::{InstanceId, TaskDefinitionKey, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::{StopCode, TaskStatus};
+use berth_state::fixture::START;
+use berth_types::core::id::{InstanceId, TaskDefinitionKey, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::{StopCode, TaskStatus};
 
 use crate::agent::{Agent, LocalTask};
-use crate::fixture::START;
 use crate::world::World;
 
 /// The longest stop and start of a simulated container, with the steps between them. A slow pull takes longer.
@@ -205,11 +205,11 @@ impl Observer {
 
     fn report(&mut self, world: &World, rule: Rule, name: &str) {
         self.violations.entry(rule).or_insert_with(|| {
-            let service = world.state.service(&crate::fixture::service_key(name));
+            let service = world.state.service(&berth_state::fixture::service_key(name));
             let events = service.into_iter().flat_map(|it| it.events.iter().rev().take(8));
             let events: Vec<_> =
                 events.map(|it| format!("{:?} {}", it.created_at.since(START), it.message)).collect();
-            let kept = berth_model::ecs::view::kept_room::on(&world.state, None).into_iter();
+            let kept = berth_state::ecs::view::kept_room::on(&world.state, None).into_iter();
             let kept: Vec<_> = kept
                 .map(|it| (it.host.number(), &it.service.key.name, it.room.memory_mib, it.standby.is_some()))
                 .collect();

@@ -4,11 +4,11 @@
 //! Both providers have managed scaling, so tasks wait for capacity. Only one has an Auto Scaling group, whose hosts
 //! arrive when the faults end.
 
-use berth_model::autoscaling::{self, Group};
-use berth_model::command::Command;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::capacity_provider::CapacityProvider;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_types::autoscaling::{self, Group};
+use berth_types::core::wire::Wire;
+use berth_types::ecs::capacity_provider::CapacityProvider;
 
 use crate::world::World;
 

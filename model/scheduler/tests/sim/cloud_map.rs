@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use berth_model::command::Command;
-use berth_model::servicediscovery::{
+use berth_state::command::Command;
+use berth_state::fixture::{START, service_key};
+use berth_types::servicediscovery::{
     self, Change, CloudMapService, Instance, Kind, Namespace, Operation, Records,
 };
-
-use crate::fixture::{START, service_key};
 
 const ENDPOINT_ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 176, 1);
 

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::codedeploy::{Application, Command as Change, Deployment, Group};
-use berth_model::command::Command;
-use berth_model::core::id::ServiceDeploymentId;
-use berth_model::core::wire::Wire;
 use berth_proto::codedeploy::v1 as pb;
-
-use crate::fixture::{START, service_key};
+use berth_state::command::Command;
+use berth_state::fixture::{START, service_key};
+use berth_types::codedeploy::{Application, Command as Change, Deployment, Group};
+use berth_types::core::id::ServiceDeploymentId;
+use berth_types::core::wire::Wire;
 
 /// Returns every kind of CodeDeploy command, in an order in which all of them apply.
 pub(crate) fn commands() -> Vec<Command> {

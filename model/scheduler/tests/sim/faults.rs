@@ -3,31 +3,31 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{InstanceId, ServiceKey, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::capacity_provider::ATTRIBUTE;
-use berth_model::ecs::command::{
+use berth_proto::ecs::v1 as pb;
+use berth_scheduler::placement::{CountScope, Placer, Request};
+use berth_state::command::Command;
+use berth_state::fixture::{self, CLUSTER, definition, instance};
+use berth_types::core::id::{InstanceId, ServiceKey, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::capacity_provider::ATTRIBUTE;
+use berth_types::ecs::command::{
     NewDeployment, RollBackService, ServiceUpdate, SetInstanceStatus, StartTasks, StopServiceDeployment,
     StopTasks,
 };
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::placement::{Constraint, PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::ecs::service::rollout::{NewRecord, Stage, StopKind};
-use berth_model::ecs::service::settings::{
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::placement::{Constraint, PackField, PlacementRules, SpreadField, Strategy};
+use berth_types::ecs::service::rollout::{NewRecord, Stage, StopKind};
+use berth_types::ecs::service::settings::{
     CircuitBreaker, DeploymentSettings, EarlySuccess, Hook, HookAction, HookTarget, Threshold,
 };
-use berth_model::ecs::service::shifting::{ShiftStrategy, Steps};
-use berth_model::ecs::service::{DeploymentBounds, Service};
-use berth_model::ecs::task::{StopCode, Task};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_proto::ecs::v1 as pb;
-use berth_scheduler::placement::{CountScope, Placer, Request};
+use berth_types::ecs::service::shifting::{ShiftStrategy, Steps};
+use berth_types::ecs::service::{DeploymentBounds, Service};
+use berth_types::ecs::task::{StopCode, Task};
+use berth_types::ecs::task_definition::TaskDefinition;
 
 use crate::agent::{Agent, Behaviour};
 use crate::capacity_providers::PROVIDERS;
-use crate::fixture::{self, CLUSTER, definition, instance};
 use crate::world::World;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];

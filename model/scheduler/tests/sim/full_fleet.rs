@@ -4,22 +4,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{InstanceId, TaskDefinitionKey};
-use berth_model::core::time::Timestamp;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::command::{NewDeployment, QueueTasks, SetInstanceStatus};
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::placement::Constraint;
-use berth_model::ecs::service::DeploymentBounds;
-use berth_model::ecs::task::{Queueing, Task, TaskStatus};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::volume::{Claim, Source};
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::fixture::{self, CLUSTER};
+use berth_types::core::id::{InstanceId, TaskDefinitionKey};
+use berth_types::core::time::Timestamp;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::command::{NewDeployment, QueueTasks, SetInstanceStatus};
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::placement::Constraint;
+use berth_types::ecs::service::DeploymentBounds;
+use berth_types::ecs::task::{Queueing, Task, TaskStatus};
+use berth_types::ecs::task_definition::TaskDefinition;
+use berth_types::volume::{Claim, Source};
 
 use crate::agent::{Agent, Behaviour};
 use crate::availability::{App, Kind, Observer, Violations};
-use crate::fixture::{self, CLUSTER};
 use crate::world::World;
 
 const HOST_MIB: u32 = 4096;

@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use berth_model::acm::{self, Certificate};
-use berth_model::command::Command;
-use berth_model::core::wire::Wire;
-use berth_model::elbv2::address::Holder;
-use berth_model::elbv2::{self, Listener, LoadBalancer, Rule, Settings, Target, TargetGroup};
-use berth_model::state::State;
 use berth_proto::{acm::v1 as acm_wire, elb::v2 as pb};
-
-use crate::fixture::START;
+use berth_state::command::Command;
+use berth_state::fixture::START;
+use berth_state::state::State;
+use berth_types::acm::{self, Certificate};
+use berth_types::core::wire::Wire;
+use berth_types::elbv2::address::Holder;
+use berth_types::elbv2::{self, Listener, LoadBalancer, Rule, Settings, Target, TargetGroup};
 
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 9);
 

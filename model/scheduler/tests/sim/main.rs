@@ -18,8 +18,6 @@ mod capacity_providers;
 mod cloud_map;
 mod codedeploy_commands;
 mod faults;
-#[path = "../../../src/fixture.rs"]
-mod fixture;
 mod full_fleet;
 mod load_balancers;
 mod oracle;

@@ -1,15 +1,15 @@
 //! The simulation's assertions: the invariants of every plan and every state, and the expected final state.
 
-use berth_model::command::Command;
-use berth_model::core::id::ServiceKey;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::capacity_provider::ATTRIBUTE;
-use berth_model::ecs::service::{Rollout, Service, ServiceStatus};
-use berth_model::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
-use berth_model::plan::{Plan, Policy};
-use berth_model::state::{State, invariant};
+use berth_planners::{Plan, Policy};
+use berth_state::command::Command;
+use berth_state::fixture;
+use berth_state::state::{State, invariant};
+use berth_types::core::id::ServiceKey;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::capacity_provider::ATTRIBUTE;
+use berth_types::ecs::service::{Rollout, Service, ServiceStatus};
+use berth_types::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
 
-use crate::fixture;
 use crate::world::World;
 
 /// Asserts that the state is consistent and that no host is overcommitted. Checking every few simulated seconds is
@@ -150,7 +150,7 @@ fn starts(state: &State, plan: &Plan) -> usize {
     started(plan).filter(|task| task.service().is_some() && task.is_placed()).count() + placed.sum::<usize>()
 }
 
-fn stops(command: &Command) -> Option<Vec<berth_model::core::id::TaskId>> {
+fn stops(command: &Command) -> Option<Vec<berth_types::core::id::TaskId>> {
     match command {
         Command::StopTasks(stop) => Some(stop.tasks.clone()),
         _ => None,
@@ -194,7 +194,7 @@ pub(crate) fn check_recovered(world: &mut World) {
             berth_scheduler::service::plan(&world.state, key, world.now, &world.policy, world.rng.ids());
         assert_eq!(plan, Plan::default(), "{key} wants something");
     }
-    assert!(berth_model::ecs::view::kept_room::on(&world.state, None).is_empty(), "room is kept for no task");
+    assert!(berth_state::ecs::view::kept_room::on(&world.state, None).is_empty(), "room is kept for no task");
     let cluster = fixture::CLUSTER.into();
     let waiting: Vec<&Task> = world.state.queued_in(&cluster).map(|task| &**task).collect();
     assert!(waiting.is_empty(), "nothing is in the way of what still waits: {waiting:?}");

@@ -1,13 +1,13 @@
 //! Queued tasks in the simulation: the requests that queue them, and the queue planner. The planner is woken as it is
 //! in a real controller.
 
-use berth_model::command::Command;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::command::QueueTasks;
-use berth_model::ecs::task::{Queueing, Task};
+use berth_state::command::Command;
+use berth_state::fixture::{self, CLUSTER};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::QueueTasks;
+use berth_types::ecs::task::{Queueing, Task};
 
 use crate::agent::Behaviour;
-use crate::fixture::{self, CLUSTER};
 use crate::oracle;
 use crate::world::World;
 

@@ -9,12 +9,12 @@
 
 use std::path::{Path, PathBuf};
 
-use berth_model::command::{Command, Envelope};
-use berth_model::state::{Installation, invariant};
+use berth_state::command::{Command, Envelope};
+use berth_state::fixture::{START, cluster};
+use berth_state::state::{Installation, invariant};
 use serde::Deserialize as _;
 use serde::de::IgnoredAny;
 
-use crate::fixture::{START, cluster};
 use crate::world::World;
 use crate::{cloud_map, codedeploy_commands, load_balancers, scaling_commands};
 

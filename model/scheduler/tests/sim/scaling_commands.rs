@@ -4,26 +4,25 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::application_autoscaling::step::{Adjustment, Aggregation, Step, StepScaling};
-use berth_model::application_autoscaling::{
+use berth_proto::cloudwatch::v1 as pb;
+use berth_state::command::Command;
+use berth_state::fixture::{START, definition, service, service_key};
+use berth_types::application_autoscaling::step::{Adjustment, Aggregation, Step, StepScaling};
+use berth_types::application_autoscaling::{
     self, Activity, Bounds, Cause, Firing, Metric, NotScaledReason, Policy, Rule, Scaling, ScheduledAction,
     Suspended, Target, TargetTracking,
 };
-use berth_model::cloudwatch::evaluate::{AlarmState, Comparison, DatapointsToAlarm, TreatMissingData};
-use berth_model::cloudwatch::metric::{Metric as Figure, Statistic};
-use berth_model::cloudwatch::mute::MuteRule;
-use berth_model::cloudwatch::suppress::Suppressor;
-use berth_model::cloudwatch::{
+use berth_types::cloudwatch::evaluate::{AlarmState, Comparison, DatapointsToAlarm, TreatMissingData};
+use berth_types::cloudwatch::metric::{Metric as Figure, Statistic};
+use berth_types::cloudwatch::mute::MuteRule;
+use berth_types::cloudwatch::suppress::Suppressor;
+use berth_types::cloudwatch::{
     self, ActionOutcome, Alarm, AlarmInput, AlarmStatus, MetricCondition, MetricInput, Transition,
 };
-use berth_model::command::Command;
-use berth_model::core::id::ServiceKey;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::service::settings::{Alarms, DeploymentSettings};
-use berth_proto::cloudwatch::v1 as pb;
-
-use crate::fixture::{START, definition, service, service_key};
+use berth_types::core::id::ServiceKey;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::service::Service;
+use berth_types::ecs::service::settings::{Alarms, DeploymentSettings};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -204,7 +203,7 @@ pub(crate) fn commands() -> Vec<Command> {
 
 #[test]
 fn every_scaling_and_alarm_command_applies() {
-    let mut machine = crate::fixture::Machine::new();
+    let mut machine = berth_state::fixture::Machine::new();
     for command in commands() {
         machine.must_apply(command);
     }

@@ -8,17 +8,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use berth_model::change::Change;
-use berth_model::command::{Command, Envelope, Reply};
-use berth_model::core::id::{InstanceId, ServiceKey, TaskDefinitionKey};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs;
-use berth_model::ecs::service::ServiceStatus;
-use berth_model::plan::{Plan, Policy};
-use berth_model::state::Installation;
+use berth_planners::{Plan, Policy};
+use berth_state::change::Change;
+use berth_state::command::{Command, Envelope, Reply};
+use berth_state::fixture::{CLUSTER, Machine, START, SeededRng};
+use berth_state::state::Installation;
+use berth_types::core::id::{InstanceId, ServiceKey, TaskDefinitionKey};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::service::ServiceStatus;
 
 use crate::agent::{Agent, Behaviour};
-use crate::fixture::{CLUSTER, Machine, START, SeededRng};
 use crate::oracle;
 
 /// The amount by which the simulated clock advances in each step.
@@ -83,7 +82,7 @@ impl World {
             retention: Duration::from_secs(*rng.pick(&[90, 3600])),
             crash_backoff_cap: Duration::from_secs(20),
             rebalance_after: Duration::from_secs(1 + rng.below(6)),
-            level: berth_model::level::SUPPORTED,
+            level: berth_state::level::SUPPORTED,
             ..Policy::default()
         };
         let machine = Machine::new();
@@ -108,7 +107,7 @@ impl World {
             rebalance_at: START,
             queue_at: None,
         };
-        world.must_apply(Command::RaiseLevel(berth_model::level::SUPPORTED));
+        world.must_apply(Command::RaiseLevel(berth_state::level::SUPPORTED));
         world
     }
 
@@ -175,7 +174,7 @@ impl World {
         self.plan_services();
         self.plan_queue();
         if self.reap_at <= self.now {
-            let plan = ecs::plan::reaper::plan(&self.state, self.now, &self.policy);
+            let plan = berth_planners::ecs::reaper::plan(&self.state, self.now, &self.policy);
             plan.commands.into_iter().for_each(|command| self.must_apply(command));
             self.reap_at = self.now.plus(Duration::from_secs(5));
         }
@@ -254,7 +253,7 @@ impl World {
             self.silent_since.entry(*id).or_insert(self.now);
         }
         let silences = self.silent_since.iter().map(|(id, since)| (*id, self.now.since(*since))).collect();
-        let plan = ecs::plan::instance::plan(&self.state, &silences, self.now, &self.policy);
+        let plan = berth_planners::ecs::instance::plan(&self.state, &silences, self.now, &self.policy);
         assert!(silent.len() < connected.len() || plan.has_no_commands(), "all are silent: {plan:?}");
         plan.commands.into_iter().for_each(|command| self.must_apply(command));
     }

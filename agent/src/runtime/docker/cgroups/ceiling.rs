@@ -19,7 +19,7 @@ pub(super) const NAME: &str = "berth_tasks";
 const TRUSTED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
-pub(in crate::runtime::docker) struct Ceiling {
+pub(crate) struct Ceiling {
     cgroup: String,
     memory_mib: u32,
     /// The most processes and threads of one container.
@@ -28,7 +28,7 @@ pub(in crate::runtime::docker) struct Ceiling {
 
 impl TaskCgroups {
     /// Creates the cgroup if the host is to be protected. If that fails, tasks run without it.
-    pub(in crate::runtime::docker) async fn ceiling(
+    pub(crate) async fn ceiling(
         &self,
         client: &Client,
         socket: Option<&Path>,
@@ -78,11 +78,7 @@ impl TaskCgroups {
 }
 
 impl Ceiling {
-    pub(in crate::runtime::docker) fn apply(
-        &self,
-        container_spec: &ContainerSpec,
-        body: &mut ContainerCreateBody,
-    ) {
+    pub(crate) fn apply(&self, container_spec: &ContainerSpec, body: &mut ContainerCreateBody) {
         let host = body.host_config.get_or_insert_default();
         host.cgroup_parent.get_or_insert_with(|| self.cgroup.clone());
         host.pids_limit = host.pids_limit.or(self.pids);

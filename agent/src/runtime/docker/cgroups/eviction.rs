@@ -26,7 +26,7 @@ const EXIT_REPORTED_WITHIN: Duration = Duration::from_secs(10);
 const REMEMBERED_EVICTIONS: usize = 32;
 
 /// What eviction needs to know of a container. With cgroup v1, the kernel's files may not have its reservation.
-pub(in crate::runtime::docker) struct Settings {
+pub(crate) struct Settings {
     task_id: Option<String>,
     reserved_bytes: u64,
 }
@@ -75,7 +75,7 @@ impl From<&ContainerInspectResponse> for Settings {
 
 impl TaskCgroups {
     /// Never returns on a protected host.
-    pub(in crate::runtime::docker) async fn evict_leaks(&self, tasks: &dyn Reservations) {
+    pub(crate) async fn evict_leaks(&self, tasks: &dyn Reservations) {
         let mut shortage = Shortage::default();
         while self.reserve.is_some() {
             let pause = self.evict_once(tasks, &mut shortage).await.unwrap_or_else(|error| {
@@ -144,7 +144,7 @@ impl TaskCgroups {
     }
 
     /// Records a container's settings, or that it has been removed.
-    pub(in crate::runtime::docker) fn note_container(&self, runtime_id: &str, settings: Option<Settings>) {
+    pub(crate) fn note_container(&self, runtime_id: &str, settings: Option<Settings>) {
         let containers = &mut self.state.lock().containers;
         match settings {
             Some(settings) => containers.insert(runtime_id.to_owned(), settings),
@@ -152,16 +152,16 @@ impl TaskCgroups {
         };
     }
 
-    pub(in crate::runtime::docker) fn eviction(&self, runtime_id: &str) -> Option<Eviction> {
+    pub(crate) fn eviction(&self, runtime_id: &str) -> Option<Eviction> {
         self.state.lock().kills.evicted.iter().find(|(id, _)| id == runtime_id).map(|(_, eviction)| *eviction)
     }
 
-    pub(in crate::runtime::docker) fn forget_eviction(&self, runtime_id: &str) {
+    pub(crate) fn forget_eviction(&self, runtime_id: &str) {
         self.state.lock().kills.evicted.retain(|(id, _)| id != runtime_id);
     }
 
     /// Docker misses such a kill if systemd removes the container's cgroup first. Only cgroup v2 has this counter.
-    pub(in crate::runtime::docker) fn has_kernel_just_killed(&self) -> bool {
+    pub(crate) fn has_kernel_just_killed(&self) -> bool {
         let events = self.ceiling_directory().and_then(|it| read_to_string(it.join("memory.events")).ok());
         let count = events.and_then(|events| field(&events, "oom_kill"));
         let kills = &mut self.state.lock().kills;

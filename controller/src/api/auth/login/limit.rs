@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use berth_model::core::error::{ApiError, Exception};
 use berth_process::token_bucket::{Rate, TokenBucket};
+use berth_types::core::error::{ApiError, Exception};
 use parking_lot::Mutex;
 
 use crate::limits::LOGIN_ADDRESSES;

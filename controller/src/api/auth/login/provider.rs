@@ -1,10 +1,10 @@
 //! The controller's requests to the identity provider: tokens, and who their owner is.
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::iam::login::{Provider, SECRET_SUBJECT, Session};
-use berth_model::iam::stored_issuer;
 use berth_process::oidc::{self, Claims, Client, Tokens};
 use berth_process::telemetry::chain;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::iam::login::{Provider, SECRET_SUBJECT, Session};
+use berth_types::iam::stored_issuer;
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use serde::de::DeserializeOwned;

@@ -1,13 +1,13 @@
 //! Turns a login session into a role session, and checks that the login still grants that role.
 
-use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::time::Timestamp;
-use berth_model::iam::login::Session;
-use berth_model::iam::preset::{CLUSTER_TAG, Preset, REGION_TAG};
-use berth_model::iam::stored_issuer;
-use berth_model::iam::trust::WebIdentity;
-use berth_model::iam::validate::login::provider;
-use berth_model::state::Installation;
+use berth_state::state::Installation;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::time::Timestamp;
+use berth_types::iam::login::Session;
+use berth_types::iam::preset::{CLUSTER_TAG, Preset, REGION_TAG};
+use berth_types::iam::stored_issuer;
+use berth_types::iam::trust::WebIdentity;
+use berth_validation::iam::login::provider;
 use serde::{Deserialize, Serialize};
 
 use crate::api::auth::{Claims, RoleSession};

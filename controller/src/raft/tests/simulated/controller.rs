@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::state::View;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::AccessKey;
 use berth_process::net;
 use berth_process::ops::Readiness;
 use berth_process::shutdown::{OnError, Shutdown};
+use berth_state::state::View;
 use turmoil::net::TcpListener;
 
 use super::super::MemoryDisk;

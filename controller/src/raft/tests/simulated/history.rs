@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use berth_model::core::id::Revision;
-use berth_model::state::View;
+use berth_state::state::View;
+use berth_types::core::id::Revision;
 use parking_lot::Mutex;
 
 /// Controllers' states are compared only at revisions that are a multiple of this number. That is enough, because

@@ -15,7 +15,7 @@ use super::client::Client;
 use super::{AcmeIssuer, At, Error, decode_key, is_problem};
 
 /// The associated data with which the private key of the ACME account is encrypted.
-const ACCOUNT: &str = berth_model::acm::ACCOUNT_SEAL_CONTEXT;
+const ACCOUNT: &str = berth_types::acm::ACCOUNT_SEAL_CONTEXT;
 
 /// The ACME account key that this leader uses, as PKCS #8. It is initialised only once, so that concurrent certificate
 /// orders do not each register an account.

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use aws_smithy_types::date_time::{DateTime, Format};
-use berth_model::core::time::Timestamp;
+use berth_types::core::time::Timestamp;
 use http::header::RETRY_AFTER;
 use http::{Request, Response};
 use http_body_util::BodyExt as _;

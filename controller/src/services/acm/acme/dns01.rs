@@ -6,9 +6,9 @@
 use std::io;
 use std::time::Duration;
 
-use berth_model::acm::Request;
-use berth_model::acm::settings::{challenge_name, delegated_name};
 use berth_process::telemetry::chain;
+use berth_types::acm::Request;
+use berth_types::acm::settings::{challenge_name, delegated_name};
 use tokio::time::{sleep, timeout};
 
 use super::server::Server;

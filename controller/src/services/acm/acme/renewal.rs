@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use aws_smithy_types::date_time::Format;
-use berth_model::core::time::Timestamp;
+use berth_types::core::time::Timestamp;
 use http::Request;
 use hyper::body::Bytes;
 use instant_acme::CertificateIdentifier;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use berth_model::acm::{self, Certificate};
-use berth_model::command::Command;
-use berth_model::core::id::Generation;
-use berth_model::core::time::Timestamp;
-use berth_model::state::{State, View};
 use berth_process::backoff::exponential;
 use berth_process::telemetry::chain;
 use berth_proto::admin::v1::AcmeSettings;
+use berth_state::command::Command;
+use berth_state::state::{State, View};
+use berth_types::acm::{self, Certificate};
+use berth_types::core::id::Generation;
+use berth_types::core::time::Timestamp;
 use tokio::time::Instant;
 
 use super::client::Client;

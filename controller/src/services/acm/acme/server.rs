@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use berth_model::acm::settings::SEAL_CONTEXT;
-use berth_model::core::id::Generation;
-use berth_model::state::View;
 use berth_proto::admin::v1::AcmeSettings;
+use berth_state::state::View;
+use berth_types::acm::settings::SEAL_CONTEXT;
+use berth_types::core::id::Generation;
 use domain::tsig;
 use instant_acme::ExternalAccountKey;
 

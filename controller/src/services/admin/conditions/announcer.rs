@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use berth_model::condition::plan::{Check, GAP, plan};
-use berth_model::condition::validate::assess;
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
+use berth_planners::condition::{Check, GAP, plan};
+use berth_state::state::View;
+use berth_types::core::time::Timestamp;
+use berth_validation::condition::assess;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::condition::{self, SEAL_CONTEXT};
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
 use berth_process::telemetry::chain;
+use berth_state::command::Command;
+use berth_state::state::View;
+use berth_types::condition::{self, SEAL_CONTEXT};
+use berth_types::core::time::Timestamp;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;

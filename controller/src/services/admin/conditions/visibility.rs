@@ -2,11 +2,11 @@
 
 use std::any::Any;
 
-use berth_model::condition::Resource;
-use berth_model::state::State;
 use berth_proto::admin::v1 as admin;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::{acm, backup, capacity, cloudformation, cloudwatch, events, host, jobs, volume};
+use berth_state::state::State;
+use berth_types::condition::Resource;
 
 use crate::api::authorization::probe::Probe;
 

@@ -1,12 +1,12 @@
 //! Audit records of exec streams: who did what in which container. One line is written at the start, and one at the
 //! end. A command's arguments and environment can contain passwords, so only its program is recorded.
 
-use berth_model::core::mask::{MASKED, Mask};
-use berth_model::ecs::validate::execute_command::ExecTarget;
 use berth_process::clock::Clock;
 use berth_proto::admin::v1::ConduitStart;
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::{ConduitOutput, OpenConduit};
+use berth_types::core::mask::{MASKED, Mask};
+use berth_validation::ecs::execute_command::ExecTarget;
 use tonic::Status;
 use tracing::info;
 

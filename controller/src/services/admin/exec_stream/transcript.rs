@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use berth_model::core::error::ApiError;
-use berth_model::ecs::validate::execute_command::{self as validate, ExecTarget};
-use berth_model::logs::Position;
-use berth_model::state::State;
 use berth_process::backoff::Backoff;
 use berth_process::shutdown::OnError;
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::{ConduitOutput, LogSource, OpenConduit};
 use berth_proto::peer::v1 as peer;
+use berth_state::state::State;
+use berth_types::core::error::ApiError;
+use berth_types::logs::Position;
+use berth_validation::ecs::execute_command::{self as validate, ExecTarget};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_driver::ingress::{self, Host, Request};
-use berth_model::core::id::{Generation, Region};
-use berth_model::core::mask::Mask;
-use berth_model::core::time::Timestamp;
-use berth_model::ingress::limits::INGRESS_TEXT_BYTES;
-use berth_model::ingress::{Action, SEAL_CONTEXT, view};
-use berth_model::state::{State, View};
+use berth_state::ingress::view;
+use berth_state::state::{State, View};
+use berth_types::core::id::{Generation, Region};
+use berth_types::core::mask::Mask;
+use berth_types::core::time::Timestamp;
+use berth_types::ingress::limits::INGRESS_TEXT_BYTES;
+use berth_types::ingress::{Action, SEAL_CONTEXT};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::time::Timestamp;
-use berth_model::iam::login::{Command, Provider, Session};
-use berth_model::iam::validate::login::command;
-use berth_model::state::View;
+use berth_state::state::View;
+use berth_types::core::time::Timestamp;
+use berth_types::iam::login::{Command, Provider, Session};
+use berth_validation::iam::login::command;
 
 use crate::api::auth::login::provider::{Failure, Remote};
 use crate::api::error::Error;

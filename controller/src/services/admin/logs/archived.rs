@@ -5,15 +5,15 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::id::{Region, TaskId};
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::task::Task;
-use berth_model::logs::Position;
-use berth_model::logs::limits::LOG_EVENTS_PER_RESPONSE;
-use berth_model::state::{RegionView, State, View};
 use berth_proto::agent::v1::LogChunk;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::peer::v1 as peer;
+use berth_state::state::{RegionView, State, View};
+use berth_types::core::id::{Region, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::task::Task;
+use berth_types::logs::Position;
+use berth_types::logs::limits::LOG_EVENTS_PER_RESPONSE;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::Status;
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use berth_model::core::error::ApiError;
-use berth_model::ecs::view::name;
 use berth_proto::convention::{CLUSTER_TAG, copy_of};
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2 as elb;
 use berth_proto::operation::Operation;
 use berth_proto::rpc::Portable as _;
 use berth_proto::rpc::client::Client;
+use berth_state::ecs::view::name;
+use berth_types::core::error::ApiError;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::condition::validate::recorded;
-use berth_model::state::{Installation, State};
-use berth_model::watch::{Events, Key, view};
 use berth_proto::admin::v1::resource_event::Resource;
 use berth_proto::admin::v1::{ResourceEvent, ResourceEventType as Type, ResourceKind};
 use berth_proto::ecs::v1::ContainerInstanceField as Field;
+use berth_state::state::{Installation, State};
+use berth_state::watch::view;
+use berth_types::watch::{Events, Key};
+use berth_validation::condition::recorded;
 
 use crate::services::ecs::render::container_instance::{Include, instance};
 use crate::services::ecs::render::{Tags, service, service_deployment, task};

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use berth_model::core::error::ApiError;
-use berth_model::core::id::{ClusterName, Region, ServiceKey};
-use berth_model::ecs::view::name;
-use berth_model::iam::access_key::Role;
-use berth_model::state::{RegionView, View};
-use berth_model::watch::{Key, Subject, view};
 use berth_proto::admin::v1::resource_event::Resource;
 use berth_proto::admin::v1::{
     ResourceEvent, ResourceEventType as Type, ResourceKind as Kind, WatchResourcesRequest,
 };
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::operation::Operation;
+use berth_state::ecs::view::name;
+use berth_state::state::{RegionView, View};
+use berth_state::watch::view;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{ClusterName, Region, ServiceKey};
+use berth_types::iam::access_key::Role;
+use berth_types::watch::{Key, Subject};
 use tonic::Request;
 
 use super::super::conditions::visibility;

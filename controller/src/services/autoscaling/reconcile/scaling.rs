@@ -1,11 +1,11 @@
 //! The reconciler of groups' scaling policies and scheduled actions.
 
-use berth_model::application_autoscaling::target_tracking::PERIOD;
-use berth_model::autoscaling::plan::scaling;
-use berth_model::core::time::Timestamp;
-use berth_model::plan::Plan;
-use berth_model::state::State;
+use berth_planners::Plan;
+use berth_planners::autoscaling::scaling;
 use berth_process::shutdown::Shutdown;
+use berth_state::state::State;
+use berth_types::application_autoscaling::target_tracking::PERIOD;
+use berth_types::core::time::Timestamp;
 
 use crate::reconcile::{Context, Group, row};
 

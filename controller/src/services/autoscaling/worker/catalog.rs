@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_driver::{Description, Driver, State as Power, feature};
-use berth_model::autoscaling::machine::Phase;
-use berth_model::autoscaling::plan::inventory::{self, ReportedState};
-use berth_model::autoscaling::view::is_connected;
-use berth_model::autoscaling::{self, Command, Shape};
-use berth_model::core::time::Timestamp;
-use berth_model::state::View;
+use berth_planners::autoscaling::inventory::{self, ReportedState};
+use berth_state::autoscaling::view::is_connected;
+use berth_state::state::View;
+use berth_types::autoscaling::machine::Phase;
+use berth_types::autoscaling::{self, Command, Shape};
+use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The job that polls each machine driver for its machine types, images and machines.
-pub(in super::super) struct Catalogs {
+pub(crate) struct Catalogs {
     calls: DriverCalls,
     /// The times of the last calls, by driver name.
     last_calls: Mutex<BTreeMap<String, LastCalls>>,
@@ -198,7 +198,7 @@ impl DriverCalls {
         };
         // Read a current view, because a new machine would be missing from a stale view and look like an orphan.
         let whole = self.shared.installation().await?;
-        let knows = |view: &berth_model::state::Installation, id: &str| {
+        let knows = |view: &berth_state::state::Installation, id: &str| {
             view.every_region().any(|region| region.asg().machine(id).is_some())
         };
         // Do not treat a machine as an orphan if it was deleted from the state during the `list` call.

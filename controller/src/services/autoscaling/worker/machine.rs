@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_driver::{CLUSTER_TAG, Code, Create, Driver, Join, State as Power};
-use berth_model::autoscaling::limits::MESSAGE_BYTES;
-use berth_model::autoscaling::machine::{Cause, Machine, Phase};
-use berth_model::autoscaling::view::launch;
-use berth_model::autoscaling::{self, Step};
-use berth_model::command::Command;
-use berth_model::core::id::Region;
-use berth_model::core::time::Timestamp;
-use berth_model::host::{self, validate};
-use berth_model::state::{Installation, View};
+use berth_state::autoscaling::view::launch;
+use berth_state::command::Command;
+use berth_state::state::{Installation, View};
+use berth_types::autoscaling::limits::MESSAGE_BYTES;
+use berth_types::autoscaling::machine::{Cause, Machine, Phase};
+use berth_types::autoscaling::{self, Step};
+use berth_types::core::id::Region;
+use berth_types::core::time::Timestamp;
+use berth_types::host;
+use berth_validation::host as validate;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -36,7 +37,7 @@ const SCAN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_CONCURRENT_CALLS: usize = 32;
 
 /// The job that creates and deletes machines.
-pub(in super::super) struct Machines {
+pub(crate) struct Machines {
     calls: DriverCalls,
     /// The semaphores that limit concurrent calls, by driver and kind of call.
     semaphores: Mutex<BTreeMap<(String, Work), Arc<Semaphore>>>,

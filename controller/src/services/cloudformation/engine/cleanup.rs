@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use berth_model::cloudformation::limits::DELETED_PARAMETER_BYTES;
-use berth_model::cloudformation::{
+use berth_stack::blueprint::Inputs;
+use berth_stack::template::Argument;
+use berth_types::cloudformation::limits::DELETED_PARAMETER_BYTES;
+use berth_types::cloudformation::{
     DETAILS_LEVEL, Edit, Phase, Policy, Resource, ResourceStatus, RetireReason, Sealed, Stage, Status, Step,
     Verb,
 };
-use berth_stack::blueprint::Inputs;
-use berth_stack::template::Argument;
 
 use super::super::truncate_reason;
 use super::converge::is_waiting;

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::cloudformation::{
-    Edit, Event, Phase, Policy, Replacement, Resource, ResourceStatus, RetireReason, Stage, Step, Verb,
-};
 use berth_stack::blueprint::{self, Blueprint, Node};
 use berth_stack::nested;
 use berth_stack::resource::Properties;
+use berth_types::cloudformation::{
+    Edit, Event, Phase, Policy, Replacement, Resource, ResourceStatus, RetireReason, Stage, Step, Verb,
+};
 
 use super::super::preview::{differences, name_conflict};
 use super::super::{secrets, truncate_reason};

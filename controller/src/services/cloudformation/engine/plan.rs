@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::cloudformation::view::{export_conflicts, exports_of};
-use berth_model::cloudformation::{
-    Edit, Event, OnFailure, Operation, Output, Phase, Resource, ResourceStatus, Stack, Stage, Status, Tables,
-    Verb,
-};
-use berth_model::core::time::Timestamp;
 use berth_process::entropy::Entropy;
 use berth_stack::blueprint::Blueprint;
 use berth_stack::dynamic;
 use berth_stack::limits::OUTPUT_BYTES;
 use berth_stack::resource::Properties;
+use berth_state::cloudformation::view::{export_conflicts, exports_of};
+use berth_types::cloudformation::{
+    Edit, Event, OnFailure, Operation, Output, Phase, Resource, ResourceStatus, Stack, Stage, Status, Tables,
+    Verb,
+};
+use berth_types::core::time::Timestamp;
 use serde_json::Value;
 
 use super::super::data_key::DataKey;

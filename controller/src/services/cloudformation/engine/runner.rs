@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::cloudformation::{Command, Definition, Edit, Origin, Phase, Stack, Stage};
-use berth_model::core::error::ApiError;
-use berth_model::core::id::Region;
-use berth_model::state::RegionView;
 use berth_stack::blueprint::Blueprint;
 use berth_stack::dynamic;
+use berth_state::state::RegionView;
+use berth_types::cloudformation::{Command, Definition, Edit, Origin, Phase, Stack, Stage};
+use berth_types::core::error::ApiError;
+use berth_types::core::id::Region;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -179,7 +179,7 @@ impl Runner {
         }
         let command =
             Command { stack: stack.id.clone(), origin: Origin::Generation(stack.generation), edits };
-        let command = berth_model::command::Command::from(command).in_region(self.region.as_ref());
+        let command = berth_state::command::Command::from(command).in_region(self.region.as_ref());
         let (proposer, feed) = (&self.job.proposer, &self.job.feed);
         let mut written = Box::pin(async move {
             match proposer.propose(command).await {

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::cloudformation::{
-    Edit, Operation, Phase, PhysicalResource, Policy, Resource, ResourceStatus, RetireReason, Sealed, Stack,
-    Stage, Step, Verb,
-};
-use berth_model::core::error::ApiError;
 use berth_stack::blueprint::{Blueprint, Inputs, Scope, type_of};
 use berth_stack::resource::{self, Context, Progress, Properties, Type};
 use berth_stack::{Failure, dynamic};
+use berth_types::cloudformation::{
+    Edit, Operation, Phase, PhysicalResource, Policy, Resource, ResourceStatus, RetireReason, Sealed, Stack,
+    Stage, Step, Verb,
+};
+use berth_types::core::error::ApiError;
 
 use super::super::data_key::DataKey;
 use super::super::stack_client::StackClient;

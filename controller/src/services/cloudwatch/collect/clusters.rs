@@ -1,11 +1,11 @@
 //! The `AWS/ECS` metrics of all services and clusters. Source of names, dimensions and units: ECS developer guide,
 //! "Amazon ECS CloudWatch metrics".
 
-use berth_model::cloudwatch::metric::Stats;
-use berth_model::ecs::cluster::Cluster;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::service::Service;
-use berth_model::state::State;
+use berth_state::state::State;
+use berth_types::cloudwatch::metric::Stats;
+use berth_types::ecs::cluster::Cluster;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::service::Service;
 
 use super::points::{Points, metric};
 use super::usage::{Minute, ShareSelector, Tally, total_share};

@@ -1,12 +1,14 @@
 //! The metrics of Auto Scaling groups. Source of names, dimensions and units: EC2 Auto Scaling user guide, "CloudWatch
 //! metrics for Amazon EC2 Auto Scaling", and ECS developer guide, "Amazon ECS cluster auto scaling".
 
-use berth_model::autoscaling::scaling::{CPU_METRIC, DIMENSION, MEMORY_METRIC};
-use berth_model::autoscaling::{Drivers, Group, plan, view};
-use berth_model::cloudwatch::metric::Stats;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::view::capacity_provider;
-use berth_model::state::State;
+use berth_planners::autoscaling as plan;
+use berth_state::autoscaling::view;
+use berth_state::ecs::view::capacity_provider;
+use berth_state::state::State;
+use berth_types::autoscaling::scaling::{CPU_METRIC, DIMENSION, MEMORY_METRIC};
+use berth_types::autoscaling::{Drivers, Group};
+use berth_types::cloudwatch::metric::Stats;
+use berth_types::core::time::Timestamp;
 
 use super::points::{Points, metric};
 use super::usage::Minute;

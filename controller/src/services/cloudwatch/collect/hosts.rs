@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::cloudwatch::metric::Stats;
-use berth_model::ecs::cluster::Cluster;
-use berth_model::state::State;
 use berth_proto::agent::v1::HostSample;
+use berth_state::state::State;
+use berth_types::cloudwatch::metric::Stats;
+use berth_types::ecs::cluster::Cluster;
 
 use super::clusters::cluster_dimensions;
 use super::points::{Points, metric};

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::cloudwatch::metric::Stats;
-use berth_model::core::id::TaskId;
-use berth_model::ecs::cluster::Cluster;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::task::DesiredStatus;
-use berth_model::state::State;
 use berth_proto::agent::v1::HostSample;
 use berth_proto::ecs::v1::{ClusterSetting, ClusterSettingName};
+use berth_state::state::State;
+use berth_types::cloudwatch::metric::Stats;
+use berth_types::core::id::TaskId;
+use berth_types::ecs::cluster::Cluster;
+use berth_types::ecs::service::Service;
+use berth_types::ecs::task::DesiredStatus;
 
 use super::clusters::{cluster_dimensions, service_dimensions};
 use super::points::{MetricScope, Points, metric};

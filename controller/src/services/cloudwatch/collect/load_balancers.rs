@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::cloudwatch::histogram::Histogram;
-use berth_model::cloudwatch::metric::Stats;
-use berth_model::elbv2::LoadBalancer;
-use berth_model::state::State;
 use berth_proto::traffic::v1 as traffic;
+use berth_state::state::State;
+use berth_types::cloudwatch::histogram::Histogram;
+use berth_types::cloudwatch::metric::Stats;
+use berth_types::elbv2::LoadBalancer;
 use traffic::TargetHealth;
 
 use super::points::{MetricScope, Points, metric};

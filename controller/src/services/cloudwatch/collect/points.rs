@@ -1,7 +1,7 @@
 //! A builder for the metric data points of one minute.
 
-use berth_model::cloudwatch::metric::{Metric, Stats};
 use berth_proto::peer::v1 as peer;
+use berth_types::cloudwatch::metric::{Metric, Stats};
 
 /// The metric data points of one minute. New points are added to the region in `region`.
 #[derive(Default)]

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::events::outbox::Origin;
-use berth_model::events::{DEFAULT_BUS, RuleKey};
-use berth_model::state::Installation;
+use berth_state::state::Installation;
+use berth_types::events::outbox::Origin;
+use berth_types::events::{DEFAULT_BUS, RuleKey};
 
 use super::load_balancers::number;
 use super::points::Points;

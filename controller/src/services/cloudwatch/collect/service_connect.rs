@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::cloudwatch::metric::Stats;
-use berth_model::servicediscovery::view::connect::{discovery_name, endpoints};
-use berth_model::state::State;
 use berth_proto::traffic::v1 as traffic;
+use berth_state::servicediscovery::view::connect::{discovery_name, endpoints};
+use berth_state::state::State;
+use berth_types::cloudwatch::metric::Stats;
 
 use super::load_balancers::{ProxyCounters, RequestStats, health, number};
 use super::points::{Points, metric};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::application_autoscaling::sample::TaskUsage;
-use berth_model::core::id::{InstanceId, ServiceKey, ServiceName, TaskId};
-use berth_model::ecs::task::Task;
-use berth_model::ecs::task_definition::{ContainerFacts, Facts};
-use berth_model::state::State;
 use berth_proto::agent::v1::{ContainerSample, HostSample, TaskSample, UsageSample};
+use berth_state::state::State;
+use berth_types::application_autoscaling::sample::TaskUsage;
+use berth_types::core::id::{InstanceId, ServiceKey, ServiceName, TaskId};
+use berth_types::ecs::task::Task;
+use berth_types::ecs::task_definition::{ContainerFacts, Facts};
 
 use crate::relay::samples::{Samples, in_reservation_units, task_total};
 
@@ -111,7 +111,7 @@ impl Minute {
     pub(super) fn of_cluster(
         &self,
         region: &str,
-        cluster: &berth_model::core::id::ClusterName,
+        cluster: &berth_types::core::id::ClusterName,
     ) -> Vec<(TaskId, &Tally)> {
         let first = ServiceKey { cluster: cluster.clone(), name: ServiceName::new("") };
         let from = self.services.range((region.to_owned(), first)..);

@@ -1,12 +1,12 @@
 //! The IAM permissions that each operation on VPCs and their resources requires.
 
-use berth_model::ec2::view::vpc::subnet;
-use berth_model::ec2::vpc::{
+use berth_proto::ec2::v1 as pb;
+use berth_state::ec2::view::vpc::subnet;
+use berth_state::state::State;
+use berth_types::ec2::vpc::{
     Acl, Address, EgressOnlyGateway, Endpoint, InternetGateway, KeyPair, Kind, NatGateway, PrefixList,
     RouteTable, Spec, Subnet, Vpc,
 };
-use berth_model::state::State;
-use berth_proto::ec2::v1 as pb;
 
 use crate::api::authorization::resources::{arn, in_vpc};
 use crate::api::authorization::{Needs, Operations, Resource, declare};

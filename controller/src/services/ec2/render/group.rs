@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use berth_model::ec2::security_group::{DEFAULT_GROUP, Direction, Peer, Protocol, Rule, SecurityGroup};
-use berth_model::ec2::view::vpc::default_vpc_id;
-use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
+use berth_state::ec2::view::vpc::default_vpc_id;
+use berth_state::state::State;
+use berth_types::ec2::security_group::{DEFAULT_GROUP, Direction, Peer, Protocol, Rule, SecurityGroup};
 
 use super::{arn, tags, text};
 

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::ec2::validate::vpc::endpoint::prefix_list_id;
-use berth_model::ec2::validate::vpc::gateway::{association_id, nat_gateway_using};
-use berth_model::ec2::view::vpc::{Catalog, is_active};
-use berth_model::ec2::vpc::{
+use berth_proto::ec2::v1 as pb;
+use berth_state::ec2::view::vpc::{Catalog, is_active};
+use berth_state::state::State;
+use berth_types::ec2::vpc::{
     Address, Cidr, EgressOnlyGateway, Endpoint, InternetGateway, IpRange, NatGateway, Resource, Route,
     RouteTable, Subnet, Vpc,
 };
-use berth_model::state::State;
-use berth_proto::ec2::v1 as pb;
+use berth_validation::ec2::vpc::endpoint::prefix_list_id;
+use berth_validation::ec2::vpc::gateway::{association_id, nat_gateway_using};
 
 use super::vpc::{cidrs, state};
 use super::{tags, text};

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::ec2::validate::vpc::acl::LAST_RULE;
-use berth_model::ec2::view::network::subnet_of;
-use berth_model::ec2::view::vpc::{Catalog, default_id};
-use berth_model::ec2::vpc::{Acl, Cidr, Ipv6Association, Resource, Subnet, Vpc};
-use berth_model::ec2::zone;
-use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
+use berth_state::ec2::view::network::subnet_of;
+use berth_state::ec2::view::vpc::{Catalog, default_id};
+use berth_state::state::State;
+use berth_types::ec2::vpc::{Acl, Cidr, Ipv6Association, Resource, Subnet, Vpc};
+use berth_types::ec2::zone;
+use berth_validation::ec2::vpc::acl::LAST_RULE;
 
 use super::{arn, tags, text};
 

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use berth_model::core::error::ApiError;
-use berth_model::core::pattern::{cost, matches_wildcard};
 use berth_proto::ec2::v1 as pb;
+use berth_types::core::error::ApiError;
+use berth_types::core::pattern::{cost, matches_wildcard};
 
 use super::Filterable;
 

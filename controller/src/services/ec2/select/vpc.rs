@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use berth_model::core::error::{Ec2Error, Exception};
-use berth_model::ec2::view::zone::Zones;
-use berth_model::ec2::vpc::{self, Kind};
 use berth_proto::ec2::v1 as pb;
+use berth_state::ec2::view::zone::Zones;
+use berth_types::core::error::{Ec2Error, Exception};
+use berth_types::ec2::vpc::{self, Kind};
 
 use super::{Filterable, text_of};
 

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use berth_model::core::digest::{Algorithm, Digest};
-use berth_model::core::error::{ApiError, EcrError};
-use berth_model::ecr::limits::CACHE_FRESHNESS;
-use berth_model::ecr::manifest::Manifest;
-use berth_model::ecr::{Command, PutImage, ROOT, Reference, name};
-use berth_model::state::{RegionView, State};
 use berth_process::shutdown::OnError;
+use berth_state::state::{RegionView, State};
+use berth_types::core::digest::{Algorithm, Digest};
+use berth_types::core::error::{ApiError, EcrError};
+use berth_types::ecr::limits::CACHE_FRESHNESS;
+use berth_types::ecr::manifest::Manifest;
+use berth_types::ecr::{Command, PutImage, ROOT, Reference, name};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _};
 use tokio::sync::oneshot;

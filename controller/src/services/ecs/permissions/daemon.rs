@@ -1,13 +1,13 @@
 //! The IAM permissions that the operations on managed daemons require. They mirror those on services and task
 //! definitions.
 
-use berth_model::core::id::ServiceKey;
-use berth_model::ecs::validate::daemon::definition::as_task_definition;
-use berth_model::ecs::view::daemon;
-use berth_model::ecs::view::name::{self, DefinitionReference};
-use berth_model::state::State;
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::daemon;
+use berth_state::ecs::view::name::{self, DefinitionReference};
+use berth_state::state::State;
+use berth_types::core::id::ServiceKey;
+use berth_validation::ecs::daemon::definition::as_task_definition;
 
 use super::{create, providers, task};
 use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, resources};

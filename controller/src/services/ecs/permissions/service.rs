@@ -1,14 +1,14 @@
 //! The IAM permissions that the operations on services, their deployments and their task sets require.
 
-use berth_model::core::id::ServiceKey;
-use berth_model::ecs::limits::HOOKS;
-use berth_model::ecs::service::ServiceStatus;
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::validate::{express_gateway_service as express, service_deployment};
-use berth_model::ecs::view::name;
-use berth_model::state::State;
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::name;
+use berth_state::state::State;
+use berth_types::core::id::ServiceKey;
+use berth_types::ecs::limits::HOOKS;
+use berth_types::ecs::service::ServiceStatus;
+use berth_types::ecs::task_definition::TaskDefinition;
+use berth_validation::ecs::{express_gateway_service as express, service_deployment};
 
 use super::{create, launch_keys};
 use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, resources};

@@ -1,9 +1,9 @@
 //! The IAM permissions that the operations on tasks and task definitions require.
 
-use berth_model::ecs::validate::execute_command;
-use berth_model::ecs::view::name;
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::name;
+use berth_validation::ecs::execute_command;
 
 use super::{create, launch_keys, tag_new};
 use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, resources};

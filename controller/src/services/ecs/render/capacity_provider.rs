@@ -1,9 +1,9 @@
 //! Renders capacity providers as API messages.
 
-use berth_model::ecs::capacity_provider::CapacityProvider;
-use berth_model::ecs::view::capacity_provider::{group_of, settings};
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::capacity_provider::{group_of, settings};
+use berth_state::state::State;
+use berth_types::ecs::capacity_provider::CapacityProvider;
 use pb::CapacityProviderUpdateStatus;
 
 use super::Tags;

@@ -1,13 +1,13 @@
 //! Renders clusters as API messages.
 
-use berth_model::ecs::cluster::Cluster;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::service::ServiceStatus;
-use berth_model::ecs::view::capacity_provider::available_in;
-use berth_model::ecs::view::fargate;
-use berth_model::ecs::view::task_count::{self, TaskCounts};
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::capacity_provider::available_in;
+use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::task_count::{self, TaskCounts};
+use berth_state::state::State;
+use berth_types::ecs::cluster::Cluster;
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::service::ServiceStatus;
 use pb::ClusterField;
 
 use super::capacity_provider::attachments;

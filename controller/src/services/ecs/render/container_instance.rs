@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::capacity_provider::ATTRIBUTE;
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::instance_health::{Impairment, ProxyFault};
-use berth_model::ecs::resource::PortSet;
-use berth_model::ecs::view::gpu;
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::gpu;
+use berth_state::state::State;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::capacity_provider::ATTRIBUTE;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::instance_health::{Impairment, ProxyFault};
+use berth_types::ecs::resource::PortSet;
 use pb::ContainerInstanceField;
 
 use super::count;

@@ -1,17 +1,17 @@
 //! Renders managed daemons and their task definitions, revisions and deployments as API messages.
 
-use berth_model::core::id::{DeploymentId, TaskDefinitionKey};
-use berth_model::ecs::daemon::Settings;
-use berth_model::ecs::placement::rejection::PlacementFailure;
-use berth_model::ecs::service::rollout::{ServiceDeployment, ServiceDeploymentStatus, ServiceRevision};
-use berth_model::ecs::service::{Service, ServiceStatus};
-use berth_model::ecs::task_definition::{TaskDefinition, TaskDefinitionStatus};
-use berth_model::ecs::validate::daemon::definition::{DescribeResult, as_daemon_container};
-use berth_model::ecs::validate::daemon::deployment::status;
-use berth_model::ecs::view::daemon::{HostCounts, host_counts};
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::DaemonDeploymentRollbackMonitorsStatus as Monitor;
+use berth_state::ecs::view::daemon::{HostCounts, host_counts};
+use berth_state::state::State;
+use berth_types::core::id::{DeploymentId, TaskDefinitionKey};
+use berth_types::ecs::daemon::Settings;
+use berth_types::ecs::placement::rejection::PlacementFailure;
+use berth_types::ecs::service::rollout::{ServiceDeployment, ServiceDeploymentStatus, ServiceRevision};
+use berth_types::ecs::service::{Service, ServiceStatus};
+use berth_types::ecs::task_definition::{TaskDefinition, TaskDefinitionStatus};
+use berth_validation::ecs::daemon::definition::{DescribeResult, as_daemon_container};
+use berth_validation::ecs::daemon::deployment::status;
 
 use super::{count, text, time};
 

@@ -1,10 +1,10 @@
 //! Renders services as API messages.
 
-use berth_model::core::arn::uuid;
-use berth_model::core::id::Ids;
-use berth_model::ecs::service::{Service, ServiceEvent};
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
+use berth_state::state::State;
+use berth_types::core::arn::uuid;
+use berth_types::core::id::Ids;
+use berth_types::ecs::service::{Service, ServiceEvent};
 
 use super::{Tags, count, text};
 
@@ -19,8 +19,8 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
     pb::Service {
         events: service.events.iter().rev().map(event).collect(),
         sleep_obstacle: view.sleep_obstacle(service).map(str::to_owned),
-        capacity_obstacle: berth_model::ecs::view::room::obstacle(view, service).map(|it| it.to_string()),
-        placement_failure: berth_model::ecs::view::room::placement_failure(view, service),
+        capacity_obstacle: berth_state::ecs::view::room::obstacle(view, service).map(|it| it.to_string()),
+        placement_failure: berth_state::ecs::view::room::placement_failure(view, service),
         failing_check: berth_scheduler::service::causes::failing_check(view, service),
         ..summary(service, view, shown)
     }

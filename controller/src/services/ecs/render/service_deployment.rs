@@ -1,18 +1,18 @@
 //! Renders service deployments and service revisions as API messages.
 
-use berth_model::core::id::DeploymentId;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::service::rollout::{
-    HookRun, HookStatus, ServiceDeployment, ServiceDeploymentStatus, ServiceRevision, Span, Stage,
-};
-use berth_model::ecs::service::settings::{HookAction, HookTarget};
-use berth_model::ecs::service::shifting::ALL;
-use berth_model::ecs::validate::gateway;
-use berth_model::ecs::validate::service_deployment::status;
-use berth_model::state::State;
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as pb;
+use berth_state::state::State;
+use berth_types::core::id::DeploymentId;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::service::Service;
+use berth_types::ecs::service::rollout::{
+    HookRun, HookStatus, ServiceDeployment, ServiceDeploymentStatus, ServiceRevision, Span, Stage,
+};
+use berth_types::ecs::service::settings::{HookAction, HookTarget};
+use berth_types::ecs::service::shifting::ALL;
+use berth_validation::ecs::gateway;
+use berth_validation::ecs::service_deployment::status;
 
 use super::service::Counts;
 use super::{count, text, time};
@@ -138,7 +138,7 @@ pub(crate) fn revision(
         monitoring: spec.monitoring,
         volume_configurations: spec.volume_configurations,
         container_images: containers.into_iter().map(image).collect(),
-        guard_duty_enabled: Some(berth_model::guardduty::view::is_monitored(view, &key.cluster)),
+        guard_duty_enabled: Some(berth_state::guardduty::view::is_monitored(view, &key.cluster)),
         created_at: Some(revision.created_at.to_message()),
         resolved_configuration: resolved(revision),
         ..pb::ServiceRevision::default()

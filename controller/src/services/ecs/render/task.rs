@@ -1,10 +1,10 @@
 //! Renders tasks as API messages.
 
-use berth_model::ecs::container_instance::ContainerInstance;
-use berth_model::ecs::task::{DesiredStatus, Health, Owner, StopCode, Task};
-use berth_model::ecs::view::fargate;
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::fargate;
+use berth_state::state::State;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::task::{DesiredStatus, Health, Owner, StopCode, Task};
 
 use super::{Tags, tags, time};
 

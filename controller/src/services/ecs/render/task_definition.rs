@@ -2,9 +2,9 @@
 //!
 //! Deploy tools pass the response back to `RegisterTaskDefinition`, so never add a field here that AWS does not return.
 
-use berth_model::core::arn::Scope;
-use berth_model::ecs::task_definition::{TaskDefinition, TaskDefinitionStatus};
 use berth_proto::ecs::v1 as pb;
+use berth_types::core::arn::Scope;
+use berth_types::ecs::task_definition::{TaskDefinition, TaskDefinitionStatus};
 
 use super::{count, text, time};
 

@@ -2,9 +2,9 @@
 //!
 //! Errors never quote a file, which may be a private key that was uploaded by mistake.
 
-use berth_model::core::error::{ApiError, ElbError};
-use berth_model::elbv2::limits::{CA_BUNDLE_BYTES, CERTIFICATES_PER_TRUST_STORE, REVOCATION_BYTES};
-use berth_model::elbv2::trust_store::PemFile;
+use berth_types::core::error::{ApiError, ElbError};
+use berth_types::elbv2::limits::{CA_BUNDLE_BYTES, CERTIFICATES_PER_TRUST_STORE, REVOCATION_BYTES};
+use berth_types::elbv2::trust_store::PemFile;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use berth_model::archive::named_by;
-use berth_model::secretsmanager::validate::reference::Source;
 use berth_proto::agent::v1 as pb;
+use berth_types::archive::named_by;
+use berth_validation::secretsmanager::reference::Source;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 

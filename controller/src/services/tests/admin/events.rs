@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::ClusterName;
-use berth_model::core::limits::HISTORY_ENTRIES;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::cluster::{Cluster, ClusterStatus};
 use berth_proto::admin::v1 as pb;
+use berth_state::command::Command;
+use berth_types::core::id::ClusterName;
+use berth_types::core::limits::HISTORY_ENTRIES;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::cluster::{Cluster, ClusterStatus};
 use futures::{FutureExt, StreamExt};
 use tonic::{Code, Streaming};
 

@@ -1,7 +1,7 @@
 //! Tests of the filters and the paging of ListTasks.
 
-use berth_model::ecs::task::TaskStatus;
 use berth_proto::ecs::v1 as pb;
+use berth_types::ecs::task::TaskStatus;
 
 use super::super::cases;
 use super::super::controller::{Controller, exception};

@@ -1,10 +1,11 @@
 //! Copies the volumes of a move while their tasks run, stops the tasks, and copies the last changes.
 
 use berth_backup::transfer::READY;
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::plan::disruption::{self, Subject};
-use berth_model::volume::{Progress, Step, view};
+use berth_planners::ecs::disruption::{self, Subject};
 use berth_proto::agent::v1::volume_access::Action;
+use berth_state::volume::view;
+use berth_types::core::id::InstanceId;
+use berth_types::volume::{Progress, Step};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Instant, sleep};

@@ -1,13 +1,13 @@
 //! Tests the texts of placement failures, and which instance counts as the closest match.
 
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::placement::rejection::PlacementFailure;
-use berth_model::ecs::resource::Shortage;
+use berth_state::fixture::START;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::placement::rejection::PlacementFailure;
+use berth_types::ecs::resource::Shortage;
 
 use super::super::explain::dedup_key;
 use super::super::{InstanceRejection, Reason, Rejections};
-use crate::fixture::START;
 
 /// An instance number and the reasons why that instance rejects the task.
 type Row<'a> = (u128, &'a [Reason]);
@@ -140,7 +140,7 @@ fn events_that_differ_only_in_the_instance_are_duplicates() {
 
 #[test]
 fn a_missing_task_network_is_explained_in_words_beside_the_text_of_ecs() {
-    let reasons = [Reason::Attribute(berth_model::ec2::network::TASK_ENI.into())];
+    let reasons = [Reason::Attribute(berth_types::ec2::network::TASK_ENI.into())];
     assert!(reasons[0].detail().starts_with("it cannot give a task its own IP address"));
     let refusals = rejections(&[(1, reasons.as_slice())]);
     assert!(refusals.event("web").contains("is missing an attribute required by your task"));
@@ -149,8 +149,8 @@ fn a_missing_task_network_is_explained_in_words_beside_the_text_of_ecs() {
 
 #[test]
 fn the_event_names_a_deleted_subnet() {
-    let needed = berth_model::ec2::view::subnet::explain(
-        &crate::fixture::Machine::new().state,
+    let needed = berth_state::ec2::view::subnet::explain(
+        &berth_state::fixture::Machine::new().state,
         &["subnet-1".to_owned()],
     );
     let event = rejections(&[(1, &[Reason::MemberOf(needed)])]).event("web");

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use berth_model::ecs::service::availability::{Availability, CountedFailure};
-use berth_model::ecs::service::{Deployment, STABLE_RUN};
+use berth_types::ecs::service::availability::{Availability, CountedFailure};
+use berth_types::ecs::service::{Deployment, STABLE_RUN};
 
 use super::tasks::Tasks;
 

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::core::id::InstanceId;
-use berth_model::core::time::Timestamp;
-use berth_model::ecs::boot::{Cause, Reboot};
-use berth_model::ecs::placement::rejection::PlacementFailure;
-use berth_model::ecs::service::{Deployment, Service};
-use berth_model::ecs::task::{Health, Task};
-use berth_model::elbv2::TaskTargetStatus;
-use berth_model::plan::Policy;
-use berth_model::state::State;
-use berth_model::volume;
+use berth_planners::Policy;
+use berth_state::state::State;
+use berth_types::core::id::InstanceId;
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::boot::{Cause, Reboot};
+use berth_types::ecs::placement::rejection::PlacementFailure;
+use berth_types::ecs::service::{Deployment, Service};
+use berth_types::ecs::task::{Health, Task};
+use berth_types::elbv2::TaskTargetStatus;
 
 use super::super::health::{HealthEvaluator, Readiness, started_at};
 use super::super::routing::is_wanted;
@@ -105,7 +104,8 @@ impl Tasks<'_> {
     }
 
     fn busy_volume(&self) -> Option<String> {
-        let mut names = volume::view::claims_of(self.view, self.service).into_iter().map(|claim| claim.name);
+        let mut names =
+            berth_state::volume::view::claims_of(self.view, self.service).into_iter().map(|claim| claim.name);
         names.find(|name| {
             self.view
                 .volume(&self.service.key.cluster, name)

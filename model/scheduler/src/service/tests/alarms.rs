@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::cloudwatch::evaluate::{AlarmState, Comparison, DatapointsToAlarm, TreatMissingData};
-use berth_model::cloudwatch::metric::{Metric, Statistic};
-use berth_model::cloudwatch::{
+use berth_state::command::Command;
+use berth_types::cloudwatch::evaluate::{AlarmState, Comparison, DatapointsToAlarm, TreatMissingData};
+use berth_types::cloudwatch::metric::{Metric, Statistic};
+use berth_types::cloudwatch::{
     Alarm, AlarmInput, AlarmStatus, Command as Change, MetricCondition, MetricInput, Transition,
 };
-use berth_model::command::Command;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::service::rollout::ServiceDeploymentStatus;
-use berth_model::ecs::service::settings::{Alarms, DeploymentSettings};
+use berth_types::core::wire::Wire;
+use berth_types::ecs::service::rollout::ServiceDeploymentStatus;
+use berth_types::ecs::service::settings::{Alarms, DeploymentSettings};
 
 use super::World;
 

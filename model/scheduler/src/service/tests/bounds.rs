@@ -4,17 +4,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, TaskId};
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::service::DeploymentBounds;
-use berth_model::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
-use berth_model::plan::Plan;
-use berth_model::state::invariant::check;
+use berth_planners::Plan;
+use berth_state::command::Command;
+use berth_state::fixture::{START, SeededRng, service_task};
+use berth_state::state::invariant::check;
+use berth_types::core::id::{DeploymentId, TaskId};
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::service::DeploymentBounds;
+use berth_types::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
 use proptest::prelude::*;
 
 use super::{World, percent};
-use crate::fixture::{START, SeededRng, service_task};
 
 fn any_bounds(seeded_rng: &mut SeededRng) -> DeploymentBounds {
     percent(*seeded_rng.pick(&[0, 34, 50, 66, 100]), *seeded_rng.pick(&[100, 125, 150, 200]))
@@ -56,7 +56,7 @@ fn add_task(world: &mut World, number: u128, seeded_rng: &mut SeededRng) {
         service.deployments.iter().map(|deployment| deployment.id).chain([DeploymentId::new(77)]).collect();
     let deployment = *seeded_rng.pick(&deployments);
     let revision = service.deployment(deployment).map_or(1, |known| known.task_definition.revision);
-    let definition = crate::fixture::definition("web", revision, 100, 100);
+    let definition = berth_state::fixture::definition("web", revision, 100, 100);
     let on = 1 + u128::from(seeded_rng.below(6));
     let task = service_task(number, on, &definition, &service, deployment);
     world.machine.start(vec![Task { created_at: world.machine.now, ..task }]);
@@ -71,10 +71,10 @@ fn add_task(world: &mut World, number: u128, seeded_rng: &mut SeededRng) {
         world.machine.observe(id, |observed| observed.last_status = TaskStatus::Stopping);
     }
     if seeded_rng.percent(15) {
-        world.machine.must_apply(Command::StopTasks(berth_model::ecs::command::StopTasks {
+        world.machine.must_apply(Command::StopTasks(berth_types::ecs::command::StopTasks {
             service: None,
             tasks: vec![id],
-            code: berth_model::ecs::task::StopCode::UserInitiated,
+            code: berth_types::ecs::task::StopCode::UserInitiated,
             reason: String::new(),
         }));
     }

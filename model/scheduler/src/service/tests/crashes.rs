@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_model::core::id::TaskId;
+use berth_types::core::id::TaskId;
 
 use super::World;
 

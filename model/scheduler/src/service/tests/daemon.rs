@@ -3,21 +3,21 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{ClusterName, InstanceId, TaskId};
-use berth_model::core::wire::Wire;
-use berth_model::ecs::attribute::Attributes;
-use berth_model::ecs::command::StopTasks;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::placement::rejection::Reason;
-use berth_model::ecs::placement::{Constraint, PlacementRules};
-use berth_model::ecs::service::{DeploymentBounds, Rollout, Service};
-use berth_model::ecs::task::{StopCode, TaskStatus};
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::fixture::{CLUSTER, Machine, definition, instance, service, service_key, task};
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, InstanceId, TaskId};
+use berth_types::core::wire::Wire;
+use berth_types::ecs::attribute::Attributes;
+use berth_types::ecs::command::StopTasks;
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::placement::rejection::Reason;
+use berth_types::ecs::placement::{Constraint, PlacementRules};
+use berth_types::ecs::service::{DeploymentBounds, Rollout, Service};
+use berth_types::ecs::task::{StopCode, TaskStatus};
 
 use super::{World, percent};
-use crate::fixture::{CLUSTER, Machine, definition, instance, service, service_key, task};
 use crate::placement::{CountScope, Placer, Request};
 
 fn spec() -> Wire<pb::Service> {
@@ -38,8 +38,8 @@ fn world(bounds: DeploymentBounds) -> World {
     machine.create(&Service { bounds, spec: spec(), ..service("web", 0, &web.key) });
     World {
         machine,
-        ids: berth_model::core::id::Ids::from_seed(1),
-        policy: berth_model::plan::Policy::default(),
+        ids: berth_types::core::id::Ids::from_seed(1),
+        policy: berth_planners::Policy::default(),
         definitions: 1,
     }
 }
@@ -255,7 +255,7 @@ fn a_deployment_skips_an_impaired_instance_until_it_recovers() {
     let updated = |world: &World| world.wanted().iter().filter(|task| task.deployment() == new).count();
     world.run_until_idle();
     assert_eq!((running(&world), updated(&world), world.service().steady), (3, 2, true));
-    world.set_health(1, berth_model::ecs::instance_health::Checks::default());
+    world.set_health(1, berth_types::ecs::instance_health::Checks::default());
     world.run_until_idle();
     assert_eq!((running(&world), updated(&world)), (3, 3));
 }

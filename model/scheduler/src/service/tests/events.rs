@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use berth_state::fixture::instance;
+
 use super::World;
-use crate::fixture::instance;
 
 #[test]
 fn reports_a_placement_failure_once_and_resumes_when_there_is_room() {
@@ -68,7 +69,7 @@ fn an_event_names_a_security_group_that_does_not_exist() {
     let mut world = World::new(0);
     let network = serde_json::json!({"awsvpcConfiguration": {"securityGroups": ["default", "sg-1"]}});
     let spec = crate::tests::json::message(&serde_json::json!({"networkConfiguration": network}));
-    world.update(|update| update.spec = Some(berth_model::core::wire::Wire::new(spec)));
+    world.update(|update| update.spec = Some(berth_types::core::wire::Wire::new(spec)));
     world.deploy(|_| {});
     world.scale(1);
     world.run_until_idle();

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{InstanceId, TaskId};
-use berth_model::ecs::instance_health::{Fault, FaultKind};
-use berth_model::ecs::task::{DesiredStatus, Stop, StopCode, TaskStatus};
-use berth_model::elbv2::{TaskTargetStatus, TaskTargetStatusUpdate};
+use berth_state::command::Command;
+use berth_types::core::id::{InstanceId, TaskId};
+use berth_types::ecs::instance_health::{Fault, FaultKind};
+use berth_types::ecs::task::{DesiredStatus, Stop, StopCode, TaskStatus};
+use berth_types::elbv2::{TaskTargetStatus, TaskTargetStatusUpdate};
 
 use super::{World, percent};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use berth_model::core::wire::Wire;
-use berth_model::ecs::service::rollout::ServiceDeploymentStatus;
-use berth_model::ecs::task::Health;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::service::rollout::ServiceDeploymentStatus;
+use berth_types::ecs::task::Health;
 
 use super::World;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::instance_health::{Checks, ProxyFault};
-use berth_model::ecs::task::TaskStatus;
+use berth_state::command::Command;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::instance_health::{Checks, ProxyFault};
+use berth_types::ecs::task::TaskStatus;
 
 use super::World;
 

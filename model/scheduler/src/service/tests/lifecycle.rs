@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::limits::TASKS_PER_COMMAND;
-use berth_model::core::tag::Tag;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::service::{Rollout, ServiceStatus};
-use berth_model::ecs::task::{Owner, StopCode};
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::fixture::{definition, instance, service, service_key};
+use berth_types::core::limits::TASKS_PER_COMMAND;
+use berth_types::core::tag::Tag;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::service::{Rollout, ServiceStatus};
+use berth_types::ecs::task::{Owner, StopCode};
 
 use super::World;
-use crate::fixture::{definition, instance, service, service_key};
 
 #[test]
 fn starts_the_desired_tasks_and_reports_a_steady_state() {
@@ -69,7 +69,7 @@ fn plans_nothing_for_a_steady_service() {
     for _ in 0..3 {
         world.wait(Duration::from_secs(1000));
         let plan = world.plan();
-        assert_eq!(plan, berth_model::plan::Plan::default());
+        assert_eq!(plan, berth_planners::Plan::default());
     }
 }
 
@@ -98,7 +98,7 @@ fn a_task_stopped_by_a_user_is_replaced() {
     let mut world = World::new(2);
     world.run_until_idle();
     let victim = world.wanted()[0].id;
-    world.machine.must_apply(Command::StopTasks(berth_model::ecs::command::StopTasks {
+    world.machine.must_apply(Command::StopTasks(berth_types::ecs::command::StopTasks {
         service: None,
         tasks: vec![victim],
         code: StopCode::UserInitiated,
@@ -119,7 +119,7 @@ fn splits_a_large_scale_out_into_several_commands() {
         world.machine.register(instance(number, "a", 1000, 1000));
     }
     let mut many = service("many", 1200, &small.key);
-    many.deployments[0].id = berth_model::core::id::DeploymentId::new(99);
+    many.deployments[0].id = berth_types::core::id::DeploymentId::new(99);
     world.machine.create(&many);
     let plan = super::plan(
         &world.machine.state,

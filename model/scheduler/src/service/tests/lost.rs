@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::command::StartTasks;
-use berth_model::ecs::task::DesiredStatus;
-use berth_model::ecs::view::task_count::{self, TaskCounts};
+use berth_state::command::Command;
+use berth_state::ecs::view::task_count::{self, TaskCounts};
+use berth_state::fixture::{definition, task};
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::command::StartTasks;
+use berth_types::ecs::task::DesiredStatus;
 
 use super::World;
-use crate::fixture::{definition, task};
 
 impl World {
     /// Returns the service's reported running, pending and lost task counts. Also checks them against the cluster's,

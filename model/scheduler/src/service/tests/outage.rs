@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::command::{Command, Outcome};
-use berth_model::core::id::TaskId;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::service::ServiceAction::{self, Degraded, Down, OutageClosed, Recovered};
-use berth_model::ecs::service::availability::OutageCause;
-use berth_model::ecs::task::{Health, Stop, StopCode, TaskStatus};
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::{Command, Outcome};
+use berth_state::fixture::service_key;
+use berth_types::core::id::TaskId;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::service::ServiceAction::{self, Degraded, Down, OutageClosed, Recovered};
+use berth_types::ecs::service::availability::OutageCause;
+use berth_types::ecs::task::{Health, Stop, StopCode, TaskStatus};
 
 use super::super::outage;
 use super::World;
-use crate::fixture::service_key;
 
 /// A steady service, and the reports about it so far.
 struct Watch {

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::command::Command;
-use berth_model::core::digest::{Algorithm, Digest};
-use berth_model::core::id::{Ids, InstanceId};
-use berth_model::core::wire::Wire;
-use berth_model::ecr::manifest::Manifest;
-use berth_model::ecr::{self, PutImage};
-use berth_model::ecs::attribute::CPU_ARCHITECTURE;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::view::fit::{Conditions, Images, InstanceLoad};
-use berth_model::plan::Policy;
+use berth_planners::Policy;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::ecs::view::fit::{Conditions, Images, InstanceLoad};
+use berth_state::fixture::{Machine, definition, instance, service, task};
+use berth_types::core::digest::{Algorithm, Digest};
+use berth_types::core::id::{Ids, InstanceId};
+use berth_types::core::wire::Wire;
+use berth_types::ecr::manifest::Manifest;
+use berth_types::ecr::{self, PutImage};
+use berth_types::ecs::attribute::CPU_ARCHITECTURE;
+use berth_types::ecs::service::Service;
 
 use super::World;
-use crate::fixture::{Machine, definition, instance, service, task};
 
 fn digest(number: u8) -> Digest {
     Digest::new(Algorithm::Sha256, &[number; 32])
@@ -42,7 +42,7 @@ fn world(built_for: &[&str], runtime_platform: Option<&str>, strategy: pb::Sched
     machine.must_apply(push(1, built_for));
     let container = pb::ContainerDefinition {
         name: Some("app".to_owned()),
-        image: Some(format!("{}/web", ecr::view::aws_host(&machine.state))),
+        image: Some(format!("{}/web", berth_state::ecr::view::aws_host(&machine.state))),
         ..Default::default()
     };
     let mut web = definition("web", 1, 100, 100);

@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use berth_model::autoscaling::{self, Group};
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, Ids, InstanceId};
-use berth_model::core::wire::Wire;
-use berth_model::ecs::capacity_provider::{ATTRIBUTE, CapacityProvider};
-use berth_model::ecs::command::{ChangeTaskSets, RollBackService, TaskSetChange};
-use berth_model::ecs::isolation;
-use berth_model::ecs::service::settings::DeploymentSettings;
-use berth_model::ecs::service::shifting::{ShiftStrategy, Steps};
-use berth_model::ecs::service::task_set::{Controller, TaskSet, TaskSetStatus};
-use berth_model::ecs::service::{Deployment, Service};
-use berth_model::ecs::view::fargate;
-use berth_model::plan::Policy;
-use berth_model::state::invariant;
+use berth_planners::Policy;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::ecs::view::fargate;
+use berth_state::fixture::{CLUSTER, Machine, definition, instance, service, service_key};
+use berth_state::state::invariant;
+use berth_types::autoscaling::{self, Group};
+use berth_types::core::id::{DeploymentId, Ids, InstanceId};
+use berth_types::core::wire::Wire;
+use berth_types::ecs::capacity_provider::{ATTRIBUTE, CapacityProvider};
+use berth_types::ecs::command::{ChangeTaskSets, RollBackService, TaskSetChange};
+use berth_types::ecs::isolation;
+use berth_types::ecs::service::settings::DeploymentSettings;
+use berth_types::ecs::service::shifting::{ShiftStrategy, Steps};
+use berth_types::ecs::service::task_set::{Controller, TaskSet, TaskSetStatus};
+use berth_types::ecs::service::{Deployment, Service};
 
 use super::{World, percent, record};
-use crate::fixture::{CLUSTER, Machine, definition, instance, service, service_key};
 use crate::rebalance;
 
 mod waiting;
@@ -182,7 +182,8 @@ fn a_full_provider_without_managed_scaling_neither_queues_nor_overflows() {
 fn an_event_warns_that_a_service_without_a_strategy_never_scales_out() {
     let mut world = World::provided(1, &[]);
     let listed = pb::Cluster { capacity_providers: vec!["fixed".into(), "a".into()], ..Default::default() };
-    let cluster = berth_model::ecs::cluster::Cluster { spec: Wire::new(listed), ..crate::fixture::cluster() };
+    let cluster =
+        berth_types::ecs::cluster::Cluster { spec: Wire::new(listed), ..berth_state::fixture::cluster() };
     world.machine.must_apply(Command::UpdateCluster(cluster));
     world.pass();
     assert_eq!(world.queued(), 0);

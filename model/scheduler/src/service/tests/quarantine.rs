@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::TaskId;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::limits::{QUARANTINE_DAYS, QUARANTINES_PER_GROUP, QUARANTINES_PER_HOUR};
-use berth_model::ecs::quarantine::{Command as Step, Status};
-use berth_model::ecs::task::DesiredStatus;
-use berth_model::ecs::validate::{quarantine as validate, task_endpoint};
-use berth_model::elbv2::TaskTargetStatus;
 use berth_proto::admin::v1 as admin;
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_state::fixture::{definition, task};
+use berth_types::core::id::TaskId;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::limits::{QUARANTINE_DAYS, QUARANTINES_PER_GROUP, QUARANTINES_PER_HOUR};
+use berth_types::ecs::quarantine::{Command as Step, Status};
+use berth_types::ecs::task::DesiredStatus;
+use berth_types::elbv2::TaskTargetStatus;
+use berth_validation::ecs::{quarantine as validate, task_endpoint};
 
 use super::super::quarantine::{expire, plan};
 use super::{World, percent};
-use crate::fixture::{definition, task};
 
 /// Brings the service up, turns quarantine on, and reports a finding in the task that it returns.
 fn begin(mut world: World) -> (World, TaskId) {

@@ -1,14 +1,14 @@
 //! Tests services in a cluster with a quota.
 
-use berth_model::command::{Command, Outcome};
-use berth_model::core::id::ClusterName;
-use berth_model::ecs::command::StartTasks;
-use berth_model::ecs::quota::{QuotaResource, UpdateQuota};
-use berth_model::ecs::service::Rollout;
-use berth_model::state::invariant;
+use berth_state::command::{Command, Outcome};
+use berth_state::fixture::{CLUSTER, definition, task};
+use berth_state::state::invariant;
+use berth_types::core::id::ClusterName;
+use berth_types::ecs::command::StartTasks;
+use berth_types::ecs::quota::{QuotaResource, UpdateQuota};
+use berth_types::ecs::service::Rollout;
 
 use super::{World, percent};
-use crate::fixture::{CLUSTER, definition, task};
 use crate::service::quota::QUOTA_TIMEOUT;
 
 impl World {

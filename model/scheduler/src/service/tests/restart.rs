@@ -1,8 +1,8 @@
 //! Tests restart policies: which tasks are replaced after they exit.
 
-use berth_model::core::wire::Wire;
-use berth_model::ecs::task::{Stop, StopCode, TaskStatus};
 use berth_proto::ecs::v1 as pb;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::task::{Stop, StopCode, TaskStatus};
 
 use super::World;
 

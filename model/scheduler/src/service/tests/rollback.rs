@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, TaskId};
-use berth_model::ecs::command::StopServiceDeployment;
-use berth_model::ecs::service::Rollout;
-use berth_model::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
+use berth_state::command::Command;
+use berth_types::core::id::{DeploymentId, TaskId};
+use berth_types::ecs::command::StopServiceDeployment;
+use berth_types::ecs::service::Rollout;
+use berth_types::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
 
 use super::World;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::core::wire::Wire;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::service::Rollout;
-use berth_model::ecs::task::{Health, TaskStatus};
 use berth_proto::ecs::v1 as pb;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::service::Rollout;
+use berth_types::ecs::task::{Health, TaskStatus};
 
 use super::{World, percent};
 

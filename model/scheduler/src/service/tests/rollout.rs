@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, ServiceDeploymentId, TaskId};
-use berth_model::ecs::command::{RollBackService, StopServiceDeployment};
-use berth_model::ecs::service::rollout::{NewRecord, ServiceDeployment, ServiceDeploymentStatus, StopKind};
-use berth_model::ecs::service::settings::{CircuitBreaker, DeploymentSettings, EarlySuccess, Threshold};
-use berth_model::ecs::service::{DeploymentStatus, Rollout};
-use berth_model::ecs::task::{ContainerObservation, ContainerStatus, Health, Stop, StopCode, TaskStatus};
+use berth_state::command::Command;
+use berth_state::fixture::SeededRng;
+use berth_types::core::id::{DeploymentId, ServiceDeploymentId, TaskId};
+use berth_types::ecs::command::{RollBackService, StopServiceDeployment};
+use berth_types::ecs::service::rollout::{NewRecord, ServiceDeployment, ServiceDeploymentStatus, StopKind};
+use berth_types::ecs::service::settings::{CircuitBreaker, DeploymentSettings, EarlySuccess, Threshold};
+use berth_types::ecs::service::{DeploymentStatus, Rollout};
+use berth_types::ecs::task::{ContainerObservation, ContainerStatus, Health, Stop, StopCode, TaskStatus};
 use proptest::prelude::*;
 
 use super::World;
 use super::bounds::step_within_bounds;
-use crate::fixture::SeededRng;
 
 mod hooks;
 
@@ -193,7 +193,7 @@ fn without_a_breaker_an_unplaceable_deployment_fails_and_can_recover() {
     let primary = world.service().primary().expect("the service has a primary deployment");
     assert_eq!((primary.id, primary.rollout), (id, Rollout::Failed));
     assert!(primary.rollout_reason.contains("no container instance is large enough"), "{primary:?}");
-    world.machine.register(crate::fixture::instance(99, "a", 20_000, 20_000));
+    world.machine.register(berth_state::fixture::instance(99, "a", 20_000, 20_000));
     world.wait(Duration::from_secs(10));
     world.run_until_idle();
     assert_eq!(world.service().primary().map(|primary| primary.rollout), Some(Rollout::Completed));
@@ -287,7 +287,7 @@ fn the_first_task_of_a_revision_pins_its_image_digest() {
     };
     let message =
         berth_proto::ecs::v1::TaskDefinition { container_definitions: vec![container], ..Default::default() };
-    let id = world.deploy(|next| next.definition = berth_model::core::wire::Wire::new(message));
+    let id = world.deploy(|next| next.definition = berth_types::core::wire::Wire::new(message));
     world.settle();
     let task = world.task_ids_of(id)[0];
     assert_eq!(world.task(task).images, None, "nobody knows yet");

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use berth_model::command::{Command, Outcome};
-use berth_model::core::id::{InstanceId, TaskId};
-use berth_model::ecs::command::{QueueTasks, StartTasks};
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::limits::START_ATTEMPTS;
-use berth_model::ecs::task::{Queueing, StopCode, host_fault};
 use berth_proto::scheduler::v1::{ExplainRequest, explain_request};
+use berth_state::command::{Command, Outcome};
+use berth_state::fixture::{CLUSTER, definition, task};
+use berth_types::core::id::{InstanceId, TaskId};
+use berth_types::ecs::command::{QueueTasks, StartTasks};
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::limits::START_ATTEMPTS;
+use berth_types::ecs::task::{Queueing, StopCode, host_fault};
 
 use super::World;
 use super::standby::NO_IMAGE;
-use crate::fixture::{CLUSTER, definition, task};
 
 impl World {
     /// Creates a service with one task of 100 MiB, on the only host that takes tasks.

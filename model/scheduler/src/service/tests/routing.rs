@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::Ids;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::command::StopServiceDeployment;
-use berth_model::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
-use berth_model::ecs::service::settings::DeploymentSettings;
-use berth_model::ecs::service::shifting::{ShiftStrategy, Steps};
-use berth_model::ecs::validate::{service, service_deployment};
-use berth_model::elbv2::{self, Listener, Rule, Target, TargetGroup, TaskTargetStatus};
-use berth_model::validate::Admission;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2 as pb;
+use berth_state::command::Command;
+use berth_types::core::id::Ids;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::command::StopServiceDeployment;
+use berth_types::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
+use berth_types::ecs::service::settings::DeploymentSettings;
+use berth_types::ecs::service::shifting::{ShiftStrategy, Steps};
+use berth_types::elbv2::{self, Listener, Rule, Target, TargetGroup, TaskTargetStatus};
+use berth_validation::Admission;
+use berth_validation::ecs::{service, service_deployment};
 use proptest::prelude::*;
 
 use super::World;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::TaskId;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::room::{LEVEL, STANDBY_CAPABILITY};
-use berth_model::ecs::service::Rollout;
-use berth_model::ecs::service::settings::{DeploymentSettings, RollingUpdate};
-use berth_model::ecs::task::{Stop, StopCode, TaskStatus};
 use berth_proto::ecs::v1 as pb;
+use berth_state::command::Command;
+use berth_types::core::id::TaskId;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::room::{LEVEL, STANDBY_CAPABILITY};
+use berth_types::ecs::service::Rollout;
+use berth_types::ecs::service::settings::{DeploymentSettings, RollingUpdate};
+use berth_types::ecs::task::{Stop, StopCode, TaskStatus};
 
 use super::{World, percent};
 

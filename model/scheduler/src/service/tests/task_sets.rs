@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::{DeploymentId, Ids, TaskDefinitionKey};
-use berth_model::core::wire::Wire;
-use berth_model::ecs::command::{ChangeTaskSets, TaskSetChange};
-use berth_model::ecs::service::task_set::{Controller, TaskSet, TaskSetStatus};
-use berth_model::ecs::service::{Deployment, Service};
-use berth_model::ecs::view::task_count;
-use berth_model::plan::Policy;
+use berth_planners::Policy;
+use berth_state::command::Command;
+use berth_state::ecs::view::task_count;
+use berth_state::fixture::{Machine, definition, instance, service, service_key};
+use berth_types::core::id::{DeploymentId, Ids, TaskDefinitionKey};
+use berth_types::core::wire::Wire;
+use berth_types::ecs::command::{ChangeTaskSets, TaskSetChange};
+use berth_types::ecs::service::task_set::{Controller, TaskSet, TaskSetStatus};
+use berth_types::ecs::service::{Deployment, Service};
 
 use super::World;
-use crate::fixture::{Machine, definition, instance, service, service_key};
 
 fn world(desired: u32) -> World {
     let mut machine = Machine::new();

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::DeploymentId;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::command::{ContinueServiceDeployment, StopServiceDeployment};
-use berth_model::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
-use berth_model::ecs::service::settings::{DeploymentSettings, Hook, HookAction, HookTarget};
-use berth_model::ecs::service::shifting::{ShiftStrategy, Steps};
-use berth_model::ecs::task::Task;
-use berth_model::elbv2::view::weight;
-use berth_model::elbv2::{
-    Command as Change, Listener, LoadBalancer, TargetGroup, TaskTargetStatus, TaskTargetStatusUpdate,
-};
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2 as pb;
+use berth_state::command::Command;
+use berth_state::elbv2::view::weight;
+use berth_types::core::id::DeploymentId;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::command::{ContinueServiceDeployment, StopServiceDeployment};
+use berth_types::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
+use berth_types::ecs::service::settings::{DeploymentSettings, Hook, HookAction, HookTarget};
+use berth_types::ecs::service::shifting::{ShiftStrategy, Steps};
+use berth_types::ecs::task::Task;
+use berth_types::elbv2::{
+    Command as Change, Listener, LoadBalancer, TargetGroup, TaskTargetStatus, TaskTargetStatusUpdate,
+};
 
 use super::World;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::autoscaling::activity::ActivityStatus;
-use berth_model::autoscaling::driver::ErrorCode;
-use berth_model::autoscaling::machine::Phase;
-use berth_model::autoscaling::plan::inventory::{ORPHAN_AGE, ReportedState, compare, observed};
-use berth_model::autoscaling::{Driver, Step};
+use berth_planners::autoscaling::inventory::{ORPHAN_AGE, ReportedState, compare, observed};
+use berth_types::autoscaling::activity::ActivityStatus;
+use berth_types::autoscaling::driver::ErrorCode;
+use berth_types::autoscaling::machine::Phase;
+use berth_types::autoscaling::{Driver, Step};
 
 use super::{GROUP, World, assert_mentions, shape};
 
@@ -188,7 +188,7 @@ fn orphans_are_reported_and_later_deleted_except_after_a_restore() {
     let findings = compare(&world.cluster.state, &driver, &listed(&world), now);
     assert!(findings.expired.is_empty());
     driver.orphans = findings.orphans;
-    world.must(berth_model::autoscaling::Command::PutDriver(Box::new(driver.clone())));
+    world.must(berth_types::autoscaling::Command::PutDriver(Box::new(driver.clone())));
     assert!(world.events().contains("i-0stranger is an orphan"));
     let expired =
         |world: &World| compare(&world.cluster.state, &driver, &listed(world), now.plus(ORPHAN_AGE)).expired;

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::autoscaling::driver::ErrorCode;
-use berth_model::autoscaling::machine::{Machine, Phase};
-use berth_model::autoscaling::plan::inventory::{ReportedState, observed};
-use berth_model::autoscaling::refresh::Outcome;
-use berth_model::autoscaling::view::is_protected;
-use berth_model::autoscaling::{Command, Refresh};
-use berth_model::core::id::ClusterName;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::volume::{Source, Volume};
+use berth_planners::autoscaling::inventory::{ReportedState, observed};
 use berth_proto::ecs::v1 as pb;
+use berth_state::autoscaling::view::is_protected;
+use berth_state::fixture::{self, SeededRng};
+use berth_types::autoscaling::driver::ErrorCode;
+use berth_types::autoscaling::machine::{Machine, Phase};
+use berth_types::autoscaling::refresh::Outcome;
+use berth_types::autoscaling::{Command, Refresh};
+use berth_types::core::id::ClusterName;
+use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::volume::{Source, Volume};
 
 use super::{GROUP, World, assert_mentions};
-use crate::fixture::{self, SeededRng};
 
 /// Creates a group of three machines with one small task each.
 fn sparse() -> World {
@@ -84,7 +84,7 @@ fn empty_machines_are_removed_after_the_idle_time_down_to_the_minimum() {
 
 #[test]
 fn a_machine_keeps_the_copy_that_a_recovery_left_behind_for_a_week() {
-    use berth_model::volume::{self, Action, Kind, Method, Step};
+    use berth_types::volume::{self, Action, Kind, Method, Step};
     let mut world = World::new();
     world.serve("web", 2, (1000, 100));
     world.advance(700);
@@ -99,9 +99,9 @@ fn a_machine_keeps_the_copy_that_a_recovery_left_behind_for_a_week() {
             names: vec!["data".into()],
             action,
         };
-        world.cluster.must_apply(berth_model::command::Command::Volume(Box::new(command)));
+        world.cluster.must_apply(berth_state::command::Command::Volume(Box::new(command)));
     }
-    let pin = |now| berth_model::autoscaling::view::pinned_by(&world.cluster.state, &machines[0], now);
+    let pin = |now| berth_state::autoscaling::view::pinned_by(&world.cluster.state, &machines[0], now);
     assert!(pin(world.cluster.now).is_some());
     assert_eq!(pin(world.cluster.now.plus(volume::limits::OLD_COPY_RETENTION)), None);
 }
@@ -195,7 +195,7 @@ fn a_lost_machine_with_a_volume_is_replaced_but_not_deleted() {
     world.lose(&machine);
     world.advance(3600);
     assert!(world.exist.len() == 4 && world.exist.contains(&machine.id));
-    world.must(berth_model::command::Command::SetInstanceConnected {
+    world.must(berth_state::command::Command::SetInstanceConnected {
         id: machine.instance.unwrap(),
         connected: true,
     });
@@ -216,7 +216,7 @@ fn a_machine_with_a_volume_outlives_its_container_instance() {
                 observed(&world.cluster.state, &machine, ReportedState::Gone, world.cluster.now).unwrap(),
             );
         } else {
-            world.must(berth_model::command::Command::DeregisterInstance { id, force: true });
+            world.must(berth_state::command::Command::DeregisterInstance { id, force: true });
         }
         if way == "registered again" {
             let mut instance = fixture::instance(77, "a", 1000, 1000);
@@ -237,12 +237,12 @@ fn a_cluster_is_not_deleted_while_its_volume_keeps_a_machine() {
     let mut world = World::fixed(1);
     let machine = world.machines().remove(0);
     give_volume(&mut world, &machine);
-    world.must(berth_model::command::Command::DeregisterInstance {
+    world.must(berth_state::command::Command::DeregisterInstance {
         id: machine.instance.unwrap(),
         force: true,
     });
     let request = pb::DeleteClusterRequest { cluster: Some(fixture::CLUSTER.to_owned()) };
-    let error = berth_model::ecs::validate::cluster::delete(&request, &world.cluster.state).unwrap_err();
+    let error = berth_validation::ecs::cluster::delete(&request, &world.cluster.state).unwrap_err();
     assert_mentions(&[error.to_string()], "persistent volume data");
 }
 
@@ -301,7 +301,7 @@ fn a_refresh_whose_machines_do_not_join_fails_and_leaves_the_old_ones() {
 #[test]
 fn a_refresh_of_a_full_pool_drains_first() {
     let mut world = World::fixed(2);
-    world.offer(vec![berth_model::autoscaling::Shape {
+    world.offer(vec![berth_types::autoscaling::Shape {
         max: Some(2),
         ..super::shape("small", 1000, 1000, 1.0)
     }]);

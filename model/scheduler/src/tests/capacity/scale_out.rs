@@ -1,12 +1,12 @@
 //! Tests the scale-out of Auto Scaling groups.
 
-use berth_model::autoscaling::machine::Phase;
-use berth_model::command::Command;
-use berth_model::ecs::placement::Constraint;
-use berth_model::ecs::quota::{QuotaResource, UpdateQuota};
+use berth_state::command::Command;
+use berth_state::fixture::{CLUSTER, SeededRng};
+use berth_types::autoscaling::machine::Phase;
+use berth_types::ecs::placement::Constraint;
+use berth_types::ecs::quota::{QuotaResource, UpdateQuota};
 
 use super::{World, assert_mentions, shape};
-use crate::fixture::{CLUSTER, SeededRng};
 
 #[test]
 fn one_task_on_an_empty_group_gets_one_machine_which_stays() {
@@ -137,7 +137,7 @@ fn a_task_that_fits_once_another_stops_launches_no_machine() {
     world.plan();
     world
         .cluster
-        .observe(task, |observed| observed.last_status = berth_model::ecs::task::TaskStatus::Stopping);
+        .observe(task, |observed| observed.last_status = berth_types::ecs::task::TaskStatus::Stopping);
     world.serve("web", 1, (1000, 100));
     world.plan();
     assert_eq!((world.explanation().waiting_tasks, world.machines().len()), (1, 1));

@@ -6,29 +6,29 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::backup::{self, Point, Work};
-use berth_model::command::Command;
-use berth_model::condition::plan::{Check, plan};
-use berth_model::condition::validate::{Observed, assess};
-use berth_model::core::id::{Ids, InstanceId};
-use berth_model::core::time::Timestamp;
-use berth_model::core::wire::Wire;
-use berth_model::ecs::task::{
-    ContainerObservation, ContainerStatus, DesiredStatus, Health, Task, TaskStatus,
-};
-use berth_model::events::inbox::EventPayload;
-use berth_model::events::outbox::{Attempt, Origin};
-use berth_model::events::{self, CONDITION_TYPE, NOTIFY_NAME};
-use berth_model::plan::Policy;
-use berth_model::validate::Admission;
-use berth_model::{acm, ecs, retention, schedules, sns, volume};
+use berth_planners::Policy;
+use berth_planners::condition::{Check, plan};
 use berth_proto::acm::v1::CertificateDetail;
 use berth_proto::admin::v1::{Controller, ListConditionsResponse};
 use berth_proto::agent::v1::HostSample;
 use berth_proto::peer::v1::Inspection;
+use berth_state::command::Command;
+use berth_state::fixture::{self, Machine};
+use berth_types::backup::{self, Point, Work};
+use berth_types::core::id::{Ids, InstanceId};
+use berth_types::core::time::Timestamp;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::task::{
+    ContainerObservation, ContainerStatus, DesiredStatus, Health, Task, TaskStatus,
+};
+use berth_types::events::inbox::EventPayload;
+use berth_types::events::outbox::{Attempt, Origin};
+use berth_types::events::{self, CONDITION_TYPE, NOTIFY_NAME};
+use berth_types::{acm, ecs, retention, sns, volume};
+use berth_validation::Admission;
+use berth_validation::condition::{Observed, assess};
 use serde_json::{Value as Json, json};
 
-use crate::fixture::{self, Machine};
 use crate::tests::json::message;
 use crate::tests::world::{World, with};
 
@@ -70,8 +70,8 @@ impl Site {
             store_error: "",
             ca_error: "",
         };
-        site.commit(Command::RaiseLevel(berth_model::level::SUPPORTED));
-        site.state.grace = berth_model::access::grace::Grace::Ended;
+        site.commit(Command::RaiseLevel(berth_state::level::SUPPORTED));
+        site.state.grace = berth_types::access::grace::Grace::Ended;
         (1..=3).for_each(|number| site.add_machine(number));
         site.add_chat();
         let plan = json!({
@@ -128,10 +128,12 @@ impl Site {
                 .to_string();
         let rule = json!({"Name": NOTIFY_NAME, "EventPattern": pattern, "Description": "Managed by `berth notify`."});
         let mut admission = self.admission();
-        self.commit(events::validate::rule::put(&message(&rule), &self.state, &mut admission).unwrap().1);
+        self.commit(
+            berth_validation::events::rule::put(&message(&rule), &self.state, &mut admission).unwrap().1,
+        );
         let targets = json!({"Rule": NOTIFY_NAME, "Targets": [{"Id": "topic", "Arn": topic}]});
         self.commit(
-            events::validate::target::put(&message(&targets), &self.state, &mut admission).unwrap().1,
+            berth_validation::events::target::put(&message(&targets), &self.state, &mut admission).unwrap().1,
         );
         let subscription = sns::Subscription {
             arn: format!("{topic}:1"),
@@ -165,7 +167,9 @@ impl Site {
         let request = json!({"family": family, "volumes": volumes, "containerDefinitions": [container], "tags": [{"key": retention::TAG, "value": "true"}]});
         let admission = self.admission();
         self.commit(
-            ecs::validate::task_definition::register(&message(&request), &self.state, &admission).unwrap().1,
+            berth_validation::ecs::task_definition::register(&message(&request), &self.state, &admission)
+                .unwrap()
+                .1,
         );
     }
 
@@ -174,7 +178,9 @@ impl Site {
         let (request, mut admission) =
             (json!({"serviceName": name, "taskDefinition": name, "desiredCount": count}), self.admission());
         self.commit(
-            ecs::validate::service::create(&message(&request), &self.state, &mut admission).unwrap().1,
+            berth_validation::ecs::service::create(&message(&request), &self.state, &mut admission)
+                .unwrap()
+                .1,
         );
     }
 
@@ -186,7 +192,9 @@ impl Site {
     pub(super) fn update(&mut self, name: &str, changes: Json) {
         let (request, mut admission) = (with(&json!({"service": name}), changes), self.admission());
         self.commit(
-            ecs::validate::service::update(&message(&request), &self.state, &mut admission).unwrap().1,
+            berth_validation::ecs::service::update(&message(&request), &self.state, &mut admission)
+                .unwrap()
+                .1,
         );
     }
 
@@ -196,7 +204,7 @@ impl Site {
         let request = json!({"name": "job", "expression": expression, "timezone": timezone, "replace": true, "task": {"taskDefinition": "job:1"}});
         let mut admission = self.admission();
         self.commit(
-            schedules::validate::job::put(&message(&request), &self.state, &mut admission).unwrap().1,
+            berth_validation::schedules::job::put(&message(&request), &self.state, &mut admission).unwrap().1,
         );
     }
 
@@ -352,9 +360,9 @@ impl Site {
 
     /// Fires the schedule, runs its task to the end, and returns when it fires next.
     fn run_schedules(&mut self) -> Option<Timestamp> {
-        let key = schedules::view::keys(&self.state).pop_first()?;
+        let key = berth_state::schedules::view::keys(&self.state).pop_first()?;
         loop {
-            let plan = schedules::plan::plan(&self.state, &key, self.now);
+            let plan = berth_planners::schedules::plan(&self.state, &key, self.now);
             if plan.commands.is_empty() {
                 return plan.next_wake;
             }
@@ -381,7 +389,8 @@ impl Site {
 
     fn run_jobs(&mut self) {
         let now = self.now;
-        let due = backup::view::entries(&self.state).filter(|entry| entry.is_due(Work::Backup, now));
+        let due =
+            berth_state::backup::view::entries(&self.state).filter(|entry| entry.is_due(Work::Backup, now));
         let reports = Vec::from_iter(due.map(|entry| {
             let is_cut_off = entry
                 .volume

@@ -3,21 +3,22 @@
 
 use std::sync::Arc;
 
-use berth_model::access::grace::Grace;
-use berth_model::command::Command;
-use berth_model::condition::{Heartbeat, Kind, view};
-use berth_model::core::id::{InstanceId, TaskDefinitionKey};
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::ecs::instance_health::{Fault, FaultKind};
-use berth_model::ecs::service::Rollout;
-use berth_model::events::outbox::{Attempt, Delivery, DeliveryError, Origin};
-use berth_model::{autoscaling, cloudwatch, ecs, host, iam, ingress};
 use berth_proto::admin::v1::Reconciler;
 use berth_proto::peer::v1::{BlobRoom, Inspection};
+use berth_state::command::Command;
+use berth_state::condition::view;
+use berth_state::fixture::service_key;
+use berth_types::access::grace::Grace;
+use berth_types::condition::{Heartbeat, Kind};
+use berth_types::core::id::{InstanceId, TaskDefinitionKey};
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::instance_health::{Fault, FaultKind};
+use berth_types::ecs::service::Rollout;
+use berth_types::events::outbox::{Attempt, Delivery, DeliveryError, Origin};
+use berth_types::{autoscaling, cloudwatch, ecs, host, iam};
 use serde_json::json;
 
 use super::site::{DAY, HOUR, MINUTE, Site};
-use crate::fixture::service_key;
 use crate::tests::json::message;
 
 type Step = fn(&mut Site);
@@ -63,7 +64,7 @@ fn steps(kind: Kind) -> (Step, Step) {
         Kind::HostRemoved => {
             (revoke, |it| it.commit(Command::DeregisterInstance { id: spare(it).id, force: true }))
         }
-        Kind::NoHosts => (remove_hosts, |it| it.register(crate::fixture::instance(9, "a", 1, 1))),
+        Kind::NoHosts => (remove_hosts, |it| it.register(berth_state::fixture::instance(9, "a", 1, 1))),
         Kind::CapacityGroup => (
             |it| {
                 drop(it.state.asg.groups.insert(
@@ -105,9 +106,7 @@ fn steps(kind: Kind) -> (Step, Step) {
         Kind::ImageUnsaved => (|it| use_local_image(it, true), |it| use_local_image(it, false)),
         Kind::Ingress => (|it| set_ingress(it, "own"), |it| set_ingress(it, "")),
         Kind::Reboot => (fail_reboot, |it| {
-            berth_model::reboot::validate::cancel(&it.state)
-                .into_iter()
-                .for_each(|command| it.commit(command))
+            berth_validation::reboot::cancel(&it.state).into_iter().for_each(|command| it.commit(command))
         }),
         Kind::GroupSharesHost => (label_group, |it| it.update("other", json!({"desiredCount": 0}))),
         Kind::VolumeWriters => (share_volume, |it| it.deploy("other", json!({}))),
@@ -270,7 +269,7 @@ fn use_local_image(site: &mut Site, is_local: bool) {
 
 fn set_ingress(site: &mut Site, program: &str) {
     let request = message(&json!({"program": {"name": program}}));
-    site.commit(ingress::validate::update(&request, &|_| Vec::new(), &site.state).unwrap().1);
+    site.commit(berth_validation::ingress::update(&request, &|_| Vec::new(), &site.state).unwrap().1);
 }
 
 fn fail_reboot(site: &mut Site) {

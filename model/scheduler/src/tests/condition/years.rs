@@ -4,19 +4,18 @@
 
 #![expect(clippy::print_stderr, reason = "reports the figures of docs/performance.md")]
 
-use berth_model::command::Command;
-use berth_model::core::digest::{Algorithm, Digest};
-use berth_model::core::id::TaskDefinitionKey;
-use berth_model::ecr::manifest::{Manifest, OCI_IMAGE};
-use berth_model::ecr::{self, PutImage, Repository};
-use berth_model::plan::Policy;
-use berth_model::retention::{self, Reach};
-use berth_model::state::invariant;
-use berth_model::{blob, ecs};
+use berth_planners::Policy;
+use berth_state::command::Command;
+use berth_state::fixture::service_key;
+use berth_state::state::invariant;
+use berth_types::core::digest::{Algorithm, Digest};
+use berth_types::core::id::TaskDefinitionKey;
+use berth_types::ecr::manifest::{Manifest, OCI_IMAGE};
+use berth_types::ecr::{self, PutImage, Repository};
+use berth_types::retention::{self, Reach};
 use serde_json::json;
 
 use super::site::{DAY, HOUR, MINUTE, Site};
-use crate::fixture::service_key;
 
 const REPOSITORY: &str = "default/web";
 const LAYER_BYTES: u64 = 10 << 20;
@@ -24,7 +23,7 @@ const LAYER_BYTES: u64 = 10 << 20;
 /// The size of the state, and that of the blobs that it keeps on each controller's disk.
 fn sizes(site: &Site) -> (u64, u64) {
     assert_eq!(invariant::check(&site.state), Vec::<String>::new());
-    (site.state.stored_bytes(), blob::view::referenced(&site.state).values().sum())
+    (site.state.stored_bytes(), berth_state::blob::view::referenced(&site.state).values().sum())
 }
 
 fn with_repository(is_tagged: bool) -> Site {
@@ -62,7 +61,7 @@ fn release(site: &mut Site, tag: &str) {
         "versions": [], "generation": 1, "tags": {retention::TAG: "true"},
     });
     site.state.secrets.insert(name.clone(), serde_json::from_value(secret).unwrap());
-    let image = format!("{}/{REPOSITORY}@{}", ecr::view::aws_host(&site.state), digest(0));
+    let image = format!("{}/{REPOSITORY}@{}", berth_state::ecr::view::aws_host(&site.state), digest(0));
     site.deploy(
         "web",
         json!({"image": image, "dockerOptions": {"files": [{"path": "/settings", "secretIds": [name]}]}}),
@@ -73,13 +72,13 @@ fn release(site: &mut Site, tag: &str) {
 fn tidy(site: &mut Site) {
     let (state, now) = (site.state.clone(), site.now);
     let repository = state.ecr.repositories.get(REPOSITORY).unwrap();
-    let of_images = ecr::plan::collect(repository, &state, now, 6 * HOUR)
+    let of_images = berth_planners::ecr::collect(repository, &state, now, 6 * HOUR)
         .into_iter()
-        .chain(retention::plan::builds(repository, &state, Reach::Routine));
-    let others = retention::plan::plan(&state, now)
+        .chain(berth_planners::retention::builds(repository, &state, Reach::Routine));
+    let others = berth_planners::retention::plan(&state, now)
         .commands
         .into_iter()
-        .chain(ecs::plan::reaper::plan(&state, now, &Policy::default()).commands);
+        .chain(berth_planners::ecs::reaper::plan(&state, now, &Policy::default()).commands);
     of_images.map(Command::from).chain(others).for_each(|command| site.commit(command));
 }
 
@@ -180,10 +179,12 @@ fn the_builds_of_an_earlier_version_stay_until_the_operator_prunes() {
     work(&mut site, 2);
     assert_eq!(count(&site), 21);
     assert_eq!(
-        retention::view::items(&site.state, Reach::Prune, site.now)[0].reclaimable_bytes,
+        berth_state::retention::view::items(&site.state, Reach::Prune, site.now)[0].reclaimable_bytes,
         16 * LAYER_BYTES
     );
-    retention::plan::prune(&site.state, site.now).into_iter().for_each(|command| site.commit(command));
+    berth_planners::retention::prune(&site.state, site.now)
+        .into_iter()
+        .for_each(|command| site.commit(command));
     assert_eq!(count(&site), 5, "the tagged one, the current one, and three for rollbacks");
     work(&mut site, 2);
     assert_eq!(count(&site), 11);

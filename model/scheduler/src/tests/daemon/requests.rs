@@ -1,12 +1,12 @@
 //! Tests which daemon requests are rejected, and how daemons appear to other ECS operations.
 
-use berth_model::core::limits::SERVICE_DEPLOYMENTS;
-use berth_model::ecs::limits::DAEMONS_PER_CLUSTER;
-use berth_model::ecs::validate::daemon::definition::{self, DescribeResult};
-use berth_model::ecs::validate::daemon::{deployment, list};
-use berth_model::ecs::validate::{service, service_deployment, task_definition};
-use berth_model::ecs::view::name;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::name;
+use berth_types::core::limits::SERVICE_DEPLOYMENTS;
+use berth_types::ecs::limits::DAEMONS_PER_CLUSTER;
+use berth_validation::ecs::daemon::definition::{self, DescribeResult};
+use berth_validation::ecs::daemon::{deployment, list};
+use berth_validation::ecs::{service, service_deployment, task_definition};
 use serde_json::{Value as Json, json};
 
 use super::{ARN, World};

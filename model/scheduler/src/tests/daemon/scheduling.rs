@@ -1,13 +1,13 @@
 //! Tests where daemon tasks run, when other tasks wait for them, and how deployments replace them.
 
-use berth_model::core::id::InstanceId;
-use berth_model::ecs::service::rollout::ServiceDeploymentStatus as Status;
-use berth_model::ecs::validate::daemon::find;
-use berth_model::ecs::view::daemon::{HostCounts, host_counts};
+use berth_state::ecs::view::daemon::{HostCounts, host_counts};
+use berth_state::fixture;
+use berth_types::core::id::InstanceId;
+use berth_types::ecs::service::rollout::ServiceDeploymentStatus as Status;
+use berth_validation::ecs::daemon::find;
 use serde_json::json;
 
 use super::{ARN, World};
-use crate::fixture;
 
 impl World {
     fn count(&self, revision: u32) -> usize {
@@ -65,7 +65,7 @@ fn a_daemon_runs_on_its_providers_hosts_until_it_is_deleted() {
 
     world.delete().unwrap();
     world.run(3);
-    world.machine.now = world.machine.now.plus(berth_model::plan::Policy::default().retention);
+    world.machine.now = world.machine.now.plus(berth_planners::Policy::default().retention);
     world.run(2);
     assert!(world.view().daemons().is_empty(), "the reaper removes it with its service");
 }

@@ -1,9 +1,9 @@
 //! Tests of the schedule of backups, of recoveries, and of live moves.
 
-use berth_model::backup::validate::{describe, recovery};
-use berth_model::backup::{self, Point, Subject, Work};
-use berth_model::core::time::Timestamp;
 use berth_proto::backup::v1::{EnableBackupsRequest, StartRestoreJobRequest, Store};
+use berth_types::backup::{self, Point, Subject, Work};
+use berth_types::core::time::Timestamp;
+use berth_validation::backup::{describe, recovery};
 
 use super::*;
 
@@ -22,20 +22,20 @@ impl Cluster {
             store: Some(Store { url: URL.into(), ..Default::default() }),
             ..Default::default()
         };
-        let plan =
-            backup::validate::enable(&request, &cluster.machine.state, 1, cluster.machine.now).unwrap();
+        let plan = berth_validation::backup::enable(&request, &cluster.machine.state, 1, cluster.machine.now)
+            .unwrap();
         cluster.machine.must_apply(backup::Command::PutPlan(plan).into());
         cluster.register(&labelled(labels)).unwrap();
         let request = json!({"serviceName": "db", "taskDefinition": "db", "desiredCount": 1});
         let mut request: berth_proto::ecs::v1::CreateServiceRequest = message(&request);
         request.deployment_configuration.get_or_insert_default().at_most_one = Some(at_most_one);
-        cluster.call(ecs::validate::service::create, request).unwrap();
+        cluster.call(berth_validation::ecs::service::create, request).unwrap();
         cluster.run();
         cluster
     }
 
-    fn entry(&self) -> backup::view::Entry<'_> {
-        backup::view::Entry::of_volume(&self.machine.state, &self.machine.state, self.volume())
+    fn entry(&self) -> berth_state::backup::view::Entry<'_> {
+        berth_state::backup::view::Entry::of_volume(&self.machine.state, &self.machine.state, self.volume())
     }
 
     fn report(&mut self, error: &str) {
@@ -68,7 +68,7 @@ impl Cluster {
         together: &[String],
     ) -> Result<Vec<String>, ApiError> {
         let view = (&*self.machine.state, self.machine.state.level());
-        Ok(backup::validate::restore(request, (&Point::default(), together), view, &mut self.ids)?.0)
+        Ok(berth_validation::backup::restore(request, (&Point::default(), together), view, &mut self.ids)?.0)
     }
 
     fn announcements(&self, text: &str) -> usize {
@@ -88,7 +88,7 @@ fn a_new_volume_is_backed_up_on_its_schedule_and_trouble_is_announced_once() {
     assert_eq!(cluster.minutes_until_due(Work::Backup), Some(0));
     cluster.report("");
     assert!(
-        backup::view::entry(&cluster.machine.state, &Subject::Installation)
+        berth_state::backup::view::entry(&cluster.machine.state, &Subject::Installation)
             .unwrap()
             .status
             .backup
@@ -273,8 +273,8 @@ fn a_drill_stays_one_until_it_takes_over() {
     );
     for take_over in [false, true] {
         let request = EnableBackupsRequest { take_over, ..Default::default() };
-        let plan =
-            backup::validate::enable(&request, &cluster.machine.state, 3, cluster.machine.now).unwrap();
+        let plan = berth_validation::backup::enable(&request, &cluster.machine.state, 3, cluster.machine.now)
+            .unwrap();
         assert_eq!((plan.is_drill, plan.owner, plan.ancestors.len()), (!take_over, 2, 1));
     }
 }
@@ -288,11 +288,11 @@ fn a_rebuild_awaits_no_unused_volume_without_a_backup() {
         let mut state = cluster.machine.state.clone();
         for command in recovery::rebuild(&state, state.backup_plan().unwrap().clone()) {
             let envelope =
-                berth_model::command::Envelope { command, issued_at: cluster.machine.now, traceparent: None };
+                berth_state::command::Envelope { command, issued_at: cluster.machine.now, traceparent: None };
             state.apply(state.revision() + 1, &envelope).reply.unwrap();
         }
         let later = cluster.machine.now.plus(MINUTE * 600);
-        let all = describe::response(&state, backup::view::entries(&state), later).backups;
+        let all = describe::response(&state, berth_state::backup::view::entries(&state), later).backups;
         let [_installation, rows] = &all[..] else { panic!("{all:?}") };
         assert_eq!((rows.awaits_restore, rows.status == "OVERDUE"), (is_used, is_used));
         assert!(rows.recovery_error.contains("has no backup"));
@@ -317,7 +317,7 @@ fn a_recovery_waits_for_a_host_that_has_announced_its_shutdown() {
     cluster.report("");
     let host = cluster.only("db").instance;
     let report = berth_proto::agent::v1::BootReport { is_shutting_down: true, ..Default::default() };
-    let command = berth_model::reboot::view::record(cluster.machine.state.instance(host).unwrap(), &report);
+    let command = berth_state::reboot::view::record(cluster.machine.state.instance(host).unwrap(), &report);
     cluster.machine.must_apply(command.unwrap());
     cluster.connect(host, false);
     assert!(!cluster.recovers_after(MINUTE * 14));

@@ -1,6 +1,6 @@
 //! Tests of service groups whose members have volumes. The controller's simulation has their deployments and reboots.
 
-use berth_model::ecs::plan::disruption::{self, Subject};
+use berth_planners::ecs::disruption::{self, Subject};
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn with_members(names: &[&str]) -> Cluster {
     for name in names {
         cluster.register(&member(name, "db")).unwrap();
         let request = json!({"serviceName": name, "taskDefinition": name, "desiredCount": 1});
-        cluster.call(ecs::validate::service::create, message(&request)).unwrap();
+        cluster.call(berth_validation::ecs::service::create, message(&request)).unwrap();
         cluster.run();
     }
     cluster

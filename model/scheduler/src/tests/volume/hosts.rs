@@ -1,7 +1,7 @@
 //! Tests of which host a volume is bound to, and of what happens when that host leaves.
 
-use berth_model::ecs::view::task_count::{self, TaskCounts};
-use berth_model::volume::validate::existing::{self, Finding, Findings};
+use berth_state::ecs::view::task_count::{self, TaskCounts};
+use berth_validation::volume::existing::{self, Finding, Findings};
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn start(cluster: &mut Cluster, definition: &Json) {
     cluster.register(definition).unwrap();
     let name = &definition["family"];
     let request = json!({"serviceName": name, "taskDefinition": name, "desiredCount": 1});
-    cluster.call(ecs::validate::service::create, message(&request)).unwrap();
+    cluster.call(berth_validation::ecs::service::create, message(&request)).unwrap();
     cluster.run();
 }
 
@@ -90,7 +90,7 @@ fn a_task_that_mounts_part_of_a_volume_runs_on_its_host() {
             &json!({"family": name, "volumes": volumes, "containerDefinitions": [container]}),
         );
     }
-    assert_eq!(volume::view::users(&cluster.machine.state, cluster.volume()).count(), 2);
+    assert_eq!(berth_state::volume::view::users(&cluster.machine.state, cluster.volume()).count(), 2);
 }
 
 #[test]
@@ -108,13 +108,13 @@ fn a_drain_moves_the_other_volumes_if_one_has_driver_options() {
 #[test]
 fn a_lost_task_with_a_volume_does_not_count_as_running() {
     let mut cluster = Cluster::with_database();
-    assert_eq!(volume::view::unreachable(&cluster.machine.state).count(), 0);
+    assert_eq!(berth_state::volume::view::unreachable(&cluster.machine.state).count(), 0);
     cluster.connect(cluster.only("db").instance, false);
     cluster.run();
     let state = &cluster.machine.state;
     let counts = task_count::of_service(state, state.service(&service_key("db")).unwrap());
     assert_eq!(counts.into_values().sum::<TaskCounts>(), TaskCounts { running: 0, pending: 0, lost: 1 });
-    assert_eq!(volume::view::unreachable(state).count(), 1);
+    assert_eq!(berth_state::volume::view::unreachable(state).count(), 1);
 }
 
 #[test]
@@ -122,12 +122,12 @@ fn a_host_with_a_volume_is_deregistered_only_by_force_and_is_not_forgotten() {
     let mut cluster = Cluster::with_database();
     let host = cluster.only("db").instance;
     cluster
-        .call(ecs::validate::service::update, message(&json!({"service": "db", "desiredCount": 0})))
+        .call(berth_validation::ecs::service::update, message(&json!({"service": "db", "desiredCount": 0})))
         .unwrap();
     cluster.run();
     let mut deregister = |force: bool| {
         cluster.call(
-            |it, view, _| ecs::validate::container_instance::deregister(it, view),
+            |it, view, _| berth_validation::ecs::container_instance::deregister(it, view),
             message(&json!({"containerInstance": host.to_string(), "force": force})),
         )
     };
@@ -136,7 +136,8 @@ fn a_host_with_a_volume_is_deregistered_only_by_force_and_is_not_forgotten() {
     for _ in 0..2 {
         cluster.wait(Policy::default().retention * 2);
         for command in
-            ecs::plan::reaper::plan(&cluster.machine.state, cluster.machine.now, &Policy::default()).commands
+            berth_planners::ecs::reaper::plan(&cluster.machine.state, cluster.machine.now, &Policy::default())
+                .commands
         {
             cluster.machine.must_apply(command);
         }

@@ -6,12 +6,12 @@ const REFUSAL: &str = "has its data at /rows in volume rows";
 
 fn update(cluster: &mut Cluster, definition: &str, allowed: &[&str]) -> Result<(), ApiError> {
     let request = json!({"service": "db", "taskDefinition": definition, "replaceVolumes": allowed});
-    cluster.call(ecs::validate::service::update, message(&request)).map(drop)
+    cluster.call(berth_validation::ecs::service::update, message(&request)).map(drop)
 }
 
 fn roll_back(cluster: &mut Cluster) -> Result<(), ApiError> {
     let validate = |(): &(), view: &State, admission: &mut Admission| {
-        ecs::validate::service_deployment::roll_back(None, Some("db"), None, view, admission)
+        berth_validation::ecs::service_deployment::roll_back(None, Some("db"), None, view, admission)
     };
     cluster.call(validate, ()).map(drop)
 }

@@ -7,7 +7,7 @@ fn hosts_of_greedy(cluster: &mut Cluster) -> Vec<InstanceId> {
     let containers = json!([{"name": "app", "image": "app", "memory": 1000}]);
     cluster.register(&json!({"family": "greedy", "containerDefinitions": containers})).unwrap();
     let request = json!({"serviceName": "greedy", "taskDefinition": "greedy", "desiredCount": 3});
-    cluster.call(ecs::validate::service::create, message(&request)).unwrap();
+    cluster.call(berth_validation::ecs::service::create, message(&request)).unwrap();
     cluster.plan();
     cluster.live("greedy").iter().map(|task| task.instance).collect()
 }

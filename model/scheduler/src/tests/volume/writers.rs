@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     fn undeclared(&self) -> Vec<String> {
-        volume::view::writers::undeclared(&self.machine.state, self.volume())
+        berth_state::volume::view::writers::undeclared(&self.machine.state, self.volume())
             .iter()
             .map(ToString::to_string)
             .collect()
@@ -85,16 +85,18 @@ fn a_second_writer_needs_the_same_file_or_a_label_and_no_at_most_one() {
                 cluster.create("other", &[], settings).unwrap();
                 cluster.declare("other", label);
                 let update = message(&json!({"service": "other", "taskDefinition": "other"}));
-                verdict(cluster.call(ecs::validate::service::update, update))
+                verdict(cluster.call(berth_validation::ecs::service::update, update))
             } else {
                 cluster.declare("other", label);
                 let create = json!({"serviceName": "other", "taskDefinition": "other", "desiredCount": 1});
-                verdict(cluster.call(ecs::validate::service::create, message(&with(&create, settings))))
+                verdict(
+                    cluster.call(berth_validation::ecs::service::create, message(&with(&create, settings))),
+                )
             };
             assert_eq!(!got.contains("because service db does"), is_accepted, "{project} {label}: {got}");
             cluster.run();
             assert_eq!(
-                volume::view::users(&cluster.machine.state, cluster.volume()).count(),
+                berth_state::volume::view::users(&cluster.machine.state, cluster.volume()).count(),
                 1 + usize::from(is_accepted)
             );
             assert!(cluster.undeclared().is_empty());
@@ -110,8 +112,9 @@ fn a_writer_that_validation_has_not_seen_waits_until_the_other_is_gone() {
         message(&json!({"serviceName": name, "taskDefinition": name, "desiredCount": 1}))
     });
     let mut admission = Admission { now: cluster.machine.now, ..cluster.requests.admission() };
-    let at_once = requests
-        .map(|it| ecs::validate::service::create(&it, &cluster.machine.state, &mut admission).unwrap().1);
+    let at_once = requests.map(|it| {
+        berth_validation::ecs::service::create(&it, &cluster.machine.state, &mut admission).unwrap().1
+    });
     at_once.into_iter().for_each(|command| drop(cluster.machine.must_apply(command)));
     cluster.run();
     assert_eq!((cluster.live("db").len(), cluster.live("other").len()), (1, 0));
@@ -122,7 +125,9 @@ fn a_writer_that_validation_has_not_seen_waits_until_the_other_is_gone() {
     assert_eq!(cluster.live("other").len(), 1);
     // A circuit breaker rolls back without a request.
     let db = cluster.machine.state.service(&service_key("db")).unwrap();
-    assert!(volume::view::writers::rival(&cluster.machine.state, cluster.volume(), db).is_some());
+    assert!(
+        berth_state::volume::view::writers::rival(&cluster.machine.state, cluster.volume(), db).is_some()
+    );
 }
 
 #[test]
@@ -133,7 +138,7 @@ fn sharing_from_before_the_upgrade_continues_and_is_reported() {
     }
     cluster.register(&definition("nightly", &[("rows", true)])).unwrap();
     let update = message(&with(&json!({"service": "db"}), at_most_one(true)));
-    cluster.call(ecs::validate::service::update, update).unwrap();
+    cluster.call(berth_validation::ecs::service::update, update).unwrap();
     cluster.run();
     cluster.machine.must_apply(Command::RaiseLevel(volume::WRITERS_LEVEL));
     for name in ["other", "db", "other"] {
@@ -169,7 +174,7 @@ fn a_standalone_task_does_not_write_beside_a_service_with_at_most_one_task() {
     reader["containerDefinitions"][0]["mountPoints"][0]["readOnly"] = true.into();
     cluster.register(&reader).unwrap();
     let create = message(&json!({"serviceName": "reader", "taskDefinition": "reader", "desiredCount": 1}));
-    cluster.call(ecs::validate::service::create, create).unwrap();
+    cluster.call(berth_validation::ecs::service::create, create).unwrap();
 }
 
 #[test]

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use berth_model::core::digest::Digest;
-use berth_model::ecr::{Image, Reference, view};
-use berth_model::state::{RegionView, State};
 use berth_process::backoff::Backoff;
 use berth_process::shutdown::OnError;
+use berth_state::ecr::view;
+use berth_state::state::{RegionView, State};
+use berth_types::core::digest::Digest;
+use berth_types::ecr::{Image, Reference};
 use serde_json::Value;
 
 use super::{Content, Error};
@@ -100,7 +101,7 @@ fn platforms(index: &[u8]) -> Vec<(Digest, String)> {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::core::digest::Algorithm;
+    use berth_types::core::digest::Algorithm;
     use serde_json::json;
 
     use super::*;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::core::arn::Scope;
-use berth_model::core::id::DeploymentId;
-use berth_model::ecs::service::{Deployment, DeploymentStatus, Rollout, Service};
-use berth_model::ecs::view::fargate::version_number;
-use berth_model::ecs::view::task_count::{self, TaskCounts};
-use berth_model::servicediscovery::view::connect;
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::fargate::version_number;
+use berth_state::ecs::view::task_count::{self, TaskCounts};
+use berth_state::servicediscovery::view::connect;
+use berth_state::state::State;
+use berth_types::core::arn::Scope;
+use berth_types::core::id::DeploymentId;
+use berth_types::ecs::service::{Deployment, DeploymentStatus, Rollout, Service};
 
 use super::super::{count, text, time};
 

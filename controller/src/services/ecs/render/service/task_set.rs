@@ -1,10 +1,10 @@
 //! Renders task sets as API messages.
 
-use berth_model::codedeploy::view as codedeploy;
-use berth_model::ecs::service::Service;
-use berth_model::ecs::service::task_set::TaskSet;
-use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
+use berth_state::codedeploy::view as codedeploy;
+use berth_state::state::State;
+use berth_types::ecs::service::Service;
+use berth_types::ecs::service::task_set::TaskSet;
 
 use super::super::{Tags, count};
 use super::deployment::Counts;

@@ -1,11 +1,11 @@
 //! Renders a task's containers as API messages, from its definition, its overrides and its observed state.
 
-use berth_model::core::arn::Scope;
-use berth_model::core::port_range::PortRange;
-use berth_model::ecs::task::{ContainerObservation, ContainerStatus, PortBinding, Task};
-use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::ecs::validate::execute_command::is_enabled;
 use berth_proto::ecs::v1 as pb;
+use berth_types::core::arn::Scope;
+use berth_types::core::port_range::PortRange;
+use berth_types::ecs::task::{ContainerObservation, ContainerStatus, PortBinding, Task};
+use berth_types::ecs::task_definition::TaskDefinition;
+use berth_validation::ecs::execute_command::is_enabled;
 
 use super::super::{text, time};
 use super::health;

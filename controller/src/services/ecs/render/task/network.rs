@@ -1,8 +1,8 @@
 //! Renders a task's IP address as API messages. ECS shows it as an attachment of the task, and on every container.
 
-use berth_model::ec2::network::{self, AwsvpcConfig, Ipv6Source, Source};
-use berth_model::ecs::task::{Task, TaskStatus};
 use berth_proto::ecs::v1 as pb;
+use berth_types::ec2::network::{self, AwsvpcConfig, Ipv6Source, Source};
+use berth_types::ecs::task::{Task, TaskStatus};
 
 /// The attachment type of a task's network interface. Source: ECS API, `Attachment.type`.
 const KIND: &str = "ElasticNetworkInterface";

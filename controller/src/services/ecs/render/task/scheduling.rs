@@ -1,8 +1,8 @@
 //! Renders a task's placement decision and queue status, which are Berth's extensions to ECS.
 
-use berth_model::ecs::placement::{Decision, Strategy};
-use berth_model::ecs::task::Queueing;
 use berth_proto::ecs::v1 as pb;
+use berth_types::ecs::placement::{Decision, Strategy};
+use berth_types::ecs::task::Queueing;
 
 use super::super::time;
 

@@ -2,26 +2,26 @@
 
 use std::time::Duration;
 
-use berth_model::autoscaling::tuning::Tuning;
-use berth_model::autoscaling::{self, Group};
-use berth_model::command::Command;
-use berth_model::core::id::{ClusterName, InstanceId};
-use berth_model::ecs::capacity_provider::{ATTRIBUTE, CAPACITY_TIMEOUT, constraint};
-use berth_model::ecs::cluster::Cluster;
-use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::ecs::isolation;
-use berth_model::ecs::lease;
-use berth_model::ecs::service::rollout::Stage;
-use berth_model::ecs::service::settings::{
+use berth_state::command::Command;
+use berth_state::ecs::view::{capacity_provider, fargate, task_count};
+use berth_state::fixture::{CLUSTER, cluster, instance, service_key};
+use berth_types::autoscaling::tuning::Tuning;
+use berth_types::autoscaling::{self, Group};
+use berth_types::core::id::{ClusterName, InstanceId};
+use berth_types::ecs::capacity_provider::{ATTRIBUTE, CAPACITY_TIMEOUT, constraint};
+use berth_types::ecs::cluster::Cluster;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::isolation;
+use berth_types::ecs::lease;
+use berth_types::ecs::service::rollout::Stage;
+use berth_types::ecs::service::settings::{
     CircuitBreaker, DeploymentSettings, Hook, HookAction, HookTarget, Threshold,
 };
-use berth_model::ecs::service::{Rollout, ServiceStatus};
-use berth_model::ecs::task::{StopCode, TaskStatus};
-use berth_model::ecs::view::{capacity_provider, fargate, task_count};
-use berth_model::volume::{Claim, Source};
+use berth_types::ecs::service::{Rollout, ServiceStatus};
+use berth_types::ecs::task::{StopCode, TaskStatus};
+use berth_types::volume::{Claim, Source};
 
 use super::super::{World, percent};
-use crate::fixture::{CLUSTER, cluster, instance, service_key};
 use crate::queue;
 
 const A: super::Items<'static> = &[("a", 0, 1)];

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use berth_model::command::Command;
-use berth_model::core::id::TaskId;
-use berth_model::ecs::service::rollout::{HookStatus, ServiceDeploymentStatus, Stage};
-use berth_model::ecs::service::settings::{DeploymentSettings, Hook, HookAction, HookTarget};
-use berth_model::ecs::task::{ContainerObservation, ContainerStatus, DesiredStatus, Health, TaskStatus};
+use berth_state::command::Command;
+use berth_types::core::id::TaskId;
+use berth_types::ecs::service::rollout::{HookStatus, ServiceDeploymentStatus, Stage};
+use berth_types::ecs::service::settings::{DeploymentSettings, Hook, HookAction, HookTarget};
+use berth_types::ecs::task::{ContainerObservation, ContainerStatus, DesiredStatus, Health, TaskStatus};
 
 use crate::service::tests::World;
 
@@ -127,7 +127,7 @@ fn a_pause_after_scale_up_keeps_the_old_tasks_until_continued() {
     let (id, run) = (world.record().id, world.record().hooks[0].clone());
     assert_eq!(run.status, HookStatus::AwaitingAction);
     let key = world.service().key.clone();
-    let go_on = berth_model::ecs::command::ContinueServiceDeployment {
+    let go_on = berth_types::ecs::command::ContinueServiceDeployment {
         key,
         id,
         hook: run.id,

@@ -1,0 +1,4 @@
+//! Tests of commands that planners issue, from the plan to the state.
+
+mod instances;
+mod secrets;

@@ -1,3 +1,0 @@
-//! The replicated state's references to the blob store. Blob contents are never in the state.
-
-pub mod view;

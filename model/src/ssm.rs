@@ -1,8 +1,0 @@
-//! Systems Manager: parameters and sessions.
-
-pub(crate) mod apply;
-pub mod command;
-pub mod limits;
-pub mod parameter;
-pub mod validate;
-mod view;

@@ -1,0 +1,419 @@
+//! Applies the progress, rollback and completion of service deployments.
+//!
+//! The planner makes the decisions. This module records them, along with users' requests and the results of hooks. A
+//! command for a finished service deployment changes nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use berth_proto::ecs::v1 as pb;
+use berth_types::core::error::ApiError;
+use berth_types::core::id::{DeploymentId, HookId, ServiceKey, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::core::wire::Wire;
+use berth_types::ecs::command::{
+    ContinueServiceDeployment, NewDeployment, RecordHook, RollBackService, RolloutStep, StopServiceDeployment,
+};
+use berth_types::ecs::service::revert::reverted;
+use berth_types::ecs::service::rollout::{
+    HookStatus, Rollback, ServiceDeployment, ServiceDeploymentStatus, Span, Stage, StopKind, TaskFailure,
+    TrafficShift,
+};
+use berth_types::ecs::service::settings::HookAction;
+use berth_types::ecs::service::shifting::ALL;
+use berth_types::ecs::service::{Deployment, DeploymentStatus, Rollout, STABLE_RUN, Service, ServiceStatus};
+use berth_types::ecs::task::{ContainerStatus, Health, Task, TaskStatus};
+use berth_types::ecs::task_definition::TaskDefinition;
+use berth_types::elbv2::TaskTargetStatus;
+
+use super::service;
+use crate::apply::{APPLIED, Context, UNCHANGED, gone};
+use crate::change::Change;
+use crate::command::{Rejection, Reply};
+use crate::ecs::view::launch::reverted_rules;
+
+/// Applies the planner's rollout steps in order.
+pub(super) fn advance(context: &mut Context<'_>, key: &ServiceKey, steps: &[RolloutStep]) {
+    for step in steps {
+        if let RolloutStep::Unhealthy(tasks) | RolloutStep::UnhealthyLate(tasks) = step {
+            tasks.iter().for_each(|id| record_unhealthy(context, *id, step));
+            continue;
+        }
+        let now = context.now;
+        let Ok(service) = context.service_mut(key) else { return };
+        apply_step(service, step, now);
+    }
+}
+
+fn apply_step(service: &mut Service, step: &RolloutStep, now: Timestamp) {
+    match step {
+        RolloutStep::RetryAt(id, at) => {
+            with_deployment(service, *id, |deployment| deployment.trouble.next_attempt_at = *at);
+        }
+        RolloutStep::Halt(id) => {
+            with_deployment(service, *id, |deployment| {
+                deployment.trouble.halted = true;
+                deployment.trouble.next_attempt_at = None;
+            });
+        }
+        RolloutStep::RollBack { to, reason } => roll_back_to(service, *to, reason, now),
+        RolloutStep::Assign { deployment, groups, before } => {
+            if let Some(revision) = service.records.revisions.get_mut(deployment) {
+                Arc::make_mut(revision).groups.clone_from(groups);
+            }
+            if let Some(record) = service.records.current_mut().filter(|record| record.target == *deployment)
+            {
+                // If there is no previous revision to replace, the new revision gets all traffic as soon as its first
+                // task starts.
+                let share = if before.is_some() { 0 } else { ALL };
+                record.shift = TrafficShift { before: *before, share, since: Some(now), ..record.shift };
+            }
+        }
+        RolloutStep::Unhealthy(_)
+        | RolloutStep::UnhealthyLate(_)
+        | RolloutStep::ForgetFailures
+        | RolloutStep::Enter(_)
+        | RolloutStep::BeginHook(_)
+        | RolloutStep::EndHook { .. }
+        | RolloutStep::End { .. }
+        | RolloutStep::Shift(_)
+        | RolloutStep::Say(_) => {
+            if let Some(record) = service.records.current_mut() {
+                record.updated_at = now;
+                apply_step_to_record(record, step, now);
+            }
+        }
+    }
+}
+
+fn apply_step_to_record(record: &mut ServiceDeployment, step: &RolloutStep, now: Timestamp) {
+    match step {
+        RolloutStep::ForgetFailures => record.failures = 0,
+        RolloutStep::Enter(stage) => {
+            record.stage = *stage;
+            record.shift.since = Some(now);
+        }
+        RolloutStep::Shift(share) => record.shift.share = *share,
+        RolloutStep::BeginHook(run) => {
+            if record.hooks.iter().all(|known| known.id != run.id) {
+                record.hooks.push(run.clone());
+            }
+        }
+        RolloutStep::EndHook { id, status, reason } => end_hook(record, *id, *status, reason),
+        RolloutStep::End { status, reason } => {
+            let is_reached = *status == ServiceDeploymentStatus::Successful;
+            if is_reached {
+                record.stage = Stage::CleanUp;
+            }
+            if let Some(start) = record.phases.start.filter(|_| is_reached) {
+                Span::widen(&mut record.phases.settle, start.to.min(now), now);
+            }
+            record.end(*status, reason, now);
+        }
+        RolloutStep::Say(reason) => record.status_reason.clone_from(reason),
+        RolloutStep::Unhealthy(_)
+        | RolloutStep::UnhealthyLate(_)
+        | RolloutStep::RetryAt(..)
+        | RolloutStep::Halt(_)
+        | RolloutStep::Assign { .. }
+        | RolloutStep::RollBack { .. } => {}
+    }
+}
+
+fn end_hook(record: &mut ServiceDeployment, id: HookId, status: HookStatus, reason: &str) {
+    let open = record.hooks.iter_mut().find(|run| run.id == id && !run.status.is_terminal());
+    if let Some(run) = open {
+        run.status = status;
+        reason.clone_into(&mut run.reason);
+    }
+}
+
+fn with_deployment(service: &mut Service, id: DeploymentId, change: impl FnOnce(&mut Deployment)) {
+    let own = service.deployments.iter_mut();
+    let of_sets = service.task_sets.iter_mut().map(|set| &mut set.deployment);
+    if let Some(deployment) = own.chain(of_sets).find(|deployment| deployment.id == id) {
+        change(deployment);
+    }
+}
+
+/// Rolls back by making an earlier revision the primary deployment. Any of its tasks that are still running are
+/// retained.
+fn roll_back_to(service: &mut Service, to: DeploymentId, reason: &str, now: Timestamp) {
+    let Some(revision) = service.records.revisions.get(&to).cloned() else { return };
+    for deployment in &mut service.deployments {
+        deployment.status = DeploymentStatus::Active;
+        deployment.updated_at = now;
+    }
+    let known = service.deployments.iter().position(|deployment| deployment.id == to);
+    let mut target = match known {
+        Some(at) => service.deployments.remove(at),
+        None => Deployment::new(to, revision.task_definition.clone(), now),
+    };
+    target.status = DeploymentStatus::Primary;
+    target.rollout = Rollout::InProgress;
+    target.rollout_reason = reason.to_owned();
+    target.updated_at = now;
+    (target.crashes, target.failed_tasks, target.last_crash_at) = (0, 0, None);
+    target.trouble.halted = false;
+    target.trouble.next_attempt_at = None;
+    service.deployments.insert(0, target);
+    service.task_definition = revision.task_definition.clone();
+    revert(service, &revision.spec);
+    if service.key.name.daemon().is_some() {
+        berth_types::ecs::daemon::restore(service, &revision);
+    }
+    service.generation += 1;
+    service.steady = false;
+    if let Some(record) = service.records.current_mut() {
+        record.status = ServiceDeploymentStatus::RollbackInProgress;
+        record.updated_at = now;
+        record.rollback =
+            Some(Rollback { reason: reason.to_owned(), started_at: now, revision: to, failures: 0 });
+    }
+}
+
+fn revert(service: &mut Service, revision: &Wire<pb::Service>) {
+    service.placement = reverted_rules(service, revision).into_owned();
+    service.spec = reverted(&service.spec, revision);
+}
+
+pub(crate) fn stop(context: &mut Context<'_>, stop: &StopServiceDeployment) -> Reply {
+    let now = context.now;
+    let service = context.service_mut(&stop.key)?;
+    let record = service.records.current_mut().filter(|record| record.id == stop.id && record.is_forward());
+    let Some(record) = record else { return UNCHANGED };
+    record.stop_requested = Some(stop.kind);
+    record.status = match stop.kind {
+        StopKind::Abort => ServiceDeploymentStatus::StopRequested,
+        StopKind::RollBack => ServiceDeploymentStatus::RollbackRequested,
+    };
+    record.updated_at = now;
+    context.changed(Change::Service(stop.key.clone()));
+    APPLIED
+}
+
+pub(crate) fn continue_deployment(context: &mut Context<'_>, go_on: &ContinueServiceDeployment) -> Reply {
+    let (status, reason) = match go_on.action {
+        HookAction::Continue => (HookStatus::Succeeded, ""),
+        HookAction::RollBack => (HookStatus::Failed, "A rollback was asked for."),
+    };
+    settle_hook(context, &go_on.key, go_on.id, go_on.hook, (HookStatus::AwaitingAction, status), reason)
+}
+
+pub(crate) fn record_hook(context: &mut Context<'_>, record: &RecordHook) -> Reply {
+    if !record.status.is_terminal() {
+        return Err(Rejection::Malformed(format!("hook {} ended as {:?}", record.hook, record.status)));
+    }
+    let change = (HookStatus::InProgress, record.status);
+    settle_hook(context, &record.key, record.id, record.hook, change, &record.reason)
+}
+
+fn settle_hook(
+    context: &mut Context<'_>,
+    key: &ServiceKey,
+    id: berth_types::core::id::ServiceDeploymentId,
+    hook: HookId,
+    (from, to): (HookStatus, HookStatus),
+    reason: &str,
+) -> Reply {
+    let service = context.service_mut(key)?;
+    let Some(record) = service.records.current_mut().filter(|record| record.id == id) else {
+        return UNCHANGED;
+    };
+    if !record.hooks.iter().any(|run| run.id == hook && run.status == from) {
+        return UNCHANGED;
+    }
+    end_hook(record, hook, to, reason);
+    context.changed(Change::Service(key.clone()));
+    APPLIED
+}
+
+pub(crate) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Reply {
+    let now = context.now;
+    let known =
+        context.state.service(&back.key).and_then(|known| known.records.revisions.get(&back.revision));
+    let revision = known.cloned().ok_or_else(|| gone("service revision", back.revision))?;
+    if context.state.task_definition(&revision.task_definition).is_none() {
+        return Err(gone("task definition", &revision.task_definition));
+    }
+    let service = service::current(context, &back.key, back.generation)?;
+    if service.status != ServiceStatus::Active {
+        return Err(ApiError::service_not_active().into());
+    }
+    if service.deployment(back.deployment).is_some() {
+        return Err(Rejection::Malformed(format!("{} has a deployment {}", back.key, back.deployment)));
+    }
+    service.generation += 1;
+    service.steady = false;
+    revert(service, &revision.spec);
+    let new = NewDeployment {
+        id: back.deployment,
+        task_definition: revision.task_definition.clone(),
+        record: Some(back.record.clone()),
+    };
+    service::begin_deployment(service, &new, now);
+    service::wake(context, &back.key)?;
+    context.changed(Change::Service(back.key.clone()));
+    APPLIED
+}
+
+/// Records a crash: a task that stopped without a stop request.
+pub(super) fn record_crash(context: &mut Context<'_>, task: &Task) {
+    let observed = &task.observed;
+    let ran = observed.started_at.zip(observed.stopped_at).map(|(from, to)| to.since(from));
+    let failure = failure_of(task, context.now);
+    record_failure(context, task, ran, failure);
+}
+
+/// Builds the failure record of a task that stopped without a stop request.
+pub(super) fn failure_of(task: &Task, at: berth_types::core::time::Timestamp) -> TaskFailure {
+    let reason = task.stop_reason().map_or("Task failed to start", |stop| &stop.reason).to_owned();
+    TaskFailure { task: task.id, reason: with_exit_code(task, reason), last_log_lines: last_lines(task), at }
+}
+
+/// Records that a task fails its container or load balancer health checks. The failure is not recorded again until the
+/// task has recovered.
+fn record_unhealthy(context: &mut Context<'_>, id: TaskId, step: &RolloutStep) {
+    let now = context.now;
+    let Some(task) = context.state.tasks.get_mut(&id) else { return };
+    let is_ill = task.observed.health == Health::Unhealthy;
+    if task.unhealthy_at.is_some() || !(is_ill || task.standing == Some(TaskTargetStatus::Unhealthy)) {
+        return;
+    }
+    let task = Arc::make_mut(task);
+    task.unhealthy_at = Some(now);
+    let task = task.clone();
+    let is_late = matches!(step, RolloutStep::UnhealthyLate(_));
+    let ran =
+        task.observed.started_at.map(|at| if is_late { std::time::Duration::ZERO } else { now.since(at) });
+    let failure = TaskFailure {
+        task: id,
+        reason: format!("Task failed {} health checks", if is_ill { "container" } else { "ELB" }),
+        last_log_lines: last_lines(&task),
+        at: now,
+    };
+    record_failure(context, &task, ran, failure);
+}
+
+fn record_failure(
+    context: &mut Context<'_>,
+    task: &Task,
+    ran: Option<std::time::Duration>,
+    failure: TaskFailure,
+) {
+    let Some((key, id)) = task.service().zip(task.deployment()) else { return };
+    let now = context.now;
+    let Ok(service) = context.service_mut(&key) else { return };
+    service.steady = false;
+    with_deployment(service, id, |deployment| {
+        deployment.count_crash(task.created_at, ran, now);
+        deployment.trouble.last_failure = Some(failure.clone());
+    });
+    let counts = ran.is_none_or(|ran| ran < STABLE_RUN);
+    let record = service.records.current_mut().filter(|_| counts);
+    let Some(record) = record else { return };
+    if let Some(back) = record.rollback.as_mut().filter(|back| back.revision == id) {
+        back.failures = back.failures.saturating_add(1);
+        record.updated_at = now;
+    } else if record.is_forward() && record.target == id {
+        record.failures = record.failures.saturating_add(1);
+        record.failed_at = Some(now);
+        record.updated_at = now;
+        record.first_failure.get_or_insert(failure);
+    }
+}
+
+/// Appends the name and exit code of the first container with a non-zero exit code to a stop reason.
+fn with_exit_code(task: &Task, reason: String) -> String {
+    let ended = |code: &i32| *code != 0;
+    let failed = task.observed.containers.iter().find(|seen| seen.exit_code.as_ref().is_some_and(ended));
+    match failed.and_then(|seen| seen.exit_code.map(|code| (&seen.name, code))) {
+        Some((name, code)) => format!("{reason} (container {name} exited with {code})"),
+        None => reason,
+    }
+}
+
+fn last_lines(task: &Task) -> Vec<String> {
+    let spoke = task.observed.containers.iter().find(|seen| !seen.last_log_lines.is_empty());
+    spoke.map(|seen| seen.last_log_lines.clone()).unwrap_or_default()
+}
+
+/// Updates the pull, start and drain timings of the latest service deployment from an agent's report on one of its
+/// tasks.
+pub(super) fn record_phases(context: &mut Context<'_>, before: &Task, after: &Task) {
+    let (was, is) = (&before.observed, &after.observed);
+    let is_news = was.last_status != is.last_status || was.pull_stopped_at != is.pull_stopped_at;
+    let Some((key, id)) = after.service().zip(after.deployment()).filter(|_| is_news) else { return };
+    let now = context.now;
+    // Replaced tasks may still be stopping after the service deployment has finished.
+    let concerns = |record: &ServiceDeployment| {
+        record.sources.contains(&id) || (record.target == id && !record.status.is_terminal())
+    };
+    let last = context.state.service(&key).and_then(|service| service.records.deployments.back());
+    if !last.is_some_and(|record| concerns(record)) {
+        return;
+    }
+    let Ok(service) = context.service_mut(&key) else { return };
+    let Some(record) = service.records.deployments.back_mut().map(Arc::make_mut) else { return };
+    let within = |at: Timestamp| at.max(record.created_at).min(now);
+    let phases = &mut record.phases;
+    if record.target == id && record.rollback.is_none() {
+        if let Some((from, to)) = is.pull_started_at.zip(is.pull_stopped_at) {
+            Span::widen(&mut phases.pull, within(from), within(to));
+        }
+        if let Some(to) = is.started_at {
+            let from = is.pull_stopped_at.unwrap_or(after.created_at);
+            Span::widen(&mut phases.start, within(from), within(to));
+        }
+    } else if let Some((stop, to)) = after.stop.as_ref().zip(is.stopped_at) {
+        Span::widen(&mut phases.drain, within(stop.at), within(to));
+    }
+}
+
+/// Pins a service revision's image tags to the digests that the revision's first task resolved.
+pub(super) fn pin_images(context: &mut Context<'_>, task: &Task, definition: Option<&TaskDefinition>) {
+    let seen = task.observed.containers.iter().filter(|seen| seen.last_status != ContainerStatus::Stopped);
+    let known = seen.filter(|seen| seen.image_digest.starts_with("sha256:"));
+    let mut digests: BTreeMap<&str, &str> =
+        known.map(|seen| (seen.name.as_str(), seen.image_digest.as_str())).collect();
+    let Some((key, id)) = task.service().zip(task.deployment()).filter(|_| !digests.is_empty()) else {
+        return;
+    };
+    let Some(service) = context.state.service(&key) else { return };
+    let Some(revision) = service.records.revisions.get(&id) else { return };
+    let is_open = |name: &str| {
+        !revision.images.contains_key(name)
+            && definition.is_some_and(|definition| is_pinned(definition, name))
+    };
+    digests.retain(|name, _| is_open(name));
+    if digests.is_empty() {
+        return;
+    }
+    let digests: Vec<(String, String)> =
+        digests.into_iter().map(|(name, digest)| (name.to_owned(), digest.to_owned())).collect();
+    let Ok(service) = context.service_mut(&key) else { return };
+    if let Some(revision) = service.records.revisions.get_mut(&id) {
+        Arc::make_mut(revision).images.extend(digests);
+    }
+}
+
+/// Returns whether a container's image is a tag that must resolve to the same digest for all tasks of a revision.
+fn is_pinned(definition: &TaskDefinition, container: &str) -> bool {
+    let containers = &definition.definition.container_definitions;
+    containers.iter().find(|known| known.name() == container).is_some_and(|known| {
+        known.version_consistency() != pb::VersionConsistency::Disabled && !known.image().contains('@')
+    })
+}
+
+/// Records that a service's task reached RUNNING, which resets its deployment's count of failed tasks.
+pub(super) fn record_running(context: &mut Context<'_>, task: &Task) {
+    let Some((key, id)) = task.service().zip(task.deployment()) else { return };
+    let Ok(service) = context.service_mut(&key) else { return };
+    service.steady = false;
+    with_deployment(service, id, |deployment| deployment.failed_tasks = 0);
+}
+
+/// Returns whether a task that failed its health checks is reported as running and healthy again.
+pub(super) fn is_healthy_again(task: &Task) -> bool {
+    task.observed.health == Health::Healthy && task.observed.last_status == TaskStatus::Running
+}

@@ -1,0 +1,130 @@
+//! Records the room that services keep. The log entry that frees a task's resources also keeps them for its service, so
+//! that no planner ever sees them as free.
+
+use std::collections::BTreeSet;
+
+use berth_types::core::id::{InstanceId, ServiceKey};
+use berth_types::ecs::resource::fits;
+use berth_types::ecs::room::{KeptRoom, LEVEL};
+use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
+
+use crate::apply::Context;
+use crate::change::Change;
+use crate::ecs::view::kept_room;
+use crate::state::State;
+
+/// Keeps the room of a service's task on the first report that shows the task ending.
+pub(super) fn note_report(context: &mut Context<'_>, before: &Task, after: &mut Task) {
+    let Some(key) = after.service().filter(|_| context.shared.level >= LEVEL && !after.scheduling.is_standby)
+    else {
+        return;
+    };
+    if after.observed.last_status <= TaskStatus::Running {
+        if !after.scheduling.volumes.is_empty() {
+            // The next task must start on this host, and will run the containers that have completed again.
+            (after.held.cpu_units, after.held.memory_mib) = (before.held.cpu_units, before.held.memory_mib);
+        }
+    } else if before.observed.last_status <= TaskStatus::Running {
+        keep(context, before);
+        if before.desired == DesiredStatus::Running
+            && let Ok(service) = context.service_mut(&key)
+        {
+            service.steady = false;
+        }
+    }
+}
+
+/// Keeps room for a standby task, or for the successor of a task that ends. [`trim`] drops it if no task is missing.
+pub(super) fn keep(context: &mut Context<'_>, task: &Task) {
+    let Some(key) = task.service() else { return };
+    let mut room = task.needs.clone();
+    if !task.scheduling.is_standby {
+        (room.cpu_units, room.memory_mib) = (task.held.cpu_units, task.held.memory_mib);
+    }
+    context.state.kept_room.entry(key).or_default().push_back(KeptRoom {
+        task: task.id,
+        host: task.instance,
+        room,
+    });
+}
+
+/// Uses up the room that was kept for a task that starts.
+pub(super) fn take(context: &mut Context<'_>, task: &Task) {
+    let state = &mut *context.state;
+    let Some(entries) = task.service().and_then(|key| state.kept_room.get_mut(&key)) else { return };
+    let is_vacant = |entry: &KeptRoom| {
+        entry.host == task.instance && !state.tasks.get(&entry.task).is_some_and(|it| it.is_standing_by())
+    };
+    let own = entries.iter().position(|entry| entry.task == task.id);
+    if let Some(at) = own.or_else(|| entries.iter().position(is_vacant)) {
+        entries.remove(at);
+    }
+}
+
+/// Moves a service's room to the new host of its volume, as far as that host has free room that nobody keeps.
+pub(crate) fn follow_volume(state: &mut State, key: &ServiceKey, host: InstanceId) {
+    let Some(instance) = state.instance(host).cloned() else { return };
+    let mut taken = instance.held.clone();
+    kept_room::on(state, Some(host)).iter().for_each(|kept| taken.add(&kept.room));
+    let Some(entries) = state.kept_room.get_mut(key) else { return };
+    for entry in std::mem::take(entries) {
+        if entry.host == host
+            || fits(&entry.room, &instance.capacity, &taken).inspect(|()| taken.add(&entry.room)).is_ok()
+        {
+            entries.push_back(KeptRoom { host, ..entry });
+        }
+    }
+}
+
+/// Frees the room that the services which a command has changed need no longer, or cannot use.
+pub(crate) fn trim(context: &mut Context<'_>) {
+    let mut keys = BTreeSet::new();
+    for change in &context.changes {
+        if let Change::Service(key) | Change::Task { service: Some(key), .. } = change
+            && context.state.kept_room.contains_key(key)
+        {
+            keys.insert(key.clone());
+        }
+    }
+    for key in keys {
+        let entries = context.state.kept_room.remove(&key).unwrap_or_default();
+        let mut missing = missing_tasks(context.state, &key);
+        let standbys = entries.iter().filter_map(|entry| context.state.task(entry.task));
+        let succeeded: BTreeSet<_> = standbys
+            .filter(|task| task.is_standing_by())
+            .filter_map(|task| task.scheduling.predecessor)
+            .collect();
+        for entry in entries.into_iter().rev() {
+            let task = context.state.task(entry.task);
+            let is_standing_by = task.is_some_and(|task| task.is_standing_by());
+            let is_vacant = !succeeded.contains(&entry.task)
+                && !task
+                    .is_some_and(|task| task.scheduling.is_standby && has_predecessor(context.state, task));
+            if is_standing_by
+                || (is_vacant && missing > 0 && kept_room::is_usable(context.state, &key, &entry))
+            {
+                missing -= usize::from(!is_standing_by);
+                context.state.kept_room.entry(key.clone()).or_default().push_front(entry);
+            } else if let Some(host) = context.state.instance(entry.host) {
+                context.instance_changed(entry.host, host.cluster.clone(), true);
+            }
+        }
+    }
+}
+
+/// Counts the tasks that a service lacks, and for which no task stands by. A daemon's claims follow from its hosts.
+fn missing_tasks(state: &State, key: &ServiceKey) -> usize {
+    let desired = state.service(key).filter(|it| !it.is_daemon()).map_or(0, |it| it.desired_count as usize);
+    let present = state.tasks_of(key).filter(|task| {
+        is_present(state, task) && !(task.scheduling.is_standby && has_predecessor(state, task))
+    });
+    desired - present.take(desired).count()
+}
+
+fn has_predecessor(state: &State, standby: &Task) -> bool {
+    standby.scheduling.predecessor.and_then(|id| state.task(id)).is_some_and(|task| is_present(state, task))
+}
+
+fn is_present(state: &State, task: &Task) -> bool {
+    task.shown_desired() == DesiredStatus::Running && state.is_reachable(task)
+}

@@ -1,0 +1,131 @@
+//! Tells a deployment that waits for room from one that will never get any.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use berth_proto::ecs::v1::LaunchType;
+use berth_types::core::id::ClusterName;
+use berth_types::ecs::attribute::CPU_ARCHITECTURE;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::placement::rejection::PlacementFailure;
+use berth_types::ecs::service::Service;
+use berth_types::ecs::task::{DesiredStatus, Task};
+
+use crate::state::State;
+
+/// Why no registered host will have room for a service's next task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    pub cause: String,
+    pub cure: String,
+}
+
+/// Returns the memory of the cluster's largest host.
+pub fn largest_host_mib(view: &State, cluster: &ClusterName) -> Option<u32> {
+    view.instances_in(cluster)
+        .filter(|host| host.status != InstanceStatus::Inactive)
+        .map(|host| host.capacity.memory_mib)
+        .max()
+}
+
+/// Describes why the scheduler could not place a task that still waits.
+pub fn placement_failure(view: &State, service: &Service) -> Option<String> {
+    let groups = service.refused.as_ref()?.groups.as_slice();
+    let needs = view.task_definition(&service.primary()?.task_definition)?.facts.requirements();
+    Some(match (view.budget(&service.key.cluster).excess(&needs), groups) {
+        (Some(excess), _) => excess.summary(),
+        (None, []) => "no host is available".to_owned(),
+        (None, _) => format!("no host can take a task ({})", PlacementFailure::text(groups)),
+    })
+}
+
+/// Returns `None` unless the task would not even fit once all hosts are back, all standalone tasks have ended, and all
+/// deployments that have begun are complete.
+pub fn obstacle(view: &State, service: &Service) -> Option<Obstacle> {
+    let primary = service.primary().filter(|_| service.refused.is_some() && !service.is_daemon())?;
+    // A queued task waits for a machine that a capacity provider starts.
+    if view.tasks_of(&service.key).any(|task| task.is_queued()) {
+        return None;
+    }
+    let facts = &view.task_definition(&primary.task_definition)?.facts;
+    let needs = facts.requirements();
+    let moving =
+        view.services().filter(|it| it.deployments.len() > 1).filter_map(|it| Some((it, it.primary()?.id)));
+    let moving = moving.filter(|(it, id)| {
+        view.tasks_of(&it.key).any(|task| task.deployment() == Some(*id) && !task.is_stopped())
+    });
+    let leaving: BTreeSet<_> = moving.flat_map(|(it, _)| &it.deployments[1..]).map(|it| it.id).collect();
+    let stays = |task: &Task| {
+        task.desired == DesiredStatus::Running && task.deployment().is_some_and(|id| !leaving.contains(&id))
+    };
+    let mut budget = view.budget(&service.key.cluster);
+    if budget.excess(&needs).is_some() {
+        let neighbours = view.services().filter(|it| it.key.cluster == service.key.cluster);
+        let staying = neighbours
+            .flat_map(|it| view.tasks_of(&it.key))
+            .filter(|task| stays(task) && view.is_counted(task));
+        budget.used = Default::default();
+        staying.for_each(|task| budget.used.add_task(&task.needs));
+        if let Some(excess) = budget.excess(&needs) {
+            return Some(Obstacle {
+                cause: format!("With a new task, {}", excess.detail()),
+                cure: "stop other tasks, or ask an administrator to raise it with `berth cluster quota`"
+                    .to_owned(),
+            });
+        }
+    }
+    let free = |host: &ContainerInstance, counts_own: bool| {
+        let staying = view
+            .tasks_on(host.id)
+            .filter(|task| stays(task) && (counts_own || task.service().as_ref() != Some(&service.key)));
+        staying.fold((host.capacity.memory_mib, host.capacity.cpu_units), |(memory, cpu), task| {
+            (memory.saturating_sub(task.held.memory_mib), cpu.saturating_sub(task.held.cpu_units))
+        })
+    };
+    // A Fargate task may run on a host of another cluster.
+    let may_borrow = service.spec.launch_type() == LaunchType::Fargate
+        || !service.spec.capacity_provider_strategy.is_empty();
+    let hosts = view.instances().filter(|it| {
+        it.status != InstanceStatus::Inactive && (may_borrow || it.cluster == service.key.cluster)
+    });
+    let architecture = facts.cpu_architecture.as_deref();
+    let (hosts, foreign): (Vec<_>, Vec<_>) =
+        hosts.partition(|host| architecture.is_none() || host.attribute(CPU_ARCHITECTURE) == architecture);
+    if let Some(needed) = architecture.filter(|_| hosts.is_empty() && !foreign.is_empty()) {
+        return Some(Obstacle {
+            cause: format!("Its task definition is for {needed}, and no host has that architecture"),
+            cure: "build the image for the hosts and change `runtimePlatform`, or `platform` in Compose, or add a host".to_owned(),
+        });
+    }
+    let (free, without_own): (Vec<_>, Vec<_>) =
+        hosts.into_iter().map(|host| (free(host, true), free(host, false))).unzip();
+    let with_memory = free.iter().filter(|(memory, _)| *memory >= needs.memory_mib);
+    let (needed, most, unit, settings) = match with_memory.map(|(_, cpu)| *cpu).max() {
+        Some(cpu) if cpu >= needs.cpu_units => return None,
+        Some(cpu) => (needs.cpu_units, cpu, "CPU units", "`berth up --cpu`, or `cpus` in Compose"),
+        None => (
+            needs.memory_mib,
+            free.iter().max()?.0,
+            "MiB of memory",
+            "`berth up --memory`, or `mem_reservation` in Compose",
+        ),
+    };
+    let is_replacing = service.deployments.len() > 1
+        && without_own.iter().any(|(memory, cpu)| *memory >= needs.memory_mib && *cpu >= needs.cpu_units);
+    let beside = if is_replacing { " while the old tasks run" } else { "" };
+    let stop_first = if is_replacing && service.settings.shifting.is_none() {
+        ", accept a pause with `berth service update --minimum-healthy-percent 0`"
+    } else {
+        ""
+    };
+    Some(Obstacle {
+        cause: format!("A new task needs {needed} {unit}, and no host has more than {most} free{beside}"),
+        cure: format!("reserve less ({settings}){stop_first}, or add a host"),
+    })
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}. Cure: {}.", self.cause, self.cure)
+    }
+}

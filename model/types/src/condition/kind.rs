@@ -1,0 +1,112 @@
+//! The kinds of conditions. A name is part of stored ids and of metrics, so it never changes.
+
+use std::time::Duration;
+
+const MINUTE: u64 = 60;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+
+/// Each row has the name, the section of `berth status`, and the usual delay in seconds and cure.
+macro_rules! kinds {
+    ($($kind:ident: $name:literal, $section:literal, $seconds:expr, $cure:literal;)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Kind { $($kind),* }
+
+        impl Kind {
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+
+            pub const fn name(self) -> &'static str { match self { $(Self::$kind => $name),* } }
+
+            pub const fn section(self) -> &'static str { match self { $(Self::$kind => $section),* } }
+
+            pub const fn delay(self) -> Duration {
+                Duration::from_secs(match self { $(Self::$kind => $seconds),* })
+            }
+
+            pub const fn cure(self) -> &'static str { match self { $(Self::$kind => $cure),* } }
+        }
+    };
+}
+
+kinds! {
+    NoLeader: "no-leader", "controllers", 0,
+        "start a majority of the controllers. If they are lost for good, see docs/operations.md";
+    ControllerDown: "controller-down", "controllers", MINUTE,
+        "start berth-controller on its machine. If the machine is gone, run `berth uninstall --lost HOST`";
+    ControllerClock: "controller-clock", "controllers", 10 * MINUTE,
+        "correct the machine's clock. If that clock is right, run `berth controller reset-time`";
+    StateDiffers: "state-differs", "controllers", 0,
+        "see \"States that differ\" in docs/operations.md";
+    StateSize: "state-size", "controllers", 5 * MINUTE,
+        "run `berth disk prune`, delete unused resources, or raise --state-budget-mib on the controllers";
+    LimitNear: "limit-near", "controllers", 5 * MINUTE,
+        "delete those that are unused";
+    ReconcilerStuck: "reconciler-stuck", "controllers", 5 * MINUTE,
+        "change or delete the resource that `berth reconciler list` names, and report the error as a bug";
+    ContentMissing: "content-missing", "controllers", HOUR,
+        "make room on its disk. If no controller has them, push or delete them; see docs/blob-store.md";
+    HostLost: "host-lost", "hosts", 30,
+        "start the machine and its berth-agent. If the machine is gone, run `berth uninstall --lost HOST`";
+    HostImpaired: "host-impaired", "hosts", 2 * MINUTE,
+        "run `berth doctor` on the host, and correct what it finds";
+    HostDraining: "host-draining", "hosts", DAY,
+        "run `berth instance activate INSTANCE`, or remove the host";
+    HostRemoved: "host-removed", "hosts", DAY,
+        "run `berth instance deregister INSTANCE --force`";
+    NoHosts: "no-hosts", "hosts", DAY,
+        "add one with `berth install HOST` or `berth join`";
+    CapacityGroup: "capacity-group", "hosts", 10 * MINUTE,
+        "correct the driver or the group's settings; `berth capacity activities GROUP` has the details";
+    ServiceUnhealthy: "service-unhealthy", "services", 5 * MINUTE,
+        "correct what `berth service events SERVICE` and `berth logs SERVICE` show, or run `berth service rollback SERVICE`";
+    DeploymentFailed: "deployment-failed", "services", DAY,
+        "deploy a corrected version, or run `berth service rollback SERVICE`";
+    DeploymentStuck: "deployment-stuck", "services", 15 * MINUTE,
+        "add a host, or lower what the service reserves or requires";
+    TaskWaiting: "task-waiting", "services", 15 * MINUTE,
+        "correct what `berth task explain TASK` shows, or stop the task";
+    HostDisk: "host-disk", "disks", 10 * MINUTE,
+        "run `berth disk prune`, delete what `berth disk` shows, or enlarge the disk";
+    ControllerDisk: "controller-disk", "disks", 10 * MINUTE,
+        "run `berth disk prune`, delete what `berth disk` shows, or enlarge the disk";
+    KeptCopy: "kept-copy", "disks", DAY,
+        "delete it once you no longer need it; `berth disk` shows its size and the command";
+    Certificate: "certificate", "certificates", 10 * MINUTE,
+        "correct the cause, and Berth orders it again; `berth domain list` shows the DNS records";
+    CertificateFile: "certificate-file", "certificates", 0,
+        "replace it with a current one";
+    DomainUnrouted: "domain-unrouted", "certificates", 10 * MINUTE,
+        "run `berth domain add SERVICE NAME` again, or remove the domain";
+    VersionsMixed: "versions-mixed", "versions", DAY,
+        "`berth upgrade` brings all hosts to one";
+    TimeZonesOld: "time-zones-old", "versions", DAY,
+        "run `berth upgrade`, or give the controllers --time-zones /usr/share/zoneinfo";
+    Backup: "backup", "backups", 5 * MINUTE,
+        "correct the cause, and run `berth backup run`";
+    ImageUnsaved: "image-unsaved", "backups", DAY,
+        "run `berth image push`, and deploy the name that it prints";
+    Ingress: "ingress", "ingress", 10 * MINUTE,
+        "correct the cause or the settings of `berth ingress set`, and run `berth ingress check`";
+    Reboot: "reboot", "reboots", DAY,
+        "run `berth reboot HOST`, or correct what the reboot waits for";
+    GroupSharesHost: "group-shares-host", "groups", DAY,
+        "move one member with `berth volume move`";
+    VolumeWriters: "volume-writers", "volumes", DAY,
+        "give each service its own volume, or declare that they share it; see docs/storage.md";
+    AccessRules: "access-rules", "access", DAY,
+        "change what `berth iam enforce --dry-run` lists, and run `berth iam enforce`";
+    AccessKeyExpiry: "access-key-expiry", "access", 0,
+        "replace it with a key from `berth key create`, and run `berth key delete KEY`";
+    ScheduleFailed: "schedule-failed", "automation", 0,
+        "correct the cause, and run `berth schedule run NAME`";
+    StackFailed: "stack-failed", "automation", HOUR,
+        "correct the cause, and update or delete the stack";
+    RuleFailing: "rule-failing", "automation", 15 * MINUTE,
+        "correct or remove the target that `berth rule describe NAME` shows";
+    Alarm: "alarm", "automation", DAY,
+        "correct what the alarm measures, or change or delete the alarm";
+    WebhookFailing: "webhook-failing", "notifications", 15 * MINUTE,
+        "correct or replace it, and run `berth notify test`";
+    HeartbeatFailing: "heartbeat-failing", "notifications", 10 * MINUTE,
+        "correct the monitor, or run `berth notify heartbeat URL` again";
+}

@@ -1,0 +1,27 @@
+//! Reboots of hosts, one at a time (ADR 89). Each host's progress is in [`crate::ecs::boot`].
+
+use berth_proto::agent::v1::BootReport;
+use serde::{Deserialize, Serialize};
+
+use crate::core::id::InstanceId;
+use crate::core::wire::Wire;
+use crate::ecs::boot::{Phase, Reboot};
+
+pub mod window;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Command {
+    pub host: InstanceId,
+    pub action: Action,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Action {
+    Report(Wire<BootReport>),
+    /// Replaces the host's reboot and its failure. Rejected unless the reboot is in the phase `from`.
+    Advance {
+        from: Option<Phase>,
+        to: Option<Reboot>,
+        failure: Option<String>,
+    },
+}

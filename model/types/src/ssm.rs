@@ -1,0 +1,5 @@
+//! Systems Manager: parameters and sessions.
+
+pub mod command;
+pub mod limits;
+pub mod parameter;

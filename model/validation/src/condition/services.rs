@@ -1,0 +1,158 @@
+//! The conditions of services and of tasks that wait.
+
+use std::time::Duration;
+
+use berth_state::ecs::view::room;
+use berth_state::ecs::view::task_count::{self, TaskCounts};
+use berth_state::state::State;
+use berth_types::condition::{Kind, Resource, kind_of};
+use berth_types::ecs::placement::rejection::PlacementFailure;
+use berth_types::ecs::service::{Rollout, Service, ServiceStatus};
+use berth_types::ecs::task::DesiredStatus;
+
+use super::{Judge, id};
+
+/// The outage planner has already waited. This lets the services of one silent host share a message.
+const OUTAGE_DELAY: Duration = Duration::from_secs(5);
+
+/// Longer than the outage planner waits for a start, so that its better explanation comes first.
+const START_DELAY: Duration = Duration::from_mins(20);
+
+impl Judge<'_> {
+    pub(super) fn services(&mut self) {
+        let (mut all, mut complete) = (0, 0);
+        for region in self.whole.every_region() {
+            for service in region.services().filter(|it| it.status == ServiceStatus::Active) {
+                if self.sees("services", region, &Resource::Service(service.key.clone())) {
+                    (all, complete) = (all + 1, complete + usize::from(self.service(region, service)));
+                }
+            }
+            self.waiting_tasks(region);
+        }
+        self.summarize("services", &format!("{complete} of {all} have all their tasks"));
+    }
+
+    /// Returns whether the service has all its tasks.
+    fn service(&mut self, region: &State, service: &Service) -> bool {
+        let TaskCounts { mut running, pending, lost } =
+            task_count::of_service(region, service).into_values().sum();
+        if lost > 0 {
+            // A lost task counts as running until it is replaced.
+            let tasks = region.tasks_of(&service.key).filter(|task| task.desired == DesiredStatus::Running);
+            running = tasks.filter(|task| task.is_running() && region.is_reachable(task)).count() as u32;
+        }
+        let (desired, availability, primary) =
+            (service.desired_count, &service.availability, service.primary());
+        let (is_down, unhealthy) = (availability.outage.is_some(), Kind::ServiceUnhealthy);
+        let is_degraded = availability.is_degraded || (availability.abandoned.is_some() && desired > 0);
+        let usual = if is_degraded { OUTAGE_DELAY } else { unhealthy.delay() };
+        // The failure of a deployment sends a message of its own.
+        let has_failed_rollout = primary.is_some_and(|it| it.rollout == Rollout::Failed);
+        let of_deployment =
+            if has_failed_rollout { Kind::DeploymentFailed } else { Kind::DeploymentStuck }.delay();
+        let (kind, has_failed, delay, problem) = match running {
+            _ if is_down => (unhealthy, true, OUTAGE_DELAY, "is down"),
+            0 if desired > 0 && service.spec.idle_seconds() > 0 && lost == 0 => {
+                (unhealthy, false, START_DELAY, "is waking")
+            }
+            0 if desired > 0 => (unhealthy, true, START_DELAY, "is down"),
+            _ if running.saturating_add(pending) < desired => (unhealthy, true, usual, "lacks tasks"),
+            _ if is_degraded => (unhealthy, false, usual, "is degraded, because some tasks keep failing"),
+            _ if running < desired => (unhealthy, false, START_DELAY, "is starting tasks"),
+            _ if service.refused.is_some() && !service.steady => {
+                (Kind::DeploymentStuck, false, of_deployment, "cannot place its new tasks")
+            }
+            _ if has_failed_rollout => {
+                (Kind::DeploymentFailed, false, of_deployment, "has a failed deployment")
+            }
+            _ => return true,
+        };
+        let subject = format!("{}/{}", service.key.cluster, service.key.name);
+        if kind == unhealthy {
+            self.found.unknown.extend(
+                [Kind::DeploymentFailed, Kind::DeploymentStuck].map(|kind| id(kind, region, &subject)),
+            );
+        }
+        let lost = if lost > 0 { format!(", {lost} on lost hosts") } else { String::new() };
+        let (name, reason) = (
+            self.qualified(region, &subject),
+            reason(service).map(|it| format!(". {it}")).unwrap_or_default(),
+        );
+        let cause = format!("service {name} {problem}: {running} of {desired} running{lost}{reason}");
+        let cover = self.absent_host_of(region, service);
+        let condition = self.warn(kind, region, &subject, Resource::Service(service.key.clone()), &cause);
+        condition
+            .fails_if(has_failed)
+            .worse_if(is_down)
+            .after(delay)
+            .covered_by(cover)
+            .with("SERVICE", service.key.name.as_str());
+        if let Some(obstacle) = room::obstacle(region, service) {
+            condition.cured_by(&obstacle.cure);
+        }
+        running >= desired && !is_down
+    }
+
+    /// Returns the id of the condition of a host whose absence explains the service's problem.
+    fn absent_host_of(&self, region: &State, service: &Service) -> Option<String> {
+        let claims = berth_state::volume::view::claims_of(region, service);
+        let of_volumes =
+            claims.iter().filter_map(|claim| region.volume(&service.key.cluster, &claim.name)?.host);
+        // A service whose replacements fail elsewhere has a problem of its own.
+        let failed_at = service.primary().and_then(|it| Some(it.trouble.last_failure.as_ref()?.at));
+        let tasks =
+            region.tasks_of(&service.key).filter(|task| !task.is_stopped() || service.refused.is_some());
+        let of_tasks = tasks
+            .filter_map(|task| region.instance(task.instance))
+            .filter(|host| failed_at <= Some(host.connected_at));
+        // The outage planner tolerates a reboot, so an outage on a host that is up is news.
+        let is_news = |host, id: &str| {
+            kind_of(id) == Kind::Reboot.name()
+                && service.availability.outage.is_some()
+                && region.instance(host).is_some_and(|it| it.has_agent())
+        };
+        of_volumes
+            .chain(of_tasks.map(|host| host.id))
+            .find_map(|host| self.absent.get(&host).filter(|id| !is_news(host, id)))
+            .cloned()
+    }
+
+    /// Only the task that has waited longest is named, because a queue can be long.
+    fn waiting_tasks(&mut self, region: &State) {
+        for cluster in region.clusters() {
+            let waiting: Vec<_> =
+                region.queued_in(&cluster.name).filter(|task| task.service().is_none()).collect();
+            let Some(first) = waiting.iter().min_by_key(|task| task.created_at) else { continue };
+            let (name, count) = (self.qualified(region, cluster.name.as_str()), waiting.len());
+            let cause =
+                format!("task {} in cluster {name} is waiting for capacity, in a queue of {count}", first.id);
+            self.warn(
+                Kind::TaskWaiting,
+                region,
+                cluster.name.as_str(),
+                Resource::Task(cluster.name.clone(), first.id),
+                &cause,
+            )
+            .with("TASK", &first.id.to_string());
+        }
+    }
+}
+
+fn reason(service: &Service) -> Option<String> {
+    if let Some(outage) = &service.availability.outage {
+        // An outage keeps its first reason, which may no longer be what holds the service down.
+        let failure = service.primary().and_then(|it| it.trouble.last_failure.as_ref());
+        let later = failure
+            .filter(|it| it.at >= outage.since && !outage.reason.contains(it.reason.trim_end_matches('.')));
+        return Some(later.map_or_else(
+            || outage.reason.clone(),
+            |it| format!("{} Since then: {}", outage.reason, it.reason),
+        ));
+    }
+    if let Some(refused) = service.refused.as_ref().filter(|it| !it.groups.is_empty()) {
+        return Some(format!("No host can take a task ({})", PlacementFailure::text(&refused.groups)));
+    }
+    let primary = service.primary()?;
+    let failure = primary.trouble.last_failure.as_ref().map(|it| format!("Last failure: {}", it.reason));
+    failure.or_else(|| (primary.rollout == Rollout::Failed).then(|| primary.rollout_reason.clone()))
+}
