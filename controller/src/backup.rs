@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use berth_process::backup::{Header, head, summarize};
+use berth_raft::Consensus;
+use berth_raft::disk_space::DiskSpace;
 use berth_state::blob::view::referenced;
 use berth_state::state::{Installation, State, View};
 use berth_types::core::digest::Digest;
@@ -22,8 +24,6 @@ use futures::{StreamExt as _, stream};
 use tokio::io::AsyncWriteExt as _;
 use tracing::{info, warn};
 
-use crate::disk::budget::DiskSpace;
-use crate::raft::Consensus;
 use crate::store::blobs::{Blobs, ByteStream};
 
 mod images;

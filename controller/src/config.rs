@@ -10,7 +10,8 @@ use berth_types::ec2::network::Block;
 use clap::Parser;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{AUDIT_MIB, CALLS_PER_KEY, LOG_ARCHIVE_MIB, LOG_MIB_BEFORE_SNAPSHOT};
+use crate::limits::{AUDIT_MIB, CALLS_PER_KEY, LOG_ARCHIVE_MIB};
+use berth_raft::limits::LOG_MIB_BEFORE_SNAPSHOT;
 
 pub mod blobs;
 mod defaults;

@@ -37,7 +37,7 @@ mod permissions;
 mod sso;
 mod terminal;
 
-use login::LoginAttempts;
+use berth_raft::feed::Feed;
 
 use crate::api::Api;
 use crate::api::audit::Trail;
@@ -49,7 +49,7 @@ use crate::config::region::{Regions, SelectedRegion};
 use crate::limits::{ANONYMOUS_BODIES_BYTES, BODIES_BYTES, CONSOLE_PAGES};
 use crate::protocol::Transport;
 use crate::protocol::direct::{self, BodyBudget, Fault};
-use crate::raft::feed::Feed;
+use login::LoginAttempts;
 
 /// The state that the console's HTTP handlers share.
 pub(crate) struct Console {

@@ -11,6 +11,8 @@ use berth_driver::Drivers;
 use berth_process::reconcile::{self, Handle, Key, ReconcilerSpec, Status};
 pub(crate) use berth_process::reconcile::{Outcome, progress, without_timeout};
 use berth_process::shutdown::Shutdown;
+use berth_raft::feed::Feed;
+use berth_raft::proposer::Proposer;
 use berth_state::state::{State, View};
 use berth_types::core::time::Timestamp;
 use futures::future::BoxFuture;
@@ -18,8 +20,6 @@ use instant_acme::ExternalAccountKey;
 
 use crate::api::client::Client;
 use crate::api::handlers::Handlers;
-use crate::raft::feed::Feed;
-use crate::raft::proposer::Proposer;
 use crate::reconcile::Group;
 pub(crate) use crate::reconcile::{RegionalKey, WholeRegion};
 use crate::relay::samples::Samples;

@@ -8,12 +8,10 @@ pub mod api;
 pub mod backup;
 pub mod config;
 mod console;
-mod disk;
 mod job;
 pub mod limits;
 mod metrics;
 pub mod protocol;
-pub mod raft;
 pub mod reconcile;
 pub mod registry;
 pub mod relay;
@@ -30,3 +28,8 @@ pub use job::BeforeRound;
 pub use services::backup::rebuild;
 pub use start::{Environment, Error, run};
 pub use threads::Threads;
+
+#[cfg(test)]
+#[allow(dead_code, reason = "the tests of Raft use the rest")]
+#[path = "../raft/src/tests/harness.rs"]
+mod harness;

@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use berth_controller::config::{Args, Config, Intent};
-use berth_controller::raft::Storage;
 use berth_controller::{Environment, Threads, rebuild, run};
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
@@ -13,6 +12,7 @@ use berth_process::identity::ClusterIdentity;
 use berth_process::net::{self, Connector};
 use berth_process::shutdown::Shutdown;
 use berth_process::telemetry;
+use berth_raft::Storage;
 use clap::Parser;
 
 #[global_allocator]

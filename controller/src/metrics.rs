@@ -1,5 +1,6 @@
 //! The Prometheus gauges of the state and the agent sessions. Raft and the API register their metrics separately.
 
+use berth_raft::feed::Feed;
 use berth_state::ecs::view::task_count::{self, TaskCounts};
 use berth_state::state::State;
 use berth_types::ecs::task::TaskStatus;
@@ -8,7 +9,6 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use crate::raft::feed::Feed;
 use crate::session::Sessions;
 use crate::session::registry::Registry as LiveSessions;
 use crate::store::logs::Disk;

@@ -8,24 +8,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_planners::{Plan, Policy};
+use berth_process::compute;
 use berth_process::entropy::Entropy;
 use berth_process::reconcile::{Handle, Outcome, ReconcilerSpec, Status};
 use berth_process::shutdown::Shutdown;
+use berth_raft::feed::Changes;
+use berth_raft::proposer::{ProposeError, Proposer};
 use berth_state::change::Change;
 use berth_state::command::{Command, Outcome as Applied};
 use berth_state::state::{State, View};
 use berth_types::application_autoscaling::sample::Sample;
 use berth_types::core::id::{Ids, InstanceId, Region, ServiceKey};
 use berth_types::core::time::Timestamp;
-use berth_types::elbv2;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::raft::feed::Changes;
-use crate::raft::proposer::{ProposeError, Proposer};
 use crate::relay::peer_evidence::PeerEvidence;
 use crate::store::metrics::RegionMetrics;
-use crate::threads::compute;
 
 /// The delay before the next reconcile run after a proposal has failed.
 const RETRY: Duration = Duration::from_millis(200);

@@ -16,6 +16,11 @@ use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::agents_server::Agents;
 use berth_proto::agent::v1::{agent_message, controller_message};
+use berth_raft::Consensus;
+use berth_raft::consensus::ReadError;
+use berth_raft::feed::{Event, Feed, FeedClosed};
+use berth_raft::keyring::HostCredential;
+use berth_raft::proposer::{ProposeError, Proposer};
 use berth_state::change::Change;
 use berth_state::command::{Command, Rejection};
 use berth_state::state::RegionView;
@@ -37,11 +42,6 @@ use crate::limits::{
     BROADCAST_MAX_INTERVAL, BROADCAST_PER_SESSION, CONFLICT_RETRIES, NETWORK_DEBOUNCE, SESSION_QUEUE,
     SESSIONS,
 };
-use crate::raft::Consensus;
-use crate::raft::consensus::ReadError;
-use crate::raft::feed::{Event, Feed, FeedClosed};
-use crate::raft::keyring::HostCredential;
-use crate::raft::proposer::{ProposeError, Proposer};
 use crate::relay::samples::Samples;
 use crate::threads::pacing::TurnQueue;
 

@@ -4,7 +4,6 @@
 //! everything whose delay would cause an election or lose a host. Every other call, the AWS endpoint and the leader's work run
 //! on a second runtime. The kernel shares the cores between the two, so no request can hold up a heartbeat.
 
-pub(crate) mod compute;
 pub mod pacing;
 
 use std::convert::Infallible;

@@ -19,6 +19,8 @@ use berth_process::identity::ClusterIdentity;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::traffic::v1 as pb;
 use berth_proto::traffic::v1::proxies_server::Proxies as ProxiesService;
+use berth_raft::Consensus;
+use berth_raft::keyring::HostCredential;
 use berth_types::iam::access_key::Role;
 use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
@@ -30,8 +32,6 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::api::auth::{InvalidSealingKey, Principal, SealingKey};
 use crate::config::region::SelectedRegion;
 use crate::limits::{PROXIES, PROXY_SYNCS};
-use crate::raft::Consensus;
-use crate::raft::keyring::HostCredential;
 use crate::store::logs::LogArchive;
 use crate::threads::pacing::TurnQueue;
 

@@ -11,6 +11,15 @@ use berth_proto::agent::v1 as agent;
 use berth_proto::host::v1::ControllerKeys;
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as traffic;
+use berth_raft::client_connection::ClientConnection;
+use berth_raft::feed::{Recording, Views};
+use berth_raft::membership::MembershipError;
+use berth_raft::proposer::Proposer;
+use berth_raft::sessions::Outputs;
+use berth_raft::sessions::SampleBatch;
+use berth_raft::sessions::{AuditStore, LogStream as PeerLogStream, Sessions as PeerSessions};
+use berth_raft::unavailable::Unavailable;
+use berth_raft::{Consensus, ControllerId, Storage};
 use berth_state::command::{Command, Outcome};
 use berth_state::state::View;
 use berth_types::core::id::{InstanceId, Revision};
@@ -24,15 +33,7 @@ use crate::api::auth::grant::Sessions as Channels;
 use crate::api::dependencies::RemoveError;
 use crate::config::Config;
 use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
-use crate::raft::feed::{Recording, Views};
-use crate::raft::membership::MembershipError;
-use crate::raft::proposer::Proposer;
-use crate::raft::sessions::{AuditStore, LogStream as PeerLogStream, Sessions as PeerSessions};
-use crate::raft::unavailable::Unavailable;
-use crate::raft::{Consensus, ControllerId, Storage};
-use crate::relay::client_connection::ClientConnection;
-use crate::relay::exec_stream::{self, Outputs};
-use crate::relay::samples::SampleBatch;
+use crate::relay::exec_stream;
 use crate::services::cloudwatch::collect;
 use crate::session::leases::Leases;
 use crate::session::logs::{LogStream, OpenError};
@@ -119,7 +120,7 @@ impl api::Consensus for Store {
         self.consensus.feed().views()
     }
 
-    fn history(&self) -> crate::raft::history::History {
+    fn history(&self) -> berth_raft::history::History {
         self.consensus.feed().history()
     }
 
@@ -275,7 +276,7 @@ impl PeerSessions for PeerBackend {
         // Use a compute thread: storing samples that arrive late requires reading block files from disk, which must not
         // delay Raft.
         let metrics = self.metrics.clone();
-        crate::threads::compute::run_now(move || metrics.store(&request)).await;
+        berth_process::compute::run_now(move || metrics.store(&request)).await;
     }
 
     async fn copy_metrics(
@@ -283,7 +284,7 @@ impl PeerSessions for PeerBackend {
         request: peer::CopyMetricsRequest,
     ) -> Result<peer::CopyMetricsResponse, Status> {
         let metrics = self.metrics.clone();
-        Ok(crate::threads::compute::run_now(move || metrics.page(&request)).await)
+        Ok(berth_process::compute::run_now(move || metrics.page(&request)).await)
     }
 
     fn receive_samples(&self, sample_batch: SampleBatch) {

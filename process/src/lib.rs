@@ -19,6 +19,7 @@
 pub mod backoff;
 pub mod backup;
 pub mod clock;
+pub mod compute;
 pub mod config;
 pub mod credential;
 pub mod entropy;

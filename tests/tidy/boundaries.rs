@@ -8,7 +8,7 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{PathUse, used_paths};
 
 /// The workspace crates that each crate may depend on. Every crate of the workspace must be listed here.
-pub(crate) const WORKSPACE: [(&str, &[&str]); 18] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 19] = [
     ("proto", &[]),
     ("model/types", &["berth-proto", "berth-yaml"]),
     // Planning and validation change between versions, but `apply` must give one result for a log entry in every version.
@@ -29,6 +29,7 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 18] = [
             "berth-planners",
             "berth-process",
             "berth-proto",
+            "berth-raft",
             "berth-scheduler",
             "berth-stack",
             "berth-state",
@@ -37,6 +38,7 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 18] = [
             "berth-yaml",
         ],
     ),
+    ("controller/raft", &["berth-process", "berth-proto", "berth-state", "berth-types"]),
     ("agent", &["berth-backup", "berth-process", "berth-proto", "berth-types"]),
     ("proxy", &["berth-process", "berth-proto"]),
     ("client", &["berth-process", "berth-proto", "berth-yaml"]),

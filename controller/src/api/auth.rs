@@ -16,6 +16,8 @@ use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use berth_process::token;
+use berth_raft::keyring::Keyring;
+use berth_raft::unavailable::Unavailable;
 use berth_types::core::time::Timestamp;
 use berth_types::iam::access_key::Role;
 use http::HeaderMap;
@@ -25,8 +27,6 @@ use super::Consensus;
 use super::chain::Next;
 use super::error::{Error, Unauthenticated};
 use crate::limits::UNKNOWN_CREDENTIAL_WAIT;
-use crate::raft::keyring::Keyring;
-use crate::raft::unavailable::Unavailable;
 
 mod access;
 pub(crate) mod grant;

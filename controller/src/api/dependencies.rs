@@ -12,12 +12,13 @@ use futures::stream::BoxStream;
 use tokio::sync::mpsc;
 use tonic::{Status, async_trait};
 
-pub use crate::raft::Condition;
-use crate::raft::feed::{Recording, Views};
-use crate::raft::history::History;
-pub use crate::raft::proposer::ProposeError;
-use crate::raft::unavailable::Unavailable;
-use crate::relay::client_connection::ClientConnection;
+pub use berth_raft::Condition;
+use berth_raft::client_connection::ClientConnection;
+use berth_raft::feed::{Recording, Views};
+use berth_raft::history::History;
+pub use berth_raft::proposer::ProposeError;
+use berth_raft::unavailable::Unavailable;
+
 use crate::store::metrics::RegionMetrics;
 
 /// The replicated Raft log, and the state that results from applying it.

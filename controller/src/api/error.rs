@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 
 use berth_process::token;
+use berth_raft::unavailable::Unavailable;
 use berth_state::command::Rejection;
 use berth_types::core::error::{ApiError, Exception, Kind};
 use tonic::{Code, Status};
@@ -14,7 +15,6 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 use super::ProposeError;
 use crate::limits::RETRY_DELAY;
-use crate::raft::unavailable::Unavailable;
 
 /// The `domain` of every `google.rpc.ErrorInfo`.
 const DOMAIN: &str = "berth.ecs";

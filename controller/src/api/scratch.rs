@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use axum::routing::Route;
 use berth_process::clock::Clock;
+use berth_raft::feed::Views;
+use berth_raft::unavailable::Unavailable;
 use berth_state::command::{Command, Envelope, Outcome};
 use berth_state::state::{Installation, View};
 use berth_types::core::id::Revision;
@@ -16,8 +18,6 @@ use super::authorization::{self, Authorizer, Operations};
 use super::chain::Next;
 use super::handlers::{Handlers, Shared};
 use super::{Basis, Condition, Consensus, Parts, ProposeError, lengths};
-use crate::raft::feed::Views;
-use crate::raft::unavailable::Unavailable;
 
 struct Scratch {
     clock: Clock,

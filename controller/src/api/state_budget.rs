@@ -185,7 +185,7 @@ impl StateBudget {
     fn measure(&self, turn: OwnedSemaphorePermit) -> impl Future<Output = ()> + use<> {
         let (size, counted) = (Arc::clone(&self.size), self.size().admitted_bytes);
         let (view, began) = (self.consensus.view(), Instant::now());
-        crate::threads::compute::start(move || {
+        berth_process::compute::start(move || {
             let bytes = view.stored_bytes();
             let due_at = Some(began + (began.elapsed() * PAUSE_FACTOR).max(MIN_PAUSE));
             let mut size = size.lock();

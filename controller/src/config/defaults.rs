@@ -48,7 +48,7 @@ impl Default for Config {
             registry_host: None,
             registry: None,
             registry_secret: None,
-            election_timeout: crate::raft::Config::default().election_timeout_min,
+            election_timeout: berth_raft::Config::default().election_timeout_min,
             snapshot_entries: 20_000,
             snapshot_mib: LOG_MIB_BEFORE_SNAPSHOT,
             log_archive_mib: LOG_ARCHIVE_MIB,

@@ -1,12 +1,12 @@
 //! Derives the settings of the controller's components from its configuration.
 
 use berth_planners::Policy;
+use berth_raft::RecoverySource;
 use berth_types::ec2::network::{Addressing, AddressingFlags, Block};
 use berth_types::elbv2::address::Pool;
 
 use super::Config;
 use crate::backup::Schedule;
-use crate::raft::RecoverySource;
 
 impl Config {
     /// Returns the settings of the planners.
@@ -54,9 +54,9 @@ impl Config {
     }
 
     /// Returns the Raft settings.
-    pub fn consensus(&self) -> crate::raft::Config {
-        let defaults = crate::raft::Config::with_election_timeout(self.election_timeout);
-        crate::raft::Config {
+    pub fn consensus(&self) -> berth_raft::Config {
+        let defaults = berth_raft::Config::with_election_timeout(self.election_timeout);
+        berth_raft::Config {
             snapshot_every_entries: self.snapshot_entries,
             snapshot_every_mib: self.snapshot_mib,
             keep_entries: defaults.keep_entries.min(self.snapshot_entries),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
+use berth_raft::feed::{Event, Subscription};
 use berth_state::change::Change;
 use berth_types::core::id::{Region, Revision};
 use form_urlencoded::parse;
@@ -25,7 +26,6 @@ use super::{Console, error_response, origin, text};
 use crate::api::auth;
 use crate::limits::{CONSOLE_BATCH, CONSOLE_CHANGES, CONSOLE_HEARTBEAT};
 use crate::protocol::direct::Fault;
-use crate::raft::feed::{Event, Subscription};
 
 /// A caller may open the console's event stream if its type of credential may call this operation. Each change is then
 /// authorised individually.
@@ -205,8 +205,9 @@ impl ChangedResource {
 
 #[cfg(test)]
 mod tests {
+    use berth_raft::feed::Changes;
+
     use super::*;
-    use crate::raft::feed::Changes;
 
     fn changed(revision: Revision, region: Option<Region>, changes: Vec<Change>) -> Event {
         Event::Changed(Changes { revision, region, changes: changes.into() })

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use berth_raft::unavailable::Unavailable;
 use berth_state::state::Installation;
 use berth_types::core::time::Timestamp;
 use berth_types::iam::preset::Preset;
@@ -26,7 +27,6 @@ use crate::api::error::{Error, IntoStatus as _};
 use crate::limits::{LOGIN_ADDRESSES, LOGIN_ATTEMPTS, LOGIN_DURATION, LOGIN_PERIOD};
 use crate::protocol::Transport;
 use crate::protocol::direct::Fault;
-use crate::raft::unavailable::Unavailable;
 
 /// The failed logins by client address and period, and the login links that have been used.
 #[derive(Default)]

@@ -13,6 +13,7 @@ use berth_proto::admin::v1::{ConduitRequest, ConduitStart, conduit_request};
 use berth_proto::agent::v1::conduit_input::Input;
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::{Command, ConduitInput, ConduitTarget, TerminalSize};
+use berth_raft::sessions::Outputs;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt as _, StreamExt as _};
 use serde::Deserialize;
@@ -25,7 +26,6 @@ use super::{Console, origin};
 use crate::api::auth::Principal;
 use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 use crate::protocol::exec::Opener;
-use crate::relay::exec_stream::Outputs;
 
 /// How long the page may take to send its first message, which names the container and the command.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,14 +2,13 @@
 
 use std::fmt;
 
+use berth_raft::Consensus;
 use berth_state::condition::view;
 use berth_types::condition::{Kind, Severity};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-
-use crate::raft::Consensus;
 
 struct Conditions(Consensus);
 

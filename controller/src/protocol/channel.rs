@@ -32,8 +32,7 @@ mod sequence;
 mod session;
 mod smux;
 
-use content::{HandshakeRequest, Opening};
-use session::{OpenFuture, Session};
+use berth_raft::client_connection::ClientConnection;
 
 use super::exec::Opener;
 use crate::api::ExecStreamSource;
@@ -42,7 +41,8 @@ use crate::api::auth::{Authenticator, Principal};
 use crate::api::authorization::GrantedBy;
 use crate::config::region::{Regions, SelectedRegion};
 use crate::limits::{EXEC_CHUNKS_IN_FLIGHT, OPENING_CHANNELS};
-use crate::relay::client_connection::ClientConnection;
+use content::{HandshakeRequest, Opening};
+use session::{OpenFuture, Session};
 
 /// The URL path of a session's data channel.
 pub(super) const PATH: &str = "/v1/data-channel/{session_id}";

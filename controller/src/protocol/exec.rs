@@ -2,6 +2,7 @@
 
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::admin::v1::{ConduitRequest, ConduitStart, conduit_request};
+use berth_raft::sessions::Outputs;
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, StreamExt as _};
 use tokio::sync::mpsc;
@@ -13,7 +14,6 @@ use tonic::transport::server::TcpConnectInfo;
 use crate::api::auth::Principal;
 use crate::api::authorization::GrantedBy;
 use crate::config::region::SelectedRegion;
-use crate::relay::exec_stream::Outputs;
 
 /// Opens exec streams on behalf of the principal that requested the session.
 pub(crate) struct Opener {

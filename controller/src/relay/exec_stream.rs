@@ -5,15 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_proto::agent::v1::{ConduitInput, ConduitOutput};
+use berth_raft::sessions::Outputs;
 use futures::FutureExt;
-use futures::stream::{BoxStream, Stream, StreamExt};
+use futures::stream::{Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
-
-/// The output of an exec stream from a container.
-pub(crate) type Outputs = BoxStream<'static, Result<ConduitOutput, Status>>;
 
 /// Forwards `inputs` to `sender`, and returns `outputs`. Both directions end with the final output message. If
 /// `idle_max` is set, the stream also ends after that long without traffic.

@@ -11,6 +11,7 @@ use berth_planners::autoscaling::scaling;
 use berth_proto::agent::v1 as wire;
 use berth_proto::peer::v1::ListTaskSamplesRequest;
 use berth_proto::traffic::v1 as traffic;
+use berth_raft::sessions::SampleBatch;
 use berth_state::application_autoscaling::view::take_sample;
 use berth_state::state::State;
 use berth_types::application_autoscaling::sample::{Sample, TaskUsage};
@@ -39,15 +40,6 @@ struct Inner {
     groups: BTreeMap<(Option<Region>, String), VecDeque<Sample>>,
     /// When stale samples were last removed. Readers skip stale samples, so removal only frees memory.
     swept_at: Option<Instant>,
-}
-
-/// A batch of agents' samples that a controller forwards to the leader.
-#[derive(Debug, Default)]
-pub struct SampleBatch {
-    /// The resource usage of tasks.
-    pub tasks: Vec<wire::TaskSample>,
-    /// The resource usage of hosts.
-    pub hosts: Vec<wire::HostSample>,
 }
 
 /// The recent load samples of one service.

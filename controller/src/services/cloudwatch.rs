@@ -42,7 +42,7 @@ impl Handlers {
             self.read(request, |request, view| Ok((request.clone(), view.clone()))).await?.into_inner();
         let source = self.shared().parts.metrics.for_region(&view.scope().region);
         let response =
-            crate::threads::compute::run_for_request(move || response(&request, &view, &source, now)).await;
+            berth_process::compute::run_for_request(move || response(&request, &view, &source, now)).await;
         Ok(Response::new(response.map_err(|error| Error::from(error).into_status())?))
     }
 }

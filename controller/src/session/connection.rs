@@ -2,6 +2,14 @@
 
 mod host;
 
+use berth_raft::peer_addresses::PeerAddresses;
+use berth_raft::proposer::ProposeError;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::sync::mpsc::error::SendTimeoutError;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
 use super::health::ReportedHealth;
 use super::manifest::{SentManifest, confirm_stops};
 use super::monitoring::Monitoring;
@@ -9,15 +17,7 @@ use super::network::SentNetwork;
 use super::reports::{Batch, PendingReports, commit};
 use super::restore::{DeferredStops, stale_reports};
 use super::*;
-use crate::raft::peer_addresses::PeerAddresses;
-use crate::raft::proposer::ProposeError;
 use crate::threads::pacing::Turn;
-
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use tokio::sync::mpsc::error::SendTimeoutError;
-use tokio::sync::watch;
-use tokio::time::Instant;
 
 /// The session ends if a message cannot be queued for this long, because the agent is not reading.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);

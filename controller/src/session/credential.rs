@@ -1,13 +1,13 @@
 //! Checks the claims in an agent's hello against the agent's credential.
 
 use berth_proto::agent::v1 as pb;
+use berth_raft::keyring::HostCredential;
 use berth_state::state::{Installation, State};
 use berth_types::core::id::InstanceId;
 use berth_validation::host as validate;
 use tonic::Status;
 
 use super::{Sessions, proposal_status};
-use crate::raft::keyring::HostCredential;
 
 // === impl Sessions ===
 

@@ -92,7 +92,7 @@ impl Sessions {
                 // Use a compute thread: the first iteration computes every DNS name, which would block Raft's threads
                 // for too long.
                 let domain = domain.clone();
-                followers = crate::threads::compute::run_now(move || follow(followers, &view, &domain)).await;
+                followers = berth_process::compute::run_now(move || follow(followers, &view, &domain)).await;
                 has_published = self.publish_names(&followers);
             }
             sleep(if has_published { self.broadcast_interval() } else { NETWORK_DEBOUNCE }).await;

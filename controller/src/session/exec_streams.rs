@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use berth_process::token::proof::ProvenId;
 use berth_proto::agent::v1 as pb;
+use berth_raft::sessions::Outputs;
 use berth_types::core::id::InstanceId;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
@@ -18,7 +19,7 @@ use tonic::{Status, Streaming};
 
 use super::registry::Registry;
 use crate::limits::{EXEC_CHUNKS_IN_FLIGHT, EXEC_OPEN_TIMEOUT, EXEC_STREAMS};
-use crate::relay::exec_stream::{Outputs, error_output, is_last};
+use crate::relay::exec_stream::{error_output, is_last};
 
 /// Why an exec stream could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

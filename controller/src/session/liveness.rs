@@ -11,11 +11,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_proto::peer::v1::ReportSessionsRequest;
+use berth_raft::Leadership;
 use tokio::time::MissedTickBehavior;
 
 use super::leases::Leases;
 use super::{Sessions, witnesses};
-use crate::raft::Leadership;
 use crate::traffic::{Proxies, ProxyReports};
 
 /// The interval between liveness reports. Three reports fit easily into the shortest time after which an instance may
@@ -113,8 +113,9 @@ impl Failures {
 
 #[cfg(test)]
 mod tests {
+    use berth_raft::Leader;
+
     use super::*;
-    use crate::raft::Leader;
 
     /// Returns whether the controller is cut off from the leader after a series of failed reports, one for each
     /// `(term, has_leader)` pair.

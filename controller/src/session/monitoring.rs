@@ -118,7 +118,7 @@ impl Monitoring {
             }
             let state = whole.in_region(region.as_ref());
             let (now, mut ids) = (sessions.proposer.now(), Ids::from_seed(sessions.entropy.u128()));
-            let command = crate::threads::compute::run_for_request(move || {
+            let command = berth_process::compute::run_for_request(move || {
                 report::command(instance, status, batch.as_ref(), &state, (now, &mut ids))
                     .map(|it| state.addressed(it))
             });

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::controller_message::Message;
+use berth_raft::feed::{Changes, Event, Feed, FeedClosed, Subscription};
 use berth_state::task_network::view::{Fleet, NetworkUpdate};
 use berth_types::core::id::{InstanceId, Region};
 use berth_types::ec2::network::AddressingFlags;
@@ -13,7 +14,6 @@ use tokio::time::Instant;
 
 use super::Sessions;
 use crate::limits::NETWORK_DEBOUNCE;
-use crate::raft::feed::{Changes, Event, Feed, FeedClosed, Subscription};
 
 /// The task network state that a session has sent to its agent, and the agent's capabilities.
 #[derive(Default)]

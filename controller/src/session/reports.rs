@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use berth_proto::agent::v1 as pb;
+use berth_raft::proposer::{ProposeError, Proposer};
 use berth_state::command::Command;
 use berth_state::state::State;
 use berth_types::core::id::{InstanceId, TaskId};
@@ -13,7 +14,6 @@ use berth_types::ecs::command::TaskReport;
 use berth_validation::ecs::report::observed;
 
 use crate::limits::REPORTS_PER_COMMAND;
-use crate::raft::proposer::{ProposeError, Proposer};
 
 /// The task reports that are not proposed yet, and the sequence number to acknowledge once they are committed.
 #[derive(Debug, Default)]

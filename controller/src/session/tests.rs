@@ -13,7 +13,7 @@ use berth_types::ecs::cluster::{Cluster, ClusterStatus};
 
 use super::network::SentNetwork;
 use super::*;
-use crate::raft::tests::harness;
+use crate::harness;
 
 /// Returns a minimal `Hello` message, with the resources that registration requires.
 fn hello() -> pb::Hello {

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use berth_process::shutdown::{OnError, Shutdown};
+use berth_raft::Consensus;
 use berth_types::core::arn::Scope;
 use futures::future::join3;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::api::audit::Trail;
-use crate::raft::Consensus;
 use crate::store::audit::sweep;
 use crate::store::logs::{Disk, Kind, LogArchive, OpenError, ReplicatedArchive, fill};
 

@@ -6,6 +6,9 @@ use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::{self, ClusterIdentity};
 use berth_proto::ecs::v1::CreateClusterRequest;
+use berth_raft::Consensus;
+use berth_raft::consensus::ReadError;
+use berth_raft::proposer::ProposeError;
 use berth_state::command::{Bootstrap, Command};
 use berth_state::state::View;
 use berth_types::core::arn::Scope;
@@ -20,9 +23,6 @@ use berth_validation::ecs::cluster;
 use super::Error;
 use crate::api::auth::SealingKey;
 use crate::config::Config;
-use crate::raft::Consensus;
-use crate::raft::consensus::ReadError;
-use crate::raft::proposer::ProposeError;
 
 /// The pause between attempts to write a new installation's initial state. Each attempt also waits for a leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

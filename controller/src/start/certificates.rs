@@ -10,10 +10,10 @@ use berth_process::identity::{AccessKey, ClusterIdentity};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::telemetry::chain;
 use berth_process::tls::{self, Certificate, ServerCertificate};
+use berth_raft::Consensus;
 use tracing::{info, warn};
 
 use crate::config::Config;
-use crate::raft::Consensus;
 
 /// The file that records which key rotation has started, as the fingerprint of the new keys. A controller that restarts
 /// from an older snapshot needs the new keys to catch up, because its peers may no longer accept the old keys.

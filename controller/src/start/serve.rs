@@ -8,10 +8,10 @@ use berth_process::net::{self, Listen, Protocol};
 use berth_process::ops::{self, Metrics, Readiness};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::tls;
+use berth_raft::Consensus;
 use tonic::service::Routes;
 
 use super::Error;
-use crate::raft::Consensus;
 use crate::threads::Threads;
 
 /// Keeps the readiness check up to date. The controller is ready while there is a leader that a quorum confirms,

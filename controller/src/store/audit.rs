@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use berth_process::clock::Clock;
 use berth_proto::peer::v1 as pb;
+use berth_raft::sessions::AuditStore;
 use berth_types::core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use tonic::{Status, async_trait};
 
 use super::logs::Disk;
-use crate::raft::sessions::AuditStore;
 
 /// The id of the log group for audit events. Each region has two streams: see [`event_stream`].
 pub(crate) const EVENTS: u64 = 1;

@@ -18,6 +18,7 @@ use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::blob::v1::blob_peers_server::BlobPeersServer;
+use berth_raft::Consensus;
 use berth_state::state::View;
 use berth_types::core::digest::Digest;
 use bytes::Bytes;
@@ -25,7 +26,6 @@ use futures::stream::BoxStream;
 use prometheus_client::registry::Registry;
 
 use super::epoch::epoch_ms;
-use crate::raft::Consensus;
 
 mod bucket;
 mod disk;

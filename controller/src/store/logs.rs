@@ -15,9 +15,8 @@
 //! trait that it implements.
 
 use berth_proto::peer::v1 as peer;
+use berth_raft::unavailable::Unavailable;
 use tonic::async_trait;
-
-use crate::raft::unavailable::Unavailable;
 
 pub(crate) mod backfill;
 mod catch_up;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use berth_process::tls::{Certificate, PROXY_NAME};
 use berth_proto::traffic::v1 as pb;
+use berth_raft::keyring::HostCredential;
 use berth_types::elbv2::compatibility::{WITH_UPDATES, downgrade_table};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
@@ -14,7 +15,6 @@ use tonic::Streaming;
 use super::publisher::{DesiredRouting, Progress};
 use super::{Proxies, credential};
 use crate::limits::{PROXY_SYNC_SLOT_TIMEOUT, ROUTE_PART_BYTES};
-use crate::raft::keyring::HostCredential;
 
 /// A session without a report for this long is closed. Proxies send one every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -2,8 +2,7 @@
 //! over its virtual IPs.
 
 use berth_proto::traffic::v1::Report;
-
-use crate::raft::keyring::HostCredential;
+use berth_raft::keyring::HostCredential;
 
 /// The separator in a full proxy id, between the id of the joined host and the id that the proxy chose.
 const SEPARATOR: char = '/';

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use berth_proto::peer::v1::{DescribeTargetsRequest, ReportObservationsRequest, ReportSessionsRequest};
 use berth_proto::traffic::v1 as pb;
+use berth_raft::Consensus;
+use berth_raft::sessions::SampleBatch;
 use berth_types::elbv2::health;
 use prost::Message as _;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -16,8 +18,7 @@ use tonic::async_trait;
 use super::{Proxies, ProxyReports};
 use crate::api::ProxySource;
 use crate::limits::OBSERVATION_BYTES;
-use crate::raft::Consensus;
-use crate::relay::samples::{SampleBatch, Samples};
+use crate::relay::samples::Samples;
 
 /// The interval at which urgent changes are sent to the leader: target health, and acknowledgements of routing tables.
 const URGENT_INTERVAL: Duration = Duration::from_millis(200);

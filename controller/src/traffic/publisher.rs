@@ -155,7 +155,7 @@ impl Proxies {
                 // Raft's threads for too long.
                 let proxies = self.clone();
                 regions =
-                    crate::threads::compute::run_now(move || proxies.update(regions, &view, key_sets)).await;
+                    berth_process::compute::run_now(move || proxies.update(regions, &view, key_sets)).await;
             }
             sleep(BATCH_INTERVAL).await;
             tokio::select! {

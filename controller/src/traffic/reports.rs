@@ -109,7 +109,7 @@ impl ProxyReports {
         call: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
         let heard = self.clone();
-        crate::threads::compute::run_now(move || call(&heard)).await
+        berth_process::compute::run_now(move || call(&heard)).await
     }
 
     /// Clears all reports and heartbeats, so that a new leader starts empty.

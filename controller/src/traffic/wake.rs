@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use berth_planners::application_autoscaling::sleep;
+use berth_raft::proposer::ProposeError;
 use berth_types::core::id::{Ids, Region, ServiceKey};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Proxies;
-use crate::raft::proposer::ProposeError;
 
 /// The services to wake. Each is listed once, however many proxies ask.
 #[derive(Debug, Default)]

@@ -7,6 +7,9 @@
 use berth_proto::agent::v1 as agent;
 use berth_proto::peer::v1 as peer;
 use berth_proto::peer::v1::open_conduit_request::Message;
+use berth_raft::client_connection::{self, ClientConnection};
+use berth_raft::unavailable::Unavailable;
+use berth_raft::{Consensus, PeerClient};
 use berth_types::core::id::InstanceId;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered, StreamExt};
@@ -18,9 +21,6 @@ use tonic::{Status, async_trait};
 
 use super::{PEER_TIMEOUT, unavailable};
 use crate::api;
-use crate::raft::unavailable::Unavailable;
-use crate::raft::{Consensus, PeerClient};
-use crate::relay::client_connection::{self, ClientConnection};
 use crate::session::Sessions;
 
 /// Opens exec streams into containers through whichever controller has the agent's session.

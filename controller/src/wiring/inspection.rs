@@ -4,10 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use berth_process::compute;
 use berth_process::footprint::{Survey, quoted};
 use berth_proto::admin::v1::Controller;
 use berth_proto::agent::v1::{DiskItem, DiskReport};
 use berth_proto::peer::v1::{InspectRequest, Inspection};
+use berth_raft::disk_space::DiskSpace;
+use berth_raft::{Consensus, ControllerId};
 use berth_types::condition::trend::Trend;
 use parking_lot::Mutex;
 use prost_types::Timestamp;
@@ -15,12 +18,9 @@ use tokio::time::{Instant, timeout};
 
 use super::PEER_TIMEOUT;
 use crate::config::Config;
-use crate::disk::budget::DiskSpace;
-use crate::raft::{Consensus, ControllerId};
 use crate::services::acm::parse::{last_not_after, not_after};
 use crate::session::usage::DISK_TIMEOUT;
 use crate::store::blobs::Blobs;
-use crate::threads::compute;
 
 pub(crate) struct Inspector {
     /// `None` in a simulation.

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use berth_process::reconcile::Status;
 use berth_process::shutdown::{OnError, Shutdown};
+use berth_raft::Consensus;
+use berth_raft::feed::{Event, Feed, FeedClosed};
 use parking_lot::Mutex;
 
 use crate::job::Job;
-use crate::raft::Consensus;
-use crate::raft::feed::{Event, Feed, FeedClosed};
 use crate::reconcile::{Context, Reconcilers};
 use crate::services;
 

@@ -2,13 +2,13 @@
 
 use berth_process::reconcile::Status;
 use berth_proto::admin::v1 as admin;
+use berth_raft::Consensus;
+use berth_raft::unavailable::Unavailable;
 use tokio::time::Instant;
 use tonic::async_trait;
 
 use super::PEER_TIMEOUT;
 use crate::api;
-use crate::raft::Consensus;
-use crate::raft::unavailable::Unavailable;
 use crate::wiring::leader::ActiveReconcilers;
 
 /// Provides the status of the reconcilers and background jobs to the API.

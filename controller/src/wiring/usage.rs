@@ -2,12 +2,12 @@
 
 use berth_proto::agent::v1 as agent;
 use berth_proto::peer::v1 as peer;
+use berth_raft::unavailable::Unavailable;
 use berth_types::core::id::InstanceId;
 use tonic::async_trait;
 
 use super::{PEER_TIMEOUT, UsageRouter, unavailable};
 use crate::api;
-use crate::raft::unavailable::Unavailable;
 use crate::session::usage::{DISK_TIMEOUT, QueryError};
 
 // === impl UsageRouter ===

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use berth_controller::config::Config;
-use berth_controller::raft::{MemoryDisk, Storage};
 use berth_controller::{Environment, Threads};
 use berth_driver::Drivers;
 use berth_process::clock::{Clock, ManualClock};
@@ -20,6 +19,7 @@ use berth_process::identity::{AccessKey, ClusterIdentity, KeyKind};
 use berth_process::net::{BoxedIo, Connector, Listen};
 use berth_process::shutdown::Shutdown;
 use berth_process::token::Signer;
+use berth_raft::{MemoryDisk, Storage};
 use futures::FutureExt as _;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;

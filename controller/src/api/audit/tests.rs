@@ -6,6 +6,7 @@ use std::time::Duration;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_proto::peer::v1 as peer;
+use berth_raft::unavailable::Unavailable;
 use berth_types::core::arn::Scope;
 use berth_types::core::error::ApiError;
 use proptest::prelude::*;
@@ -18,7 +19,6 @@ use serde_json::Value;
 use super::super::error::IntoStatus as _;
 use super::*;
 use crate::api::descriptors::POOL;
-use crate::raft::unavailable::Unavailable;
 use crate::store::logs::LogArchive;
 
 /// The fields that hold secrets, or free text in which users put secrets.

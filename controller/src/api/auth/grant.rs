@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use berth_process::entropy::Entropy;
+use berth_raft::client_connection::ClientConnection;
 use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,6 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{Authenticator, Claims, Principal};
-use crate::relay::client_connection::ClientConnection;
 
 /// The associated data with which grant tokens are encrypted, so that they are not valid for any other purpose.
 const SUBJECT: &str = "data-channel";

@@ -10,6 +10,8 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use berth_process::token::proof::{self, Proof};
 use berth_process::token::{self, verify_host};
+use berth_raft::keyring::{HostCredential, Keyring};
+use berth_raft::unavailable::Unavailable;
 use berth_state::host::view::{active, denied};
 use berth_types::core::id::InstanceId;
 use berth_types::core::time::Timestamp;
@@ -23,8 +25,6 @@ use super::super::error::{Error, Unauthenticated};
 use super::super::handlers::Handlers;
 use super::{Authenticator, Principal, SealingKey};
 use crate::config::region::SelectedRegion;
-use crate::raft::keyring::{HostCredential, Keyring};
-use crate::raft::unavailable::Unavailable;
 
 /// This method needs no access key: the join token in the request authenticates the caller.
 pub(super) const JOIN: &str = "/berth.host.v1.HostCredentials/JoinHost";

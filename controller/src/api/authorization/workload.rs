@@ -10,7 +10,6 @@ use berth_types::access::role_name;
 use berth_types::core::id::Region;
 use berth_types::ecs::task_definition::router_file;
 use berth_types::iam::access_key::Role;
-use berth_types::s3;
 use berth_validation::secretsmanager::reference::Source;
 
 use super::host_access::{self, borrows_volume};

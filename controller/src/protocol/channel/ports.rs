@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use berth_proto::admin::v1::{ConduitRequest, conduit_request};
 use berth_proto::agent::v1::conduit_input::Input;
 use berth_proto::agent::v1::{ConduitInput, ConduitOutput};
+use berth_raft::sessions::Outputs;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, SelectAll, StreamExt};
@@ -18,7 +19,7 @@ use tonic::Status;
 
 use super::smux::{self, Frame, FrameDecoder};
 use crate::limits::{CHANNEL_CONNECTIONS, EXEC_CHUNKS_IN_FLIGHT};
-use crate::relay::exec_stream::{Outputs, error_output};
+use crate::relay::exec_stream::error_output;
 
 /// A function that opens the connection with the given id. It takes the connection's input, and returns its output.
 pub(super) type Dial =

@@ -16,6 +16,8 @@ use berth_process::entropy::Entropy;
 use berth_proto::admin::v1::{ConduitRequest, conduit_request};
 use berth_proto::agent::v1::conduit_input::Input;
 use berth_proto::agent::v1::{ConduitInput, ConduitOutput, TerminalSize};
+use berth_raft::client_connection::ClientConnection;
+use berth_raft::sessions::Outputs;
 use bytes::Bytes;
 use futures::StreamExt;
 use tokio::sync::mpsc;
@@ -30,8 +32,6 @@ use super::message::{Kind, Message, payload};
 use super::sequence::{Arrival, ReceiveWindow, SendWindow};
 use crate::api::auth::grant::SessionRegistration;
 use crate::api::edge::RequestId;
-use crate::relay::client_connection::ClientConnection;
-use crate::relay::exec_stream::Outputs;
 
 /// The maximum payload of one output message, which is how much the client reads at a time.
 const PAYLOAD_BYTES: usize = 4 << 10;

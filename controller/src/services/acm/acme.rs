@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use berth_process::entropy::Entropy;
 use berth_process::telemetry::chain;
+use berth_raft::proposer::ProposeError;
 use berth_state::command::{Command, Rejection};
 use berth_types::acm::{self, Certificate, Failure, seal_context};
 use berth_types::core::time::Timestamp;
@@ -30,7 +31,6 @@ use self::server::Server;
 use crate::api::auth::SealingKey;
 use crate::job::{self, Job};
 use crate::limits::{ACME_ORDER_TIMEOUT, ACME_REASON_CHARS};
-use crate::raft::proposer::ProposeError;
 use crate::services::acm::dns::Edit;
 use crate::services::acm::parse::parse_pem;
 

@@ -1,12 +1,11 @@
 //! The private keys of requested certificates.
 
+use berth_process::compute;
 use berth_types::acm::Certificate;
 use rcgen::{Error, KeyPair};
 use rsa::RsaPrivateKey;
 use rsa::pkcs8::EncodePrivateKey as _;
 use rsa::rand_core::OsRng;
-
-use crate::threads::compute;
 
 /// Generates an RSA key if the certificate's request asked for one, and otherwise an ECDSA P-256 key.
 pub(super) async fn generate(certificate: &Certificate) -> Result<KeyPair, Error> {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use berth_process::telemetry::chain;
+use berth_raft::proposer::ProposeError;
 use berth_state::command::{Command, Rejection};
 use berth_state::state::{State, View};
 use berth_types::acm::{self, CA_SEAL_CONTEXT, Certificate, PrivateCa, seal_context};
@@ -18,7 +19,6 @@ use rcgen::{
 
 use super::parse::parse_pem;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
-use crate::raft::proposer::ProposeError;
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// The validity period of an issued certificate. Source: ACM user guide, "Certificate characteristics".

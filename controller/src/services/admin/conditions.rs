@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use berth_process::compute;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::conditions_server::Conditions;
 use berth_proto::peer::v1::InspectRequest;
@@ -18,7 +19,6 @@ use crate::api::authorization::grace;
 use crate::api::authorization::probe::Probe;
 use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
 use crate::services::acm::parse::last_not_after;
-use crate::threads::compute;
 
 pub(super) mod announcer;
 pub(super) mod heartbeat;

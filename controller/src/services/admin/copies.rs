@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use berth_proto::admin::v1 as pb;
+use berth_raft::unavailable::Unavailable;
 use berth_state::blob::view::names;
 use berth_types::core::error::ApiError;
 use tokio::time::{Instant, sleep};
@@ -10,7 +11,6 @@ use tokio::time::{Instant, sleep};
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 use crate::limits::LOST_NAMES;
-use crate::raft::unavailable::Unavailable;
 use crate::store::copies::{AUDIT, BLOBS, LOGS};
 
 /// How long a removal waits for copies. A small cluster needs no more, so a script can remove a controller right after
@@ -41,7 +41,7 @@ pub(super) async fn check_removal(shared: &Shared, id: u64) -> Result<(), Error>
 pub(super) async fn lost_content(shared: &Shared) -> Result<pb::ListLostContentResponse, Error> {
     let view = shared.installation().await?;
     let lost = shared.parts.blobs.lost(view.clone()).await.map_err(|error| Unavailable(error.to_string()))?;
-    let mut names = crate::threads::compute::run(move || names(&view, &lost)).await;
+    let mut names = berth_process::compute::run(move || names(&view, &lost)).await;
     let omitted = u32::try_from(names.len().saturating_sub(LOST_NAMES)).unwrap_or(u32::MAX);
     names.truncate(LOST_NAMES);
     Ok(pb::ListLostContentResponse { names, omitted })

@@ -1,5 +1,6 @@
 //! The handlers of `berth disk`.
 
+use berth_process::compute;
 use berth_process::footprint::quoted;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::disks_server::Disks;
@@ -15,7 +16,6 @@ use tonic::{Request, Response};
 
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult, Shared};
-use crate::threads::compute;
 
 impl Disks for Handlers {
     async fn describe_disk_usage(

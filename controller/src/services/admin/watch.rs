@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use async_stream::try_stream;
+use berth_process::compute;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::watches_server::Watches;
+use berth_raft::history::{History, Next};
 use berth_state::state::View;
 use berth_types::core::id::Revision;
 use berth_types::watch::limits::{EVENTS_PER_RESPONSE, HEARTBEAT};
@@ -16,8 +18,6 @@ use self::filter::Filter;
 use super::Stream;
 use crate::api::error::cursor_expired;
 use crate::api::handlers::{Handlers, RpcResult};
-use crate::raft::history::{History, Next};
-use crate::threads::compute;
 
 mod describe;
 mod filter;

@@ -11,10 +11,11 @@ use berth_types::core::time::Timestamp;
 
 pub(super) use self::catalog::Catalogs;
 pub(super) use self::machine::Machines;
+use berth_raft::proposer::Proposer;
+
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 use crate::job::Job;
-use crate::raft::proposer::Proposer;
 
 mod catalog;
 mod machine;

@@ -61,7 +61,7 @@ impl Worker for Recoveries {
         self.uptime.lock().observe(self.shared.now());
         let (uptime, mut ids) = (*self.uptime.lock(), Ids::from_seed(self.shared.parts.entropy.u128()));
         let mut outcome = Outcome::quiescent("no recovery is due");
-        for command in crate::threads::compute::run(move || recovery::plan(&whole, uptime, &mut ids)).await {
+        for command in berth_process::compute::run(move || recovery::plan(&whole, uptime, &mut ids)).await {
             if let Err(error) = self.shared.commit(command).await {
                 outcome = Outcome::failed(error);
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use berth_backup::repository::{self, Chunking, Point, Retention};
+use berth_raft::proposer::Proposer;
 use berth_state::backup::view;
 use berth_state::state::View;
 use berth_types::backup::{Command, Status, Subject, Work};
@@ -22,7 +23,6 @@ use super::{installation, one_line, point};
 use crate::api::handlers::Shared;
 use crate::api::keyed_lock::KeyedLock;
 use crate::job::{self, Job, Outcome, Settings, Worker};
-use crate::raft::proposer::Proposer;
 use crate::services::volume::access::Failure;
 use crate::services::volume::operation::retry;
 

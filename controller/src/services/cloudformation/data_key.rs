@@ -46,7 +46,7 @@ pub(super) async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     // Catch a panic, so that it fails only one request or one stack.
-    let result = crate::threads::compute::run_for_request(|| {
+    let result = berth_process::compute::run_for_request(|| {
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(work))
     })
     .await;

@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
+use berth_process::compute;
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as traffic;
+use berth_raft::Consensus;
 use berth_state::state::{Installation, View};
 use berth_types::core::time::Timestamp;
 use futures::future::join_all;
@@ -17,10 +19,8 @@ use self::points::Points;
 use self::usage::Minute;
 use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::limits::METRIC_BATCH_BYTES;
-use crate::raft::Consensus;
 use crate::relay::samples::Samples;
 use crate::store::metrics::{MetricStore, minute};
-use crate::threads::compute;
 
 mod clusters;
 mod groups;
@@ -172,10 +172,10 @@ impl Accumulator {
 
 #[cfg(test)]
 mod tests {
+    use berth_raft::limits::PEER_MESSAGE_BYTES;
     use prost::Message as _;
 
     use super::*;
-    use crate::limits::PEER_MESSAGE_BYTES;
 
     #[test]
     fn a_large_minute_is_sent_in_messages_that_other_controllers_accept() {

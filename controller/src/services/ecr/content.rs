@@ -14,9 +14,10 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use ring::digest::{SHA256, SHA512};
 
 pub(crate) use crate::api::error::Error;
+use berth_raft::unavailable::Unavailable;
+
 use crate::api::handlers::{Handlers, Shared};
 use crate::config::region::SelectedRegion;
-use crate::raft::unavailable::Unavailable;
 use crate::store::blobs::{self, BlobInfo, ByteStream};
 
 mod cache;

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use berth_planners::ecr as plan;
+use berth_process::compute;
+use berth_raft::proposer::Proposer;
 use berth_state::state::{State, View};
 use berth_types::core::time::Timestamp;
 use berth_types::ecr::Command;
@@ -12,8 +14,6 @@ use tokio::time::sleep;
 use super::content::Content;
 use crate::api::handlers::Handlers;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
-use crate::raft::proposer::Proposer;
-use crate::threads::compute;
 
 /// The interval between garbage collections of the registry. The blob store's grace period is used instead if it is
 /// shorter.

@@ -2,12 +2,12 @@
 
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::state_changes_server::StateChanges;
+use berth_raft::unavailable::Unavailable;
 use berth_validation::ecs::state_change::{self as validate, ACKNOWLEDGMENT};
 use tonic::Request;
 
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
-use crate::raft::unavailable::Unavailable;
 
 impl StateChanges for Handlers {
     /// Returns the endpoint for agent sessions: any controller, preferably one that is known to be reachable.

@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_raft::proposer::ProposeError;
 use berth_state::events::view;
 use berth_state::state::{RegionView, State, View};
 use berth_types::core::time::Timestamp;
@@ -23,7 +24,6 @@ use super::attempt::Deliverer;
 use super::limiter::{Limiter, Permit, Priority};
 use super::limits::{ATTEMPTS_PER_QUEUE, BATCH_DELAY, RESYNC, RETRY_DELAY, SETTLE_RESULTS, TICK};
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
-use crate::raft::proposer::ProposeError;
 
 /// The job that delivers the events in the outbox.
 pub(super) struct Dispatcher {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use berth_process::compute;
 use berth_state::command::Command;
 use berth_state::events::view::Indexes;
 use berth_state::state::{State, View};
@@ -22,7 +23,6 @@ use super::limits::{BATCH_DELAY, RESYNC, RETRY_DELAY, ROUTE_BYTES, ROUTE_EVENTS,
 use super::render;
 use crate::api::transport::Transport;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, WholeRegion, Worker};
-use crate::threads::compute;
 
 /// The background job that matches events against rules and moves them to the outbox.
 pub(super) struct Router {

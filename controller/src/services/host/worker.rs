@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_process::compute;
 use berth_state::command::Command;
 use berth_state::host::view::sealed_values;
 use berth_state::state::{State, View};
@@ -22,7 +23,6 @@ use super::rotation::activate;
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
 use crate::job::{self, Job, Outcome, Settings, WholeRegion, Worker};
-use crate::threads::compute;
 
 /// The size at which a batch of re-encrypted values is complete. Even with the largest secret added, a batch stays far
 /// below `PROPOSAL_BYTES`.

@@ -11,6 +11,8 @@ use std::time::Duration;
 use berth_process::clock::Clock;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::peer::v1 as peer;
+use berth_raft::feed::Feed;
+use berth_raft::unavailable::Unavailable;
 use berth_types::cloudwatch::metric::{Metric, Stats};
 use berth_types::core::id::Generation;
 use berth_types::core::time::Timestamp;
@@ -24,8 +26,6 @@ use tonic::async_trait;
 
 use crate::api::MetricSource;
 use crate::limits::FILTERED_POINTS;
-use crate::raft::feed::Feed;
-use crate::raft::unavailable::Unavailable;
 use crate::store::logs::{LogArchive, ReplicatedArchive};
 use crate::store::metrics::minute;
 

@@ -9,6 +9,7 @@ use async_stream::try_stream;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use berth_proto::s3::v1 as pb;
+use berth_raft::unavailable::Unavailable;
 use berth_types::core::error::{ApiError, Exception, S3Error};
 use berth_types::core::wire::Wire;
 use berth_types::s3::{Object, Part, Upload, UploadedPart, associated_data};
@@ -25,7 +26,6 @@ use super::cipher::{DataKey, sealed_range};
 use super::limits::{IDLE_TIMEOUT, MAX_CONCURRENT_UPLOADS, MIN_BYTES_PER_SECOND};
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
-use crate::raft::unavailable::Unavailable;
 use crate::store::blobs::{self, BlobInfo, Blobs, ByteStream};
 
 /// Limits concurrent uploads. Each upload counts against the API's limit on concurrent calls, and uploads must leave

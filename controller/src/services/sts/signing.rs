@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use berth_process::compute;
 use berth_types::core::error::{ApiError, Exception};
 use berth_types::iam::federation::{Algorithm, SEAL_CONTEXT, SigningKey};
 use berth_validation::iam::federation::UnsignedToken;
@@ -19,7 +20,6 @@ use rsa::traits::PublicKeyParts as _;
 use serde_json::json;
 
 use crate::api::handlers::Shared;
-use crate::threads::compute;
 
 /// Source: RFC 7518, section 3.3.
 const RSA_BITS: usize = 2_048;

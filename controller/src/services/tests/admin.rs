@@ -9,6 +9,8 @@ use berth_proto::agent::v1::{
     LogSource as Output_, OpenConduit, OpenLogs, ReadUsage, TaskSample, Usage, UsageSample,
 };
 use berth_proto::peer::v1 as peer;
+use berth_raft::client_connection::ClientConnection;
+use berth_raft::unavailable::Unavailable;
 use berth_types::core::id::InstanceId;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::task::{Observed, TaskStatus};
@@ -22,8 +24,6 @@ use super::controller::{exception, exception_and_message};
 use super::fixture::{id_of, small_definition};
 use crate::api::dependencies::{ProposeError, RemoveError};
 use crate::api::{ExecStreamSource, LogSource, Membership, ProxySource, Reconcilers, UsageSource};
-use crate::raft::unavailable::Unavailable;
-use crate::relay::client_connection::ClientConnection;
 use crate::store::logs::LogArchive;
 
 mod events;

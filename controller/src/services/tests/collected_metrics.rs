@@ -6,11 +6,12 @@ use berth_proto::agent::v1::{ContainerSample, HostSample, TaskSample, UsageSampl
 use berth_proto::ecs::v1 as pb;
 use berth_proto::peer::v1::MetricPoint;
 use berth_proto::traffic::v1 as traffic;
+use berth_raft::sessions::SampleBatch;
 use berth_types::ecs::task::TaskStatus;
 
 use super::controller::Controller;
 use super::fixture::web_container;
-use crate::relay::samples::{SampleBatch, Samples};
+use crate::relay::samples::Samples;
 use crate::services::cloudwatch::collect::Accumulator;
 
 const MINUTE: u32 = 29_000_000;

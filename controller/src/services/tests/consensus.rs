@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use berth_process::clock::Clock;
 use berth_process::telemetry;
+use berth_raft::feed::Views;
+use berth_raft::unavailable::Unavailable;
 use berth_state::command::{Command, Envelope, Outcome};
 use berth_state::state::{Installation, View, invariant};
 use berth_types::core::id::Revision;
@@ -15,8 +17,6 @@ use tokio::sync::watch;
 use tonic::async_trait;
 
 use crate::api::{Basis, Condition, Consensus, ProposeError};
-use crate::raft::feed::Views;
-use crate::raft::unavailable::Unavailable;
 
 /// A single-node fake of [`Consensus`] that holds the log and the state in memory.
 pub(super) struct FakeConsensus {

@@ -1,6 +1,7 @@
 //! Reads the volumes that an image of the built-in registry declares.
 
 use berth_proto::volume::v1 as pb;
+use berth_raft::unavailable::Unavailable;
 use berth_state::ecr::view::resolve;
 use berth_types::core::digest::Digest;
 use berth_types::ecr::Reference;
@@ -13,7 +14,6 @@ use tonic::{Request, Response};
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult};
 use crate::config::region::SelectedRegion;
-use crate::raft::unavailable::Unavailable;
 use crate::services::ecr::content::Content;
 
 /// Serves `DescribeImageVolumes`.

@@ -3,7 +3,6 @@
 use berth_proto::agent::v1::{Lease, controller_message};
 use berth_state::state::State;
 use berth_types::ecs::boot;
-use berth_types::reboot;
 use futures::FutureExt as _;
 
 use super::{Connection, EndReason};

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use berth_process::identity::ClusterIdentity;
+use berth_raft::keyring::Keyring;
 use berth_types::core::id::Ids;
 use berth_types::servicediscovery::Kind;
 use berth_validation::Admission;
@@ -11,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::codec::Codec as _;
 
 use super::*;
-use crate::raft::keyring::Keyring;
 
 async fn sessions(turn_queue: TurnQueue) -> Sessions {
     let shutdown = Shutdown::new();

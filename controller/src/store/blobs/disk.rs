@@ -17,6 +17,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use berth_process::clock::Clock;
 use berth_proto::peer::v1::BlobRoom;
+use berth_raft::disk_space::DiskSpace;
 use berth_types::core::digest::Digest;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -31,7 +32,6 @@ use super::limits::{
 };
 use super::metrics::{Metrics, signed};
 use super::{blocking, file};
-use crate::disk::budget::DiskSpace;
 
 const ROOT: &str = "blobs";
 const UPLOADS: &str = "uploads";

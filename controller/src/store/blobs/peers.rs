@@ -12,6 +12,7 @@ use std::time::Duration;
 use berth_process::token::Signer;
 use berth_proto::blob::v1 as pb;
 use berth_proto::blob::v1::blob_peers_client::BlobPeersClient;
+use berth_raft::Consensus;
 use berth_types::core::digest::Digest;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
@@ -27,7 +28,6 @@ use super::limits::{
 };
 use super::wire::{from_outcome, stored, to_blob};
 use super::{BlobInfo, ByteStream, Error, UploadId};
-use crate::raft::Consensus;
 
 type Client = BlobPeersClient<InterceptedService<Channel, Signer>>;
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use berth_raft::Consensus;
 use berth_types::core::digest::Digest;
 use futures::future::join_all;
 use tracing::{debug, info};
@@ -15,7 +16,6 @@ use super::disk::Disk;
 use super::limits::{FULL_GRACE, FULL_SWEEP_EVERY};
 use super::sweep::SweepInputs;
 use super::{Blobs, Store, blocking, epoch_ms};
-use crate::raft::Consensus;
 
 #[derive(Default)]
 pub(super) struct Reclaimer {

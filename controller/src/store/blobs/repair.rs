@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_process::backoff::Backoff;
+use berth_raft::Consensus;
 use berth_state::blob::view::referenced;
 use berth_state::state::View;
 use berth_types::core::digest::Digest;
@@ -20,7 +21,6 @@ use super::disk::{Disk, Speed};
 use super::limits::{BLOBS_PER_CALL, MAX_CONCURRENT_COPIES};
 use super::metrics::signed;
 use super::{BlobInfo, Error, Store, blocking};
-use crate::raft::Consensus;
 
 /// The minimum time between two comparisons of the referenced blobs with the disk. Committing an upload does not wait
 /// for a comparison.

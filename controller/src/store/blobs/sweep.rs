@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_process::reconcile::progress;
+use berth_raft::Consensus;
 use berth_state::blob::view::referenced;
 use berth_state::state::View;
 use berth_types::core::digest::Digest;
@@ -22,7 +23,6 @@ use super::disk::Disk;
 use super::limits::RESTORE_HOLD;
 use super::metrics::signed;
 use super::{BlobInfo, Blobs, Error, Store, blocking, epoch_ms};
-use crate::raft::Consensus;
 
 /// The inputs from which one garbage collection pass decides which blobs to delete.
 #[derive(Clone, Debug)]

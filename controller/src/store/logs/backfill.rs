@@ -10,6 +10,7 @@ use std::time::Duration;
 use berth_process::backoff::Backoff;
 use berth_process::entropy::Entropy;
 use berth_proto::peer::v1 as pb;
+use berth_raft::unavailable::Unavailable;
 use pb::{LogArchiveMark as Mark, LogCopyProgress as Progress};
 use tonic::async_trait;
 
@@ -17,7 +18,6 @@ use super::catch_up::CatchUp;
 use super::copy::{self, Page};
 use super::writer::{Change, WriteError};
 use super::{Disk, completeness};
-use crate::raft::unavailable::Unavailable;
 
 /// The interval between checks of the set of voters.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use berth_proto::peer::v1 as pb;
 use berth_proto::rpc::Portable;
+use berth_raft::disk_space::DiskSpace;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use parking_lot::RwLock;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -16,7 +17,6 @@ use super::catch_up::Status;
 use super::slices::Slices;
 use super::writer::{Change, QueuedChange, WriteError, Writer};
 use super::{Kind, copy, key, read};
-use crate::disk::budget::DiskSpace;
 use crate::limits::{ARCHIVE_CACHE_BYTES, ARCHIVE_READS, ARCHIVE_WRITES};
 
 /// The maximum journal size. This is the smallest value that fjall accepts, and twice what the memtables of a few of
@@ -120,7 +120,7 @@ impl Disk {
                 kept = %aside.display(),
                 "the log archive is damaged; starting with an empty one"
             );
-            let moved = crate::disk::set_aside::vacate(&aside).and_then(|()| std::fs::rename(&path, &aside));
+            let moved = berth_raft::set_aside::vacate(&aside).and_then(|()| std::fs::rename(&path, &aside));
             moved
                 .map_err(fjall::Error::from)
                 .and_then(|()| files.open().map(drop))

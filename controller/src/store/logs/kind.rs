@@ -1,10 +1,9 @@
 //! The two kinds of archive on a controller, container logs and the audit trail, and how they differ.
 
 use berth_proto::peer::v1 as pb;
+use berth_raft::PeerClient;
+use berth_raft::disk_space::DiskSpace;
 use tonic::{Code, Request, Response, Status};
-
-use crate::disk::budget::DiskSpace;
-use crate::raft::PeerClient;
 
 /// The kind of data that an archive stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

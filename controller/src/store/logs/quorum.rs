@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::peer::v1 as pb;
+use berth_raft::membership::Member;
+use berth_raft::unavailable::Unavailable;
+use berth_raft::{Consensus, ControllerId, PeerClient};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -18,9 +21,6 @@ use super::backfill::{ArchivePeers, Voters};
 use super::catch_up::PendingWrite;
 use super::{Disk, Kind, completeness, merge};
 use crate::limits::{ARCHIVE_COPIES, ARCHIVE_STREAMS_PER_LIST};
-use crate::raft::membership::Member;
-use crate::raft::unavailable::Unavailable;
-use crate::raft::{Consensus, ControllerId, PeerClient};
 use crate::store::logs::LogArchive;
 
 /// The timeout for another controller to store events on its disk.

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_proto::peer::v1::LogStreamRecord;
+use berth_raft::Consensus;
 use berth_types::core::time::Timestamp;
 
 use super::Disk;
 use super::writer::Change;
-use crate::raft::Consensus;
 use crate::store::epoch::{RESTORE_HOLD, epoch_ms};
 
 /// The interval between deletions of expired log events. Reads already skip expired events, so deleting them only frees

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use berth_process::clock::Clock;
 use berth_proto::peer::v1 as peer;
+use berth_raft::Consensus;
 use berth_types::core::time::Timestamp;
 use tokio::time::{sleep, timeout};
 
@@ -11,7 +12,6 @@ use super::chunk::{self, MINUTES, Minutes};
 use super::key::Key;
 use super::{METRIC_RETENTION, MetricStore, Mode, minute};
 use crate::limits::COPIED_METRICS;
-use crate::raft::Consensus;
 
 /// The interval at which the newest block of metrics is fetched again, because a controller that was briefly
 /// unreachable lacks part of that block.

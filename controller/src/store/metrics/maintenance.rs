@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use berth_process::clock::Clock;
+use berth_raft::disk_space::DiskSpace;
 use berth_types::cloudwatch::metric::Stats;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -15,7 +16,6 @@ use super::chunk::{MINUTES, Minutes};
 use super::journal::{Journal, Record};
 use super::key::Key;
 use super::{Head, METRIC_RETENTION, MetricStore, Mode, minute};
-use crate::disk::budget::DiskSpace;
 
 /// The interval at which new data points are written to disk. A crash loses this much data locally, but the other
 /// controllers still have it.
@@ -70,7 +70,7 @@ pub async fn maintain(store: MetricStore, clock: Clock) {
         ticks.tick().await;
         let now = minute(berth_types::core::time::Timestamp::from_unix_ms(clock.unix_ms()));
         let round = store.clone();
-        let done = crate::threads::compute::run_now(move || round.maintain_once(now)).await;
+        let done = berth_process::compute::run_now(move || round.maintain_once(now)).await;
         if let Err(error) = done
             && reported.is_none_or(|reported| reported.elapsed() >= ERROR_LOG_INTERVAL)
         {

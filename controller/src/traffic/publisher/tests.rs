@@ -7,14 +7,14 @@ use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use berth_process::net::WebConnector;
 use berth_process::shutdown::Shutdown;
+use berth_raft::keyring::Keyring;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::Streaming;
 use tonic::codec::Codec as _;
 
 use super::*;
-use crate::raft::keyring::Keyring;
-use crate::raft::tests::harness::Cluster;
+use crate::harness::Cluster;
 use crate::store::logs::ReplicatedArchive;
 use crate::threads::pacing::TurnQueue;
 use crate::traffic::connection::Connection;

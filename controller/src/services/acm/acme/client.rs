@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use aws_smithy_types::date_time::{DateTime, Format};
+use berth_raft::proposer::Proposer;
 use berth_types::core::time::Timestamp;
 use http::header::RETRY_AFTER;
 use http::{Request, Response};
@@ -15,7 +16,6 @@ use parking_lot::Mutex;
 
 use super::server::Server;
 use crate::limits::WEB_TIMEOUT;
-use crate::raft::proposer::Proposer;
 use crate::web;
 
 /// An HTTP client for the ACME server. Clones share the recorded `Retry-After`.

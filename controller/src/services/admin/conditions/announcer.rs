@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use berth_planners::condition::{Check, GAP, plan};
+use berth_process::compute;
 use berth_state::state::View;
 use berth_types::core::time::Timestamp;
 use berth_validation::condition::assess;
@@ -10,7 +11,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
-use crate::threads::compute;
 
 const PERIOD: Duration = Duration::from_secs(5);
 

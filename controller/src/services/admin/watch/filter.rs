@@ -8,6 +8,7 @@ use berth_proto::admin::v1::{
 };
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::operation::Operation;
+use berth_raft::history::Step;
 use berth_state::ecs::view::name;
 use berth_state::state::{RegionView, View};
 use berth_state::watch::view;
@@ -22,7 +23,6 @@ use super::describe;
 use crate::api::authorization::probe::Probe;
 use crate::api::error::{Error, Unauthenticated};
 use crate::config::region::SelectedRegion;
-use crate::raft::history::Step;
 
 const KINDS: [Kind; 5] = [Kind::Task, Kind::Service, Kind::Deployment, Kind::Host, Kind::Condition];
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_raft::proposer::ProposeError;
 use berth_stack::blueprint::Blueprint;
 use berth_stack::dynamic;
 use berth_state::state::RegionView;
@@ -23,7 +24,6 @@ use super::super::stack_client::{SERVICE_PRINCIPAL, StackClient};
 use super::plan::{OutputReferences, Planner, is_full};
 use super::step::{Call, CallResult};
 use crate::job::{self, Job};
-use crate::raft::proposer::ProposeError;
 
 /// The polling interval for changes to the stack, such as a cancellation, and to its parent stack.
 const TICK: Duration = Duration::from_millis(100);

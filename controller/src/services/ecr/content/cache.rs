@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use berth_process::shutdown::OnError;
+use berth_raft::unavailable::Unavailable;
 use berth_state::state::{RegionView, State};
 use berth_types::core::digest::{Algorithm, Digest};
 use berth_types::core::error::{ApiError, EcrError};
@@ -17,7 +18,6 @@ use futures::future::{BoxFuture, FutureExt as _};
 use tokio::sync::oneshot;
 
 use super::{Content, Error, blob_error, bytes_stream, digest_of, image_not_found};
-use crate::raft::unavailable::Unavailable;
 use crate::services::ecr::upstream::{Failure, Upstream};
 use crate::store::blobs::BlobInfo;
 
