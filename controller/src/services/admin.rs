@@ -15,30 +15,18 @@ use crate::api::handlers::{Handlers, Reply, RpcResult};
 use crate::backup;
 use crate::config::region::SelectedRegion;
 
-mod access;
 mod blob_sweep;
-mod conditions;
 mod copies;
 pub(super) mod definition;
-mod disks;
-mod domains;
-mod dry_run;
 mod events;
 mod exec_stream;
-mod federation;
-mod ingress;
 mod keys;
 mod load;
-mod login;
 mod logs;
 mod permissions;
-mod quarantine;
-mod reboots;
 mod reconcile;
 mod security_groups;
-mod setup;
 mod usage;
-mod watch;
 
 /// The maximum size of one message in a backup stream.
 const BACKUP_PART_BYTES: usize = 256 << 10;

@@ -1,4 +1,4 @@
-//! The service definition of the administration API.
+//! The service definition of the administration API. Its subjects, such as reboots, have their handlers beside `admin`.
 
 use berth_proto::admin::v1 as pb;
 
@@ -6,6 +6,7 @@ use super::reconcile;
 use crate::api::scope::request_scope;
 use crate::job;
 use crate::services::definition::{Definition, routes};
+use crate::services::{conditions, ingress, login, quarantine, reboots};
 
 pub(crate) static SERVICE: Definition = Definition {
     package: "berth.admin.v1",
@@ -29,16 +30,16 @@ pub(crate) static SERVICE: Definition = Definition {
     permissions: super::permissions::declare,
     reconcilers: &[
         reconcile::start_reaper,
-        reconcile::start_quarantine,
-        reconcile::start_ingress,
-        reconcile::start_reboots,
+        quarantine::reconcile::start,
+        ingress::reconcile::start,
+        reboots::reconcile::start,
     ],
     jobs: &[
         job::start::<super::blob_sweep::BlobSweep>,
-        job::start::<super::login::refresh::Refresh>,
-        job::start::<super::ingress::program::Publisher>,
-        job::start::<super::conditions::announcer::Announcer>,
-        job::start::<super::conditions::heartbeat::Heartbeat>,
+        job::start::<login::refresh::Refresh>,
+        job::start::<ingress::program::Publisher>,
+        job::start::<conditions::announcer::Announcer>,
+        job::start::<conditions::heartbeat::Heartbeat>,
     ],
 };
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use berth_planners::Plan;
 use berth_process::shutdown::Shutdown;
 use berth_state::state::State;
-use berth_types::application_autoscaling;
 use berth_types::application_autoscaling::target_tracking::PERIOD;
 use berth_types::core::id::{Ids, ServiceKey};
 use berth_types::core::time::Timestamp;

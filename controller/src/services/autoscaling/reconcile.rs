@@ -8,7 +8,6 @@ use berth_process::shutdown::Shutdown;
 use berth_state::autoscaling::view::machine_of;
 use berth_state::change::Change;
 use berth_state::state::State;
-use berth_types::autoscaling;
 use berth_types::core::id::Ids;
 use berth_types::core::time::Timestamp;
 

@@ -10,7 +10,7 @@ use berth_proto::agent::v1::volume_access::Action;
 use berth_state::backup::view::Entry;
 use berth_state::state::State;
 use berth_types::core::id::InstanceId;
-use berth_types::volume::{self, Volume, label};
+use berth_types::volume::{Volume, label};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::oneshot;

@@ -7,7 +7,6 @@ use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
 use berth_state::change::Change;
 use berth_state::state::State;
-use berth_types::cloudwatch;
 use berth_types::core::id::Ids;
 use berth_types::core::time::Timestamp;
 

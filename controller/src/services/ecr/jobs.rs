@@ -8,7 +8,7 @@ use berth_raft::proposer::Proposer;
 use berth_state::state::{State, View};
 use berth_types::core::time::Timestamp;
 use berth_types::ecr::Command;
-use berth_types::retention::{self, Reach};
+use berth_types::retention::Reach;
 use tokio::time::sleep;
 
 use super::content::Content;

@@ -16,7 +16,7 @@ use berth_types::events::inbox::{self, CustomEvent};
 use berth_types::events::input::{Input, PredefinedVariables};
 use berth_types::events::outbox::{Attempt, Delivery, DeliveryError, Origin};
 use berth_types::events::target::{Destination, Retry};
-use berth_types::logs::{self, Position};
+use berth_types::logs::Position;
 use futures::FutureExt as _;
 use serde_json::Value;
 

@@ -6,7 +6,6 @@ use berth_planners::Plan;
 use berth_process::shutdown::Shutdown;
 use berth_state::state::State;
 use berth_types::core::time::Timestamp;
-use berth_types::s3;
 
 use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 

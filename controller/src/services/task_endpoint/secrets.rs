@@ -9,7 +9,6 @@ use berth_state::state::{RegionView, View};
 use berth_types::ecs::environment_file;
 use berth_types::ecs::task::Task;
 use berth_types::ecs::task_definition::{TaskDefinition, router_file};
-use berth_types::s3;
 use berth_validation::secretsmanager::reference::{self, Source, Value};
 use tonic::{Code, Status};
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use berth_planners::Plan;
 use berth_process::shutdown::Shutdown;
 use berth_state::state::State;
-use berth_types::archive;
 use berth_types::core::time::Timestamp;
 
 use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};

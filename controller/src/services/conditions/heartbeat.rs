@@ -17,7 +17,7 @@ use crate::web::Body;
 
 const PERIOD: Duration = Duration::from_secs(60);
 
-pub(in crate::services::admin) struct Heartbeat {
+pub(in crate::services) struct Heartbeat {
     job: Job,
     sent_at: Mutex<Option<Instant>>,
 }

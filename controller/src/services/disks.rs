@@ -9,7 +9,7 @@ use berth_proto::peer::v1::InspectRequest;
 use berth_state::state::State;
 use berth_state::volume::view::encloses;
 use berth_types::core::error::ApiError;
-use berth_types::retention::{self, Reach};
+use berth_types::retention::Reach;
 use berth_types::volume::{Source, Volume};
 use futures::future::join_all;
 use tonic::{Request, Response};

@@ -10,6 +10,7 @@ use tonic::Request;
 use crate::api::handlers::{Handlers, Reply};
 
 pub(super) mod program;
+pub(super) mod reconcile;
 
 impl Ingress for Handlers {
     fn describe_ingress(&self, request: Request<pb::DescribeIngressRequest>) -> Reply<'_, pb::IngressStatus> {

@@ -17,7 +17,7 @@ fn plain(text: &str) -> String {
 
 /// Converts any text to a valid load balancer name. A text that is too long or invalid gets a hash suffix, so that
 /// different texts get different names.
-pub(in crate::services::admin::setup) fn unique_name(text: &str) -> String {
+pub(in crate::services::setup) fn unique_name(text: &str) -> String {
     let plain = plain(text);
     if plain == text && text.len() <= NAME_LENGTH && text.trim_matches('-') == text {
         return plain;

@@ -33,7 +33,7 @@ const DRY_RUN_TIME: Duration = Duration::from_secs(300);
 /// trail does not see them.
 static OPERATIONS: [(&Definition, &str); 9] = [
     (
-        &super::definition::SERVICE,
+        &crate::services::admin::definition::SERVICE,
         "AddDomains RemoveDomains UpdateDomainRouting ListDomains ChangeSecurityGroup DescribeSecurityGroups \
          ExposeService DescribeExposedPorts",
     ),

@@ -10,6 +10,8 @@ use tonic::{Request, Response};
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, RpcResult, Shared};
 
+pub(super) mod reconcile;
+
 impl Reboots for Handlers {
     async fn describe_reboots(
         &self,

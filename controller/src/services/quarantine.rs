@@ -7,6 +7,8 @@ use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};
 
+pub(super) mod reconcile;
+
 impl Quarantines for Handlers {
     fn describe_quarantine(
         &self,

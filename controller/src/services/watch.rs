@@ -11,11 +11,11 @@ use berth_state::state::View;
 use berth_types::core::id::Revision;
 use berth_types::watch::limits::{EVENTS_PER_RESPONSE, HEARTBEAT};
 use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use self::filter::Filter;
-use super::Stream;
 use crate::api::error::cursor_expired;
 use crate::api::handlers::{Handlers, RpcResult};
 
@@ -23,7 +23,7 @@ mod describe;
 mod filter;
 
 impl Watches for Handlers {
-    type WatchResourcesStream = Stream<pb::WatchResourcesResponse>;
+    type WatchResourcesStream = BoxStream<'static, Result<pb::WatchResourcesResponse, Status>>;
 
     async fn watch_resources(
         &self,
