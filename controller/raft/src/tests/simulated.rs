@@ -244,6 +244,27 @@ fn acknowledged_writes_survive_partitions_and_crashes() {
     thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(|| run_seeds(&left)))));
 }
 
+/// Heartbeats overlap on these links. A read that is quicker than a round trip was confirmed by the response to a message
+/// from before the read, and may be stale. `network::heartbeats` relies on openraft to prevent that.
+#[test]
+fn a_read_on_slow_links_waits_for_its_own_round_trip() {
+    let latency = Duration::from_millis(120);
+    let mut world = World::new(1, None);
+    world.advance(STARTUP);
+    for one in 0..CONTROLLERS {
+        world.sim.set_link_latency(name(one), name((one + 1) % CONTROLLERS), latency);
+    }
+    world.advance(latency * 20);
+    world.ledger.take_read_durations();
+    world.advance(RECOVERY);
+    let durations = world.ledger.take_read_durations();
+    assert!(
+        durations.len() > 10 && durations.iter().all(|read| *read >= (latency - TICK) * 2),
+        "{durations:?}"
+    );
+    world.inject_faults();
+}
+
 /// Runs the simulation with an injected bug, and returns the message of the resulting violation.
 fn violation(bug: Bug) -> String {
     let found = catch_unwind(AssertUnwindSafe(|| {

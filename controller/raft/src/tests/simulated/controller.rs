@@ -163,12 +163,13 @@ impl Shared {
 
     async fn read(&self, consensus: &Consensus) {
         let expected = self.ledger.newest_acknowledged();
+        let began = tokio::time::Instant::now();
         let view = match self.bug {
             Some(Bug::StaleReads) => Ok(consensus.view()),
             _ => consensus.linearize().await,
         };
         if let (Some(name), Ok(view)) = (expected, view) {
-            self.ledger.read(self.number, &name, view.access_key(&name).is_some());
+            self.ledger.read(self.number, &name, view.access_key(&name).is_some(), began.elapsed());
         }
     }
 }

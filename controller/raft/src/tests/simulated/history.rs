@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
+use std::time::Duration;
 
 use berth_state::state::View;
 use berth_types::core::id::Revision;
@@ -35,6 +36,7 @@ pub(super) struct Entries {
     /// The number of times that a state was compared with another controller's.
     compared: usize,
     newest: BTreeMap<usize, View>,
+    read_durations: Vec<Duration>,
     violations: Vec<String>,
 }
 
@@ -65,7 +67,13 @@ impl History {
         self.0.lock().acknowledged.len()
     }
 
-    pub(super) fn read(&self, controller: usize, name: &str, is_there: bool) {
+    /// Returns how long each successful read took since the last call.
+    pub(super) fn take_read_durations(&self) -> Vec<Duration> {
+        std::mem::take(&mut self.0.lock().read_durations)
+    }
+
+    pub(super) fn read(&self, controller: usize, name: &str, is_there: bool, duration: Duration) {
+        self.0.lock().read_durations.push(duration);
         if !is_there {
             let violation =
                 format!("controller {controller} read a state without {name}, acknowledged before");
