@@ -30,7 +30,7 @@ SLOTS = int(os.environ.get("BERTH_TEST_SLOTS", tiers.SLOTS))
 # Each test of these binaries is a job of its own. Any other binary is one job.
 CLUSTER_BINARIES = {"api", "e2e"}
 # These use no real time, so they run at idle priority, on whatever CPU time the other tests leave.
-IDLE_BINARIES = {"berth_model", "berth_scheduler", "footprint", "sim", "simulation"}
+IDLE_BINARIES = {"berth_planners", "berth_scheduler", "berth_state", "berth_types", "berth_validation", "footprint", "sim", "simulation"}
 # These tests boot several machines with systemd. Three of them at once spend two cores on heartbeats, and hardly advance.
 SITE_TESTS = ("compose_commands::", "doctor::", "install::", "operator::")
 # How many seeds `--seeds` gives each simulation of a binary. The scheduler's are quick, and whole controllers have many scenarios.

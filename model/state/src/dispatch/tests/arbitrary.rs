@@ -3,7 +3,6 @@
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_types::core::arn::Scope;
 use berth_types::core::id::{
     ClusterName, DeploymentId, Generation, InstanceId, ServiceKey, TaskDefinitionKey, TaskId,
 };
@@ -97,7 +96,7 @@ fn bootstrap(seeded_rng: &mut SeededRng) -> Command {
     let cluster_id = seeded_rng.pick(&["c0ffee", "decaf"]).to_string();
     Command::Bootstrap(Bootstrap {
         cluster_id,
-        scope: Scope::default(),
+        scope: berth_types::core::arn::Scope::default(),
         keys: Vec::new(),
         initial_addressing: None,
     })
