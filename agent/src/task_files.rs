@@ -72,6 +72,10 @@ impl TaskFiles {
     pub fn write(&self, task_id: &str, name: &str, content: &[u8]) -> io::Result<PathBuf> {
         create_private_directory(&self.dir.join(task_id))?;
         let path = self.path(task_id, name);
+        if path.exists() {
+            // An agent without root cannot write to the read-only file of an earlier call.
+            fs::set_permissions(&path, Permissions::from_mode(FILE_MODE | 0o200))?;
+        }
         fs::write(&path, content)?;
         fs::set_permissions(&path, Permissions::from_mode(FILE_MODE))?;
         Ok(path)

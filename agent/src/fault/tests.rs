@@ -36,10 +36,19 @@ async fn connects(from: [u8; 4], to: [u8; 4], port: u16) -> bool {
     }
 }
 
+/// Reports a skipped test, unless the process runs as root.
+fn skips_without_root() -> bool {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        let mut skip = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/skip.sh"));
+        assert!(skip.arg("injecting network faults needs root").status().unwrap().success());
+    }
+    !is_root
+}
+
 /// Runs `work` in a new network namespace that has only a loopback interface. Skips it unless the process runs as root.
 async fn in_new_namespace<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'static) {
-    if !rustix::process::geteuid().is_root() {
-        assert!(std::env::var_os("CI").is_none(), "CI runs this as root");
+    if skips_without_root() {
         return;
     }
     let work = || async {
@@ -138,7 +147,7 @@ async fn a_partly_applied_fault_is_rolled_back() {
 
 #[tokio::test]
 async fn latency_and_packet_loss_work_on_hosts_that_support_them() {
-    if !rustix::process::geteuid().is_root() {
+    if skips_without_root() {
         return;
     }
     if let Err(missing) = check().await {
