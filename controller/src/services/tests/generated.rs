@@ -66,12 +66,14 @@ struct Run {
 
 #[tokio::test]
 async fn generated_requests_cause_no_panic_and_break_no_invariant() {
+    let seeds = std::env::var("BERTH_SEEDS").unwrap_or_else(|_| "1".to_owned());
+    let number = |text: &str| text.parse::<u64>().expect("BERTH_SEEDS is a count, or FROM..TO");
     let seeds =
-        std::env::var("BERTH_SEEDS").map_or(1, |count| count.parse().expect("BERTH_SEEDS is a number"));
+        seeds.split_once("..").map_or_else(|| 1..number(&seeds) + 1, |(from, to)| number(from)..number(to));
     let recorded_level =
         std::env::var("BERTH_RECORD").ok().map(|level| level.parse().expect("BERTH_RECORD is a number"));
     let mut failures = Vec::new();
-    for seed in 1..=seeds {
+    for seed in seeds {
         let mut run = Run::start(seed, recorded_level.unwrap_or(berth_state::level::SUPPORTED)).await;
         for region in REGIONS {
             run.create_resources(region).await;
