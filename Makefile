@@ -10,6 +10,9 @@ export BERTH_COMMIT := $(BERTH_COMMIT)
 # Gives a command access to Docker, also for a user with sudo who is not in its group.
 ENGINE = deploy/with-engine.sh
 
+# Cargo shares a build with tests/run.sh only if both name one wrapper.
+BUILD = RUSTC_WORKSPACE_WRAPPER='$(CURDIR)/tests/rustc.sh' cargo build --locked
+
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
 
@@ -19,10 +22,8 @@ setup: ## install missing dependencies, and start a container engine if none res
 build-tools:
 	@deploy/setup.sh build
 
-# Leaves out debug information and incremental state, so that a first build is quicker. Plain `cargo build` keeps both.
 build: build-tools ## build all binaries
-	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none CARGO_PROFILE_DEV_STRIP=none \
-		cargo build --locked --package berth --package berth-controller --package berth-agent --package berth-proxy
+	$(BUILD) --package berth --package berth-controller --package berth-agent --package berth-proxy
 
 images: setup ## build the test application and import it as berth-app:1 and :2, and with a shell as berth-shell:1
 	@$(ENGINE) deploy/images.sh
@@ -104,11 +105,11 @@ bench: images ## run the benchmarks; prints results, asserts nothing
 	@$(ENGINE) $(or $(CARGO_TARGET_DIR),target)/release/berth-bench
 
 soak: images ## churn for SOAK_MINUTES (10) and watch memory and disk
-	cargo build --locked --workspace --profile test
+	$(BUILD) --workspace
 	@$(ENGINE) $(or $(CARGO_TARGET_DIR),target)/debug/berth-soak $(or $(SOAK_MINUTES),10)
 
 chaos: images ## inject faults for CHAOS_MINUTES (10) from CHAOS_SEED, or test the checks with CHAOS_PLANT=all; needs root
-	cargo build --locked --workspace --profile test
+	$(BUILD) --workspace
 	@$(ENGINE) $(or $(CARGO_TARGET_DIR),target)/debug/berth-chaos --minutes $(or $(CHAOS_MINUTES),10) \
 		$(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(CHAOS_PLANT),--plant $(CHAOS_PLANT))
 

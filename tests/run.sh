@@ -35,7 +35,9 @@ has_pinned() {
 }
 
 # One compilation produces lints, binaries and tests.
-if has_pinned clippy-driver; then export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/rustc.sh; fi
+RUSTC_WORKSPACE_WRAPPER=$(pwd -P)/tests/rustc.sh
+export RUSTC_WORKSPACE_WRAPPER
+if has_pinned clippy-driver; then export BERTH_LINT=1; fi
 
 targets=(--all-targets)
 case "${1:-} ${2:-}" in
@@ -46,7 +48,7 @@ case "${1:-} ${2:-}" in
 '--test '*) targets=(--bins --test "$2") ;;
 esac
 tests/dependencies.sh restore
-step 'Rust lints and build' cargo build --locked --workspace --profile test "${targets[@]}"
+step 'Rust lints and build' cargo build --locked --workspace "${targets[@]}"
 [ "${1:-}" = --test ] || tests/dependencies.sh keep
 printf '\n== tests\n'
 python3 tests/runner.py --steps "$STEPS" --skips "$BERTH_SKIP_LIST" "$@"

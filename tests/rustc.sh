@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# `rustc.sh RUSTC ARGUMENT…`: compiles a crate of ours, for cargo. Warnings are errors.
+# `rustc.sh RUSTC ARGUMENT…`: compiles a crate of ours, for cargo. With BERTH_LINT=1, warnings are errors.
 # Clippy's driver is the compiler with more to say, so one compilation gives lints and tests. What is compiled for tests and
 # for programs is linted once, with the tests: clippy leaves out what makes programs smaller and quicker.
 set -euo pipefail
+[ -n "${BERTH_LINT:-}" ] || exec "$@"
 rustc=$1
 shift
 

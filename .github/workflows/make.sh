@@ -2,7 +2,7 @@
 # Runs `make ARGUMENTS` in the Debian container of make.yml.
 set -euo pipefail
 export CARGO_HOME=/opt/cargo RUSTUP_HOME=/opt/rustup PATH=/opt/cargo/bin:/usr/local/go/bin:$PATH:$CONDA/condabin
-export CI=true CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none PROPTEST_RNG_SEED=1
+export CI=true PROPTEST_RNG_SEED=1
 git config --global --add safe.directory "$PWD"
 if [[ $ARGUMENTS == *TIER=release* ]]; then
     apt-get update

@@ -65,7 +65,7 @@ QEMU=$(command -v qemu-aarch64-static || command -v qemu-aarch64) || skip "insta
 BIN=${BERTH_CROSS_BIN_DIR:-${CARGO_TARGET_DIR:-target}/aarch64-unknown-linux-gnu/debug}
 if [ -z "${BERTH_CROSS_BIN_DIR:-}" ]; then
     deploy/cross.sh arm64 true || skip "the tools to build for arm64 are missing"
-    CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none deploy/cross.sh arm64 cargo build --locked "${PROGRAMS[@]/#/--package=}"
+    deploy/cross.sh arm64 cargo build --locked "${PROGRAMS[@]/#/--package=}"
 fi
 
 DIR=$(mktemp -d)
