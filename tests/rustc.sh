@@ -11,7 +11,7 @@ case " $* " in
 # Build scripts and benches are compiled once.
 *' --test '* | *' --cfg test '* | *' build_script_build '*)
     # Not by CLIPPY_ARGS: cargo, which does not have it, would compile everything again.
-    exec "$(dirname "$rustc")/clippy-driver" "$rustc" "$@" -Dwarnings
+    exec "$("$rustc" --print sysroot)/bin/clippy-driver" "$rustc" "$@" -Dwarnings
     ;;
 *) exec "$rustc" "$@" -Dwarnings ;;
 esac
