@@ -121,11 +121,13 @@ impl Sampler {
             // Abandon the sampling pass at shutdown, because it takes seconds if Docker is busy. Its remaining samples
             // are not needed.
             let Some(failed) = token.run_until_cancelled(self.sample_all()).await else { return };
-            metrics.containers_unmeasured(failures.observe(failed));
+            let unmeasured = failures.observe(failed);
+            metrics.containers_unmeasured(unmeasured);
             // Cancel-safe: the host sample is not needed after shutdown.
             let sampling = host.sample(&*self.runtime, self.data_dir.as_deref());
             let Some(sample) = token.run_until_cancelled(sampling).await else { return };
-            *self.usage.host.lock() = sample;
+            *self.usage.host.lock() =
+                sample.map(|sample| wire::HostSample { unmeasured_containers: unmeasured as u64, ..sample });
             self.usage.sampled.notify_one();
         }
     }

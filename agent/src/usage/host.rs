@@ -57,7 +57,6 @@ impl HostSampler {
         let before = self.cpu.replace(now)?;
         let memory = memory(&std::fs::read_to_string("/proc/meminfo").ok()?)?;
         Some(HostSample {
-            container_instance_id: String::new(),
             cpu: percent(now.busy.saturating_sub(before.busy), now.all.saturating_sub(before.all)),
             memory,
             disk: used_percent(disk),
@@ -66,6 +65,7 @@ impl HostSampler {
             agent_disk_available_bytes: self.agent_disk.map(|disk| disk.available_bytes),
             disk_full_in_seconds: self.full_in_seconds,
             load: std::fs::read_to_string("/proc/loadavg").ok().as_deref().and_then(load),
+            ..HostSample::default()
         })
     }
 }

@@ -49,6 +49,8 @@ kinds! {
         "start the machine and its berth-agent. If the machine is gone, run `berth uninstall --lost HOST`";
     HostImpaired: "host-impaired", "hosts", 2 * MINUTE,
         "run `berth doctor` on the host, and correct what it finds";
+    UsageUnknown: "usage-unknown", "hosts", 10 * MINUTE,
+        "correct the cause that `journalctl --unit berth-agent` shows on the host, or replace the tasks that it names";
     HostDraining: "host-draining", "hosts", DAY,
         "run `berth instance activate INSTANCE`, or remove the host";
     HostRemoved: "host-removed", "hosts", DAY,

@@ -65,6 +65,7 @@ impl Judge<'_> {
             (members, connected) = (members + 1, connected + usize::from(host.has_agent()));
             reboot.into_iter().for_each(|reboot| self.reboot(region, host, reboot));
             self.host(region, host, reboot.is_some_and(|it| it.status == "REBOOTING"));
+            self.unknown_usage(region, host);
         }
         if registered(whole).next().is_none() {
             self.warn(
@@ -105,6 +106,21 @@ impl Judge<'_> {
         if kind == Kind::HostLost {
             self.found.unknown.insert(id(Kind::HostImpaired, region, &subject));
             self.absent.entry(host.id).or_insert_with(|| id(kind, region, &subject));
+        }
+    }
+
+    fn unknown_usage(&mut self, region: &State, host: &ContainerInstance) {
+        let sample = self.observed.samples.get(&host.id).filter(|_| host.has_agent());
+        match sample.map(|sample| sample.unmeasured_containers) {
+            None => {
+                self.found.unknown.insert(id(Kind::UsageUnknown, region, &subject(host)));
+            }
+            Some(0) => {}
+            Some(count) => {
+                let name = name(host);
+                let cause = format!("{name} cannot measure {count} of its containers for alarms and scaling");
+                self.warn(Kind::UsageUnknown, region, &subject(host), resource(host), &cause);
+            }
         }
     }
 

@@ -80,6 +80,10 @@ fn steps(kind: Kind) -> (Step, Step) {
             (|it| it.deploy("web", json!({"memory": 2_000})), |it| it.deploy("web", json!({})))
         }
         Kind::TaskWaiting => (queue_task, stop_queued_task),
+        Kind::UsageUnknown => (
+            |it| it.observed.samples.values_mut().next().unwrap().unmeasured_containers = 2,
+            |it| it.observed.samples.values_mut().next().unwrap().unmeasured_containers = 0,
+        ),
         Kind::HostDisk => (
             |it| it.observed.samples.values_mut().next().unwrap().disk_full_in_seconds = Some(200_000),
             |it| it.fill(10.0),
