@@ -19,8 +19,6 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use tokio_util::sync::CancellationToken;
 
-use progress::PullProgress;
-
 pub use crate::disk::DiskUsage;
 pub use backlog::{Backlog, UnreadBytes};
 
@@ -383,7 +381,7 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
         &self,
         reference: &str,
         credentials: Option<&RegistryCredentials>,
-        progress: &PullProgress,
+        progress: &progress::PullProgress,
     ) -> Result<(), Error>;
     /// Pulls `from`, a digest reference at the agent's loopback registry. Afterwards the image's only name is `name`.
     async fn pull_as(
@@ -391,7 +389,7 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
         from: &str,
         credentials: &RegistryCredentials,
         name: &str,
-        progress: &PullProgress,
+        progress: &progress::PullProgress,
     ) -> Result<(), Error>;
     /// Gives an image another name.
     async fn tag(&self, image: &str, name: &str) -> Result<(), Error>;

@@ -20,6 +20,22 @@ const KNOWN_CYCLES: &[(&str, &[&str])] = &[
     ("model/state", &["elbv2::view", "servicediscovery::view"]),
     // Starting a task attaches its volumes, and a volume operation stops tasks.
     ("model/state", &["ecs::apply", "volume::apply"]),
+    // `Consensus` starts these parts, which work through its handle and its settings.
+    (
+        "controller/raft",
+        &[
+            "comparison",
+            "consensus",
+            "forward",
+            "greeting",
+            "membership",
+            "proposal_queue",
+            "recovery",
+            "start_error",
+            "startup_check",
+            "time",
+        ],
+    ),
     // Telemetry exports through the `net` module, whose servers log errors and use TLS.
     ("process", &["net", "shutdown", "telemetry", "tls"]),
     // Shell completion needs the whole argument tree, and the alarm commands print dimensions in the format that

@@ -96,7 +96,7 @@ def check(package, model, name, wire, treatment, defaults):
 
 
 def words_in_source():
-    files = [file for crate in ("model", "controller") for file in (ROOT / crate / "src").rglob("*.rs")]
+    files = [file for folder in ("model", "controller") for file in (ROOT / folder).glob("**/src/**/*.rs")]
     texts = [file.read_text().split("#[cfg(test)]\nmod tests {")[0] for file in files if "tests" not in str(file.relative_to(ROOT))]
     return set(re.findall(r"\w+", " ".join(texts)))
 

@@ -17,7 +17,7 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// A large installation is checked less often, so that checks take at most this share of a core.
 const PAUSE_FACTOR: u32 = 20;
 
-pub(in crate::services) struct Announcer {
+pub(crate) struct Announcer {
     job: Job,
     /// When this leader last completed a check.
     checked_at: Mutex<Option<Instant>>,

@@ -17,7 +17,7 @@ use crate::web::Body;
 
 const PERIOD: Duration = Duration::from_secs(60);
 
-pub(in crate::services) struct Heartbeat {
+pub(crate) struct Heartbeat {
     job: Job,
     sent_at: Mutex<Option<Instant>>,
 }

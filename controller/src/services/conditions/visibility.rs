@@ -10,7 +10,7 @@ use berth_types::condition::Resource;
 
 use crate::api::authorization::probe::Probe;
 
-pub(in crate::services) fn allows(probe: &Probe, region: &State, resource: &Resource) -> bool {
+pub(crate) fn allows(probe: &Probe, region: &State, resource: &Resource) -> bool {
     let may =
         |path: &str, request: &dyn Any| probe.allows_in(region.region(), &format!("/berth.{path}"), request);
     let (one, some) = (|id: &dyn ToString| vec![id.to_string()], |id: &dyn ToString| Some(id.to_string()));

@@ -22,7 +22,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(300);
 /// With the longest delay, a failing program stays far below the providers' hourly limits.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 
-pub(in crate::services) struct Publisher {
+pub(crate) struct Publisher {
     job: Job,
     /// The last success of this leader in each region.
     succeeded: Mutex<BTreeMap<Option<Region>, (Generation, Instant)>>,

@@ -12,7 +12,7 @@ use crate::reconcile::{Context, Group, WholeRegion, row};
 /// The interval at which the hosts for ingress are checked.
 const RESYNC: Duration = Duration::from_millis(500);
 
-pub(in crate::services) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+pub(crate) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     let keys = |view: &State| view.ingress().settings.program.iter().map(|_| WholeRegion).collect();
     Box::new(row("ingress", RESYNC, keys, context, plan).start(shutdown))
 }

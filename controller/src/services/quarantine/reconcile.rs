@@ -12,7 +12,7 @@ use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 /// The interval at which tasks with findings are checked, in the regions that use quarantine.
 const RESYNC: Duration = Duration::from_secs(1);
 
-pub(in crate::services) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+pub(crate) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     let keys = |view: &State| if view.quarantine().is_empty() { Vec::new() } else { whole_region(view) };
     Box::new(row("quarantine", RESYNC, keys, context, plan).start(shutdown))
 }

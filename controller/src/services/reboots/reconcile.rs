@@ -14,7 +14,7 @@ use crate::reconcile::{Context, Group, WholeRegion, row, whole_region};
 const RESYNC: Duration = Duration::from_millis(500);
 
 /// The regions share their controllers, so the home region's key plans the reboots of all.
-pub(in crate::services) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+pub(crate) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     let keys = |view: &State| if view.region().is_none() { whole_region(view) } else { Vec::new() };
     Box::new(row("reboot", RESYNC, keys, context, plan).start(shutdown))
 }
