@@ -41,6 +41,16 @@ fn stored_names_are_locked_with_their_levels() {
     assert_clean("the names of stored types", &objections);
 }
 
+/// Without a recording, nothing notices a later change to how this level's entries are applied.
+#[test]
+fn the_supported_level_has_recorded_logs() {
+    let level = berth_state::level::SUPPORTED;
+    let logs = ["", "-all-services"].map(|kind| format!("model/tests/recorded/{level}{kind}.log"));
+    let missing = Vec::from_iter(logs.into_iter().filter(|log| !root().join(log).exists()));
+    let advice = format!("run the tests `generated_requests` and then `recorded` with BERTH_RECORD={level}");
+    assert_clean(&advice, &missing);
+}
+
 /// Returns the incompatible changes to stored names. Such a change prevents reading old data, or prevents a controller
 /// of an older Berth version from applying the Raft log.
 fn changes(names: &Names, locked: &BTreeMap<Name, u32>, known: u32) -> Vec<String> {
