@@ -265,6 +265,8 @@ def next_slice(numbers: list[int]) -> int:
 
 def run_with_slice(entries: list[Entry], jobs: dict[str, Job], others: list[Entry], wanted: str) -> list[Outcome]:
     slices = tiers.slices(entries)
+    # Existing scripts ask for the slice of CI by the name `commit`.
+    wanted = "next" if wanted == "commit" else wanted
     if wanted not in ("next", *map(str, slices)):
         sys.exit(f"there is no slice {wanted}: give a number from 1 to {max(slices)}, or `next`")
     number = next_slice(list(slices)) if wanted == "next" else int(wanted)
