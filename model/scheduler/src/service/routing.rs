@@ -52,7 +52,11 @@ impl Planner<'_, '_> {
             service.restore_pairs(&mut current);
         }
         let revisions = service.deployments.iter().filter_map(|one| service.records.revisions.get(&one.id));
-        let deployed = revisions.flat_map(|revision| &revision.spec.load_balancers);
+        // The deployment that named the pair may have been replaced before any of its tasks ran.
+        let oldest = service.deployments.iter().skip(1).map(|one| one.created_at).min();
+        let skipped =
+            service.records.revisions.values().filter(|it| oldest.is_some_and(|at| it.created_at > at));
+        let deployed = revisions.chain(skipped).flat_map(|revision| &revision.spec.load_balancers);
         for pair in current.iter().chain(deployed).filter_map(pair) {
             let Some(to) = self.destination(&pair, inventory) else { continue };
             let mut weights = Weights::new(self.view);

@@ -243,6 +243,15 @@ fn going_back_to_a_single_target_group_causes_no_outage() {
 }
 
 #[test]
+fn rules_follow_the_tasks_after_the_deployment_with_both_groups_was_skipped() {
+    let mut world = World::exposed();
+    world.without_outage(Action::Deploy(Some(CANARY)), 1);
+    world.without_outage(Action::Deploy(None), 1);
+    world.without_outage(Action::Single(1), SETTLE_SECONDS);
+    assert_eq!(world.shares(), [1_000, 1_000]);
+}
+
+#[test]
 fn a_rollback_is_carried_out_without_an_outage_at_every_stage() {
     for seconds in 0..SETTLE_SECONDS {
         let mut world = World::exposed();
