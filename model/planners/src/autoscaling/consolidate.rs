@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 
 use berth_state::autoscaling::view::{host, tasks};
+use berth_state::ecs::view::strategy::spreads;
+use berth_state::state::State;
 use berth_types::autoscaling::machine::{Cause, Machine};
 use berth_types::core::id::InstanceId;
 use berth_types::ecs::task::Task;
@@ -94,6 +96,10 @@ impl<'a> Planner<'a> {
         *tries += 1;
         let kinds = pack::kinds(view, moving);
         let mut packer = Packer::new(view, &kinds);
+        for (at, kind) in kinds.iter().enumerate() {
+            packer.avoided.extend(crowded_hosts(view, kind.task, hosts).into_iter().map(|host| (at, host)));
+        }
+        let apart = if packer.avoided.is_empty() { "" } else { ", apart from their replicas" };
         for other in hosts.iter().filter(|it| it.instance.id != own.id && it.instance.cluster == own.cluster)
         {
             packer.top_up(other.clone());
@@ -102,7 +108,24 @@ impl<'a> Planner<'a> {
             }
         }
         Some(format!(
-            "The tasks of machine {id} do not fit on the other hosts at {MAX_RESERVED_PERCENT} % of their capacity."
+            "The tasks of machine {id} do not fit on the other hosts at {MAX_RESERVED_PERCENT} % of their capacity{apart}."
         ))
+    }
+}
+
+/// Returns the hosts on which the task would leave its service in a single zone or on a single host, unlike now.
+fn crowded_hosts(view: &State, task: &Task, hosts: &[Bin<'_>]) -> Vec<InstanceId> {
+    let service = task.service().and_then(|key| view.service(&key));
+    let Some(service) = service.filter(|it| spreads(&it.placement.strategy)) else { return Vec::new() };
+    let others = view.tasks_of(&service.key).filter(|it| it.is_running() && it.instance != task.instance);
+    let others: BTreeSet<InstanceId> = others.map(|it| it.instance).collect();
+    let zone = |id: &InstanceId| view.instance(*id).map(|host| host.zone());
+    let zones: BTreeSet<_> = others.iter().map(zone).collect();
+    if zones.len() == 1 && !zones.contains(&zone(&task.instance)) {
+        hosts.iter().map(|bin| bin.instance.id).filter(|id| zones.contains(&zone(id))).collect()
+    } else if others.len() == 1 {
+        others.into_iter().collect()
+    } else {
+        Vec::new()
     }
 }

@@ -1,13 +1,13 @@
 //! Packs tasks onto existing or planned hosts, using the same conditions as task placement.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use berth_state::ecs::view::capacity_provider::rules_of;
 use berth_state::ecs::view::fit::{Conditions, Images, InstanceLoad};
 use berth_state::ecs::view::kept_room;
 use berth_state::state::State;
-use berth_types::core::id::TaskDefinitionKey;
+use berth_types::core::id::{InstanceId, TaskDefinitionKey};
 use berth_types::ecs::container_instance::ContainerInstance;
 use berth_types::ecs::placement::PlacementRules;
 use berth_types::ecs::placement::rejection::Reason;
@@ -35,6 +35,8 @@ pub(super) struct Packer<'a> {
     pub(super) kinds: &'a [TaskKind<'a>],
     conditions: Vec<Conditions<'a>>,
     pub(super) left: Vec<u32>,
+    /// The kinds of task that must not go to a host, each with that host.
+    pub(super) avoided: BTreeSet<(usize, InstanceId)>,
 }
 
 /// A host and the tasks that have been packed onto it.
@@ -152,7 +154,13 @@ impl<'a> Packer<'a> {
             conditions.in_state(view, &kind.task.cluster, service, kind.facts)
         };
         let left = kinds.iter().map(|kind| kind.count).collect();
-        Self { view, kinds, conditions: kinds.iter().map(conditions).collect(), left }
+        Self {
+            view,
+            kinds,
+            conditions: kinds.iter().map(conditions).collect(),
+            left,
+            avoided: BTreeSet::new(),
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -234,6 +242,8 @@ impl<'a> Packer<'a> {
     }
 
     fn admits(&self, bin: &Bin<'_>, kind: usize) -> bool {
-        bin.has_room(&self.kinds[kind].task.needs) && self.blocker(bin, kind).is_none()
+        bin.has_room(&self.kinds[kind].task.needs)
+            && !self.avoided.contains(&(kind, bin.instance.id))
+            && self.blocker(bin, kind).is_none()
     }
 }

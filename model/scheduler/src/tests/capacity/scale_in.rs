@@ -117,7 +117,8 @@ fn consolidation_starts_replacements_first_and_removes_one_machine_at_a_time() {
         world.advance(10);
         assert!(world.machines().iter().filter(|machine| !machine.is_active()).count() <= 1);
     }
-    assert_eq!((world.exist.len(), world.created, world.running(), world.min_healthy), (1, 3, 3, 3));
+    assert_eq!((world.exist.len(), world.created, world.running(), world.min_healthy), (2, 3, 3, 3));
+    assert_mentions(&world.explanation().not_smaller, "apart from their replicas");
 }
 
 #[test]

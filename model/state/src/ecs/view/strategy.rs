@@ -23,6 +23,11 @@ pub fn effective_strategies(strategy: &[Strategy]) -> &[Strategy] {
     }
 }
 
+/// Returns whether the strategies put keeping replicas apart before everything else.
+pub fn spreads(strategy: &[Strategy]) -> bool {
+    matches!(effective_strategies(strategy).first(), Some(Strategy::Spread(_)))
+}
+
 /// Returns the reason why a service's settings rule out rebalancing, if they do. Source: ECS developer guide,
 /// "Availability Zone rebalancing".
 pub fn ineligibility_reason(service: &Service) -> Option<&'static str> {
@@ -32,9 +37,7 @@ pub fn ineligibility_reason(service: &Service) -> Option<&'static str> {
     if service.bounds.maximum_percent <= 100 {
         return Some("its maximumPercent is not above 100");
     }
-    let spreads =
-        matches!(effective_strategies(&service.placement.strategy).first(), Some(Strategy::Spread(_)));
-    if !spreads {
+    if !spreads(&service.placement.strategy) {
         return Some("its first placement strategy is not spread");
     }
     let by_zone = |constraint: &Constraint| match constraint {
