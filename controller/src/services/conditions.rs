@@ -6,6 +6,7 @@ use berth_process::compute;
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::conditions_server::Conditions;
 use berth_proto::peer::v1::InspectRequest;
+use berth_scheduler::what_if::{Usage, risk};
 use berth_state::condition::view;
 use berth_state::state::{State, View};
 use berth_types::condition::{Resource, SEAL_CONTEXT};
@@ -19,6 +20,7 @@ use crate::api::authorization::grace;
 use crate::api::authorization::probe::Probe;
 use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
 use crate::services::acm::parse::last_not_after;
+use crate::services::scheduling::what_if::memory_in_use;
 
 pub(super) mod announcer;
 pub(super) mod heartbeat;
@@ -40,13 +42,15 @@ impl Conditions for Handlers {
         };
         let lacks_quorum = tokio::time::timeout(QUORUM_TIMEOUT, confirm).await.is_err();
         let observed = Observed { lacks_quorum, ..Box::pin(observe(&shared)).await };
+        let usage =
+            if lacks_quorum { Usage::new() } else { memory_in_use(&shared).await.unwrap_or_default() };
         let respond = move || {
             let (whole, now) = (shared.parts.consensus.view(), shared.now());
             let may_see = |region: &State, resource: &Resource| {
                 probe.as_ref().is_some_and(|it| visibility::allows(it, region, resource))
             };
             let is_administrator = may_see(&whole, &Resource::Installation);
-            let observed = complete(observed, &shared, &whole);
+            let observed = complete(observed, &usage, &shared, &whole);
             assess(&whole, &observed, &|region, resource| is_administrator || may_see(region, resource), now)
                 .into_response(&whole, now)
         };
@@ -102,7 +106,7 @@ async fn observe(shared: &Shared) -> Observed {
 }
 
 /// Adds the facts that take time to compute, so it runs on a compute thread.
-fn complete(observed: Observed, shared: &Shared, whole: &View) -> Observed {
+fn complete(observed: Observed, usage: &Usage, shared: &Shared, whole: &View) -> Observed {
     let identity = shared.authenticator.keyring().identity();
     let of_backups = crate::services::backup::vault::authority(shared, whole).unwrap_or_default();
     let mut bundles = view::authorities(whole);
@@ -116,6 +120,7 @@ fn complete(observed: Observed, shared: &Shared, whole: &View) -> Observed {
         .filter_map(|(name, pem)| Some((name, Timestamp::from_message(&last_not_after(pem)?))));
     Observed {
         authorities: ends.collect(),
+        indispensable: risk::indispensable_hosts(whole, usage, shared.now()),
         upgrade_warnings: Vec::from_iter(grace::warnings(whole, shared.now())),
         ..observed
     }

@@ -55,7 +55,7 @@ static OPERATIONS: [(&Definition, &str); 9] = [
          DescribeListeners ModifyRule DescribeRules CreateTargetGroup ModifyTargetGroup DeleteTargetGroup \
          DescribeTargetGroups ModifyTargetGroupAttributes DescribeTargetGroupAttributes AddTags DescribeTags",
     ),
-    (&scheduling::definition::SERVICE, "DescribeClusterQuota"),
+    (&scheduling::definition::SERVICE, "DescribeClusterQuota WhatIf"),
     (&secretsmanager::definition::SERVICE, "CreateSecret PutSecretValue DescribeSecret"),
     (&volume::definition::SERVICE, "DescribeArchive DescribeVolumes DeleteVolume"),
 ];

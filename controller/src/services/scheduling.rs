@@ -20,6 +20,7 @@ mod permissions;
 mod quota;
 mod reconcile;
 mod render;
+pub(super) mod what_if;
 
 impl Scheduler for Handlers {
     fn explain(&self, request: Request<pb::ExplainRequest>) -> Reply<'_, pb::ExplainResponse> {

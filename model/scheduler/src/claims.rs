@@ -1,6 +1,7 @@
 //! The one ordered list of claims on free room, which every placement respects (ADR 97).
 //!
-//! Claims are granted in the order of [`Rank`], each from what the earlier ones leave. A claim may wait for jobs to end,
+//! Claims are granted in the order of [`Rank`], each from what the earlier ones leave. Among waiting services, priority
+//! comes before rank. A claim may wait for jobs to end,
 //! but never for another service's tasks. A claim that could not be met even without the jobs holds nothing.
 
 use std::cell::OnceCell;
@@ -12,7 +13,7 @@ use berth_state::state::State;
 use berth_types::core::id::{ClusterName, InstanceId};
 use berth_types::ecs::container_instance::ContainerInstance;
 use berth_types::ecs::quota::Budget;
-use berth_types::ecs::resource::{Requirements, fits};
+use berth_types::ecs::resource::{Requirements, Shortage, fits};
 use berth_types::ecs::service::{Rollout, Service};
 use berth_types::ecs::task::DesiredStatus;
 
@@ -23,7 +24,7 @@ mod waiting;
 pub(crate) enum Rank {
     /// The room of a task that is being prepared. Not even the service's other tasks may use it.
     Standby,
-    /// The room that a service's task has left.
+    /// The room that a service's task has left, or that is promised to one.
     Kept,
     /// A daemon, or a missing task that a volume ties to its host.
     Tied,
@@ -78,6 +79,23 @@ pub(crate) fn before<'a>(
     }
     list.claims.retain(|claim| claim.rank == Rank::Standby || !claim.service.is_some_and(is_own));
     list.claims
+}
+
+/// Returns whether kept room is enough for a further task of its service.
+pub(crate) fn serves(kept: &kept_room::Kept<'_>, needs: &Requirements) -> bool {
+    kept.standby.is_none() && (kept.entry.promise.is_some() || needs.minus(&kept.entry.room).is_empty())
+}
+
+/// Returns how much of the resource that is short the room has.
+pub(crate) fn amount(shortage: Shortage, room: &Requirements) -> u32 {
+    match shortage {
+        Shortage::Cpu { .. } => room.cpu_units,
+        Shortage::Memory { .. } => room.memory_mib,
+        Shortage::Gpu { .. } => room.gpus,
+        Shortage::Disk { .. } => room.disk_mib,
+        Shortage::TcpPort(port) => room.tcp_ports.contains(port).into(),
+        Shortage::UdpPort(port) => room.udp_ports.contains(port).into(),
+    }
 }
 
 // === impl Claim ===

@@ -1,7 +1,7 @@
 //! The placer, which chooses the instance for a task.
 //!
 //! Filters select the instances that can run the task, and the strategies rank them in order. Ties go to the least
-//! loaded instance, and then are broken by instance id. The result is deterministic, and equals that of a full scan
+//! loaded instance or, without a strategy, to the choice of `packing`, and then are broken by instance id. The result is deterministic, and equals that of a full scan
 //! (which `tests` implements).
 //!
 //! One placer is built for many tasks of the same kind. It ranks the whole fleet for its first placement, and
@@ -38,10 +38,14 @@ use crate::claims::{self, Claim};
 pub use berth_types::ecs::placement::rejection::{Failure, InstanceRejection, Reason};
 pub use explain::Rejections;
 pub(super) use explain::dedup_key;
+use packing::Packing;
+pub(crate) use packing::load_ppm;
 use ranked::RankedCandidates;
 
 mod daemons;
 mod explain;
+mod packing;
+mod promised;
 mod ranked;
 mod share;
 mod successor;
@@ -87,6 +91,8 @@ pub enum CountScope<'a> {
 pub struct Placer<'a> {
     request: Request<'a>,
     strategy: &'a [Strategy],
+    /// `None` if the request names its strategies.
+    packing: Option<Packing>,
     conditions: Conditions<'a>,
     /// The task group of the tasks being placed.
     group: Cow<'a, str>,
@@ -108,9 +114,11 @@ struct Candidate<'a> {
     held: Option<Box<Requirements>>,
     /// The number of tasks placed on the instance during this plan.
     placed: u32,
+    /// The number of tasks to which room on the instance is promised.
+    promised: u32,
     /// How many of the `placed` tasks belong to a task group other than the one being placed.
     foreign: u32,
-    /// Whether the instance is passed over, because it has failed to start such a job.
+    /// Whether the instance is passed over, such as one that has failed to start such a job.
     is_excluded: bool,
     /// Whether a task of the service has just failed to start on the instance.
     has_failed: bool,
@@ -156,6 +164,7 @@ impl<'a> Placer<'a> {
                 instance,
                 held: None,
                 placed: 0,
+                promised: 0,
                 foreign: 0,
                 is_excluded: false,
                 has_failed: false,
@@ -178,6 +187,11 @@ impl<'a> Placer<'a> {
         let mut placer = Self {
             claims: Vec::new(),
             request: *request,
+            packing: request
+                .rules
+                .strategy
+                .is_empty()
+                .then(|| Packing::new(request, candidates.iter().map(|it| it.instance))),
             strategy: effective_strategies(&request.rules.strategy),
             conditions: Conditions::new(request.facts, &request.rules.constraints)
                 .with_images(view, request.images)
@@ -357,13 +371,17 @@ impl<'a> Placer<'a> {
         match self.conditions.first_reason(&self.situation(candidate), &ranked_candidates.needs) {
             Some(reason) => ranked_candidates.count_rejected(&reason),
             None if candidate.is_excluded => ranked_candidates.count_excluded(),
-            None => ranked_candidates.ranking.push(ranked_candidates.cells[at], self.score(candidate), at),
+            None => ranked_candidates.ranking.push(
+                ranked_candidates.cells[at],
+                self.score(candidate, &ranked_candidates.needs),
+                at,
+            ),
         }
     }
 
     /// Returns the part of a candidate instance's score that depends only on that instance. The task counts used by
     /// `spread` strategies on attributes are added later, when candidates are ranked.
-    fn score(&self, candidate: &Candidate<'a>) -> Score {
+    fn score(&self, candidate: &Candidate<'a>, needs: &Requirements) -> Score {
         let instance = candidate.instance;
         let id = instance.id.number();
         let mut ranks = [0; STRATEGIES];
@@ -381,8 +399,13 @@ impl<'a> Placer<'a> {
             };
         }
         let elsewhere = self.request.zone.is_some_and(|zone| zone != instance.zone());
-        let class = 2 * u64::from(candidate.has_failed) + u64::from(elsewhere);
-        Score { class, ranks, tie: load_ppm(candidate), id }
+        let (strands_gpus, tie) = match &self.packing {
+            Some(packing) => packing.rank(&instance.capacity, candidate.held(), needs),
+            None => (false, load_ppm(&instance.capacity, candidate.held())),
+        };
+        let drawbacks =
+            [candidate.placed >= candidate.promised, candidate.has_failed, elsewhere, strands_gpus];
+        Score { class: drawbacks.into_iter().fold(0, |class, it| 2 * class + u64::from(it)), ranks, tie, id }
     }
 
     fn reasons(&self, candidate: &Candidate<'a>, needs: &Requirements) -> Vec<Reason> {
@@ -414,14 +437,6 @@ impl<'a> Placer<'a> {
 /// amounts are small, so their sum cannot overflow even if the instance gets the maximum number of tasks.
 fn interval(seed: u64, id: InstanceId, turn: u32) -> u64 {
     pseudo_random(seed, id.number(), turn) >> 16
-}
-
-/// Returns an instance's load in parts per million: the reserved share of its CPU or of its memory, whichever is
-/// higher.
-fn load_ppm(candidate: &Candidate<'_>) -> u64 {
-    let (capacity, held) = (&candidate.instance.capacity, candidate.held());
-    let share = |held: u32, offered: u32| u64::from(held) * 1_000_000 / u64::from(offered).max(1);
-    share(held.cpu_units, capacity.cpu_units).max(share(held.memory_mib, capacity.memory_mib))
 }
 
 fn count(candidates: usize) -> u32 {

@@ -13,6 +13,8 @@
 //! * At most a tenth of a service's tasks (but at least one) move at a time, and there is also a limit per cluster.
 //! * A task stays with its capacity provider, and the tasks of each provider are spread separately.
 //! * A placement attempt scans every instance, so each pass tries only a few uneven services, in rotation.
+//! * Once no service's spread can be improved, `load` evens out the hosts.
+//! * A flapping host gets no tasks unless the operator asks.
 //! * [`propose`] returns the moves that would be planned now, without changing anything.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,11 +35,13 @@ use berth_types::ecs::task::Task;
 use berth_types::ecs::task_definition::TaskDefinition;
 
 use super::gpu;
+use super::mobility::flapping_hosts;
 use super::placement::{CountScope, Placer, Request};
 use super::scale_in::{Order, TaskCondition};
 use super::service::start::Template;
 use spread::{Hosts, Spread};
 
+mod load;
 mod spread;
 
 /// Selects the services to consider for rebalancing.
@@ -96,6 +100,8 @@ pub fn propose(
     let mut proposal = Proposal::default();
     let mut budget = policy.rebalance_moves.saturating_sub(moves_in_progress(view, cluster));
     let (mut hosts, mut uneven) = (Hosts::default(), Vec::new());
+    let avoided =
+        &if scope == Scope::Automatic { flapping_hosts(view, cluster, now) } else { BTreeSet::new() };
     for service in view.services_in(cluster).filter(|service| service.status == ServiceStatus::Active) {
         let is_asked = match scope {
             Scope::Automatic => service.is_rebalanced(),
@@ -110,7 +116,7 @@ pub fn propose(
             proposal.skipped.push((service.key.clone(), reason.to_owned()));
             continue;
         }
-        let examined = Rebalancer { view, service, now, policy };
+        let examined = Rebalancer { view, service, now, policy, avoided };
         match examined.imbalances(scope, &mut hosts) {
             Ok(pools) => uneven.push((examined, pools)),
             Err(Skipped { reason, until }) => {
@@ -133,6 +139,11 @@ pub fn propose(
             }
             Err(reason) => proposal.skipped.push((examined.service.key.clone(), reason.to_owned())),
         }
+    }
+    // A task that is moving counts on two hosts, so their loads are compared only between moves.
+    if budget == policy.rebalance_moves && !matches!(scope, Scope::Requested(Some(_))) {
+        proposal.moves = load::moves(view, cluster, scope, now, policy);
+        proposal.skipped.retain(|(key, _)| proposal.moves.iter().all(|it| it.service != *key));
     }
     proposal.skipped.sort();
     proposal
@@ -192,6 +203,7 @@ struct Rebalancer<'a> {
     service: &'a Service,
     now: Timestamp,
     policy: &'a Policy,
+    avoided: &'a BTreeSet<InstanceId>,
 }
 
 /// A service's unevenly spread tasks within one capacity provider.
@@ -356,6 +368,7 @@ impl<'a> Rebalancer<'a> {
             zone: None,
             seed: 0,
         });
+        placer.exclude(self.avoided);
         for earlier in moves {
             placer.place_on(earlier.to, needs).ok()?;
         }

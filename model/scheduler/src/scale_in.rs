@@ -31,6 +31,8 @@ pub enum TaskCondition {
     Unhealthy,
     /// The task is RUNNING, but is not yet known to be healthy.
     Warming,
+    /// The task is healthy, but its host has just returned, and not for the first time.
+    Unreliable,
     /// The task is healthy, but was started while a host was briefly lost. That host's own tasks are back.
     Substitute,
     /// The task is RUNNING and healthy.
@@ -159,8 +161,9 @@ impl TaskCondition {
             Self::Pending => 2,
             Self::Unhealthy => 3,
             Self::Warming => 4,
-            Self::Substitute => 5,
-            Self::Healthy => 6,
+            Self::Unreliable => 5,
+            Self::Substitute => 6,
+            Self::Healthy => 7,
         }
     }
 }

@@ -36,6 +36,7 @@ use berth_types::ecs::task::{DesiredStatus, StopCode};
 use self::health::Readiness;
 use self::inventory::{Disposition, Inventory, LiveTask, earliest};
 use self::place::Shortfall;
+pub(crate) use self::rollout::effective_deployment;
 use super::deployment::{Counts, Starts};
 
 mod alarms;
@@ -78,7 +79,7 @@ pub fn plan(view: &State, key: &ServiceKey, now: Timestamp, policy: &Policy, ids
     match (service.status, service.controller) {
         (ServiceStatus::Active, Controller::Ecs) => {
             let Some(target) = service.primary() else { return Plan::default() };
-            let primary = rollout::effective_deployment(service, target);
+            let primary = effective_deployment(service, target);
             let mut round =
                 Planner { view, service, primary, target, now, policy, ids, plan: Plan::default() };
             if service.is_daemon() {

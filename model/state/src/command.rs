@@ -244,6 +244,9 @@ pub enum Command {
     Condition(Box<berth_types::condition::Command>),
     /// Changes nothing, and is rejected unless these tasks are running. It guards the other commands of a `Together`.
     RequireRunning(Vec<berth_types::core::id::TaskId>),
+    MakeRoom(Box<berth_types::ecs::room::MakeRoom>),
+    /// Frees the room that was promised to a task of a service.
+    WithdrawRoom(berth_types::core::id::ServiceKey, berth_types::core::id::TaskId),
     /// Changes the access control mode (strict mode or audit mode).
     Access(berth_types::access::Command),
     /// Changes hosts and join tokens, or rotates keys.

@@ -8,8 +8,8 @@ use crate::apply::{APPLIED, Applied, Context, UNCHANGED, not_regional};
 use crate::change::Change;
 use crate::command::{Command, Envelope, Rejection, Reply};
 use crate::ecs::apply::{
-    capacity_provider, cluster, container_instance, gateway, purge, queue, report, rollout, service, tag,
-    task, task_definition, task_set,
+    capacity_provider, cluster, container_instance, gateway, promise, purge, queue, report, rollout, service,
+    tag, task, task_definition, task_set,
 };
 use crate::events::apply::ecs::EcsSnapshot;
 use crate::iam::apply::access_key;
@@ -144,6 +144,8 @@ impl Context<'_> {
             Command::Ingress(command) => crate::ingress::apply::apply(self, command),
             Command::Reboot(command) => crate::reboot::apply::apply(self, command),
             Command::RequireRunning(tasks) => task::require_running(self, tasks),
+            Command::MakeRoom(command) => promise::make(self, command),
+            Command::WithdrawRoom(service, task) => promise::withdraw(self, service, *task),
             Command::Archive(command) => crate::archive::apply::apply(self, command),
             Command::SetSecretPolicy(change) => crate::secretsmanager::apply::set_policy(self, change),
             Command::Elb(command) => crate::elbv2::apply::apply(self, command),

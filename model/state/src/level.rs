@@ -25,7 +25,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 28;
+pub const SUPPORTED: u32 = 29;
 
 // === impl Installation ===
 
@@ -166,6 +166,7 @@ impl Command {
             {
                 alias::ROUND_ROBIN_LEVEL
             }
+            Self::MakeRoom(_) | Self::WithdrawRoom(..) => room::PROMISE_LEVEL,
             Self::Condition(command) => command.level(),
             Self::Ingress(_) | Self::Reboot(_) | Self::SetRebootWindow(_) | Self::RequireRunning(_) => {
                 boot::LEVEL

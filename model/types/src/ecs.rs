@@ -18,6 +18,7 @@ pub mod isolation;
 pub mod lease;
 pub mod limits;
 pub mod placement;
+pub mod priority;
 pub mod quarantine;
 pub mod quota;
 pub mod resource;

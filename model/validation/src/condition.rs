@@ -21,6 +21,7 @@ mod data;
 mod disks;
 mod expiry;
 mod hosts;
+pub mod resilience;
 mod services;
 pub mod settings;
 
@@ -63,6 +64,8 @@ pub struct Observed {
     pub authorities: Vec<(String, Timestamp)>,
     /// What would stop working at the end of an upgrade's grace period, as far as only a controller can tell.
     pub upgrade_warnings: Vec<String>,
+    /// The hosts whose loss would leave a service without room, each with what the scheduler foresees.
+    pub indispensable: BTreeMap<InstanceId, String>,
     /// The controller's `--acme-directory`.
     pub acme_directory: Option<String>,
     /// The year of the time zone rules, if they are the built-in ones.
@@ -95,6 +98,7 @@ pub fn assess(whole: &Installation, observed: &Observed, may_see: MaySee<'_>, no
     judge.access();
     judge.backups();
     for region in whole.every_region() {
+        judge.resilience(region);
         judge.volumes(region);
         judge.automation(region);
     }

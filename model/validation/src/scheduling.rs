@@ -18,6 +18,7 @@ use berth_types::ecs::interruption::{INTERRUPTED, Interruption};
 use crate::{Admission, check_names};
 
 pub mod quota;
+pub mod what_if;
 
 /// The result of validating a request that drains, interrupts or describes instances.
 #[derive(Clone, Debug, PartialEq)]

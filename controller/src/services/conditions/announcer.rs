@@ -44,10 +44,12 @@ impl Worker for Announcer {
         if !observed.controllers.iter().any(|controller| controller.leader) {
             return Outcome::quiescent("this leader's term is ending");
         }
+        let usage = super::memory_in_use(&shared).await.unwrap_or_default();
         let (whole, now, began) = (self.job.feed.view(), self.job.now(), Instant::now());
         let was_interrupted = self.checked_at.lock().is_none_or(|at| at.elapsed() > GAP / 2);
         let (command, reason) = compute::run(move || {
-            let found = assess(&whole, &super::complete(observed, &shared, &whole), &|_, _| true, now);
+            let found =
+                assess(&whole, &super::complete(observed, &usage, &shared, &whole), &|_, _| true, now);
             let check = Check { conditions: &found.conditions, unknown: &found.unknown, was_interrupted };
             (plan(&whole, check, now), format!("conditions: {}", found.conditions.len()))
         })

@@ -10,7 +10,11 @@ pub(crate) static SERVICE: Definition = Definition {
     package: "berth.scheduler.v1",
     aws: None,
     is_throttled: false,
-    routes: routes![pb::scheduler_server::SchedulerServer, pb::quotas_server::QuotasServer],
+    routes: routes![
+        pb::scheduler_server::SchedulerServer,
+        pb::quotas_server::QuotasServer,
+        pb::forecasts_server::ForecastsServer
+    ],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_rebalance],
     jobs: &[],
@@ -23,6 +27,7 @@ request_scope! {
     InterruptInstancesRequest,
     DescribeDrainsRequest,
     RebalanceRequest,
+    WhatIfRequest,
     UpdateClusterQuotaRequest,
     DescribeClusterQuotaRequest,
 }

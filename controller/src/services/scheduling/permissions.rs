@@ -25,9 +25,13 @@ pub(super) fn declare(operations: &mut Operations) {
         }
     });
     operations.administrator(&["UpdateClusterQuota"]);
-    declare!(operations, DescribeDrainsRequest | DescribeClusterQuotaRequest, |request, needs| {
-        needs.on(resources::cluster(&request.cluster, needs.view));
-    });
+    declare!(
+        operations,
+        DescribeDrainsRequest | DescribeClusterQuotaRequest | WhatIfRequest,
+        |request, needs| {
+            needs.on(resources::cluster(&request.cluster, needs.view));
+        }
+    );
     declare!(operations, RebalanceRequest, |request, needs| {
         needs.on(match request.service.as_str() {
             "" => resources::cluster(&request.cluster, needs.view),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_planners::Plan;
+use berth_planners::{Plan, Policy};
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
 use berth_state::state::State;
@@ -11,8 +11,8 @@ use berth_types::core::time::Timestamp;
 
 use crate::reconcile::{Context, Group, RegionalKey, row};
 
-/// How often each cluster is checked for tasks to rebalance. State changes do not trigger a check, because rebalancing
-/// is not urgent and checking a large cluster is expensive.
+/// How often each cluster is checked for tasks to move. State changes do not trigger a check, because checking a large
+/// cluster is expensive. Room for the tasks of a lost host does not wait for it.
 const REBALANCE_RESYNC: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -38,5 +38,11 @@ fn clusters(view: &State) -> Vec<ClusterName> {
 
 fn plan_rebalance(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    berth_scheduler::rebalance::plan(view, cluster, now, &context.policy, &mut ids)
+    let policy = Policy { level: (context.view)().level(), ..Policy::clone(&context.policy) };
+    // Both planners move tasks, so they take turns.
+    let mut plan = berth_scheduler::room::plan(view, cluster, now, &policy, &mut ids);
+    if plan.has_no_commands() {
+        plan.merge(berth_scheduler::rebalance::plan(view, cluster, now, &policy, &mut ids));
+    }
+    plan
 }

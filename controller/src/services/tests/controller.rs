@@ -20,6 +20,7 @@ use berth_proto::ecs::v1::task_definitions_client::TaskDefinitionsClient;
 use berth_proto::ecs::v1::task_sets_client::TaskSetsClient;
 use berth_proto::ecs::v1::tasks_client::TasksClient;
 use berth_proto::peer::v1::StoreMetricsRequest;
+use berth_proto::scheduler::v1::forecasts_client::ForecastsClient;
 use berth_proto::scheduler::v1::quotas_client::QuotasClient;
 use berth_proto::scheduler::v1::scheduler_client::SchedulerClient;
 use berth_state::command::{Bootstrap, Command};
@@ -229,6 +230,10 @@ impl Controller {
 
     pub(super) fn scheduler(&self) -> SchedulerClient<SignedChannel> {
         SchedulerClient::new(self.signed())
+    }
+
+    pub(super) fn forecasts(&self) -> ForecastsClient<SignedChannel> {
+        ForecastsClient::new(self.signed())
     }
 
     pub(super) fn quotas(&self) -> QuotasClient<SignedChannel> {

@@ -180,6 +180,24 @@ cases!(
         assert_eq!(named.drains[0].phase(), pb::DrainPhase::NotDraining);
         assert_eq!(named.failures[0].reason(), "MISSING");
     }),
+    (WhatIf, Succeeded, a_job_ends_with_its_zone, async |controller| {
+        controller.define(small_definition("small")).await;
+        controller.join("zone-a").await;
+        let task = controller.run("small").await;
+        let request = pb::WhatIfRequest { availability_zone: "zone-a".into(), ..Default::default() };
+        let answer = controller.forecasts().what_if(request).await.unwrap().into_inner();
+        let steps: Vec<_> = answer.steps.iter().map(|it| (it.action(), it.task_arn.as_str())).collect();
+        assert_eq!(steps, [(pb::ForecastAction::End, task.task_arn())]);
+    }),
+    (WhatIf, Rejected, a_misspelt_host_or_zone_is_no_survival, async |controller| {
+        controller.join("zone-a").await;
+        for request in [
+            pb::WhatIfRequest { availability_zone: "zone-b".into(), ..Default::default() },
+            pb::WhatIfRequest { container_instances: vec!["gone".into()], ..Default::default() },
+        ] {
+            assert_eq!(exception(controller.forecasts().what_if(request).await), "InvalidParameterException");
+        }
+    }),
     (DescribeDrains, Rejected, drains_of_an_unknown_cluster, async |controller| {
         let request = pb::DescribeDrainsRequest { cluster: "gone".into(), ..Default::default() };
         assert_eq!(

@@ -115,6 +115,11 @@ impl<'a> Surroundings<'a> {
 // === impl Permit ===
 
 impl Permit {
+    /// Returns the tasks that must keep running, for a command that checks them itself.
+    pub fn into_relied_on(self) -> Vec<TaskId> {
+        self.0
+    }
+
     /// Makes the command fail if another member was stopped in the meantime. Services are planned concurrently, so two
     /// members can get a permit from the same view.
     pub fn guard(self, command: Command) -> Command {

@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use berth_state::ecs::view::capacity_provider::is_pinned;
 use berth_state::ecs::view::fit::Conditions;
+use berth_state::ecs::view::kept_room;
 use berth_state::state::State;
 use berth_types::core::id::{InstanceId, ServiceKey};
 use berth_types::ecs::container_instance::ContainerInstance;
 use berth_types::ecs::placement::rejection::{InstanceRejection, Reason};
+use berth_types::ecs::priority;
 use berth_types::ecs::resource::{Requirements, fits};
 use berth_types::ecs::service::{Deployment, Service};
 use berth_types::ecs::task::DesiredStatus;
@@ -60,13 +62,23 @@ impl<'a> Demand<'a> {
             missing => (Rank::Missing, missing),
         };
         let count = count.min(service.refused.as_ref().map_or(0, |refused| refused.unplaced));
+        let count = count.saturating_sub(kept_room::promised_to(view, &service.key).count() as u32);
         let present_share = 1000 * u64::from(present.min(desired)) / u64::from(desired.max(1));
         Some(Self { service, deployment, facts, rank, present_share, count })
     }
 
+    /// A high priority counts only within its own cluster, or a team could overtake the owner of the hosts that it borrows.
+    fn precedes(&self, other: &Self) -> bool {
+        let mut order = other.order();
+        if self.service.key.cluster != other.service.key.cluster {
+            order.0 = order.0.max(Reverse(0));
+        }
+        self.order() < order
+    }
+
     /// A service that is down comes before one that lacks one task of many.
-    fn order(&self) -> (Rank, u64, &'a ServiceKey) {
-        (self.rank, self.present_share, &self.service.key)
+    fn order(&self) -> (Reverse<i32>, Rank, u64, &'a ServiceKey) {
+        (Reverse(priority::of_service(self.service)), self.rank, self.present_share, &self.service.key)
     }
 }
 
@@ -85,7 +97,7 @@ impl<'a> List<'a, '_> {
             return;
         }
         let own = service.and_then(|service| Demand::of(view, service));
-        demands.retain(|demand| own.as_ref().is_none_or(|own| demand.order() < own.order()));
+        demands.retain(|demand| own.as_ref().is_none_or(|own| demand.precedes(own)));
         demands.sort_by_key(Demand::order);
         let (mut holders, mut largest_gap) = (0, self.largest_gap());
         for demand in demands {

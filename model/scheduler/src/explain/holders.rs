@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use berth_types::core::id::ClusterName;
 use berth_types::ecs::resource::{Requirements, Shortage};
 
-use crate::claims::{Claim, Rank};
+use crate::claims::{Claim, Rank, amount};
 use crate::placement::{Rejections, Request};
 
 /// How many hosts are described, and how many holders on each.
@@ -56,17 +56,6 @@ pub(super) fn describe(request: &Request<'_>, claims: &[Claim<'_>], rejections: 
         (!list.is_empty()).then(|| format!(" On {host}, {subject} held by {}.", list.join(", ")))
     });
     sentences.collect()
-}
-
-fn amount(shortage: Shortage, room: &Requirements) -> u32 {
-    match shortage {
-        Shortage::Cpu { .. } => room.cpu_units,
-        Shortage::Memory { .. } => room.memory_mib,
-        Shortage::Gpu { .. } => room.gpus,
-        Shortage::Disk { .. } => room.disk_mib,
-        Shortage::TcpPort(port) => room.tcp_ports.contains(port).into(),
-        Shortage::UdpPort(port) => room.udp_ports.contains(port).into(),
-    }
 }
 
 fn wording(shortage: Shortage) -> (String, Option<&'static str>) {

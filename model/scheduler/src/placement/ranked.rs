@@ -11,8 +11,8 @@ use berth_types::ecs::resource::Requirements;
 use super::Reason;
 use crate::ranking::{CellId, Ranking};
 
-/// The filter reason for an instance that fits the task but has failed to start such a job.
-const EXCLUDED_REASON: &str = "failed to start such a task";
+/// The filter reason for an instance that fits the task, but has failed to start such a job or does not suit a move.
+const EXCLUDED_REASON: &str = "passed over";
 
 pub(super) struct RankedCandidates<'a> {
     pub(super) needs: Requirements,

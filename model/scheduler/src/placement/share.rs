@@ -49,6 +49,11 @@ impl<'a> Placer<'a> {
         &self.claims
     }
 
+    /// Returns roughly how many hosts, claims and tasks it took to build this placer.
+    pub(crate) fn work(&self) -> usize {
+        self.claims.len() + self.candidates.iter().map(|it| 1 + it.group as usize).sum::<usize>()
+    }
+
     pub(crate) fn exclude(&mut self, hosts: &BTreeSet<InstanceId>) {
         for candidate in &mut self.candidates {
             candidate.is_excluded = hosts.contains(&candidate.instance.id);

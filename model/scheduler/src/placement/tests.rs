@@ -16,6 +16,7 @@ use berth_types::ecs::task::{DesiredStatus, Owner, StopCode, Task};
 use berth_types::ecs::task_definition::TaskDefinition;
 use proptest::prelude::*;
 
+use super::Packing;
 use super::{CountScope, Placer, Reason, Request, effective_strategies, interval};
 
 mod explain;
@@ -188,7 +189,7 @@ fn rules(seeded_rng: &mut SeededRng) -> PlacementRules {
     PlacementRules { constraints, strategy }
 }
 
-// The reference implementation. It favours correctness over speed, and shares only `fits` and the hash function with
+// The reference implementation. It favours correctness over speed, and shares only `fits`, `Packing` and the hash function with
 // the placer.
 
 impl Case {
@@ -262,6 +263,7 @@ impl Case {
         state: &State,
         definition: &TaskDefinition,
         placed: &BTreeMap<InstanceId, u32>,
+        packing: Option<&Packing>,
     ) -> Option<InstanceId> {
         let score = |instance: &ContainerInstance| {
             let elsewhere = self.zone.is_some_and(|zone| zone != instance.zone());
@@ -275,7 +277,9 @@ impl Case {
                     let code = task.observed.stop.as_ref().map(|stop| stop.code);
                     task.instance == instance.id && code == Some(StopCode::TaskFailedToStart)
                 });
-            (has_failed, elsewhere, ranks, fullest, instance.id)
+            let (strands_gpus, tie) = packing
+                .map_or((false, fullest), |it| it.rank(capacity, held, &definition.facts.requirements()));
+            (has_failed, elsewhere, strands_gpus, ranks, tie, instance.id)
         };
         let candidates = state.instances().filter(|instance| self.admits(state, instance, definition));
         candidates.min_by_key(|instance| score(instance)).map(|instance| instance.id)
@@ -376,7 +380,7 @@ proptest! {
         for number in 1000..1040 {
             let definition = &definitions[usize::from(dice.percent(20))];
             let needs = definition.facts.requirements();
-            let expected = case.scan(&applied.state, definition, &placed);
+            let expected = case.scan(&applied.state, definition, &placed, placer.packing.as_ref());
             match placer.decide(&needs) {
                 Ok((chosen, decision)) => {
                     prop_assert_eq!(Some(chosen), expected, "no better candidate, task {}", number);

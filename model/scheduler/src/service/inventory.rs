@@ -13,6 +13,7 @@ use berth_types::ecs::instance_health::FaultKind;
 use berth_types::ecs::interruption;
 use berth_types::ecs::service::settings::RollingUpdate;
 use berth_types::ecs::service::{Deployment, STABLE_RUN, Service};
+use berth_types::ecs::task::StopCode;
 use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
 use berth_types::ecs::task_definition::TaskDefinition;
 
@@ -20,6 +21,7 @@ use super::faults;
 use super::health::{HealthEvaluator, Readiness, started_at};
 use crate::deployment::Counts;
 use crate::eligibility::{Bounds, bounds};
+use crate::mobility::FLAP_WINDOW;
 use crate::scale_in::TaskCondition;
 
 /// A service's tasks, classified for one planning pass.
@@ -56,6 +58,10 @@ pub(super) struct Inventory<'a> {
     replaced: BTreeSet<TaskId>,
     /// The period in which a host of the service was lost, if that was brief and has just ended.
     brief_loss: Option<RangeInclusive<Timestamp>>,
+    /// The tasks whose hosts have just returned.
+    returned: BTreeSet<TaskId>,
+    /// When the newest task was created that the scheduler has stopped again, if that was recently.
+    last_surplus_at: Option<Timestamp>,
     /// The earliest time at which a task's health classification changes without a new report.
     pub(super) changes_at: Option<Timestamp>,
 }
@@ -102,6 +108,10 @@ impl<'a> Inventory<'a> {
         let counts = |task: &&std::sync::Arc<Task>| only.is_none_or(|id| task.deployment() == Some(id));
         for task in view.tasks_of(&service.key).filter(counts) {
             if task.is_stopped() {
+                let was_surplus = task.stop.as_ref().is_some_and(|stop| {
+                    stop.code == StopCode::ServiceSchedulerInitiated && now.since(stop.at) < FLAP_WINDOW
+                });
+                census.last_surplus_at = census.last_surplus_at.max(was_surplus.then_some(task.created_at));
                 census.crashed += u32::from(is_crash_of_last_round(view, task, primary));
             } else {
                 census.add(view, service, primary, task, &mut definitions, &examination);
@@ -170,7 +180,10 @@ impl<'a> Inventory<'a> {
         let facts = definitions.get(&task.definition).map(|definition| &definition.facts);
         let verdict = health_evaluator.evaluate(task, facts, instance);
         self.changes_at = earliest(self.changes_at, verdict.changes_at);
-        self.brief_loss = self.brief_loss.take().or_else(|| health_evaluator.brief_loss(task, instance));
+        if let Some(period) = health_evaluator.brief_loss(task, instance) {
+            self.returned.insert(task.id);
+            self.brief_loss.get_or_insert(period);
+        }
         let is_interrupted = interruption::is_task_interrupted(task, instance);
         if is_interrupted {
             self.interrupted.insert(task.id);
@@ -295,11 +308,14 @@ impl LiveTask<'_> {
     pub(super) fn condition(&self, inventory: &Inventory<'_>) -> TaskCondition {
         let is_substitute =
             inventory.brief_loss.as_ref().is_some_and(|it| it.contains(&self.task.created_at));
+        let was_replaced_before = inventory.returned.contains(&self.task.id)
+            && inventory.last_surplus_at > Some(self.task.created_at);
         match self.readiness {
             _ if self.is_on_draining => TaskCondition::Draining,
             Readiness::Pending => TaskCondition::Pending,
             Readiness::Unhealthy => TaskCondition::Unhealthy,
             Readiness::Warming => TaskCondition::Warming,
+            Readiness::Healthy if was_replaced_before => TaskCondition::Unreliable,
             Readiness::Healthy if is_substitute => TaskCondition::Substitute,
             Readiness::Healthy => TaskCondition::Healthy,
         }

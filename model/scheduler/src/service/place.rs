@@ -10,6 +10,7 @@ use std::sync::Arc;
 use berth_state::command::Command;
 use berth_state::ecs::view::capacity_provider::{CapacitySource, is_pinned, strategy_hint};
 use berth_state::ecs::view::fit::Images;
+use berth_state::ecs::view::kept_room;
 use berth_state::ecs::view::launch::{self, LaunchSettings};
 use berth_types::core::id::TaskId;
 use berth_types::core::limits::TASKS_PER_COMMAND;
@@ -18,6 +19,7 @@ use berth_types::ecs::capacity_provider::{self, Distribution, pool};
 use berth_types::ecs::command::{PlaceTasks, QueuedPlacement, StartTasks, StopTasks};
 use berth_types::ecs::limits::QUEUED_TASKS;
 use berth_types::ecs::placement::PlacementRules;
+use berth_types::ecs::room::purpose;
 use berth_types::ecs::service::{NewEvent, ServiceAction};
 use berth_types::ecs::task::{StopCode, Task};
 use berth_types::ecs::task_definition::{Facts, TaskDefinition};
@@ -84,16 +86,19 @@ impl<'a> Planner<'a, '_> {
         !ids.is_empty()
     }
 
-    /// Stops tasks that are surplus or have been replaced. One that leaves a faulty host gets that as its reason.
+    /// Stops tasks that are surplus or have been replaced. One that leaves a faulty host or makes room gets that as its reason.
     pub(super) fn stop_replaced(&mut self, inventory: &Inventory<'a>, tasks: &[TaskId]) {
         let scaling = events::scaling_reason(self.primary.id);
-        let mut by_reason: BTreeMap<&str, Vec<TaskId>> = BTreeMap::new();
+        let mut by_reason: BTreeMap<String, Vec<TaskId>> = BTreeMap::new();
         for id in tasks {
-            let reason = inventory.evacuated.get(id).copied().unwrap_or(scaling.as_str());
+            let reason = match kept_room::heir_of(self.view, *id) {
+                Some((service, task)) => format!("Moved {}.", purpose(service, task)),
+                None => inventory.evacuated.get(id).copied().unwrap_or(&scaling).to_owned(),
+            };
             by_reason.entry(reason).or_default().push(*id);
         }
         for (reason, tasks) in by_reason {
-            push_stops(&mut self.plan, self.service, &tasks, reason);
+            push_stops(&mut self.plan, self.service, &tasks, &reason);
         }
     }
 
@@ -269,6 +274,7 @@ impl<'a> Planner<'a, '_> {
             zone: None,
             seed: self.ids.short(),
         })
+        .preferring_promises(&self.service.key)
     }
 
     /// Stops the waiting tasks whose deadline has passed. Each counts as a task that failed to start.
@@ -296,6 +302,7 @@ impl<'a> Planner<'a, '_> {
     }
 
     pub(super) fn push_starts(&mut self, mut tasks: Vec<Task>) {
+        super::start::name_as_promised(self.view, &self.service.key, &mut tasks);
         while !tasks.is_empty() {
             let rest = tasks.split_off(tasks.len().min(TASKS_PER_COMMAND));
             let service = Some((self.service.key.clone(), self.service.generation));

@@ -34,7 +34,7 @@ const PULL_FAILURES: u32 = 3;
 
 /// Returns the deployment whose tasks are kept running: the primary one, or the previous one while a lifecycle hook
 /// blocks the primary one from starting tasks.
-pub(super) fn effective_deployment<'a>(service: &'a Service, primary: &'a Deployment) -> &'a Deployment {
+pub(crate) fn effective_deployment<'a>(service: &'a Service, primary: &'a Deployment) -> &'a Deployment {
     let is_held = service.records.current().is_some_and(|record| {
         record.is_forward()
             && record.shift.strategy.is_none()

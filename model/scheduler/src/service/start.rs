@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use berth_proto::ecs::v1 as pb;
 use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::kept_room;
+use berth_state::state::State;
+use berth_types::core::id::ServiceKey;
 use berth_types::core::id::{Ids, InstanceId};
 use berth_types::core::tag::Tag;
 use berth_types::core::time::Timestamp;
@@ -79,13 +82,27 @@ impl Template {
     }
 
     /// Returns the prototype task, which has no instance yet.
-    pub(super) fn into_task(self) -> Task {
+    pub(crate) fn into_task(self) -> Task {
         self.task
     }
 
     pub(crate) fn task(&self, ids: &mut Ids, instance: InstanceId, why: Decision) -> Task {
         let scheduling = Scheduling { decision: Some(Arc::new(why)), ..self.task.scheduling.clone() };
         Task { id: ids.task(), instance, scheduling, ..self.task.clone() }
+    }
+}
+
+/// Gives new tasks the ids under which room on their hosts was promised to them, and which stop reasons have named.
+pub(super) fn name_as_promised(view: &State, service: &ServiceKey, tasks: &mut [Task]) {
+    let mut promises: Vec<_> =
+        kept_room::promised_to(view, service).filter(|it| view.task(it.task).is_none()).collect();
+    promises.sort_by_key(|entry| {
+        kept_room::leaving(entry).iter().filter_map(|id| view.task(*id)).any(|task| !task.is_stopped())
+    });
+    for task in tasks {
+        if let Some(at) = promises.iter().position(|entry| entry.host == task.instance) {
+            task.id = promises.remove(at).task;
+        }
     }
 }
 

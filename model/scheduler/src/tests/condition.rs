@@ -187,7 +187,8 @@ fn a_caller_learns_nothing_of_resources_that_it_may_not_describe() {
 #[test]
 fn a_deployment_is_obstructed_only_if_no_wait_can_make_room() {
     let obstacle = |site: &Site| {
-        room::obstacle(&site.state, site.state.service(&service_key("big")).unwrap()).map(|it| it.cause)
+        room::obstacle(&site.state, site.state.service(&service_key("big")).unwrap(), &Default::default())
+            .map(|it| it.cause)
     };
     let mut site = Site::new();
     site.create("big", 3, json!({"memory": 600}));

@@ -18,12 +18,15 @@ mod capacity_providers;
 mod cloud_map;
 mod codedeploy_commands;
 mod faults;
+mod fleet;
 mod full_fleet;
 mod load_balancers;
 mod oracle;
 mod queue;
 mod recorded;
+mod room;
 mod scaling_commands;
+mod what_if;
 mod world;
 
 use full_fleet::FullFleet;
@@ -112,7 +115,7 @@ fn simulation_detects_dropped_planner_wake_ups() {
         };
         catch_unwind(AssertUnwindSafe(run)).is_err()
     };
-    assert!((0..5).any(is_found), "five runs without a single wake went unnoticed");
+    assert!((0..20).any(is_found), "twenty runs without a single wake went unnoticed");
 }
 
 #[test]

@@ -39,6 +39,17 @@ fn record() -> Vec<u8> {
     entries.flat_map(|entry| entry.encode()).collect()
 }
 
+/// Records moves, stops, and promises that are used and withdrawn.
+fn record_room() -> Vec<u8> {
+    let mut world = crate::fleet::shop_beside(12, -100, crate::fleet::PLAIN);
+    world.cut_power(1, 90);
+    world.pass(11);
+    world.resize("shop0", 3072);
+    world.pass(120);
+    let first = Envelope { command: Command::CreateCluster(cluster()), issued_at: START, traceparent: None };
+    std::iter::once(first).chain(world.log).flat_map(|entry| entry.encode()).collect()
+}
+
 /// Decodes a recording, whose entries follow each other without a separator.
 fn read(bytes: &[u8]) -> Vec<Envelope> {
     let mut entries = Vec::new();
@@ -57,6 +68,7 @@ fn recorded_logs_of_older_builds_are_replayed() {
     if let Some(name) = std::env::var_os("BERTH_RECORD") {
         let path = recordings_directory().join(name).with_extension("log");
         std::fs::create_dir_all(recordings_directory()).unwrap();
+        std::fs::write(path.with_extension("room.log"), record_room()).unwrap();
         std::fs::write(path, record()).unwrap();
     }
     let recordings = std::fs::read_dir(recordings_directory()).unwrap().map(|file| file.unwrap().path());

@@ -55,6 +55,8 @@ pub(crate) struct World {
     /// Injects a bug, to test that the simulation detects it: the timed wake-ups that service planners request are
     /// dropped.
     pub(crate) drops_wakes: bool,
+    /// Injects another bug: after the loss of a host, services race for the room.
+    pub(crate) drops_recovery: bool,
     /// Whether hosts and services have capacity providers.
     pub(crate) has_providers: bool,
     rebalance_at: Timestamp,
@@ -101,6 +103,7 @@ impl World {
             reap_at: START,
             log: Vec::new(),
             drops_wakes: false,
+            drops_recovery: false,
             has_providers: seed % 4 == 2,
             checked: None,
             check_interval_ms: 2000,
@@ -192,9 +195,18 @@ impl World {
         }
         self.rebalance_at = self.now.plus(Duration::from_secs(3));
         let cluster = CLUSTER.into();
-        let plan =
-            berth_scheduler::rebalance::plan(&self.state, &cluster, self.now, &self.policy, self.rng.ids());
-        oracle::check_moves(&self.state, &plan);
+        let mut plan =
+            berth_scheduler::room::plan(&self.state, &cluster, self.now, &self.policy, self.rng.ids());
+        if plan.has_no_commands() {
+            plan = berth_scheduler::rebalance::plan(
+                &self.state,
+                &cluster,
+                self.now,
+                &self.policy,
+                self.rng.ids(),
+            );
+            oracle::check_moves(&self.state, &plan);
+        }
         for command in plan.commands {
             let _ = self.propose(command);
         }
@@ -253,7 +265,16 @@ impl World {
             self.silent_since.entry(*id).or_insert(self.now);
         }
         let silences = self.silent_since.iter().map(|(id, since)| (*id, self.now.since(*since))).collect();
-        let plan = berth_planners::ecs::instance::plan(&self.state, &silences, self.now, &self.policy);
+        let mut plan = berth_planners::ecs::instance::plan(&self.state, &silences, self.now, &self.policy);
+        if !self.drops_recovery {
+            berth_scheduler::room::add_recovery(
+                &mut plan,
+                &self.state,
+                self.now,
+                &self.policy,
+                self.rng.ids(),
+            );
+        }
         assert!(silent.len() < connected.len() || plan.has_no_commands(), "all are silent: {plan:?}");
         plan.commands.into_iter().for_each(|command| self.must_apply(command));
     }

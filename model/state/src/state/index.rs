@@ -37,6 +37,9 @@ pub struct Index {
     pub(crate) tasks_by_address: OrdSet<(Ipv4Addr, TaskId)>,
     /// What each cluster's tasks count for against its quota.
     pub(crate) usage: OrdMap<ClusterName, Usage>,
+    /// How many tasks of each cluster, including stopped ones, need so many MiB and CPU units. Placement leaves room for
+    /// the largest.
+    pub(crate) task_sizes: OrdMap<ClusterName, OrdMap<(u32, u32), u32>>,
     /// DAEMON services. Indexed because every placement looks them up.
     pub(crate) daemons: OrdSet<ServiceKey>,
     /// The services whose tasks may be in a target group, by the group's ARN.
@@ -129,7 +132,9 @@ impl Index {
 
     pub(super) fn add(&mut self, task: &Task) {
         let id = task.id;
-        self.tasks_by_cluster.entry(task.cluster.clone()).or_default().insert(id);
+        if self.tasks_by_cluster.entry(task.cluster.clone()).or_default().insert(id).is_none() {
+            self.count_size(task, 1);
+        }
         match task.service() {
             Some(service) => {
                 self.tasks_by_service.entry(service).or_default().insert(id);
@@ -156,6 +161,7 @@ impl Index {
 
     pub(super) fn remove(&mut self, task: &Task) {
         let id = &task.id;
+        self.count_size(task, -1);
         remove_from(&mut self.tasks_by_cluster, &task.cluster, id);
         match task.service() {
             Some(service) => remove_from(&mut self.tasks_by_service, &service, id),
@@ -172,6 +178,18 @@ impl Index {
         }
         if task.scheduling.replaces.is_some() {
             remove_from(&mut self.moved_by_cluster, &task.cluster, id);
+        }
+    }
+
+    fn count_size(&mut self, task: &Task, change: i32) {
+        let size = (task.needs.memory_mib, task.needs.cpu_units);
+        let sizes = self.task_sizes.entry(task.cluster.clone()).or_default();
+        match sizes.get(&size).unwrap_or(&0).saturating_add_signed(change) {
+            0 => sizes.remove(&size),
+            count => sizes.insert(size, count),
+        };
+        if sizes.is_empty() {
+            self.task_sizes.remove(&task.cluster);
         }
     }
 

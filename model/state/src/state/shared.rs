@@ -20,6 +20,11 @@ pub struct SharedValues {
 // === impl SharedValues ===
 
 impl SharedValues {
+    /// Returns values for commands that are only tried, on a copy of a region.
+    pub fn for_trial(level: u32, now: Timestamp) -> Self {
+        Self { level, last_command_at: now }
+    }
+
     /// Returns the values that commands in `region` see. `None` means the home region.
     pub fn of(installation: &Installation, region: Option<&Region>) -> Self {
         // Below the feature level `SHARED_LEVEL`, commands outside the home region saw a zero level and a zero

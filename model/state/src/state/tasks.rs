@@ -66,6 +66,11 @@ impl State {
         self.index.moved_by_cluster.get(cluster).into_iter().flatten()
     }
 
+    /// Returns the sizes of a cluster's tasks, including stopped ones, as MiB and CPU units. The most memory comes first.
+    pub fn task_sizes(&self, cluster: &ClusterName) -> impl Iterator<Item = (u32, u32)> {
+        self.index.task_sizes.get(cluster).into_iter().flat_map(|sizes| sizes.keys().rev().copied())
+    }
+
     /// Returns all tasks of a cluster in id order, including stopped ones.
     pub fn tasks_in<'a>(&'a self, cluster: &'a ClusterName) -> impl Iterator<Item = &'a Arc<Task>> {
         self.tasks_after(TaskSet::Cluster(cluster), None)

@@ -57,6 +57,8 @@ kinds! {
         "run `berth instance deregister INSTANCE --force`";
     NoHosts: "no-hosts", "hosts", DAY,
         "add one with `berth install HOST` or `berth join`";
+    NoSpareRoom: "no-spare-room", "hosts", HOUR,
+        "add a host, reserve less, or lower the priority of other services; `berth what-if HOST` has the details";
     CapacityGroup: "capacity-group", "hosts", 10 * MINUTE,
         "correct the driver or the group's settings; `berth capacity activities GROUP` has the details";
     ServiceUnhealthy: "service-unhealthy", "services", 5 * MINUTE,
@@ -65,6 +67,8 @@ kinds! {
         "deploy a corrected version, or run `berth service rollback SERVICE`";
     DeploymentStuck: "deployment-stuck", "services", 15 * MINUTE,
         "add a host, or lower what the service reserves or requires";
+    ReplicasShareHost: "replicas-share-host", "services", HOUR,
+        "run `berth service rebalance SERVICE`, which moves a task or says why it cannot";
     TaskWaiting: "task-waiting", "services", 15 * MINUTE,
         "correct what `berth task explain TASK` shows, or stop the task";
     HostDisk: "host-disk", "disks", 10 * MINUTE,

@@ -37,7 +37,7 @@ const POLICIES: [(&str, Preset, bool); 5] = [
 const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
     berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
     guardduty:Get* guardduty:List* \
-    berth:DescribeDrains berth:DescribeClusterQuota berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
+    berth:DescribeDrains berth:WhatIf berth:DescribeClusterQuota berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
     berth:ListJobs berth:DescribeJob berth:ListHostStatus berth:ListRecoveryPoints berth:ListDomains";
 
 /// Actions that read resources outside clusters. They exclude the values of secrets and parameters, and launch template

@@ -22,9 +22,11 @@ impl Judge<'_> {
     pub(super) fn services(&mut self) {
         let (mut all, mut complete) = (0, 0);
         for region in self.whole.every_region() {
+            let staying = room::Staying::default();
             for service in region.services().filter(|it| it.status == ServiceStatus::Active) {
                 if self.sees("services", region, &Resource::Service(service.key.clone())) {
-                    (all, complete) = (all + 1, complete + usize::from(self.service(region, service)));
+                    (all, complete) =
+                        (all + 1, complete + usize::from(self.service(region, service, &staying)));
                 }
             }
             self.waiting_tasks(region);
@@ -33,7 +35,7 @@ impl Judge<'_> {
     }
 
     /// Returns whether the service has all its tasks.
-    fn service(&mut self, region: &State, service: &Service) -> bool {
+    fn service(&mut self, region: &State, service: &Service, staying: &room::Staying) -> bool {
         let TaskCounts { mut running, pending, lost } =
             task_count::of_service(region, service).into_values().sum();
         if lost > 0 {
@@ -87,7 +89,7 @@ impl Judge<'_> {
             .after(delay)
             .covered_by(cover)
             .with("SERVICE", service.key.name.as_str());
-        if let Some(obstacle) = room::obstacle(region, service) {
+        if let Some(obstacle) = room::obstacle(region, service, staying) {
             condition.cured_by(&obstacle.cure);
         }
         running >= desired && !is_down

@@ -19,7 +19,9 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
     pb::Service {
         events: service.events.iter().rev().map(event).collect(),
         sleep_obstacle: view.sleep_obstacle(service).map(str::to_owned),
-        capacity_obstacle: berth_state::ecs::view::room::obstacle(view, service).map(|it| it.to_string()),
+        capacity_obstacle: berth_state::ecs::view::room::obstacle(view, service, &Default::default())
+            .filter(|_| !berth_scheduler::room::is_coming(view, service))
+            .map(|it| it.to_string()),
         placement_failure: berth_state::ecs::view::room::placement_failure(view, service),
         failing_check: berth_scheduler::service::causes::failing_check(view, service),
         ..summary(service, view, shown)

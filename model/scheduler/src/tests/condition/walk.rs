@@ -79,6 +79,17 @@ fn steps(kind: Kind) -> (Step, Step) {
         Kind::DeploymentStuck => {
             (|it| it.deploy("web", json!({"memory": 2_000})), |it| it.deploy("web", json!({})))
         }
+        Kind::NoSpareRoom => (
+            |it| drop(it.observed.indispensable.insert(InstanceId::new(1), "web would stay down".into())),
+            |it| it.observed.indispensable.clear(),
+        ),
+        Kind::ReplicasShareHost => (
+            |it| {
+                it.create("pair", 0, json!({}));
+                it.update("pair", json!({"desiredCount": 2, "placementStrategy": {"items": [{"type": "binpack", "field": "memory"}]}}));
+            },
+            |it| it.update("pair", json!({"desiredCount": 3, "placementStrategy": {}})),
+        ),
         Kind::TaskWaiting => (queue_task, stop_queued_task),
         Kind::UsageUnknown => (
             |it| it.observed.samples.values_mut().next().unwrap().unmeasured_containers = 2,

@@ -10,7 +10,7 @@ use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
 
 use crate::apply::Context;
 use crate::change::Change;
-use crate::ecs::view::kept_room;
+use crate::ecs::view::kept_room::{self, has_predecessor, missing_tasks};
 use crate::state::State;
 
 /// Keeps the room of a service's task on the first report that shows the task ending.
@@ -25,7 +25,9 @@ pub(super) fn note_report(context: &mut Context<'_>, before: &Task, after: &mut 
             (after.held.cpu_units, after.held.memory_mib) = (before.held.cpu_units, before.held.memory_mib);
         }
     } else if before.observed.last_status <= TaskStatus::Running {
-        keep(context, before);
+        if kept_room::heir_of(context.state, before.id).is_none() {
+            keep(context, before);
+        }
         if before.desired == DesiredStatus::Running
             && let Ok(service) = context.service_mut(&key)
         {
@@ -38,13 +40,18 @@ pub(super) fn note_report(context: &mut Context<'_>, before: &Task, after: &mut 
 pub(super) fn keep(context: &mut Context<'_>, task: &Task) {
     let Some(key) = task.service() else { return };
     let mut room = task.needs.clone();
-    if !task.scheduling.is_standby {
+    if task.scheduling.is_standby {
+        if let Some(entries) = context.state.kept_room.get_mut(&key) {
+            entries.retain(|entry| entry.promise.is_none() || entry.task != task.id);
+        }
+    } else {
         (room.cpu_units, room.memory_mib) = (task.held.cpu_units, task.held.memory_mib);
     }
     context.state.kept_room.entry(key).or_default().push_back(KeptRoom {
         task: task.id,
         host: task.instance,
         room,
+        promise: None,
     });
 }
 
@@ -53,7 +60,9 @@ pub(super) fn take(context: &mut Context<'_>, task: &Task) {
     let state = &mut *context.state;
     let Some(entries) = task.service().and_then(|key| state.kept_room.get_mut(&key)) else { return };
     let is_vacant = |entry: &KeptRoom| {
-        entry.host == task.instance && !state.tasks.get(&entry.task).is_some_and(|it| it.is_standing_by())
+        entry.host == task.instance
+            && (entry.promise.is_none() || task.scheduling.replaces.is_none())
+            && !state.tasks.get(&entry.task).is_some_and(|it| it.is_standing_by())
     };
     let own = entries.iter().position(|entry| entry.task == task.id);
     if let Some(at) = own.or_else(|| entries.iter().position(is_vacant)) {
@@ -94,37 +103,32 @@ pub(crate) fn trim(context: &mut Context<'_>) {
             .filter(|task| task.is_standing_by())
             .filter_map(|task| task.scheduling.predecessor)
             .collect();
+        let promised = entries.iter().filter(|entry| entry.promise.is_some()).count();
+        let mut surplus = if promised == 0 {
+            0
+        } else {
+            promised.saturating_sub(kept_room::unplaced_tasks(context.state, &key))
+        };
         for entry in entries.into_iter().rev() {
             let task = context.state.task(entry.task);
             let is_standing_by = task.is_some_and(|task| task.is_standing_by());
             let is_vacant = !succeeded.contains(&entry.task)
                 && !task
                     .is_some_and(|task| task.scheduling.is_standby && has_predecessor(context.state, task));
-            if is_standing_by
-                || (is_vacant && missing > 0 && kept_room::is_usable(context.state, &key, &entry))
-            {
-                missing -= usize::from(!is_standing_by);
+            let stays = if entry.promise.is_some() {
+                surplus.checked_sub(1).inspect(|rest| surplus = *rest).is_none()
+            } else if is_standing_by {
+                true
+            } else {
+                let is_needed = is_vacant && missing > 0 && kept_room::is_usable(context.state, &key, &entry);
+                missing -= usize::from(is_needed);
+                is_needed
+            };
+            if stays {
                 context.state.kept_room.entry(key.clone()).or_default().push_front(entry);
             } else if let Some(host) = context.state.instance(entry.host) {
                 context.instance_changed(entry.host, host.cluster.clone(), true);
             }
         }
     }
-}
-
-/// Counts the tasks that a service lacks, and for which no task stands by. A daemon's claims follow from its hosts.
-fn missing_tasks(state: &State, key: &ServiceKey) -> usize {
-    let desired = state.service(key).filter(|it| !it.is_daemon()).map_or(0, |it| it.desired_count as usize);
-    let present = state.tasks_of(key).filter(|task| {
-        is_present(state, task) && !(task.scheduling.is_standby && has_predecessor(state, task))
-    });
-    desired - present.take(desired).count()
-}
-
-fn has_predecessor(state: &State, standby: &Task) -> bool {
-    standby.scheduling.predecessor.and_then(|id| state.task(id)).is_some_and(|task| is_present(state, task))
-}
-
-fn is_present(state: &State, task: &Task) -> bool {
-    task.shown_desired() == DesiredStatus::Running && state.is_reachable(task)
 }

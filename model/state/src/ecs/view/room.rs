@@ -1,13 +1,15 @@
 //! Tells a deployment that waits for room from one that will never get any.
 
-use std::collections::BTreeSet;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use berth_proto::ecs::v1::LaunchType;
-use berth_types::core::id::ClusterName;
+use berth_types::core::id::{ClusterName, DeploymentId, InstanceId};
 use berth_types::ecs::attribute::CPU_ARCHITECTURE;
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use berth_types::ecs::placement::rejection::PlacementFailure;
+use berth_types::ecs::quota::Usage;
 use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{DesiredStatus, Task};
 
@@ -39,9 +41,21 @@ pub fn placement_failure(view: &State, service: &Service) -> Option<String> {
     })
 }
 
+/// What the tasks that will stay hold. It is computed when first needed, and serves every waiting service of one view.
+#[derive(Default)]
+pub struct Staying(OnceCell<Sums>);
+
+#[derive(Default)]
+struct Sums {
+    /// The deployments whose replacement has begun.
+    leaving: BTreeSet<DeploymentId>,
+    by_host: BTreeMap<InstanceId, (u32, u32)>,
+    by_cluster: BTreeMap<ClusterName, Usage>,
+}
+
 /// Returns `None` unless the task would not even fit once all hosts are back, all standalone tasks have ended, and all
-/// deployments that have begun are complete.
-pub fn obstacle(view: &State, service: &Service) -> Option<Obstacle> {
+/// deployments that have begun are complete. The scheduler may still make room for it.
+pub fn obstacle(view: &State, service: &Service, staying: &Staying) -> Option<Obstacle> {
     let primary = service.primary().filter(|_| service.refused.is_some() && !service.is_daemon())?;
     // A queued task waits for a machine that a capacity provider starts.
     if view.tasks_of(&service.key).any(|task| task.is_queued()) {
@@ -49,23 +63,10 @@ pub fn obstacle(view: &State, service: &Service) -> Option<Obstacle> {
     }
     let facts = &view.task_definition(&primary.task_definition)?.facts;
     let needs = facts.requirements();
-    let moving =
-        view.services().filter(|it| it.deployments.len() > 1).filter_map(|it| Some((it, it.primary()?.id)));
-    let moving = moving.filter(|(it, id)| {
-        view.tasks_of(&it.key).any(|task| task.deployment() == Some(*id) && !task.is_stopped())
-    });
-    let leaving: BTreeSet<_> = moving.flat_map(|(it, _)| &it.deployments[1..]).map(|it| it.id).collect();
-    let stays = |task: &Task| {
-        task.desired == DesiredStatus::Running && task.deployment().is_some_and(|id| !leaving.contains(&id))
-    };
+    let sums = staying.0.get_or_init(|| Sums::of(view));
     let mut budget = view.budget(&service.key.cluster);
     if budget.excess(&needs).is_some() {
-        let neighbours = view.services().filter(|it| it.key.cluster == service.key.cluster);
-        let staying = neighbours
-            .flat_map(|it| view.tasks_of(&it.key))
-            .filter(|task| stays(task) && view.is_counted(task));
-        budget.used = Default::default();
-        staying.for_each(|task| budget.used.add_task(&task.needs));
+        budget.used = sums.by_cluster.get(&service.key.cluster).copied().unwrap_or_default();
         if let Some(excess) = budget.excess(&needs) {
             return Some(Obstacle {
                 cause: format!("With a new task, {}", excess.detail()),
@@ -74,13 +75,16 @@ pub fn obstacle(view: &State, service: &Service) -> Option<Obstacle> {
             });
         }
     }
+    let mut own = Sums::default();
+    view.tasks_of(&service.key).filter(|task| sums.stays(task)).for_each(|task| own.add(view, task));
     let free = |host: &ContainerInstance, counts_own: bool| {
-        let staying = view
-            .tasks_on(host.id)
-            .filter(|task| stays(task) && (counts_own || task.service().as_ref() != Some(&service.key)));
-        staying.fold((host.capacity.memory_mib, host.capacity.cpu_units), |(memory, cpu), task| {
-            (memory.saturating_sub(task.held.memory_mib), cpu.saturating_sub(task.held.cpu_units))
-        })
+        let held = |sums: &Sums| sums.by_host.get(&host.id).copied().unwrap_or_default();
+        let ((memory, cpu), (own_memory, own_cpu)) =
+            (held(sums), if counts_own { (0, 0) } else { held(&own) });
+        (
+            host.capacity.memory_mib.saturating_sub(memory - own_memory),
+            host.capacity.cpu_units.saturating_sub(cpu - own_cpu),
+        )
     };
     // A Fargate task may run on a host of another cluster.
     let may_borrow = service.spec.launch_type() == LaunchType::Fargate
@@ -122,6 +126,40 @@ pub fn obstacle(view: &State, service: &Service) -> Option<Obstacle> {
         cause: format!("A new task needs {needed} {unit}, and no host has more than {most} free{beside}"),
         cure: format!("reserve less ({settings}){stop_first}, or add a host"),
     })
+}
+
+impl Sums {
+    fn of(view: &State) -> Self {
+        let moving = view
+            .services()
+            .filter(|it| it.deployments.len() > 1)
+            .filter_map(|it| Some((it, it.primary()?.id)));
+        let moving = moving.filter(|(it, id)| {
+            view.tasks_of(&it.key).any(|task| task.deployment() == Some(*id) && !task.is_stopped())
+        });
+        let leaving = moving.flat_map(|(it, _)| &it.deployments[1..]).map(|it| it.id).collect();
+        let mut sums = Self { leaving, ..Self::default() };
+        for task in view.tasks.values() {
+            if sums.stays(task) {
+                sums.add(view, task);
+            }
+        }
+        sums
+    }
+
+    fn stays(&self, task: &Task) -> bool {
+        task.desired == DesiredStatus::Running
+            && task.deployment().is_some_and(|id| !self.leaving.contains(&id))
+    }
+
+    fn add(&mut self, view: &State, task: &Task) {
+        let (memory, cpu) = self.by_host.entry(task.instance).or_default();
+        (*memory, *cpu) =
+            (memory.saturating_add(task.held.memory_mib), cpu.saturating_add(task.held.cpu_units));
+        if view.is_counted(task) {
+            self.by_cluster.entry(task.cluster.clone()).or_default().add_task(&task.needs);
+        }
+    }
 }
 
 impl fmt::Display for Obstacle {

@@ -1,0 +1,179 @@
+//! The tasks that a service lacks, and that have no room yet.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use berth_state::ecs::view::capacity_provider::is_pinned;
+use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::kept_room;
+use berth_state::ecs::view::launch::{self, LaunchSettings};
+use berth_state::state::State;
+use berth_types::core::id::{InstanceId, ServiceKey, TaskId};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::capacity_provider::Distribution;
+use berth_types::ecs::priority;
+use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::service::{Deployment, Service, ServiceStatus};
+use berth_types::ecs::task::{DesiredStatus, Task};
+
+use crate::claims::{Rank, serves};
+use crate::eligibility::bounds;
+use crate::service::effective_deployment;
+use crate::service::start::Template;
+
+/// Identical tasks of one service.
+#[derive(Clone)]
+pub(crate) struct Need {
+    pub(crate) service: Arc<Service>,
+    /// The model of the tasks. It has no id and no host.
+    pub(crate) task: Task,
+    pub(crate) count: usize,
+    pub(crate) rank: Rank,
+    pub(crate) is_halted: bool,
+    /// The tasks that are replaced, as far as they are known.
+    pub(crate) old: Vec<TaskId>,
+    /// The service's own room that a new task may take over, by host.
+    pub(super) reusable: BTreeMap<InstanceId, Requirements>,
+    /// The highest comes first. A high priority gives a cluster that borrows hosts no advantage over their owner.
+    pub(super) turn: (i32, bool, i32),
+    is_down: bool,
+}
+
+impl Need {
+    /// Returns what a service needs for the tasks that it is missing, `most` at most.
+    pub(crate) fn of_missing(view: &State, service: &Arc<Service>, most: usize, now: Timestamp) -> Vec<Self> {
+        let Some(deployment) = deployment(service) else { return Vec::new() };
+        let present = kept_room::staying_tasks(view, &service.key).count();
+        let missing = (bounds(view, service, deployment).desired as usize).saturating_sub(present);
+        Self::of(view, service, (Rank::Missing, missing), most, now)
+    }
+
+    /// Returns what a service needs for tasks that replace running ones.
+    pub(crate) fn of_extra(view: &State, service: &Arc<Service>, most: usize, now: Timestamp) -> Vec<Self> {
+        let Some(deployment) = deployment(service) else { return Vec::new() };
+        let done =
+            kept_room::staying_tasks(view, &service.key).filter(|it| !is_outgoing(view, it, deployment));
+        let left = (service.desired_count as usize).saturating_sub(done.count());
+        // A deployment goes on in the room of the tasks that it has replaced, but a drain frees none.
+        let count = if service.deployments.len() > 1 { left.min(1) } else { left };
+        Self::of(view, service, (Rank::Extra, count.min(most)), most, now)
+    }
+
+    /// Returns what a service needs for the tasks that its planner could not place.
+    pub(super) fn of_unplaced(view: &State, service: &Arc<Service>, now: Timestamp) -> Vec<Self> {
+        let Some(unplaced) = service.refused.as_ref().map(|it| it.unplaced as usize) else {
+            return Vec::new();
+        };
+        if kept_room::staying_tasks(view, &service.key).count() < service.desired_count as usize {
+            Self::of_missing(view, service, unplaced, now)
+        } else {
+            Self::of_extra(view, service, unplaced, now)
+        }
+    }
+
+    /// Like [`Self::of_unplaced`], but nothing leaves for a replacement that gets on by itself, or whose tasks fail.
+    pub(super) fn of_waiting(view: &State, service: &Arc<Service>, now: Timestamp) -> Vec<Self> {
+        let is_stuck = || {
+            let mut tasks =
+                view.tasks_of(&service.key).filter(|it| !it.is_stopped() && view.is_reachable(it));
+            let failed_at = deployment(service).and_then(|it| it.last_crash_at);
+            let is_surging = kept_room::staying_tasks(view, &service.key).count()
+                > service.desired_count as usize
+                && service.settings.shifting.is_none()
+                && service.task_sets.is_empty();
+            !is_surging
+                && tasks.all(|task| task.is_running())
+                && failed_at
+                    .is_none_or(|at| service.deployments.len() == 1 || now.since(at) > super::PROMISE_TIMEOUT)
+        };
+        let mut needs = Self::of_unplaced(view, service, now);
+        needs.retain(|need| need.rank != Rank::Extra || is_stuck());
+        needs
+    }
+
+    /// Returns one need for each capacity provider, for those of `count` tasks that have no kept room.
+    fn of(
+        view: &State,
+        service: &Arc<Service>,
+        (rank, count): (Rank, usize),
+        most: usize,
+        now: Timestamp,
+    ) -> Vec<Self> {
+        let known = deployment(service).and_then(|it| Some((it, view.task_definition(&it.task_definition)?)));
+        let Some((deployment, definition)) = known.filter(|_| count > 0) else { return Vec::new() };
+        let template = Template::new(service, deployment, definition, now).into_task();
+        let mut own = kept_room::on(view, None);
+        own.retain(|it| {
+            it.service.key == service.key
+                && it.standby.is_none()
+                && view.instance(it.host).is_some_and(|it| it.takes_tasks())
+        });
+        let (enough, too_small): (Vec<_>, Vec<_>) =
+            own.into_iter().partition(|it| serves(it, &template.needs));
+        let mut reusable: BTreeMap<_, _> =
+            too_small.iter().map(|it| (it.host, it.entry.room.clone())).collect();
+        let (outgoing, current): (Vec<_>, Vec<_>) =
+            kept_room::staying_tasks(view, &service.key).partition(|it| is_outgoing(view, it, deployment));
+        if rank == Rank::Extra && bounds(view, service, deployment).may_stop_first() {
+            reusable.extend(outgoing.iter().map(|task| (task.instance, task.held.clone())));
+        }
+        let is_down = outgoing.is_empty() && current.is_empty();
+        let mut division = Distribution::new(LaunchSettings::strategy_of(service, deployment.id), current);
+        let mut counts: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+        for _ in 0..count.saturating_sub(enough.len()).min(most) {
+            *counts.entry(division.add()).or_default() += 1;
+        }
+        let is_tied =
+            rank == Rank::Missing && is_pinned(view, &service.key.cluster, Some(service), &definition.facts);
+        let (priority, owns_hosts) =
+            (priority::of_service(service), !fargate::uses_other_clusters(view, &service.key.cluster));
+        let turn = (if owns_hosts { priority } else { priority.min(0) }, owns_hosts, priority);
+        let need = |(provider, count)| {
+            let mut task = template.clone();
+            launch::assign(view, &mut task, provider);
+            Self {
+                service: Arc::clone(service),
+                task,
+                count,
+                rank: if is_tied { Rank::Tied } else { rank },
+                is_halted: deployment.trouble.halted,
+                old: Vec::new(),
+                reusable: reusable.clone(),
+                turn,
+                is_down,
+            }
+        };
+        counts.into_iter().map(need).collect()
+    }
+
+    pub(crate) fn priority(&self) -> i32 {
+        priority::of_service(&self.service)
+    }
+
+    /// The order of claims. Large tasks come before small ones, which fit into what is left.
+    pub(crate) fn order(&self) -> (Reverse<i32>, Rank, Reverse<[u32; 4]>, ServiceKey) {
+        let Requirements { gpus, memory_mib, cpu_units, .. } = self.task.needs;
+        let urgency = [self.is_down.into(), gpus, memory_mib, cpu_units];
+        (Reverse(self.priority()), self.rank, Reverse(urgency), self.service.key.clone())
+    }
+
+    /// Returns the running tasks that the new ones replace, which must not repel them.
+    pub(super) fn outgoing(&self, view: &State) -> BTreeSet<TaskId> {
+        let tasks = view.tasks_of(&self.service.key).filter(|task| task.desired == DesiredStatus::Running);
+        tasks.filter(|task| task.deployment() != self.task.deployment()).map(|task| task.id).collect()
+    }
+}
+
+/// Returns the deployment whose tasks the service starts.
+fn deployment(service: &Service) -> Option<&Deployment> {
+    let set = service.task_sets.iter().find(|set| !set.stable).or(service.task_sets.first());
+    let deployment =
+        service.primary().map(|it| effective_deployment(service, it)).or(set.map(|it| &it.deployment));
+    deployment.filter(|_| service.status == ServiceStatus::Active && !service.is_daemon())
+}
+
+fn is_outgoing(view: &State, task: &Task, deployment: &Deployment) -> bool {
+    task.deployment() != Some(deployment.id)
+        || !view.instance(task.instance).is_some_and(|it| it.takes_tasks())
+}

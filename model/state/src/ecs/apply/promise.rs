@@ -1,0 +1,97 @@
+//! Promises room to tasks that are not placed yet, in the log entry that makes other tasks leave it (ADR 100).
+
+use berth_types::core::id::{ServiceKey, TaskId};
+use berth_types::core::limits::TASKS_PER_COMMAND;
+use berth_types::ecs::resource::fits;
+use berth_types::ecs::room::{MakeRoom, purpose};
+use berth_types::ecs::task::DesiredStatus;
+
+use super::{service, task};
+use crate::apply::{APPLIED, Context, UNCHANGED};
+use crate::change::Change;
+use crate::command::Reply;
+use crate::ecs::view::kept_room;
+use crate::ecs::view::placement::obstacles;
+use crate::state::State;
+
+pub(crate) fn make(context: &mut Context<'_>, command: &MakeRoom) -> Reply {
+    if !is_current(context.state, command) {
+        return UNCHANGED;
+    }
+    let ((key, _), kept) = (&command.service, &command.kept);
+    let leaving = kept.promise.as_ref().map_or(&[][..], |promise| &promise.leaving);
+    let owners: Vec<_> = kept_room::on(context.state, Some(kept.host))
+        .iter()
+        .filter(|it| leaving.contains(&it.entry.task))
+        .map(|it| (it.service.key.clone(), it.entry.task))
+        .collect();
+    for (owner, task) in owners {
+        withdraw(context, &owner, task)?;
+    }
+    context.state.kept_room.entry(key.clone()).or_default().push_back(kept.clone());
+    context.changed(Change::Service(key.clone()));
+    let announce = |context: &mut Context<'_>, verb: &str, id: TaskId| {
+        let Some(owner) = context.state.task(id).map(|task| task.service()) else { return };
+        let of = owner.as_ref().map(|it| format!(" of (service {})", it.name)).unwrap_or_default();
+        let message = format!("(task {id}){of} is being {verb} {}.", purpose(key, kept.task));
+        owner.iter().chain([key]).for_each(|it| service::record_event(context, it, &message));
+    };
+    for start in &command.moves {
+        start
+            .tasks
+            .iter()
+            .filter_map(|it| it.scheduling.replaces)
+            .for_each(|id| announce(context, "moved", id));
+        task::start(context, start)?;
+    }
+    for stop in &command.stops {
+        stop.tasks.iter().for_each(|id| announce(context, "stopped", *id));
+        task::stop(context, stop)?;
+        if let Some((owner, _)) = &stop.service {
+            context.service_mut(owner)?.steady = false;
+        }
+    }
+    command.reruns.iter().for_each(|job| task::enqueue(context, job));
+    APPLIED
+}
+
+pub(crate) fn withdraw(context: &mut Context<'_>, service: &ServiceKey, task: TaskId) -> Reply {
+    let Some(entries) = context.state.kept_room.get_mut(service) else { return UNCHANGED };
+    let Some(at) = entries.iter().position(|entry| entry.task == task) else { return UNCHANGED };
+    let host = entries.remove(at).host;
+    context.changed(Change::Service(service.clone()));
+    if let Some(instance) = context.state.instance(host) {
+        context.instance_changed(host, instance.cluster.clone(), true);
+    }
+    APPLIED
+}
+
+/// Checks everything that could make a part of the command fail, or make tasks leave in vain.
+fn is_current(state: &State, command: &MakeRoom) -> bool {
+    let ((key, _), kept) = (&command.service, &command.kept);
+    let moved = command.moves.iter().filter_map(|it| it.service.as_ref());
+    let stopped = command.stops.iter().filter_map(|it| it.service.as_ref());
+    let is_wanted =
+        |id: &TaskId| state.task(*id).is_some_and(|it| it.shown_desired() == DesiredStatus::Running);
+    moved
+        .chain(stopped)
+        .chain([&command.service])
+        .all(|(key, generation)| state.service(key).is_some_and(|service| service.generation == *generation))
+        && kept_room::promised_to(state, key).count() < kept_room::unplaced_tasks(state, key)
+        && kept_room::promised_to(state, key).all(|entry| entry.task != kept.task)
+        && command.relied_on.iter().all(|id| state.task(*id).is_some_and(|task| task.is_running()))
+        && command.stops.iter().flat_map(|stop| &stop.tasks).all(is_wanted)
+        && command.reruns.iter().all(|job| state.task(job.id).is_none())
+        && command.moves.iter().all(|start| {
+            start.tasks.len() <= TASKS_PER_COMMAND
+                && start.tasks.iter().all(|task| {
+                    task.service().as_ref() == start.service.as_ref().map(|(key, _)| key)
+                        && task.scheduling.queue.is_none()
+                        && task.scheduling.replaces.as_ref().is_some_and(is_wanted)
+                        && obstacles(state, task, None).is_empty()
+                })
+        })
+        && state.instance(kept.host).zip(kept.promise.as_ref()).is_some_and(|(host, promise)| {
+            fits(&kept.room, &host.capacity, &kept_room::taken_after(state, host, &promise.leaving)).is_ok()
+        })
+}
