@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use berth_planners::Policy;
 use berth_scheduler::placement::{CountScope, Placer, Request};
 use berth_scheduler::service::plan;
+use berth_scheduler::what_if;
 use berth_state::command::Command;
 use berth_state::fixture;
 use berth_state::fixture::{CLUSTER, Machine, definition, instance, service, service_key};
@@ -16,6 +17,7 @@ use berth_types::ecs::command::TaskReport;
 use berth_types::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
 use berth_types::ecs::service::Service;
 use berth_types::ecs::task::TaskStatus;
+use berth_validation::scheduling::what_if::Question;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
@@ -31,6 +33,9 @@ fn main() {
     }
     for (instances, tasks) in [(1_000, 10_000), (5_000, 100_000)] {
         plan_and_apply(instances, tasks);
+    }
+    for memory_mib in [12_000, 24_000, 26_000] {
+        foresee(memory_mib);
     }
 }
 
@@ -163,6 +168,45 @@ fn report_all(machine: &mut Machine, instances: u64, tasks: u32) {
     print_line(&format!(
         "{instances:>6} instances  report {:>9} tasks/s, snapshot {bytes} bytes in {encoding:?}",
         rate(tasks, took)
+    ));
+}
+
+/// Measures "what if" and the check for `no-spare-room`, with 1,000 hosts and 2,000 services of five tasks.
+fn foresee(memory_mib: u32) {
+    const CHECKS: u32 = 20;
+    let mut machine = fleet(1_000);
+    for number in 0..2_000 {
+        let definition =
+            definition(&format!("s{number}"), 1, 100, memory_mib - number % 7 * memory_mib / 100);
+        let service = service(&format!("s{number}"), 5, &definition.key);
+        machine.define(&definition);
+        machine.create(&service);
+        let ids = u128::from(5 * number)..u128::from(5 * number + 5);
+        let task =
+            |id| fixture::service_task(id, 1 + id % 1_000, &definition, &service, service.deployments[0].id);
+        machine.start(ids.clone().map(task).collect());
+        ids.for_each(|id| machine.run(TaskId::new(id)));
+    }
+    let (usage, begin) = (what_if::Usage::new(), now());
+    for check in 0..CHECKS {
+        let time = machine.now.plus(Duration::from_secs(5) * check);
+        black_box(what_if::risk::indispensable_hosts(&machine.state, &usage, time));
+    }
+    let check = begin.elapsed() / CHECKS;
+    let [host, zone] = [1, 334].map(|count| {
+        let (lost, begin) = ((1..).step_by(3).take(count).map(InstanceId::new).collect(), now());
+        black_box(what_if::answer(
+            &machine.state,
+            &CLUSTER.into(),
+            &Question::Without(lost),
+            &usage,
+            machine.now,
+        ));
+        begin.elapsed()
+    });
+    let percent = machine.state.instances().map(|it| it.held.memory_mib).sum::<u32>() / (10 * 256 * 1024);
+    print_line(&format!(
+        "  1000 instances, {percent} % reserved: no-spare-room {check:.1?} a check, what if {host:.1?} for a host, {zone:.1?} for a zone"
     ));
 }
 

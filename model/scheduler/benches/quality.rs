@@ -1,211 +1,157 @@
-//! Benchmarks placement quality: the number of instances used, compared with a lower bound and with first fit, and how
-//! evenly each service is spread over zones. Run by `make bench`; the results are only printed.
+//! Finds the fewest hosts that run a workload with churn, beside a lower bound and a model of Nomad's score, and counts
+//! stranded GPUs. Run by `make bench`; the results are only printed.
+//!
+//! `BERTH_WORKLOAD` names a further workload. Each line of that file has: start minute, end minute, CPU units, MiB, GPUs
+//! and replicas, separated by commas. Lines that begin with `#` are ignored.
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use berth_state::fixture::SeededRng;
 
-use berth_scheduler::placement::{CountScope, Placer, Request};
-use berth_state::fixture::{
-    CLUSTER, Machine, SeededRng, definition, instance, service, service_key, service_task,
-};
-use berth_types::core::id::{ClusterName, InstanceId};
-use berth_types::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
-use berth_types::ecs::resource::{Requirements, fits};
-use berth_types::ecs::service::Service;
-use berth_types::ecs::task_definition::TaskDefinition;
+#[path = "quality/policies.rs"]
+mod policies;
 
-const ZONES: [&str; 3] = ["a", "b", "c"];
-/// The host sizes of two fleets: one uniform, and one with four sizes. The binpack strategy fills the smallest hosts
-/// first, so it uses more small hosts.
-const FLEETS: [(&str, &[(u32, u32)]); 2] = [
-    ("uniform", &[(4_096, 8_192)]),
-    ("mixed", &[(2_048, 4_096), (4_096, 8_192), (8_192, 16_384), (4_096, 32_768)]),
+use policies::{Fleet, POLICIES, Size};
+
+const SEEDS: u32 = 10;
+
+/// Task sizes, each with its weight.
+type Mix = &'static [(Size, u32)];
+
+const FEW_LARGE: Mix =
+    &[([256, 512, 0], 64), ([512, 1024, 0], 22), ([1024, 2048, 0], 12), ([2048, 14_336, 0], 2)];
+const VARIED: Mix = &[
+    ([128, 256, 0], 30),
+    ([512, 512, 0], 20),
+    ([256, 4096, 0], 20),
+    ([2048, 1024, 0], 15),
+    ([1024, 8192, 0], 15),
 ];
-const TASKS: [(u32, u32); 6] =
-    [(128, 256), (256, 512), (512, 512), (1_024, 2_048), (256, 4_096), (2_048, 1_024)];
-const SEEDS: u64 = 5;
+const WITH_GPUS: Mix = &[
+    ([4096, 16_384, 0], 15),
+    ([16_384, 65_536, 0], 15),
+    ([4096, 16_384, 1], 30),
+    ([12_288, 49_152, 1], 30),
+    ([16_384, 65_536, 2], 7),
+    ([65_536, 262_144, 8], 3),
+];
+const GPU_HOSTS: [Size; 4] =
+    [[98_304, 393_216, 8], [98_304, 393_216, 8], [32_768, 131_072, 2], [98_304, 393_216, 0]];
 
-/// A workload: services, each with its task definition and desired task count.
-type Mix = Vec<(Service, TaskDefinition, u32)>;
-
-/// The result of placing all tasks of a workload.
-#[derive(Default)]
-struct Outcome {
-    used: BTreeSet<InstanceId>,
-    unplaced: u32,
-    /// The largest difference in task count between two zones, for any one service.
-    imbalance: usize,
+struct Deployment {
+    minutes: std::ops::Range<u32>,
+    size: Size,
+    replicas: u32,
 }
 
-fn main() {
-    for (hosts, services) in [(60, 20), (300, 100)] {
-        for (kind, sizes) in FLEETS {
-            (1..=SEEDS).for_each(|seed| compare(kind, sizes, hosts, services, seed));
+fn main() -> Result<(), String> {
+    let generated = |mix| (0..SEEDS).map(|seed| generate(mix, seed)).collect::<Vec<_>>();
+    let mut workloads = vec![("few large tasks", generated(FEW_LARGE)), ("varied tasks", generated(VARIED))];
+    if let Some(path) = std::env::var_os("BERTH_WORKLOAD") {
+        let read =
+            std::fs::read_to_string(&path).map_err(|error| error.to_string()).and_then(|text| parse(&text));
+        workloads
+            .insert(0, ("the file", vec![read.map_err(|error| format!("{}: {error}", path.display()))?]));
+    }
+    for (name, samples) in workloads {
+        for cores in [4, 8] {
+            let gpus = samples.iter().flatten().map(|it| it.size[2]).max().unwrap_or(0);
+            println!("{name}, hosts of {cores} cores and {} GiB", 4 * cores);
+            compare(&samples, [1024 * cores, 4096 * cores, gpus]);
         }
     }
+    println!("60 hosts, and tasks that ask for all their GPUs");
+    for (name, policy) in POLICIES {
+        let idle: f64 = generated(WITH_GPUS).iter().map(|workload| stranded_percent(workload, policy)).sum();
+        println!("    {name:<20} {:.1} % of GPUs stranded", idle / f64::from(SEEDS));
+    }
+    Ok(())
 }
 
-fn compare(kind: &str, sizes: &[(u32, u32)], hosts: u64, services: u64, seed: u64) {
-    let mut dice = SeededRng::new(seed);
-    let (empty, mix) = (fleet(sizes, hosts, &mut dice), mix(services, &mut dice));
-    let least = lower_bound(&empty, &mix);
-    let first_fit = first_fit(&empty, &mix);
-    print_line(&format!(
-        "{hosts:>4} {kind} hosts, {services:>3} services, seed {seed}: at least {least} instances, first fit {} ({})",
-        first_fit.used.len(),
-        ratio(first_fit.used.len(), least)
-    ));
-    for (name, strategy) in strategies() {
-        let outcome = place(&empty, &mix, &strategy);
-        print_line(&format!(
-            "    {name:<30} {:>4} instances ({}), zone imbalance at most {}, {} tasks unplaced",
-            outcome.used.len(),
-            ratio(outcome.used.len(), least),
-            outcome.imbalance,
-            outcome.unplaced
-        ));
+fn compare(samples: &[Vec<Deployment>], host: Size) {
+    if samples.iter().flatten().any(|it| (0..3).any(|at| it.size[at] > host[at])) {
+        return println!("    a task is larger than such a host");
+    }
+    let mean = |sum: usize| sum as f64 / samples.len() as f64;
+    println!(
+        "    {:<20} {:.1} hosts",
+        "lower bound",
+        mean(samples.iter().map(|it| lower_bound(it, host)).sum())
+    );
+    for (name, policy) in POLICIES {
+        let fewest = samples.iter().filter_map(|workload| {
+            (lower_bound(workload, host)..)
+                .find_map(|count| Some((count, replay(workload, policy(vec![host; count]))?)))
+        });
+        let (hosts, together) = fewest.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
+        println!(
+            "    {name:<20} {:.1} hosts, {:.1} deployments with all replicas on one",
+            mean(hosts),
+            mean(together)
+        );
     }
 }
 
-fn strategies() -> [(&'static str, Vec<Strategy>); 4] {
-    let zone = || Strategy::Spread(SpreadField::Attribute("ecs.availability-zone".to_owned()));
-    [
-        ("binpack memory", vec![Strategy::Binpack(PackField::Memory)]),
-        ("binpack cpu", vec![Strategy::Binpack(PackField::Cpu)]),
-        ("zones, then binpack memory", vec![zone(), Strategy::Binpack(PackField::Memory)]),
-        ("default: zones, then instances", Vec::new()),
-    ]
-}
-
-fn fleet(sizes: &[(u32, u32)], hosts: u64, seeded_rng: &mut SeededRng) -> Machine {
-    let mut machine = Machine::new();
-    for number in 0..hosts {
-        let (cpu_units, memory_mib) = *seeded_rng.pick(sizes);
-        let zone = ZONES[usize::try_from(number % 3).expect("a remainder of 3 fits in usize")];
-        machine.register(instance(u128::from(number) + 1, zone, cpu_units, memory_mib));
-    }
-    machine
-}
-
-fn mix(services: u64, seeded_rng: &mut SeededRng) -> Mix {
-    let one = |number: u64| {
-        let (cpu_units, memory_mib) = *seeded_rng.pick(&TASKS);
-        let name = format!("s{number}");
-        let definition = definition(&name, 1, cpu_units, memory_mib);
-        let count = 3 + seeded_rng.small(9);
-        (service(&name, count, &definition.key), definition, count)
+fn generate(mix: Mix, seed: u32) -> Vec<Deployment> {
+    let mut rng = SeededRng::new(seed.into());
+    let sizes: Vec<Size> = mix.iter().flat_map(|(size, weight)| (0..*weight).map(|_| *size)).collect();
+    let one = |number: u32| Deployment {
+        minutes: 12 * number..12 * number + rng.pick(&[60, 60, 120, 120, 240, 600, 1500, 99_999]),
+        size: *rng.pick(&sizes),
+        replicas: *rng.pick(&[1, 1, 1, 1, 1, 1, 2, 2, 3, 5]),
     };
-    (0..services).map(one).collect()
+    (0..400).map(one).collect()
 }
 
-/// Returns a lower bound on the number of instances needed. It counts the instances of the largest size that would
-/// cover the total CPU demand, does the same for memory, and takes the higher count.
-fn lower_bound(machine: &Machine, mix: &Mix) -> usize {
-    let demand = |of: fn(&Requirements) -> u32| {
-        let one = |(_, definition, count): &(Service, TaskDefinition, u32)| {
-            u64::from(of(&definition.facts.requirements())) * u64::from(*count)
+fn parse(text: &str) -> Result<Vec<Deployment>, String> {
+    let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+    let mut workload = Vec::new();
+    for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
+        let fields: Option<Vec<u32>> = line.split(',').map(|field| field.trim().parse().ok()).collect();
+        let Some(&[start, end, cpu, memory, gpus @ 0..=64, replicas @ 1..=100]) = fields.as_deref() else {
+            return Err(format!(
+                "line {number} is not six numbers with commas, for at most 64 GPUs and 1 to 100 replicas"
+            ));
         };
-        mix.iter().map(one).sum::<u64>()
-    };
-    let needed = |mut offers: Vec<u32>, demand: u64| {
-        offers.sort_unstable_by(|one, other| other.cmp(one));
-        let mut sum = 0;
-        offers
-            .into_iter()
-            .take_while(|offer| {
-                let is_short = sum < demand;
-                sum += u64::from(*offer);
-                is_short
-            })
-            .count()
-    };
-    let instances = || machine.state.instances();
-    let cpu =
-        needed(instances().map(|one| one.capacity.cpu_units).collect(), demand(|needs| needs.cpu_units));
-    let memory =
-        needed(instances().map(|one| one.capacity.memory_mib).collect(), demand(|needs| needs.memory_mib));
-    cpu.max(memory)
+        workload.push(Deployment { minutes: start..end, size: [cpu, memory, gpus], replicas });
+    }
+    workload.sort_by_key(|it| it.minutes.start);
+    Ok(workload)
 }
 
-/// Places each task on the first instance that has room.
-fn first_fit(machine: &Machine, mix: &Mix) -> Outcome {
-    let mut held: BTreeMap<InstanceId, Requirements> = BTreeMap::new();
-    let nothing = Requirements::default();
-    let mut outcome = Outcome::default();
-    for (_, definition, count) in mix {
-        let needs = definition.facts.requirements();
-        for _ in 0..*count {
-            let found = machine
-                .state
-                .instances()
-                .find(|one| fits(&needs, &one.capacity, held.get(&one.id).unwrap_or(&nothing)).is_ok());
-            match found {
-                Some(one) => {
-                    held.entry(one.id).or_default().add(&needs);
-                    outcome.used.insert(one.id);
-                }
-                None => outcome.unplaced += 1,
-            }
+/// Returns the hosts that the busiest minute would need if tasks could be split.
+fn lower_bound(workload: &[Deployment], host: Size) -> usize {
+    let needed = |minute: u32, at: usize| {
+        let live = workload.iter().filter(|it| it.minutes.contains(&minute));
+        live.map(|it| (it.size[at] * it.replicas) as usize).sum::<usize>().div_ceil(host[at].max(1) as usize)
+    };
+    workload.iter().flat_map(|it| (0..3).map(|at| needed(it.minutes.start, at))).max().unwrap_or(0)
+}
+
+/// Returns how many deployments began with all replicas on one host, or `None` if a task was refused.
+fn replay(workload: &[Deployment], mut fleet: Box<dyn Fleet>) -> Option<usize> {
+    let (mut live, mut together) = (Vec::<usize>::new(), 0);
+    for (number, next) in workload.iter().enumerate() {
+        live.extract_if(.., |it| workload[*it].minutes.end <= next.minutes.start)
+            .for_each(|it| fleet.stop(it));
+        let hosts = Some(fleet.start(number, next.size, next.replicas))
+            .filter(|it| it.len() == next.replicas as usize)?;
+        together += usize::from(hosts.len() > 1 && hosts.iter().all(|host| *host == hosts[0]));
+        live.push(number);
+    }
+    Some(together)
+}
+
+/// Starts tasks until they have asked for every GPU, and returns the share that is still idle.
+fn stranded_percent(workload: &[Deployment], policy: policies::Policy) -> f64 {
+    let hosts = GPU_HOSTS.repeat(15);
+    let total: u32 = hosts.iter().map(|host| host[2]).sum();
+    let (mut fleet, mut asked, mut used) = (policy(hosts), 0, 0);
+    for (number, next) in workload.iter().enumerate() {
+        let gpus = next.size[2] * next.replicas;
+        if asked < total && asked + gpus <= total {
+            asked += gpus;
+            used += next.size[2] * fleet.start(number, next.size, next.replicas).len() as u32;
         }
     }
-    outcome
-}
-
-fn place(empty: &Machine, mix: &Mix, strategy: &[Strategy]) -> Outcome {
-    let mut machine = empty.clone();
-    let rules = PlacementRules { constraints: Vec::new(), strategy: strategy.to_vec() };
-    let mut outcome = Outcome::default();
-    for (number, (service, definition, count)) in (1_u128..).zip(mix) {
-        machine.define(definition);
-        machine.create(service);
-        let chosen = choose(&machine, &rules, service, definition, *count);
-        outcome.unplaced +=
-            *count - u32::try_from(chosen.len()).expect("the number placed is at most the u32 count");
-        let mut zones: BTreeMap<String, usize> = ZONES.map(|zone| (zone.to_owned(), 0)).into();
-        let deployment = service.deployments[0].id;
-        let mut tasks = Vec::new();
-        for (place, id) in (0..).zip(chosen) {
-            outcome.used.insert(id);
-            let zone = machine.state.instance(id).expect("the chosen instance exists").zone().to_owned();
-            *zones.entry(zone).or_default() += 1;
-            tasks.push(service_task(number * 10_000 + place, id.number(), definition, service, deployment));
-        }
-        machine.start(tasks);
-        let (most, least) = (zones.values().max(), zones.values().min());
-        outcome.imbalance = outcome.imbalance.max(most.unwrap_or(&0) - least.unwrap_or(&0));
-    }
-    outcome
-}
-
-fn choose(
-    machine: &Machine,
-    rules: &PlacementRules,
-    service: &Service,
-    definition: &TaskDefinition,
-    count: u32,
-) -> Vec<InstanceId> {
-    let (cluster, leaving) = (ClusterName::new(CLUSTER), BTreeSet::new());
-    let key = service_key(service.key.name.as_str());
-    let needs = definition.facts.requirements();
-    let mut placer = Placer::new(&Request {
-        view: &machine.state,
-        cluster: &cluster,
-        is_fargate: false,
-        rules,
-        facts: &definition.facts,
-        images: Default::default(),
-        counted: CountScope::Service { key: &key, leaving: &leaving },
-        zone: None,
-        seed: 1,
-    });
-    (0..count).map_while(|_| placer.place(&needs).ok()).collect()
-}
-
-#[expect(clippy::cast_precision_loss, reason = "fleets are small")]
-fn ratio(used: usize, least: usize) -> String {
-    format!("{:.2}x", used as f64 / least.max(1) as f64)
-}
-
-#[expect(clippy::print_stdout, reason = "a benchmark prints its results")]
-fn print_line(line: &str) {
-    println!("{line}");
+    100.0 * f64::from(total - used) / f64::from(total)
 }
