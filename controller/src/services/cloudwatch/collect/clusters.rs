@@ -1,5 +1,5 @@
 //! The `AWS/ECS` metrics of all services and clusters. Source of names, dimensions and units: ECS developer guide,
-//! "Amazon ECS CloudWatch metrics".
+//! "Amazon ECS CloudWatch metrics". `ECS/Services` is Berth's own.
 
 use berth_state::state::State;
 use berth_types::cloudwatch::metric::Stats;
@@ -11,11 +11,17 @@ use super::points::{Points, metric};
 use super::usage::{Minute, ShareSelector, Tally, total_share};
 
 const ECS: &str = "AWS/ECS";
+const SERVICES: &str = "ECS/Services";
 
 /// The utilisation metrics, each with the function that selects its resource (CPU or memory) from a task's usage
 /// totals.
 const KINDS: [(&str, ShareSelector); 2] =
     [("CPUUtilization", |tally| tally.cpu), ("MemoryUtilization", |tally| tally.memory)];
+
+/// The names and units of what one task uses. Unlike a percentage, an amount needs no reservation, and keeps its meaning
+/// when the reservation changes.
+const AMOUNTS: [(&str, &str, ShareSelector); 2] =
+    [("CpuUtilized", "None", |tally| tally.cpu), ("MemoryUtilized", "Megabytes", |tally| tally.memory)];
 
 // === impl Points ===
 
@@ -34,6 +40,12 @@ impl Points {
 
     fn add_service(&mut self, service: &Service, tasks: &[&Tally]) {
         let dimensions = service_dimensions(service);
+        for (name, unit, share) in AMOUNTS {
+            let amounts = tasks.iter().map(|tally| Stats::of(total_share(&[tally], share).used, 1.0));
+            if let Some(stats) = amounts.reduce(Stats::merge) {
+                self.add(metric((SERVICES, &dimensions), name), unit, stats);
+            }
+        }
         for (utilization, share) in &KINDS {
             let percents = tasks.iter().filter_map(|tally| share(tally).percent());
             let stats = percents.map(|percent| Stats::of(percent, 1.0)).reduce(Stats::merge);
