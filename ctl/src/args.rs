@@ -155,6 +155,10 @@ pub(crate) enum Command {
     Ps(cmd::ps::Ps),
     /// Show live CPU and memory usage
     Top(cmd::top::Top),
+    /// Show what would stay down without a host or a zone
+    WhatIf(cmd::what_if::WhatIf),
+    /// Compare each service's reservations with its measured peak
+    Reservations(cmd::reservations::Reservations),
     /// Show container logs
     #[command(alias = "log")]
     Logs(cmd::logs::Logs),

@@ -54,6 +54,7 @@ pub(crate) mod profile;
 pub(crate) mod ps;
 pub(crate) mod reboot;
 pub(crate) mod reconciler;
+pub(crate) mod reservations;
 pub(crate) mod rotate;
 pub(crate) mod rule;
 pub(crate) mod run;
@@ -73,6 +74,7 @@ pub(crate) mod uninstall;
 pub(crate) mod up;
 pub(crate) mod upgrade;
 pub(crate) mod volume;
+pub(crate) mod what_if;
 pub(crate) mod whoami;
 
 /// Runs one command. Each command's future is boxed, because otherwise this function's future would be as large as the
@@ -99,6 +101,8 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Status(status) => Box::pin(status.run(context)).await,
         Command::Ps(ps) => Box::pin(ps.run(context)).await,
         Command::Top(top) => Box::pin(top.run(context)).await,
+        Command::WhatIf(what_if) => Box::pin(what_if.run(context)).await,
+        Command::Reservations(reservations) => Box::pin(reservations.run(context)).await,
         Command::Exec(exec) => Box::pin(exec.run(context)).await,
         Command::Cp(cp) => Box::pin(cp.run(context)).await,
         Command::PortForward(forward) => Box::pin(forward.run(context)).await,

@@ -80,6 +80,7 @@ mod task_network;
 mod task_sets;
 mod traffic;
 mod volumes;
+mod what_if;
 
 use std::time::Duration;
 

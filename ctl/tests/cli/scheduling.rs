@@ -208,3 +208,17 @@ async fn a_deployment_in_progress_is_listed_and_can_be_rolled_back() {
     assert_eq!(stage.berth("service rollback web").await.code, 0);
     assert!(calls.lock().await.contains(&"StopServiceDeployment Rollback".to_owned()));
 }
+
+#[tokio::test]
+async fn an_older_controller_cannot_say_what_if_but_still_drains() {
+    let script = Script::default();
+    let calls = script.calls.clone();
+    let stage = Fixture::new(script).await;
+    for line in [format!("what-if {ID}"), format!("instance drain {ID} --dry-run")] {
+        let ran = stage.berth(&line).await;
+        assert!(ran.code == 1 && ran.stderr.contains("too old"), "{}", ran.stderr);
+    }
+    let ran = stage.berth(&format!("instance drain {ID} -o json")).await;
+    assert_eq!((ran.code, ran.stderr.as_str()), (0, ""));
+    assert_eq!(*calls.lock().await, ["DrainInstances None false"]);
+}

@@ -11,7 +11,7 @@ use clap::Args;
 use tokio::time::Instant;
 
 use crate::api;
-use crate::cmd::volume;
+use crate::cmd::{volume, what_if};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::names::{short, short_id};
@@ -24,9 +24,11 @@ use crate::wait::POLL;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 One-off tasks keep running unless you pass --stop-standalone. `berth instance drains` shows what blocks a
-drain. --wait does not wait for an instance whose agent is disconnected.
+drain. --wait does not wait for an instance whose agent is disconnected. A drain warns of tasks that will
+not fit elsewhere, or will be stopped to make room.
 
 Examples:
+  berth instance drain web-1 --dry-run
   berth instance drain 3f2a91c0b7e4 --wait --timeout 10m
   berth instance drain 3f2a91c0b7e4 --deadline 5m --stop-standalone --wait
   berth instance activate 3f2a91c0b7e4")]
@@ -43,6 +45,9 @@ pub(crate) struct Drain {
     /// Move persistent volumes to other instances, and wait for the copies; their tasks stop meanwhile
     #[arg(long)]
     move_volumes: bool,
+    /// Change nothing, and show where the tasks would go, as `berth what-if` does
+    #[arg(long)]
+    dry_run: bool,
     /// Wait until the instances have no running tasks
     #[arg(long)]
     wait: bool,
@@ -67,6 +72,12 @@ impl Drain {
             Err(_) if !self.move_volumes => Vec::new(),
             volumes => volumes?,
         };
+        if self.dry_run {
+            what_if::show(context, &what_if::ask(session, &ids, "").await?)?;
+            self.explain_dry_run(context, &volumes);
+            return Ok(());
+        }
+        what_if::warn_of_drain(context, session, &ids).await;
         let request = DrainInstancesRequest {
             cluster: session.cluster.clone(),
             container_instances: ids.clone(),
@@ -98,6 +109,21 @@ impl Drain {
             return self.until_empty(context, &session.for_waits(), &ids).await;
         }
         show(context, &response, &response.drains)
+    }
+
+    /// Says how a drain differs from the loss that the forecast describes.
+    fn explain_dry_run(&self, context: &Context, volumes: &[String]) {
+        if !volumes.is_empty() {
+            let fate = if self.move_volumes {
+                "The drain would move them with their tasks, which need further room"
+            } else {
+                "Without --move-volumes, they and their tasks stay on the instance"
+            };
+            context
+                .output
+                .note(&format!("This answer counts these volumes as lost: {}. {fate}.", volumes.join(", ")));
+        }
+        context.output.note("This was a dry run: nothing was drained.");
     }
 
     async fn until_empty(&self, context: &Context, session: &Session, ids: &[String]) -> Result<(), Failure> {
