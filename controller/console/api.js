@@ -2,7 +2,7 @@
 
 const THROTTLED = 'ThrottlingException';
 /** Operations that change nothing. */
-const QUESTION = /\/(Describe|Explain|Filter|Get|List|Lookup|Read|Validate)/;
+const QUESTION = /\/(Describe|Explain|Filter|Get|List|Lookup|Read|Validate|WhatIf)/;
 let region = '';
 /** Those that are served here. */
 let regions = [];

@@ -7,8 +7,9 @@ import { Age, brief, to } from './ui.js';
 
 /** @type {(condition: Condition) => Record<string, any>} */
 function subjectOf({ kind, section, cluster, resource }) {
-  if (/^(service|deployment|domain)-/.test(kind)) return { kind: 'Service', name: resource, href: to('service', cluster, resource), explain: { service: resource } };
+  if (/^(service|deployment|domain|replicas)-/.test(kind)) return { kind: 'Service', name: resource, href: to('service', cluster, resource), explain: { service: resource } };
   if (/^(host-|reboot)/.test(kind)) return { kind: 'Host', name: brief(resource), href: to('instances', { open: brief(resource) }) };
+  if (kind === 'no-spare-room') return { kind: 'Host', name: brief(resource), href: to('fleet', { cluster, host: brief(resource) }) };
   if (kind === 'task-waiting') return { kind: 'Task', name: brief(resource), href: to('task', cluster, resource), explain: { task: resource } };
   const [noun, href] = {
     'capacity-group': ['Group', to('group', resource)],

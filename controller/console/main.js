@@ -18,6 +18,7 @@ import { Definition, Definitions } from './definitions.js';
 import { Domains } from './domains.js';
 import { Alarms } from './alarms.js';
 import { Findings } from './findings.js';
+import { Fleet } from './fleet.js';
 import { Balancers } from './balancers.js';
 import { Cluster, Clusters } from './clusters.js';
 import { NewService } from './launch.js';
@@ -44,6 +45,7 @@ const MENU = {
     domains: [Domains, 'Domains'],
   },
   Infrastructure: {
+    fleet: [Fleet, 'Fleet'],
     instances: [Instances, 'Instances'],
     capacity: [Capacity, 'Capacity'],
     volumes: [Volumes, 'Volumes'],

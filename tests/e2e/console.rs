@@ -18,6 +18,7 @@ const DEPLOYMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/deplo
 const APPLICATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/applications.py");
 const CONDITIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/conditions.py");
 const FINDINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/findings.py");
+const FLEET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/fleet.py");
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/pages.py");
 const STACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/stacks.py");
 
@@ -149,6 +150,17 @@ async fn findings_are_shown_as_text_and_archived() {
     if berth_tests::harness::monitoring::require_sensor() {
         Box::pin(browse_with_commands(FINDINGS)).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fleet_is_drawn_to_scale_and_shows_where_tasks_would_go() {
+    let Some(axe) = require_browser() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(2).zones(&["a", "a"]).simulated().start().await;
+    let link = fleet.berth(&["console", "--no-browser"]).await.expect("the CLI prints a login link");
+    let mut browser = Command::new("python3");
+    browser.arg(FLEET).arg(link.trim()).arg(axe);
+    obey(browser, async |words| fleet.berth(&words[1..]).await).await;
+    fleet.finish().await;
 }
 
 /// Runs a browser script against one host with a proxy, and runs the commands that the script prints: `berth` as the
