@@ -10,6 +10,7 @@ pub mod execute_command;
 pub mod express_gateway_service;
 pub mod gateway;
 pub mod launch;
+mod priority;
 pub mod quarantine;
 pub mod report;
 pub mod service;

@@ -10,6 +10,10 @@ use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the service");
+/// The request metadata that limits ListServices to a project, so that a client need not describe every service.
+const PROJECT_FILTER: &str = "berth-project";
+/// A project has at most three names: its own, the prefix of its services, and the one under earlier releases.
+const PROJECT_NAMES: usize = 3;
 
 impl Services for Handlers {
     fn create_service(
@@ -49,8 +53,11 @@ impl Services for Handlers {
         &self,
         request: Request<pb::ListServicesRequest>,
     ) -> Reply<'_, pb::ListServicesResponse> {
-        self.read(request, |request, view| {
-            let page = validate::list(request, view)?;
+        let projects = request.metadata().get_all(PROJECT_FILTER).iter().take(PROJECT_NAMES);
+        let projects: Vec<String> =
+            projects.filter_map(|name| Some(name.to_str().ok()?.to_owned())).collect();
+        self.read(request, move |request, view| {
+            let page = validate::list_of_projects(request, &projects, view)?;
             let service_arns = page.items.iter().map(|key| view.scope().service(key)).collect();
             Ok(pb::ListServicesResponse { service_arns, next_token: page.next_token })
         })

@@ -54,8 +54,9 @@ pub fn create(
         };
         return Err(ApiError::invalid(format!("The daemon {wanted} {problem} in cluster {}.", key.cluster)));
     }
-    let tags = tag::render(&tag::parse(&request.tags)?);
-    let revision = RevisionRequest::from(request).check(cluster, tags, view)?;
+    let tags = tag::parse(&request.tags)?;
+    super::priority::check(&tags)?;
+    let revision = RevisionRequest::from(request).check(cluster, tag::render(&tags), view)?;
     if services_in(&key.cluster, view).count() >= DAEMONS_PER_CLUSTER {
         let message = format!("A cluster can have at most {DAEMONS_PER_CLUSTER} daemons.");
         return Err(ApiError::client(message));

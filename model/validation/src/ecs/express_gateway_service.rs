@@ -90,11 +90,22 @@ pub fn create(
         tags: request.tags.clone(),
         idle_seconds: request.idle_seconds,
         expires_in_seconds: request.expires_in_seconds,
+        priority: request.priority,
         ..pb::CreateServiceRequest::default()
     };
     draft.accept(&create, admission, service::create)?;
     let express = Express { infrastructure_role_arn: role.to_owned(), updated_at: admission.now };
     draft.add(Command::Gateway(Change::PutExpress(key.clone(), express)))?;
+    if request.placement_strategy.is_some() {
+        // The service may have a strategy only now that it is an Express service.
+        let update = pb::UpdateServiceRequest {
+            cluster: create.cluster,
+            service: create.service_name,
+            placement_strategy: request.placement_strategy.clone(),
+            ..pb::UpdateServiceRequest::default()
+        };
+        draft.accept(&update, admission, service::update)?;
+    }
     let target = scaling::with_idle_time(request.scaling_target, request.idle_seconds, &key, view)?;
     scaling::scale(&target.unwrap_or_default(), &key, &mut draft, admission)?;
     let command = draft.finish().ok_or_else(|| ApiError::invalid("There is nothing to create."))?;
@@ -238,11 +249,13 @@ pub fn update(
         health_check_grace_period_seconds: request.health_check_grace_period_seconds,
         idle_seconds: request.idle_seconds,
         expires_in_seconds: request.expires_in_seconds,
+        priority: request.priority,
         deployment_configuration: request.lifecycle_hooks.as_ref().map(|hooks| pb::DeploymentConfiguration {
             lifecycle_hooks: hooks.items.clone(),
             ..pb::DeploymentConfiguration::default()
         }),
         force_new_deployment: request.force_new_deployment,
+        placement_strategy: request.placement_strategy.clone(),
         ..pb::UpdateServiceRequest::default()
     };
     draft.accept(&update, admission, service::update)?;

@@ -39,6 +39,8 @@ pub mod update;
 
 /// The default page size of ListServices. Source: ECS API.
 const LIST_RESULTS: usize = 10;
+/// The tags with which `berth apply` marks the services of a project.
+const PROJECT_TAGS: [&str; 2] = ["berth:manifest", "berth:compose-project"];
 
 /// Validates DeleteService. Deleting a service that is already DRAINING or INACTIVE succeeds and changes nothing.
 pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<ServiceKey> {
@@ -86,6 +88,15 @@ pub fn describe<'a>(
 
 /// Serves ListServices, which returns only ACTIVE services.
 pub fn list(request: &pb::ListServicesRequest, view: &State) -> ListResult<ServiceKey> {
+    list_of_projects(request, &[], view)
+}
+
+/// Like [`list`], but only for the Compose projects or manifests with these names, if there are any.
+pub fn list_of_projects(
+    request: &pb::ListServicesRequest,
+    projects: &[String],
+    view: &State,
+) -> ListResult<ServiceKey> {
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let launch_type = enums::member::<pb::LaunchType>("launchType", request.launch_type)?;
     let scheduling =
@@ -95,9 +106,12 @@ pub fn list(request: &pb::ListServicesRequest, view: &State) -> ListResult<Servi
         request.resource_management_type,
     )?;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, LIST_RESULTS)?;
+    let names_project =
+        |tag: &pb::Tag| PROJECT_TAGS.contains(&tag.key()) && projects.iter().any(|name| name == tag.value());
     let matches = |service: &&Arc<Service>| {
         service.status == ServiceStatus::Active
             && service.key.name.daemon().is_none()
+            && (projects.is_empty() || service.spec.tags.iter().any(names_project))
             && launch_type.is_none_or(|wanted| service.spec.launch_type() == wanted)
             && scheduling.is_none_or(|wanted| service.spec.scheduling_strategy() == wanted)
             && management.is_none_or(|wanted| wanted == pb::ResourceManagementType::Customer)

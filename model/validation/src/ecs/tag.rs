@@ -22,6 +22,9 @@ pub fn put(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
         return Err(ApiError::invalid("Tags can not be empty."));
     }
     let put = tag::parse(&request.tags)?;
+    if matches!(resource, Taggable::Service(_) | Taggable::Task(_)) {
+        super::priority::check(&put)?;
+    }
     Ok(((), Command::TagResource(Tagging { resource, put, remove: Vec::new() })))
 }
 

@@ -6,11 +6,12 @@ use berth_state::ecs::view::name;
 use berth_state::state::State;
 use berth_types::core::id::ServiceKey;
 use berth_types::ecs::limits::HOOKS;
+use berth_types::ecs::priority;
 use berth_types::ecs::service::ServiceStatus;
 use berth_types::ecs::task_definition::TaskDefinition;
 use berth_validation::ecs::{express_gateway_service as express, service_deployment};
 
-use super::{create, launch_keys};
+use super::{create, launch_keys, pairs};
 use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, resources};
 
 pub(super) fn declare(operations: &mut Operations) {
@@ -18,7 +19,7 @@ pub(super) fn declare(operations: &mut Operations) {
         needs.in_cluster(request.cluster());
         create(
             resources::service(request.cluster(), request.service_name(), needs.view),
-            &request.tags,
+            &with_priority(&request.tags, request.priority),
             needs,
         );
         launch_keys(&request.capacity_provider_strategy, request.network_configuration.as_ref(), needs);
@@ -96,6 +97,7 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     }
     let key = resources::service_key(request.cluster(), request.service(), view);
     run_hooks(hooks(request.deployment_configuration.as_ref()), key.as_ref(), needs);
+    set_priority(request.priority, key.as_ref(), needs);
     if opens_service(request) {
         needs.enter_service(key.as_ref());
     }
@@ -107,6 +109,20 @@ fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
     // make that service run the caller's own code.
     if let Some(current) = key.and_then(|key| current(&key, view)) {
         needs.prevent_escalation(Workload::of(&current.definition));
+    }
+}
+
+/// Adds the tag that the field `priority` sets, so that a policy about the tag also holds for the field.
+fn with_priority(tags: &[pb::Tag], given: Option<i32>) -> Vec<pb::Tag> {
+    let given = given.filter(|_| tags.iter().all(|tag| tag.key() != priority::TAG));
+    let tag = given.map(|it| pb::Tag { key: Some(priority::TAG.to_owned()), value: Some(it.to_string()) });
+    tags.iter().cloned().chain(tag).collect()
+}
+
+fn set_priority(given: Option<i32>, key: Option<&ServiceKey>, needs: &mut Needs<'_>) {
+    if let Some(key) = key.filter(|_| given.is_some()) {
+        needs.request_tags(pairs(&with_priority(&[], given)));
+        needs.also("ecs:TagResource", resources::service_of(key, needs.view));
     }
 }
 
@@ -190,7 +206,11 @@ fn express(operations: &mut Operations) {
     declare!(operations, CreateExpressGatewayServiceRequest, |request, needs| {
         let name = Some(request.service_name()).filter(|name| !name.is_empty()).unwrap_or("express-");
         needs.in_cluster(request.cluster());
-        create(resources::service(request.cluster(), name, needs.view), &request.tags, needs);
+        create(
+            resources::service(request.cluster(), name, needs.view),
+            &with_priority(&request.tags, request.priority),
+            needs,
+        );
         let key = resources::service_key(request.cluster(), name, needs.view);
         needs.network_keys(Some(&express::network(request.network_configuration.as_ref(), needs.view)));
         run_hooks(&request.lifecycle_hooks, key.as_ref(), needs);
@@ -214,6 +234,7 @@ fn express(operations: &mut Operations) {
         if let Some(key) = key.as_ref().filter(|_| request.expires_in_seconds() > 0) {
             needs.also("ecs:DeleteExpressGatewayService", resources::service_of(key, view));
         }
+        set_priority(request.priority, key.as_ref(), needs);
         if let Some(given) = &request.network_configuration {
             needs.network_keys(Some(&express::network(Some(given), view)));
         }

@@ -55,6 +55,7 @@ pub(crate) fn summary(service: &Service, view: &State, shown: Tags) -> pb::Servi
         running_count: Some(count(total.running)),
         pending_count: Some(count(total.pending)),
         steady: Some(service.steady),
+        priority: Some(berth_types::ecs::priority::of_service(service)).filter(|it| *it != 0),
         idle_seconds: lifetime.idle_s.map(count),
         expires_at: lifetime.expires_at.map(|at| at.to_message()),
         sleeping: view.autoscaling().is_asleep(&service.key).then_some(true),

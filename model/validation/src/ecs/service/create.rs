@@ -6,10 +6,10 @@ use berth_proto::ecs::v1 as pb;
 use berth_state::command::Command;
 use berth_state::ecs::view::{fargate, name};
 use berth_state::state::{Installation, State};
+use berth_types::core::enums;
 use berth_types::core::error::{ApiError, Exception};
 use berth_types::core::id::{ClusterName, Ids, ServiceKey, ServiceName, TaskDefinitionKey};
 use berth_types::core::wire::Wire;
-use berth_types::core::{enums, tag};
 use berth_types::ecs::capacity_provider::is_custom;
 use berth_types::ecs::cluster::Cluster;
 use berth_types::ecs::limits::{SERVICES_PER_CLUSTER, TASKS_PER_SERVICE};
@@ -289,7 +289,7 @@ fn build(
                 Controller::External => pb::DeploymentControllerType::External.into(),
             }),
         }),
-        tags: tag::render(&tag::parse(&request.tags)?),
+        tags: crate::ecs::priority::initial_tags(request)?,
         enable_ecs_managed_tags: Some(request.enable_ecs_managed_tags()),
         propagate_tags: Some(propagate.unwrap_or(pb::PropagateTags::None).into()),
         enable_execute_command: Some(request.enable_execute_command()),

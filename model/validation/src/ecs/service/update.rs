@@ -15,6 +15,7 @@ use berth_types::ecs::capacity_provider::is_custom;
 use berth_types::ecs::cluster::Cluster;
 use berth_types::ecs::command::{NewDeployment, ServiceUpdate};
 use berth_types::ecs::gateway::Route;
+use berth_types::ecs::placement::{PlacementRules, parse};
 use berth_types::ecs::service::rollout::NewRecord;
 use berth_types::ecs::service::task_set::Controller;
 use berth_types::ecs::service::{Service, ServiceStatus};
@@ -121,9 +122,7 @@ pub(crate) fn deploy(
     let new_task_definition =
         definition.map_or(&service.task_definition, |definition| &definition.key).clone();
     let key = service.key.clone();
-    let is_fargate = fargate::is_fargate_service(&spec);
-    let network = spec.network_configuration.as_ref();
-    let rules = launch::rules(is_fargate, &spec.placement_constraints, &spec.placement_strategy, network)?;
+    let rules = rules(&key, &spec, view)?;
     let bounds = parsed.as_ref().map(|parsed| parsed.bounds).filter(|bounds| *bounds != service.bounds);
     if rebalancing::parse_setting(request.availability_zone_rebalancing)?
         == Some(pb::AvailabilityZoneRebalancing::Enabled)
@@ -152,6 +151,16 @@ pub(crate) fn deploy(
         (draft, command),
         admission,
     )
+}
+
+/// Returns a service's placement rules. Express services are the only Fargate services that may have a strategy.
+fn rules(key: &ServiceKey, spec: &pb::Service, view: &State) -> Result<PlacementRules, ApiError> {
+    let (is_fargate, network) = (fargate::is_fargate_service(spec), spec.network_configuration.as_ref());
+    let with = |strategy| launch::rules(is_fargate, &spec.placement_constraints, strategy, network);
+    if view.gateways().express(key).is_none() {
+        return with(&spec.placement_strategy);
+    }
+    Ok(PlacementRules { strategy: parse::rules(&[], &spec.placement_strategy)?.strategy, ..with(&[])? })
 }
 
 /// Returns the service's load balancers after an update, including those of its gateway routes. A new deployment
@@ -217,6 +226,7 @@ fn spec(
     parsed: Option<&deployment::ParsedConfiguration>,
 ) -> Result<pb::Service, ApiError> {
     let mut spec = service.spec.to_owned_message();
+    crate::ecs::priority::update_tags(request, &mut spec.tags)?;
     if let Some(list) = &request.placement_constraints {
         spec.placement_constraints.clone_from(&list.items);
     }

@@ -156,7 +156,9 @@ impl TaskParams<'_> {
             None | Some(pb::PropagateTags::None | pb::PropagateTags::Unspecified) => &[],
         };
         let managed = if self.managed_tags == Some(true) { tags::managed(cluster, None) } else { Vec::new() };
-        Ok(tags::of_task(&own, propagated, &managed))
+        let all = tags::of_task(&own, propagated, &managed);
+        crate::ecs::priority::check(&all)?;
+        Ok(all)
     }
 }
 

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use berth_proto::ecs::v1 as pb;
+use berth_state::ecs::view::launch::LaunchSettings;
 use berth_state::volume::view::claims_of;
 use berth_state::volume::view::placement::Pins;
 use berth_types::core::error::ApiError;
 use berth_types::core::id::ServiceKey;
+use berth_types::ecs::priority;
 use serde_json::{Value as Json, json};
 
 use crate::ecs::express_gateway_service as express;
@@ -181,4 +183,51 @@ fn a_volume_reaches_neither_host_files_nor_another_cluster() {
     let claims = claims_of(&world.state, world.state.service(&key).expect("created"));
     let pins = Pins::new(&world.state, &key.cluster, None, &claims);
     assert_eq!(pins.obstacles(world.state.instance(foreign).expect("registered")).count(), 1);
+}
+
+#[test]
+fn only_a_new_service_becomes_a_preview_and_a_priority_deploys_nothing() {
+    let mut world = World::new();
+    let key = create(&mut world, json!({"expiresInSeconds": 60})).expect("a service");
+    for (changes, expected) in [
+        (json!({"expiresInSeconds": 90}), -100),
+        (json!({"expiresInSeconds": 0}), 0),
+        (json!({"expiresInSeconds": 60}), 0),
+        (json!({"priority": -100}), -100),
+        (json!({"expiresInSeconds": 0}), -100),
+        (json!({"priority": 0}), 0),
+    ] {
+        update(&mut world, changes.clone());
+        let service = world.state.service(&key).expect("a service");
+        assert_eq!((priority::of_service(service), service.deployments.len()), (expected, 1), "{changes}");
+    }
+}
+
+#[test]
+fn a_priority_is_in_range_and_agrees_with_its_tag() {
+    let tags = |value: &str| json!([{"key": priority::TAG, "value": value}]);
+    for (changes, expected) in [
+        (json!({"priority": 1001}), "priority must be a whole number"),
+        (json!({"tags": tags("high")}), "berth:priority must be a whole number"),
+        (json!({"priority": 1, "tags": tags("2")}), "sets it to 2"),
+    ] {
+        let error = verdict(create(&mut World::new(), changes));
+        assert!(error.contains(expected), "{error}");
+    }
+    create(&mut World::new(), json!({"priority": 2, "tags": tags("2")})).expect("they agree");
+}
+
+#[test]
+fn a_placement_strategy_lasts_until_it_is_cleared() {
+    let mut world = World::new();
+    let key = create(&mut world, json!({"placementStrategy": [{"type": "random"}]})).expect("a service");
+    for (changes, expected) in
+        [(json!({}), 1), (json!({"memory": "1024"}), 1), (json!({"placementStrategy": []}), 0)]
+    {
+        update(&mut world, changes);
+        let service = world.state.service(&key).expect("a service");
+        let rules = LaunchSettings::of(&world.state, service, service.deployments[0].id).rules(None);
+        assert_eq!(rules.strategy.len(), expected);
+        assert!(rules.constraints.starts_with(&berth_state::ecs::view::fargate::rules().constraints));
+    }
 }
