@@ -24,6 +24,7 @@ use berth_proto::volume::v1::{RestoreVolumeRequest, VolumesResponse};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -37,7 +38,7 @@ use crate::profile::Connection;
 mod idempotency;
 use crate::report::Reporter;
 
-mod dry_run;
+pub(crate) mod dry_run;
 
 pub use berth_proto::operation::{Operation, StreamOperation};
 
@@ -86,6 +87,7 @@ pub struct Client {
     dry_run: Option<Arc<dry_run::DryRun>>,
     reporter: Reporter,
     credentials: Option<Arc<OwnCredentials>>,
+    metadata: MetadataMap,
 }
 
 type Connect = Arc<dyn Fn(&str) -> SignedChannel + Send + Sync>;
@@ -159,6 +161,7 @@ impl Client {
             dry_run: None,
             reporter: Reporter::default(),
             credentials: None,
+            metadata: MetadataMap::new(),
         }
     }
 
@@ -198,6 +201,11 @@ impl Client {
         Self { credentials: Some(Arc::new(credentials)), ..self }
     }
 
+    /// Returns a client that sends this metadata with unary calls, except in a dry run.
+    pub(crate) fn with_metadata(&self, metadata: MetadataMap) -> Self {
+        Self { metadata, ..self.clone() }
+    }
+
     /// Makes the next call start at another controller.
     pub(crate) fn rotate_controller(&self) {
         self.preferred.fetch_add(1, Ordering::Relaxed);
@@ -230,7 +238,8 @@ impl Client {
             return Ok(response);
         }
         let response = self.call_with_failover(safety, |controller| {
-            let (mut client, request) = (untyped(controller), Request::new(request.clone()));
+            let (mut client, mut request) = (untyped(controller), Request::new(request.clone()));
+            request.metadata_mut().clone_from(&self.metadata);
             async move { client.send_encoded(request, path).await }
         });
         Ok(self.unpack(response.await?).into())

@@ -26,6 +26,7 @@ mod dry_run;
 pub mod execute;
 mod expose;
 mod fingerprint;
+mod forecast;
 mod host_name;
 #[doc(hidden)]
 pub mod manifest;
@@ -34,6 +35,7 @@ mod network;
 mod notes;
 #[doc(hidden)]
 pub mod one_off;
+mod placement;
 #[doc(hidden)]
 pub mod ports;
 #[doc(hidden)]
@@ -129,6 +131,7 @@ impl Deployment {
         let mut wanted = manifest::read(document, name, file)?;
         self.set_capacity(&mut wanted);
         let session = context.connect()?;
+        check_support(&session, &wanted).await?;
         let mut storage = Box::pin(deployed::storage_of(&session, &wanted)).await?;
         storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
         self.apply(context, &session, &wanted, Vec::new(), &storage, review).await.map(drop)
@@ -171,6 +174,7 @@ impl Deployment {
         self.selection.narrow(&mut checked);
         build::check(&checked)?;
         let session = context.connect()?;
+        check_support(&session, &checked).await?;
         let target = deployed::target(&session, &project, &former_name).await?;
         let mut target = compose::Target { may_build: !self.no_build, ..target };
         target.storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
@@ -237,6 +241,13 @@ impl Deployment {
         }
         Box::pin(execute::run(context, session, wanted, plan, &self.wait, &self.volumes)).await
     }
+}
+
+async fn check_support(session: &Session, wanted: &Manifest) -> Result<(), Failure> {
+    if wanted.services.iter().any(|one| one.request.priority.is_some()) {
+        crate::placement::require_support(session, "a priority").await?;
+    }
+    Ok(())
 }
 
 /// Fails if a project would get the caller's own credentials.

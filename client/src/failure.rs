@@ -113,6 +113,10 @@ impl Failure {
         self.message == exception || self.message.ends_with(&format!("({exception})"))
     }
 
+    pub(crate) fn is_unknown_operation(&self) -> bool {
+        self.is("UnknownOperationException") || self.message.ends_with("Unimplemented")
+    }
+
     /// Sets the hint that is printed below the error message.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

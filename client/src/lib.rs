@@ -27,6 +27,8 @@ pub mod logs;
 pub mod names;
 #[doc(hidden)]
 pub mod owner;
+#[doc(hidden)]
+pub mod placement;
 pub mod profile;
 #[doc(hidden)]
 pub mod release;

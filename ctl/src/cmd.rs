@@ -49,6 +49,7 @@ pub(crate) mod monitor;
 pub(crate) mod name;
 pub(crate) mod notify;
 pub(crate) mod parameter;
+pub(crate) mod placement;
 pub(crate) mod port_forward;
 pub(crate) mod profile;
 pub(crate) mod ps;

@@ -14,6 +14,9 @@ use crate::failure::{Failure, from_status};
 /// These change nothing, so the real state answers those that a dry run does not offer.
 const READS: [&str; 4] = ["Describe", "List", "Get", "StartLogin"];
 
+/// Ends the error of any other call that a dry run does not offer.
+pub(crate) const NOT_OFFERED: &str = "cannot be tried";
+
 pub struct DryRun {
     stream: Mutex<(mpsc::Sender<DryRunRequest>, Streaming<DryRunResponse>)>,
     abandoned: OnceLock<String>,
@@ -62,7 +65,7 @@ impl DryRun {
             Code::Ok => Ok(Some(result.response)),
             Code::Unimplemented if READS.iter().any(|verb| name.starts_with(verb)) => Ok(None),
             Code::Unimplemented if result.details.is_empty() => {
-                Err(self.abandon(format!("{name} cannot be tried")))
+                Err(self.abandon(format!("{name} {NOT_OFFERED}")))
             }
             code => Err(from_status(&Status::with_details(code, result.message, result.details.into()))),
         }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_proto::discovery::v1::ListNamespacesRequest;
 use berth_proto::ecs::v1 as ecs;
 use serde_json::{Value, json};
 
@@ -11,7 +10,6 @@ use super::manifest::{DesiredService, Manifest, checksum};
 use super::ports;
 use super::scaling::CurrentScaling;
 use super::{archive, network, secret, service};
-use crate::api;
 use crate::context::Session;
 use crate::failure::Failure;
 use crate::json::to_value;
@@ -73,14 +71,13 @@ pub async fn plan(session: &Session, wanted: &Manifest, prune: bool) -> Result<P
         plan.add(if is_stored { Kind::Unchanged } else { Kind::New }, Resource::Files, name);
     }
     if let Some(name) = &wanted.namespace {
-        let all = api::list_all(&session.client, ListNamespacesRequest::default()).await?;
-        let exists = all.iter().any(|namespace| namespace.name() == name);
+        let exists = super::namespace::find(session, name).await?.is_some();
         plan.add(if exists { Kind::Unchanged } else { Kind::New }, Resource::Namespace, name);
     }
     for one in &wanted.networks {
         plan.add(network::compare(session, one).await?, Resource::Network, &one.group);
     }
-    let running = deployed::services(session).await?;
+    let running = deployed::of_project(session, &[&wanted.name], wanted.service_names()).await?;
     let running_as =
         |one: &DesiredService| running.iter().find(|known| known.service_name == one.request.service_name);
     for definition in &wanted.definitions {

@@ -23,6 +23,7 @@ mod host_ports;
 pub mod image_volumes;
 pub mod load;
 mod networks;
+mod placement;
 mod ports;
 mod release;
 mod routing;
@@ -145,6 +146,7 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
     let mut wanted =
         DesiredService { request, depends_on: dependencies::of(scope), ..DesiredService::default() };
     deploy::map(scope, &mut wanted);
+    placement::map(scope, &mut wanted.request);
     sleep::idle_time(scope, &mut wanted.request);
     let mode = networks::attach(scope, &mut wanted.request, &mut manifest.networks);
     definition.network_mode = Some(mode.into());

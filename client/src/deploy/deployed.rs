@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::volume::v1::{DescribeVolumesRequest, Volume};
+use tonic::metadata::MetadataMap;
 
 use super::compose::load::Project;
 use super::compose::{self, Target};
@@ -13,6 +14,7 @@ use crate::api;
 use crate::client::Operation;
 use crate::context::Session;
 use crate::failure::Failure;
+use crate::names::short;
 
 /// The tag that names the project or manifest which owns a resource.
 pub const OWNER: &str = "berth:manifest";
@@ -22,6 +24,9 @@ pub const CHECKSUM: &str = "berth:checksum";
 pub(super) const SETTINGS: &str = "berth:settings";
 /// The tag that holds the Compose project name.
 pub const PROJECT: &str = "berth:compose-project";
+
+/// The request metadata that limits ListServices to a project.
+const PROJECT_FILTER: &str = "berth-project";
 
 /// The attribute of container instances that support `awsvpc` networking. Source: ECS agent, `task-eni`.
 const TASK_NETWORK: &str = "ecs.capability.task-eni";
@@ -49,7 +54,41 @@ pub async fn find<R: Operation>(session: &Session, request: R) -> Result<Option<
 
 /// Returns the active services of the cluster.
 pub async fn services(session: &Session) -> Result<Vec<ecs::Service>, Failure> {
-    let mut all = api::services(session, &api::service_arns(session).await?).await?.services;
+    named(session, api::service_arns(session).await?).await
+}
+
+/// Lists at least the services whose [`OWNER`] or [`PROJECT`] is one of up to three names. Controllers up to 0.5.0 list all
+/// services, so the caller must still check the tags.
+pub async fn project_arns(session: &Session, projects: &[&str]) -> Result<Vec<String>, Failure> {
+    let mut filter = MetadataMap::new();
+    for name in projects {
+        match name.parse() {
+            Ok(value) if name.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                _ = filter.append(PROJECT_FILTER, value)
+            }
+            _ => return api::service_arns(session).await,
+        }
+    }
+    api::service_arns(&Session {
+        client: session.client.with_metadata(filter),
+        cluster: session.cluster.clone(),
+    })
+    .await
+}
+
+/// Returns the active services of [`project_arns`], and those with these names, whoever owns them.
+pub(super) async fn of_project(
+    session: &Session,
+    projects: &[&str],
+    names: Vec<String>,
+) -> Result<Vec<ecs::Service>, Failure> {
+    named(session, [project_arns(session, projects).await?, names].concat()).await
+}
+
+/// Returns the active services among these names or ARNs.
+pub(super) async fn named(session: &Session, names: Vec<String>) -> Result<Vec<ecs::Service>, Failure> {
+    let names: BTreeSet<String> = names.iter().map(|name| short(name).to_owned()).collect();
+    let mut all = api::services(session, &Vec::from_iter(names)).await?.services;
     all.retain(|service| service.status() == "ACTIVE");
     Ok(all)
 }
@@ -91,28 +130,28 @@ pub async fn newest(
 /// Fetches the cluster details that are needed to map a Compose project. `former_name` is the project's name under
 /// earlier releases.
 pub async fn target(session: &Session, project: &Project, former_name: &str) -> Result<Target, Failure> {
-    let mut target = Target {
-        cluster: crate::names::short(&session.cluster).to_owned(),
-        ..Target::new(&project.given_name)
-    };
-    let all = services(session).await?;
-    let names = |prefix: &str| -> BTreeSet<String> {
+    let mut target =
+        Target { cluster: short(&session.cluster).to_owned(), ..Target::new(&project.given_name) };
+    let names = |prefix: &str| -> Vec<String> {
         compose::entries(&project.model["services"])
             .map(|(key, _)| compose::service_name(prefix, key))
             .collect()
     };
+    let mut all =
+        of_project(session, &[&target.prefix, &project.name, former_name], names(&target.prefix)).await?;
     if !all.iter().any(|one| tag(&one.tags, OWNER) == Some(&target.prefix)) {
-        let former = names(former_name);
+        let former = BTreeSet::from_iter(names(former_name));
         let is_same_project = |one: &&ecs::Service| {
             let is_old = tag(&one.tags, SETTINGS).is_none() && tag(&one.tags, OWNER) == Some(former_name);
             tag(&one.tags, PROJECT) == Some(&project.name) || (is_old && former.contains(one.service_name()))
         };
         if let Some(owner) = all.iter().find(is_same_project).and_then(|one| tag(&one.tags, OWNER)) {
             owner.clone_into(&mut target.prefix);
+            all = of_project(session, &[&target.prefix], names(&target.prefix)).await?;
         }
     }
     target.namespace = super::namespace::choose(session, &target.prefix, &all).await?;
-    let mut families = names(&target.prefix);
+    let mut families = BTreeSet::from_iter(names(&target.prefix));
     let own = all.iter().filter(|one| tag(&one.tags, OWNER) == Some(&target.prefix));
     families.extend(own.map(|one| one.service_name().to_owned()));
     target.storage = storage(session, &all, families, &target.prefix).await?;
@@ -124,20 +163,28 @@ pub async fn target(session: &Session, project: &Project, former_name: &str) -> 
             }),
         };
     target.bare_volumes = target.storage.definitions.values().flat_map(compose::bare_volumes).collect();
-    let capable = api::instance_arns(session, Some(format!("attribute:{TASK_NETWORK} exists"))).await?;
+    let is_capable = has_instance(session, Some(format!("attribute:{TASK_NETWORK} exists"))).await?;
     let has_networks = all
         .iter()
         .any(|one| one.network_configuration.is_some() && tag(&one.tags, OWNER) == Some(&target.prefix));
-    target.has_task_network =
-        has_networks || !capable.is_empty() || api::instance_arns(session, None).await?.is_empty();
+    target.has_task_network = has_networks || is_capable || !has_instance(session, None).await?;
     Ok(target)
+}
+
+async fn has_instance(session: &Session, filter: Option<String>) -> Result<bool, Failure> {
+    let request = ecs::ListContainerInstancesRequest {
+        cluster: session.cluster(),
+        filter,
+        max_results: Some(1),
+        ..Default::default()
+    };
+    Ok(!session.client.call(request).await?.container_instance_arns.is_empty())
 }
 
 /// Fetches the storage of a manifest's services.
 pub(super) async fn storage_of(session: &Session, manifest: &Manifest) -> Result<Storage, Failure> {
-    let all = services(session).await?;
-    let names = manifest.services.iter().map(|one| one.request.service_name().to_owned());
-    let names = names.filter(|name| all.iter().any(|one| one.service_name() == name)).collect();
+    let all = named(session, manifest.service_names()).await?;
+    let names = all.iter().map(|one| one.service_name().to_owned()).collect();
     storage(session, &all, names, &manifest.name).await
 }
 
@@ -152,9 +199,7 @@ pub async fn volumes(session: &Session) -> Result<BTreeMap<String, Volume>, Fail
 
 /// Returns whether a call failed because the controllers lack the operation, or the caller's policy does.
 pub(super) fn is_unavailable(failure: &Failure) -> bool {
-    failure.is("AccessDeniedException")
-        || failure.is("UnknownOperationException")
-        || failure.message.ends_with("Unimplemented")
+    failure.is("AccessDeniedException") || failure.is_unknown_operation()
 }
 
 async fn storage(

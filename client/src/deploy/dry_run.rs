@@ -4,7 +4,7 @@ use berth_proto::scheduler::v1::{ClusterQuota, DescribeClusterQuotaRequest, Quot
 
 use super::change::{Kind, Plan};
 use super::manifest::Manifest;
-use super::{Deployment, execute};
+use super::{Deployment, execute, forecast};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 
@@ -47,6 +47,12 @@ impl Deployment {
             }
             Some(text) => context.reporter.warn(&format!("{text}, so some tasks will wait")),
             None => {}
+        }
+        if self.dry_run {
+            forecast::warnings(&copy, manifest, plan)
+                .await
+                .iter()
+                .for_each(|text| context.reporter.warn(text));
         }
         Ok(())
     }

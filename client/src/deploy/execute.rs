@@ -15,7 +15,7 @@ use super::condition::Waiter;
 use super::deployed::{self, CHECKSUM, OWNER, new_tag};
 use super::manifest::{Condition, DesiredService, Manifest};
 use super::scaling::CurrentScaling;
-use super::{archive, domain, network, ports, secret, service, volume};
+use super::{archive, domain, network, placement, ports, secret, service, volume};
 use crate::autoscale;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -193,7 +193,8 @@ impl Run<'_> {
         let is_put = |known: &ecs::Service| {
             self.changed().any(|it| !it.is_one_off && it.request.service_name == known.service_name)
         };
-        for known in deployed::services(self.session).await? {
+        let names = [self.manifest.service_names(), self.manifest.inactive.clone()].concat();
+        for known in deployed::named(self.session, names).await? {
             let is_own = deployed::tag(&known.tags, OWNER) == Some(&self.manifest.name);
             let given = requests().find(|it| it.service_name == known.service_name);
             // The services that this apply leaves out expire with the others.
@@ -377,6 +378,10 @@ impl Run<'_> {
             update.force_new_deployment = Some(true);
         }
         let updated = session.client.call(update).await?.service;
+        placement::reset_priority(session, &request, known).await?;
+        if self.manifest.project.is_some() {
+            placement::resume_rebalancing(session, &request, known).await?;
+        }
         session
             .client
             .call(ecs::TagResourceRequest { resource_arn: known.service_arn.clone(), tags: request.tags })

@@ -6,12 +6,14 @@ use berth_proto::ecs::v1::{CreateServiceRequest, RegisterTaskDefinitionRequest};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::deployed::tag;
 use super::seed::Seed;
 use super::storage::Unkept;
 use super::tarball::Tree;
 use crate::failure::Failure;
 use crate::image::Build;
 use crate::input::message_of;
+use crate::placement::PRIORITY_TAG;
 
 /// The desired state that a manifest or Compose project describes.
 #[derive(Debug, Default)]
@@ -262,12 +264,28 @@ fn service(document: &Value, path: &str) -> Result<DesiredService, Failure> {
     if request.service_name().is_empty() || request.task_definition().is_empty() {
         return Err(Failure::usage(format!("{path}: a service needs a serviceName and a taskDefinition")));
     }
+    // An update sends the field and the tags in separate requests, so the controllers cannot compare them.
+    if let Some((field, tagged)) = request.priority.zip(tag(&request.tags, PRIORITY_TAG))
+        && tagged.parse() != Ok(field)
+    {
+        return Err(Failure::usage(format!(
+            "{path}: priority is {field}, but the tag {PRIORITY_TAG} is {tagged}"
+        )));
+    }
     Ok(DesiredService {
         request,
         exposed: exposed.map_err(|error| wrong("expose", error))?,
         scaling: scaling.map(serde_json::from_value).transpose().map_err(|error| wrong("scaling", error))?,
         ..DesiredService::default()
     })
+}
+
+// === impl Manifest ===
+
+impl Manifest {
+    pub(super) fn service_names(&self) -> Vec<String> {
+        self.services.iter().map(|one| one.request.service_name().to_owned()).collect()
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Chooses the Cloud Map namespace of a Compose project. Namespaces are regional, and a project belongs to one cluster.
 
 use berth_proto::convention::primary;
-use berth_proto::discovery::v1::ListNamespacesRequest;
+use berth_proto::discovery::v1::{ListNamespacesRequest, NamespaceFilter, NamespaceSummary};
 use berth_proto::ecs::v1 as ecs;
 
 use super::change::{Kind, Plan, Resource};
@@ -22,7 +22,13 @@ pub(super) async fn confirm(session: &Session, wanted: &Manifest, plan: &Plan) -
         .all(|it| plan.kind(Resource::Service, it.request.service_name()) == Some(Kind::New));
     if let Some(name) = wanted.namespace.as_ref().filter(|_| is_first && wanted.project.is_some())
         && !plan.changes(Resource::Namespace, name)
-        && *name != choose(session, &wanted.name, &deployed::services(session).await?).await?
+        && *name
+            != choose(
+                session,
+                &wanted.name,
+                &deployed::of_project(session, &[&wanted.name], Vec::new()).await?,
+            )
+            .await?
     {
         return Err(Failure::rejected(format!("another cluster uses the namespace {name} ({TAKEN})")));
     }
@@ -37,11 +43,10 @@ pub(super) async fn choose(
 ) -> Result<String, Failure> {
     let cluster = short(&session.cluster);
     let qualified = format!("{prefix}.{}", plain_name(cluster));
-    let all = api::list_all(&session.client, ListNamespacesRequest::default()).await?;
-    let named = |name: &str| all.iter().find(|it| it.name() == name);
+    let found = (find(session, prefix).await?, find(session, &qualified).await?);
     let own = services.iter().filter(|one| tag(&one.tags, OWNER) == Some(prefix));
     let mut used = own.filter_map(|one| primary(one)?.service_connect_configuration.as_ref());
-    let is_plain = match (named(prefix), named(&qualified)) {
+    let is_plain = match &found {
         (Some(plain), _) if used.any(|it| it.namespace == plain.arn) => true,
         (_, Some(_)) => false,
         (None, None) => true,
@@ -56,4 +61,14 @@ pub(super) async fn choose(
         }
     };
     Ok(if is_plain { prefix.to_owned() } else { qualified })
+}
+
+pub(super) async fn find(session: &Session, name: &str) -> Result<Option<NamespaceSummary>, Failure> {
+    let filter = NamespaceFilter {
+        name: Some("NAME".to_owned()),
+        values: vec![name.to_owned()],
+        condition: Some("EQ".to_owned()),
+    };
+    let request = ListNamespacesRequest { filters: vec![filter], ..Default::default() };
+    Ok(api::list_all(&session.client, request).await?.into_iter().find(|it| it.name() == name))
 }

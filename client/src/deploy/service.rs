@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::deployed::{CHECKSUM, OWNER, PROJECT, SETTINGS, new_tag, tag};
 use super::manifest::{DesiredService, Manifest, checksum};
+use super::placement::has_priority;
 use crate::failure::Failure;
 use crate::json::{from_value, to_value};
 
@@ -55,8 +56,13 @@ pub fn tags(manifest: &Manifest, desired_service: &DesiredService) -> Vec<ecs::T
     let given = updatable_settings(&desired_service.request);
     let set = defaults(false).into_iter().filter(|(_, path, _)| given.pointer(path).is_some());
     let login = given.pointer("/gatewayConnectors/0/login").map(|_| "login");
-    let settings: Vec<&str> =
-        set.map(|(name, ..)| name).chain(desired_service.scaling.map(|_| "scaling")).chain(login).collect();
+    let priority = has_priority(&desired_service.request).then_some("priority");
+    let settings: Vec<&str> = set
+        .map(|(name, ..)| name)
+        .chain(desired_service.scaling.map(|_| "scaling"))
+        .chain(login)
+        .chain(priority)
+        .collect();
     let mut tags = desired_service.request.tags.clone();
     tags.extend([
         new_tag(OWNER, &manifest.name),
@@ -127,6 +133,8 @@ pub fn matches(
         && request.restart_policy.filter(|policy| policy.only_on_failure()) == known.restart_policy
         && (has_count || is_scaled || is_daemon(known) || known.sleeping())
         && request.idle_seconds.is_none_or(|seconds| seconds == known.idle_seconds())
+        && request.priority.is_none_or(|priority| priority == known.priority())
+        && (has_priority(&request) || !had_setting(known, "priority"))
         && !has_failed(known)
         && updatable_settings(&request).as_object().into_iter().flatten().all(is_met)
 }

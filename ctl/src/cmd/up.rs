@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use berth_client::domain::check_login;
+use berth_client::placement::require_support;
 use berth_proto::admin::v1::{ConfigurationChanges, ConfigureServiceRequest, ConfigureServiceResponse};
 use berth_proto::ecs::v1::{
     CreateExpressGatewayServiceRequest, Deployment, DescribeExpressGatewayServiceRequest,
     DescribeExpressGatewayServiceResponse, EcsExpressGatewayService, ExpressCpuArchitecture,
     ExpressGatewayContainer, ExpressGatewayScalingTarget, ExpressGatewayServiceConfiguration, KeyValuePair,
-    UpdateExpressGatewayServiceRequest,
+    PlacementStrategyList, UpdateExpressGatewayServiceRequest,
 };
 use clap::Args;
 
@@ -102,6 +103,8 @@ pub(crate) struct Up {
     most: Option<i32>,
     #[command(flatten)]
     sleep: super::sleep::SleepArgs,
+    #[command(flatten)]
+    placement: super::placement::PlacementArgs,
     /// Do not wait for the deployment
     #[arg(short, long)]
     detach: bool,
@@ -124,6 +127,11 @@ impl Up {
         changes.environment.iter().try_for_each(|it| credentials.check(it.name(), it.value()))?;
         changes.secret_values.iter().try_for_each(|it| credentials.check(&it.name, &it.value))?;
         let session = context.connect()?;
+        if self.placement.strategies()?.is_some() {
+            require_support(&session, "`--placement-strategy`").await?;
+        } else if self.placement.priority.is_some() {
+            require_support(&session, "a priority").await?;
+        }
         let mut known = find(&session, &self.name).await?;
         Box::pin(check_login(&session, self.login.setting().as_ref())).await?;
         self.domains.prepare(&session, &self.name).await?;
@@ -214,13 +222,16 @@ impl Up {
         let before =
             known.as_ref().and_then(current).and_then(|it| it.primary_container.clone()).unwrap_or_default();
         let container = self.container(before.clone());
+        let strategies = self.placement.strategies()?;
         let request = ConfigureServiceRequest {
             cluster: session.cluster.clone(),
             service: self.name.clone(),
             container: String::new(),
             changes: Some(changes),
-            create_express: known.is_none().then(|| self.create(session, container.clone())),
-            update_express: known.map(|known| self.update(&known, container)),
+            create_express: known
+                .is_none()
+                .then(|| self.create(session, container.clone(), strategies.clone())),
+            update_express: known.map(|known| self.update(&known, container, strategies)),
         };
         let response = match Box::pin(session.client.call(request.clone())).await {
             Err(failure)
@@ -250,6 +261,7 @@ impl Up {
         &self,
         session: &Session,
         container: ExpressGatewayContainer,
+        placement_strategy: Option<PlacementStrategyList>,
     ) -> CreateExpressGatewayServiceRequest {
         CreateExpressGatewayServiceRequest {
             cluster: session.cluster(),
@@ -265,6 +277,8 @@ impl Up {
             login: self.login.setting(),
             idle_seconds: self.sleep.idle_seconds(),
             expires_in_seconds: self.sleep.expires_in_seconds(),
+            priority: self.placement.priority,
+            placement_strategy,
             ..CreateExpressGatewayServiceRequest::default()
         }
     }
@@ -273,6 +287,7 @@ impl Up {
         &self,
         known: &EcsExpressGatewayService,
         container: ExpressGatewayContainer,
+        placement_strategy: Option<PlacementStrategyList>,
     ) -> UpdateExpressGatewayServiceRequest {
         UpdateExpressGatewayServiceRequest {
             health_check_path: self.health_check.clone(),
@@ -288,6 +303,8 @@ impl Up {
             login: self.login.setting(),
             idle_seconds: self.sleep.idle_seconds(),
             expires_in_seconds: self.sleep.expires_in_seconds(),
+            priority: self.placement.priority,
+            placement_strategy,
             ..UpdateExpressGatewayServiceRequest::default()
         }
     }

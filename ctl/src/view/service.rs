@@ -116,6 +116,7 @@ pub(crate) fn details(
         .field("Launch type", service.launch_type().aws_name())
         .field("Capacity providers", super::strategy(&service.capacity_provider_strategy))
         .field("Placement", placement(&service.placement_strategy, &service.placement_constraints))
+        .field("Priority", service.priority.map(|it| it.to_string()).unwrap_or_default())
         .field("Deployment", deployment_rules(service))
         .field("Created", date_time(service.created_at.as_ref()))
         .field("Tags", tags(&service.tags));

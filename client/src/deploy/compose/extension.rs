@@ -40,6 +40,8 @@ pub(super) fn service(
             "image_volumes",
             "login",
             "paths",
+            "placement_strategy",
+            "priority",
             "public_paths",
             "redirect",
             "release",

@@ -8,12 +8,13 @@ use crate::time::span_ms;
 use crate::time::{lifetime, seconds};
 
 const KEY: &str = "x-berth";
+const PROJECT_KEYS: [&str; 3] = ["expires", "placement_strategy", "priority"];
 
 /// Checks the project's settings, and returns the seconds after which its services expire.
 pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {
     let settings = &scope.value[KEY];
     // Other keys are not errors, because the mapping may be a YAML anchor for the services' settings.
-    for (key, _) in entries(settings).filter(|(key, _)| *key != "expires") {
+    for (key, _) in entries(settings).filter(|(key, _)| !PROJECT_KEYS.contains(key)) {
         scope.note(format!("`{KEY}.{key}` has no effect at the top level"));
     }
     let expiry = duration(scope, "expires", lifetime)?;

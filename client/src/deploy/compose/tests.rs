@@ -281,3 +281,28 @@ services:
         assert!(errors[0].contains(expected), "{errors:?}");
     }
 }
+
+#[test]
+fn a_service_overrides_the_priority_and_the_strategy_of_its_project() {
+    let yaml = "
+x-berth: {priority: -5, placement_strategy: [spread=zone, binpack=memory]}
+services:
+  a: {image: a, x-berth: {priority: '', placement_strategy: ''}}
+  b: {image: a, x-berth: {priority: '0', placement_strategy: default}}
+  c: {image: a, deploy: {mode: global}, x-berth: {}}";
+    let manifest = mapped(yaml);
+    let settings =
+        manifest.services.iter().map(|it| (it.request.priority, it.request.placement_strategy.len()));
+    assert_eq!(Vec::from_iter(settings), [(Some(-5), 2), (Some(0), 0), (Some(-5), 0)]);
+    assert!(!manifest.notes.concat().contains("no effect"));
+    for (from, to, expected) in [
+        ("-5", "1001", "project shop: `x-berth.priority`"),
+        ("'0'", "high", "service b: `x-berth.priority`"),
+        ("spread=zone", "default", "cannot be combined"),
+        ("default", "tight", "not a placement strategy"),
+        ("{}", "{placement_strategy: random}", "global service"),
+    ] {
+        let errors = read_for(&yaml.replace(from, to), &Target::new("shop")).unwrap_err();
+        assert!(errors.len() == 1 && errors[0].contains(expected), "{errors:?}");
+    }
+}

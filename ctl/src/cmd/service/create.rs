@@ -1,5 +1,6 @@
 //! `berth service create`: creates a service from flags or a file.
 
+use berth_client::placement::require_support;
 use berth_proto::admin::v1::ExposeServiceRequest;
 use berth_proto::ecs::v1::{
     CreateServiceRequest, CreateServiceResponse, LaunchType, SchedulingStrategy, ServiceConnectConfiguration,
@@ -60,6 +61,9 @@ impl Create {
         let Self { wait, expose, .. } = self;
         // The request file may name a cluster other than the session's.
         let session = session.in_cluster(request.cluster());
+        if request.priority.is_some() {
+            require_support(&session, "a priority").await?;
+        }
         let ports = Vec::from_iter(expose.port(request.service_name()));
         let (response, urls) = if ports.is_empty() && (!moves_traffic || request.load_balancers.is_empty()) {
             (session.client.call(request).await?, Vec::new())
@@ -122,8 +126,9 @@ impl Create {
             request.capacity_provider_strategy.clone_from(&settings.capacity_provider);
             request.launch_type = None;
         }
-        if !settings.placement_strategy.is_empty() {
-            request.placement_strategy.clone_from(&settings.placement_strategy);
+        request.priority = settings.placement.priority.or(request.priority);
+        if let Some(list) = settings.placement.strategies()? {
+            request.placement_strategy = list.items;
         }
         if !settings.placement_constraint.is_empty() {
             request.placement_constraints.clone_from(&settings.placement_constraint);

@@ -3,8 +3,7 @@
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{
     AvailabilityZoneRebalancing, CanaryConfiguration, CapacityProviderStrategyItem, DeploymentCircuitBreaker,
-    DeploymentConfiguration, DeploymentStrategy, LinearConfiguration, PlacementConstraint, PlacementStrategy,
-    PropagateTags,
+    DeploymentConfiguration, DeploymentStrategy, LinearConfiguration, PlacementConstraint, PropagateTags,
 };
 use clap::{Args, ValueEnum};
 
@@ -60,9 +59,8 @@ pub(super) struct Settings {
     /// Capacity provider; repeat it for a strategy [default for a new service: the cluster's default strategy]
     #[arg(long, value_parser = syntax::capacity_provider, value_name = "NAME[:WEIGHT[:BASE]]")]
     pub(super) capacity_provider: Vec<CapacityProviderStrategyItem>,
-    /// spread=zone, spread=FIELD, binpack=cpu, binpack=memory or random; several are applied in order
-    #[arg(long, value_parser = syntax::placement_strategy, value_name = "STRATEGY")]
-    pub(super) placement_strategy: Vec<PlacementStrategy>,
+    #[command(flatten)]
+    pub(super) placement: crate::cmd::placement::PlacementArgs,
     /// distinctInstance, or memberOf=EXPRESSION
     #[arg(long, value_parser = syntax::placement_constraint, value_name = "CONSTRAINT")]
     pub(super) placement_constraint: Vec<PlacementConstraint>,

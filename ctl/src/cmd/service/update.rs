@@ -1,9 +1,9 @@
 //! `berth service update`: updates a service from flags or a file.
 
+use berth_client::placement::require_support;
 use berth_proto::admin::v1::ExposeServiceRequest;
 use berth_proto::ecs::v1::{
-    CapacityProviderStrategyItemList, LoadBalancerList, PlacementConstraintList, PlacementStrategyList,
-    UpdateServiceRequest,
+    CapacityProviderStrategyItemList, LoadBalancerList, PlacementConstraintList, UpdateServiceRequest,
 };
 use clap::{ArgGroup, Args};
 use serde_json::Value;
@@ -22,7 +22,7 @@ use crate::wait::WaitArgs;
         "task_definition", "desired_count", "minimum_healthy_percent", "maximum_percent", "circuit_breaker", "strategy", "bake_time",
         "health_check_grace_period", "availability_zone_rebalancing", "enable_execute_command", "placement_strategy",
         "placement_constraint", "propagate_tags", "enable_ecs_managed_tags", "subnets", "security_groups", "file",
-        "force_new_deployment", "capacity_provider", "at_most_one", "idle", "expires",
+        "force_new_deployment", "capacity_provider", "at_most_one", "idle", "expires", "priority",
     ])),
     override_usage = "berth service update <NAME> <OPTIONS>...",
     after_help = "\
@@ -64,6 +64,11 @@ impl Update {
         let name = api::service_name(&self.name);
         // The request file may name a cluster other than the session's.
         let session = &session.in_cluster(request.cluster());
+        request.placement_strategy = self.settings.placement.strategies()?.or(request.placement_strategy);
+        request.priority = self.settings.placement.priority.or(request.priority);
+        if request.priority.is_some() {
+            require_support(session, "a priority").await?;
+        }
         let lacks_deployment =
             self.settings.changes_deployment() && request.deployment_configuration.is_none();
         let lacks_network = self.settings.network.is_given() && request.network_configuration.is_none();
@@ -124,10 +129,6 @@ impl Update {
             request.capacity_provider_strategy = Some(CapacityProviderStrategyItemList { items });
             // ECS accepts a new capacity provider strategy only with a forced deployment.
             request.force_new_deployment = Some(true);
-        }
-        if !settings.placement_strategy.is_empty() {
-            let items = std::mem::take(&mut settings.placement_strategy);
-            request.placement_strategy = Some(PlacementStrategyList { items });
         }
         if !settings.placement_constraint.is_empty() {
             let items = std::mem::take(&mut settings.placement_constraint);

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::super::compose::load::Project;
 use super::super::compose::{entries, service_name};
-use super::super::deployed::{OWNER, PROJECT, tag};
+use super::super::deployed::{OWNER, PROJECT, project_arns, tag};
 use super::super::manifest::plain_name;
 use super::super::one_off;
 use super::Files;
@@ -45,7 +45,8 @@ impl Members {
 
     pub(super) async fn of(context: &Context, project: Project, keys: &[String]) -> Result<Self, Failure> {
         let session = context.connect()?;
-        let all = api::services(&session, &api::service_arns(&session).await?).await?.services;
+        let arns = project_arns(&session, &[&project.name, &plain_name(&project.given_name)]).await?;
+        let all = api::services(&session, &arns).await?.services;
         let (mut own, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|one| tag(&one.tags, PROJECT) == Some(&project.name));
         let owner = own.first().and_then(|one| tag(&one.tags, OWNER));
