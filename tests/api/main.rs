@@ -23,6 +23,7 @@ mod manual;
 mod network;
 mod notifications;
 mod outbound;
+mod priority;
 mod quotas;
 mod regions;
 mod registry;

@@ -66,6 +66,19 @@ async fn a_database_on_a_full_fleet_outlasts_bad_deployments_and_power_cuts() {
     play(&site, "full_fleet.py").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn previews_make_room_for_production_after_a_power_cut() {
+    let Some(disk) = require_system(System::Debian13).filter(|_| require_software(&[SHOP])) else { return };
+    let site = step("boot", async || Site::boot(&disk, 3).await).await;
+    step("load the image", async || site.load_images(&[SHOP])).await;
+    step("install", async || {
+        site.install("m1 m2 m3")?;
+        healthy(&site).await
+    })
+    .await;
+    play(&site, "previews.py").await;
+}
+
 /// `steps` names functions of `three_hosts.py`.
 async fn on_three_hosts(steps: &str) {
     let (Some(named), Some(weed)) = (require_named(), require_seaweed()) else { return };
