@@ -40,7 +40,11 @@ impl Scheduler for Handlers {
             request,
             |request, view, admission| {
                 let drained = validate::drain(request, view, admission)?;
-                Ok(((drained.ids, drained.failures), drained.command))
+                let (now, level) = (admission.now, admission.installation.level());
+                let command = drained
+                    .command
+                    .map(|it| berth_scheduler::room::with_drain(it, view, now, level, &mut admission.ids));
+                Ok(((drained.ids, drained.failures), command))
             },
             |done| {
                 let (ids, failures) = done.subject;

@@ -4,7 +4,7 @@
 //! * One planner decides for a whole cluster, on a copy of the state, so that no room and no task is used twice.
 //! * Nothing moves or stops unless that makes a task fit, and the same log entry promises the room to that task. Every
 //!   step thus adds a task at some priority and removes none at that priority or above, so the steps end.
-//! * The log entry that declares a host lost also promises room to that host's tasks. The outcome therefore does not
+//! * The log entry that declares a host lost, or drains it, also promises room to that host's tasks. The outcome therefore does not
 //!   depend on the order in which services are planned, and `what_if` can foretell it.
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use berth_planners::{Plan, Policy};
 use berth_state::command::Command;
 use berth_state::ecs::view::kept_room;
 use berth_state::state::State;
-use berth_types::core::id::{ClusterName, Ids};
+use berth_types::core::id::{ClusterName, Ids, InstanceId};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::limits::COMMANDS_PER_PLAN;
 use berth_types::ecs::priority;
@@ -84,11 +84,29 @@ pub fn add_recovery(plan: &mut Plan, view: &State, now: Timestamp, policy: &Poli
     if lost.is_empty() || policy.level < PROMISE_LEVEL {
         return;
     }
-    let promises = Trial::new(view, now, ids.number()).lose(&lost, PROMISES_PER_LOSS).promises;
+    let promises = promises(Trial::new(view, now, ids.number()), &lost);
     if !promises.is_empty() {
-        let promises = promises.into_iter().take(PROMISES_PER_LOSS).map(|it| Command::MakeRoom(Box::new(it)));
         plan.commands = vec![Command::Together(plan.commands.drain(..).chain(promises).collect())];
     }
+}
+
+/// Adds the choice of new hosts to a command that begins to drain hosts, so that the drain does what "what if" has said.
+pub fn with_drain(command: Command, view: &State, now: Timestamp, level: u32, ids: &mut Ids) -> Command {
+    let mut trial = Trial::new(view, now, ids.number());
+    if level < PROMISE_LEVEL || !trial.apply(&command) {
+        return command;
+    }
+    let draining = trial.state.instances().filter(|host| host.drain.is_some()).map(|host| host.id);
+    let drained = draining
+        .filter(|id| view.instance(*id).is_some_and(|it| it.drain.is_none() && it.connected))
+        .collect();
+    let promises = promises(trial, &drained);
+    if promises.is_empty() { command } else { Command::Together([vec![command], promises].concat()) }
+}
+
+fn promises(trial: Trial, without: &BTreeSet<InstanceId>) -> Vec<Command> {
+    let promises = trial.lose(without, PROMISES_PER_LOSS).promises.into_iter().take(PROMISES_PER_LOSS);
+    promises.map(|it| Command::MakeRoom(Box::new(it))).collect()
 }
 
 /// Returns whether room is being made for a service whose placement has failed, or is about to be.

@@ -37,14 +37,15 @@ pub fn answer(
     let trial = run(Trial::new(view, now, view.revision().into()), cluster, question);
     let forecast = Forecast { view, cluster, trial: &trial };
     let (shortfalls, overloads) = (forecast.shortfalls(), forecast.overloads(usage));
-    let without = match question {
+    let mut without = match question {
         Question::Without(hosts) => hosts.iter().map(|id| forecast.host(*id)).collect(),
         Question::Deployments(_) => Vec::new(),
     };
-    let subject = if without.is_empty() {
-        "With these deployments".to_owned()
-    } else {
-        format!("Without {}", list(without.iter().map(|host| host.host_name.as_str())))
+    without.sort_by(|one, other| one.host_name.cmp(&other.host_name));
+    let subject = match without.as_slice() {
+        [] => "With these deployments".to_owned(),
+        [host] => format!("Without {}", host.host_name),
+        hosts => format!("Without these {} hosts", hosts.len()),
     };
     // A deployment that gets no room leaves the old tasks running.
     let consequence = consequence(

@@ -62,9 +62,13 @@ impl ContainerInstances for Handlers {
     ) -> Reply<'_, pb::UpdateContainerInstancesStateResponse> {
         self.decide(
             request,
-            |request, view, _| {
-                validate::update_state(request, view)
-                    .map(|update| ((update.ids, update.failures), update.command))
+            |request, view, admission| {
+                let update = validate::update_state(request, view)?;
+                let (now, level) = (admission.now, admission.installation.level());
+                let command = update
+                    .command
+                    .map(|it| berth_scheduler::room::with_drain(it, view, now, level, &mut admission.ids));
+                Ok(((update.ids, update.failures), command))
             },
             |done| {
                 let (ids, failures) = done.subject;

@@ -148,6 +148,7 @@ impl Trial {
 
     fn start_move(&mut self, need: &Need, holder: &Holder<'_>) -> Option<StartTasks> {
         let (view, old) = (&self.state, holder.task);
+        self.work += 2 * view.service(&old.service()?)?.desired_count as usize;
         let service =
             Arc::clone(view.service(&old.service()?).filter(|it| is_movable(view, it, old, self.now))?);
         let definition = view.task_definition(&old.definition)?;
@@ -236,7 +237,7 @@ impl<'a> Clearing<'a> {
             }
         }
         let leaving = Vec::from_iter(leaving);
-        let wanted = need.task.needs.minus(need.reusable.get(&host.id).unwrap_or(&Requirements::default()));
+        let wanted = need.task.needs.minus(&need.reusable.get(&host.id).cloned().unwrap_or_default());
         Self {
             host,
             wanted,

@@ -167,9 +167,11 @@ impl Need {
 
 /// Returns the deployment whose tasks the service starts.
 fn deployment(service: &Service) -> Option<&Deployment> {
-    let set = service.task_sets.iter().find(|set| !set.stable).or(service.task_sets.first());
-    let deployment =
-        service.primary().map(|it| effective_deployment(service, it)).or(set.map(|it| &it.deployment));
+    let set = service.task_sets.iter().find(|set| !set.stable).or_else(|| service.task_sets.first());
+    let deployment = service
+        .primary()
+        .map(|it| effective_deployment(service, it))
+        .or_else(|| set.map(|it| &it.deployment));
     deployment.filter(|_| service.status == ServiceStatus::Active && !service.is_daemon())
 }
 

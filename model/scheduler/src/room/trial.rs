@@ -25,11 +25,11 @@ use crate::claims::Rank;
 use crate::gpu;
 use crate::placement::{CountScope, Placer, Rejections, Request};
 
-/// The [`Trial::work`] that one trial may spend on making room. It takes about a second.
-const SEARCH_BUDGET: usize = 2_000_000;
+/// The [`Trial::work`] that one trial may spend on making room.
+const SEARCH_BUDGET: usize = 500_000;
 
-/// What building a placer and applying its choice cost, apart from the pass over the hosts.
-const PLACEMENT_WORK: usize = 200;
+/// What building a placer costs apart from the pass over the hosts, and what starting one task costs.
+const PLACEMENT_WORK: usize = 100;
 
 #[derive(Clone)]
 pub(crate) struct Trial {
@@ -269,6 +269,7 @@ impl Trial {
             let task = tasks.push_mut(Task { id: self.ids.task(), instance, ..model.clone() });
             task.scheduling.decision = Some(Arc::new(decision));
         }
+        self.work += PLACEMENT_WORK * tasks.len();
         gpu::assign(&self.state, &mut tasks);
         tasks
     }

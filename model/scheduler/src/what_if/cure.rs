@@ -19,8 +19,8 @@ use crate::service::start::Template;
 /// The precision of the size, in CPU units and in MiB.
 const STEP: u32 = 128;
 
-/// The work after which the search settles for the best size so far. It takes about a second.
-const BUDGET: usize = 2_000_000;
+/// The work after which the search settles for the best size so far.
+const BUDGET: usize = 800_000;
 
 pub(super) fn smallest_host(
     view: &State,

@@ -128,15 +128,20 @@ impl World {
         let now = self.now;
         self.agents
             .get_mut(&InstanceId::new(host))
-            .unwrap()
+            .expect("the host exists")
             .power_off(now, now.plus(Duration::from_secs(seconds)));
     }
 
     pub(crate) fn mark(&mut self, host: u128, status: InstanceStatus) {
-        self.must_apply(Command::SetInstanceStatus(SetInstanceStatus::new(
-            vec![InstanceId::new(host)],
-            status,
-        )));
+        let command = Command::SetInstanceStatus(SetInstanceStatus::new(vec![InstanceId::new(host)], status));
+        let command = berth_scheduler::room::with_drain(
+            command,
+            &self.state,
+            self.now,
+            self.policy.level,
+            self.rng.ids(),
+        );
+        self.must_apply(command);
     }
 
     /// Counts, for each host, the running containers of the families whose names begin with `prefix`.

@@ -10,7 +10,7 @@ use berth_state::fixture::{self, CLUSTER};
 use berth_types::core::id::{InstanceId, TaskDefinitionKey};
 use berth_types::core::time::Timestamp;
 use berth_types::core::wire::Wire;
-use berth_types::ecs::command::{NewDeployment, QueueTasks, SetInstanceStatus};
+use berth_types::ecs::command::{NewDeployment, QueueTasks};
 use berth_types::ecs::container_instance::InstanceStatus;
 use berth_types::ecs::placement::Constraint;
 use berth_types::ecs::service::DeploymentBounds;
@@ -167,7 +167,7 @@ impl FullFleet {
     }
 
     fn set_status(&mut self, host: InstanceId, status: InstanceStatus) {
-        self.world.must_apply(Command::SetInstanceStatus(SetInstanceStatus::new(vec![host], status)));
+        self.world.mark(host.number(), status);
         self.observer.drained = (status == InstanceStatus::Draining).then_some(host);
     }
 

@@ -125,6 +125,17 @@ fn drains_and_deployments_get_room() {
 }
 
 #[test]
+fn the_previews_of_a_draining_host_leave_the_free_room_to_production() {
+    let mut world = World::with_hosts(1, &[4096; 3]);
+    world.launch("shop", 1, 2560, 0, PLAIN);
+    world.launch("other", 14, 512, -100, PLAIN);
+    assert_eq!(world.spread("other")[0], 3);
+    world.mark(1, InstanceStatus::Draining);
+    assert_eq!((world.fewest_during(60, "other"), world.spread("shop")[0]), (14, 0));
+    assert_eq!(world.tasks_ever(), 16);
+}
+
+#[test]
 fn a_database_grows_by_displacing_only_the_difference() {
     let mut world = World::with_hosts(1, &[4096]);
     world.launch("shop", 1, 2048, 0, WITH_VOLUME);
@@ -158,7 +169,6 @@ fn only_a_job_with_a_lower_priority_stops_and_it_runs_again() {
 #[test]
 fn the_tasks_of_another_cluster_stay() {
     let mut world = shop_beside(16, -100, PLAIN);
-    world.mark(1, InstanceStatus::Draining);
     assert!(!world.without(1).steps.is_empty());
     for mut task in
         world.state.tasks().filter(|it| it.instance != InstanceId::new(1)).cloned().collect::<Vec<_>>()

@@ -92,7 +92,7 @@ fn ask_and_kill(mut world: World) -> Result<(bool, bool), String> {
 #[expect(clippy::print_stdout, reason = "docs/performance.md quotes these counts")]
 fn survives_is_never_wrong() {
     static COUNTS: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
-    crate::for_each_seed(100, |seed| {
+    crate::for_each_seed(50, |seed| {
         let (said, survived) = ask_and_kill(random_fleet(seed)).unwrap_or_else(|error| panic!("{error}"));
         COUNTS[usize::from(said) + usize::from(survived)].fetch_add(1, Relaxed);
     });

@@ -113,14 +113,19 @@ pub fn heir_of(view: &State, task: TaskId) -> Option<(&ServiceKey, TaskId)> {
 pub(crate) fn unplaced_tasks(view: &State, key: &ServiceKey) -> usize {
     let Some(service) = view.service(key) else { return 0 };
     let refused = service.refused.as_ref().map_or(0, |it| it.unplaced.min(service.desired_count));
-    (service.desired_count as usize).saturating_sub(staying_tasks(view, key).count()).max(refused as usize)
+    let is_active = |task: &&Task| view.instance(task.instance).is_some_and(|host| host.drain.is_none());
+    (service.desired_count as usize)
+        .saturating_sub(staying_tasks(view, key).filter(is_active).count())
+        .max(refused as usize)
 }
 
 /// Returns the tasks of a service that run or start. A task that moves or is prepared counts once, not with its replacement.
 pub fn staying_tasks<'a>(view: &'a State, key: &'a ServiceKey) -> impl Iterator<Item = &'a Task> {
     view.tasks_of(key).map(AsRef::as_ref).filter(|task| {
-        let old =
-            task.scheduling.replaces.or(task.scheduling.predecessor.filter(|_| task.scheduling.is_standby));
+        let old = task
+            .scheduling
+            .replaces
+            .or_else(|| task.scheduling.predecessor.filter(|_| task.scheduling.is_standby));
         is_present(view, task) && !old.and_then(|id| view.task(id)).is_some_and(|old| is_present(view, old))
     })
 }
