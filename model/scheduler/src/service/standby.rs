@@ -39,10 +39,8 @@ pub(super) fn remaining_starts(view: &State, inventory: &Inventory<'_>, starts: 
     let (counts, all) = (inventory.counts(), inventory.standbys.len() as u32);
     let due = inventory.standbys.iter().filter(|task| is_due(view, task)).count() as u32;
     let uncovered = counts.desired.saturating_sub(counts.current + all);
-    Starts {
-        now: starts.now.saturating_sub(due).min(uncovered),
-        blocked: starts.blocked.saturating_sub(all - due),
-    }
+    let now = starts.now.saturating_sub(due).min(uncovered);
+    Starts { now, blocked: starts.blocked.saturating_sub(all - due).min(uncovered - now) }
 }
 
 /// Returns the task that a standby task still waits for.
