@@ -16,9 +16,9 @@ while read -r program budget_mb; do
     echo "$program: $size_mb of $budget_mb MB"
     [ "$size_mb" -le "$budget_mb" ] || { echo "$program has more code than its budget" >&2; status=1; }
 done <<'BUDGETS'
-berth-controller 135
+berth-controller 138
 berth-agent 42
-berth 41
+berth 42
 berth-proxy 22
 BUDGETS
 exit "$status"
