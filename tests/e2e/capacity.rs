@@ -88,7 +88,11 @@ async fn a_fleet_grows_to_four_hosts_shrinks_to_one_and_is_refreshed_without_a_f
     assert_eq!(fleet.local_machines().len(), 4);
 
     fleet.scale("web", 2).await.unwrap();
+    // Both replicas would fit on one machine, but stay apart.
+    machines(&fleet, 2, "IN_SERVICE").await;
+    fleet.scale("web", 1).await.unwrap();
     let old = machines(&fleet, 1, "IN_SERVICE").await;
+    fleet.scale("web", 2).await.unwrap();
     healthy(2).await;
 
     fleet.berth(&["capacity", "refresh", "pool", "--warmup", "0"]).await.unwrap();
