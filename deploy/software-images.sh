@@ -128,10 +128,10 @@ JSON
 
 # Builds the example's own Dockerfile, on a base that stands in for Docker Hub's Debian. A mirror may be a dated snapshot.
 build_patroni() {
-    mmdebstrap --quiet --variant=minbase --aptopt='Acquire::Check-Valid-Until "false"' --dpkgopt=force-unsafe-io bookworm |
-        docker import - berth-debian:12
-    docker build --quiet --network host --build-arg BASE=berth-debian:12 --label "berth.source=$DIGEST" --tag berth-patroni:1 deploy/examples/patroni
-    docker image rm berth-debian:12
+    mmdebstrap --quiet --variant=minbase --aptopt='Acquire::Check-Valid-Until "false"' --dpkgopt=force-unsafe-io trixie |
+        docker import - berth-debian:13
+    docker build --quiet --network host --build-arg BASE=berth-debian:13 --label "berth.source=$DIGEST" --tag berth-patroni:1 deploy/examples/patroni
+    docker image rm berth-debian:13
 }
 
 build() (

@@ -25,6 +25,11 @@ x-patroni: &patroni
     - sh
     - -c
     - |
+      # Patroni would rewrite the settings of data that this server cannot run.
+      if [ -s /data/postgres/PG_VERSION ] && [ ! -x "/usr/lib/postgresql/$$(cat /data/postgres/PG_VERSION)/bin/postgres" ]; then
+        echo "The data is of PostgreSQL $$(cat /data/postgres/PG_VERSION). See the upgrade in docs/postgresql.md." >&2
+        exit 1
+      fi
       export PATRONI_SUPERUSER_PASSWORD="$$(cat /run/secrets/password)" PATRONI_REPLICATION_PASSWORD="$$(cat /run/secrets/password)"
       export PATRONI_RESTAPI_CONNECT_ADDRESS=$$PATRONI_NAME:8008 PATRONI_POSTGRESQL_CONNECT_ADDRESS=$$PATRONI_NAME:5432
       exec patroni /etc/patroni.yaml

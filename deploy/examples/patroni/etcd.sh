@@ -5,6 +5,14 @@ export ETCDCTL_ENDPOINTS=etcd1:2379,etcd2:2379,etcd3:2379
 peer=http://$ETCD_NAME:2380
 state=new
 
+# etcd would upgrade its data, and the earlier image could then no longer run the database.
+if [ -d /data/etcd ] && [ ! -e /data/version-3.5 ]; then
+    echo "The data is of an earlier etcd. See the upgrade in docs/postgresql.md." >&2
+    exit 1
+fi
+touch /data/version-3.5
+sync /data
+
 # A member that has lost its disk has forgotten its votes, so it must join as a new member. One that has never run is
 # listed without a client URL.
 if [ ! -d /data/etcd/member/wal ] && members=$(etcdctl member list 2>/dev/null) && ! echo "$members" | grep -q "$ETCD_NAME, $peer, ,"; then
