@@ -5,6 +5,8 @@
 #   site.sh FOLDER on NAME...               boots machines, with the disk that they had, and waits for their services
 #   site.sh FOLDER off NAME...              cuts their power
 #   site.sh FOLDER wipe NAME...             cuts their power, and discards their disks
+#   site.sh FOLDER copy FROM TO             gives a machine that is off a snapshot of another's disk
+#   site.sh FOLDER renumber NAME NUMBER     gives a machine the address 10.0.0.NUMBER, at once if it is on
 #   site.sh FOLDER nat NAME                 puts a machine behind a router that forwards only SSH, from its next boot
 #   site.sh FOLDER public NAME...           adds a link in 203.0.113.0/24 with the default route
 #   site.sh FOLDER run NAME LINE            runs a shell line: as root on a host, and as the operator on the client
@@ -26,7 +28,7 @@ FIRMWARE_SECONDS=12
 BOOT_SECONDS=$((180 * ${BERTH_PATIENCE:-1}))
 
 die() { printf 'site: %s\n' "$*" >&2; exit 1; }
-number() { if [ "$1" = client ]; then echo 100; else echo $((10 + ${1#m})); fi; }
+number() { if [ "$1" = client ]; then echo 100; else cat "$FOLDER/$1/number" 2>/dev/null || echo $((10 + ${1#m})); fi; }
 first_process() { pgrep --parent "$(cat "$FOLDER/$1/pid")"; }
 
 # Is the first process of the site, so that nothing outlives it.
@@ -71,6 +73,22 @@ table netdev $2 {
     }
 }
 EOF
+}
+
+renumber() {
+    echo "$2" >"$FOLDER/$1/number"
+    [ -f "$FOLDER/$1/pid" ] || return 0
+    nft "flush chain netdev $1 source_check; add rule netdev $1 source_check ip saddr != 10.0.0.$2 counter drop"
+    ip -n "$1" -4 address flush dev eth0
+    configure "$1" "10.0.0.$2" $GATEWAY
+}
+
+copy_disk() {
+    [ ! -f "$FOLDER/$2/pid" ] || die "$2 is on"
+    rm -rf --one-file-system "${FOLDER:?}/$2"
+    mkdir "$FOLDER/$2"
+    # Files of a running machine vanish meanwhile.
+    ! { LC_ALL=C cp -a --reflink=auto "$FOLDER/$1"/{upper,docker,containerd} "$FOLDER/$2" 2>&1 || true; } | grep -v 'No such file' >&2
 }
 
 plug_behind_router() {
@@ -233,7 +251,7 @@ serve)
     echo $$ >"$FOLDER/pid"
     exec unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc "$0" "$FOLDER" inside-serve "${@:3}"
     ;;
-on | off | wipe | public | dualstack | beside | run | journal) enter_site "${@:2}" ;;
+on | off | wipe | copy | renumber | public | dualstack | beside | run | journal) enter_site "${@:2}" ;;
 nat) mkdir -p "$FOLDER/$3" && touch "$FOLDER/$3/nat" ;;
 load) load "${@:3}" ;;
 inside-serve) serve "${@:3}" ;;
@@ -246,10 +264,12 @@ inside-wipe)
     power_off "${@:3}"
     for name in "${@:3}"; do rm -rf --one-file-system "${FOLDER:?}/$name"; done
     ;;
+inside-copy) copy_disk "$3" "$4" ;;
+inside-renumber) renumber "$3" "$4" ;;
 inside-public) for name in "${@:3}"; do plug_public "$name"; done ;;
 inside-dualstack) for name in "${@:3}"; do plug_dualstack "$name"; done ;;
 inside-beside) SITE_RUN="$HERE/site.sh $FOLDER inside-run" exec nsenter --net="/run/netns/$3" "${@:4}" ;;
 inside-run) run "$3" "$4" ;;
 inside-journal) journal "$3" ;;
-*) sed -n '2,18p' "$0"; exit 2 ;;
+*) sed -n '2,20p' "$0"; exit 2 ;;
 esac
