@@ -345,7 +345,8 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     }
     if !runtime.is_simulated() {
         health.start(runtime.clone(), pauses.clone(), options.deployment.clone(), shutdown);
-        health.start_fault_checks(runtime.clone(), pauses.clone(), data_dir.clone(), shutdown);
+        let storage = (data_dir.clone(), ledger.clone());
+        health.start_fault_checks(runtime.clone(), pauses.clone(), storage, shutdown);
     }
     if let Some(network) = &network {
         network.start_probes(health.clone(), shutdown);
@@ -370,6 +371,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         metrics: metrics.clone(),
     };
     let data_dir = options.docker.as_ref().map(|(dir, _)| dir.clone());
+    let identity = session::Identity::open(data_dir.as_deref(), clock.clone());
     let disks = cleanup::report::Disks { parts: cleanup_parts.clone(), volumes: volumes.clone(), data_dir };
     let cleanup = Cleanup::new(options.cleanup, cleanup_parts);
     shutdown.spawn("cleanup", OnError::Shutdown, cleanup.run(shutdown.token().clone()));
@@ -414,6 +416,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
             options.address,
             options.docker.as_ref().map(|(dir, _)| dir.as_path()),
         ),
+        identity,
         behind_nat: options.behind_nat,
         system: system.clone(),
         runtime: runtime.clone(),

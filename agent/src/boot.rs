@@ -17,13 +17,9 @@ pub(crate) fn record(data_dir: &Path) {
     let _ = fs::write(data_dir.join(FILE), current().unwrap_or_default());
 }
 
-/// Identifies this boot. A host that is a container shares the kernel's boot id, so the start time of process 1 is added.
+/// Identifies this boot, as the file has it.
 pub(crate) fn current() -> Option<String> {
-    let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let init = fs::read_to_string("/proc/1/stat").unwrap_or_default();
-    // The start time is the twentieth field after the command's name. Source: proc_pid_stat(5).
-    let started = init.rsplit_once(')').and_then(|(_, fields)| fields.split_whitespace().nth(19));
-    Some(format!("{} {}\n", kernel.trim(), started.unwrap_or_default()))
+    Some(berth_process::boot::id()).filter(|id| !id.is_empty()).map(|id| id + "\n")
 }
 
 #[cfg(test)]

@@ -34,6 +34,11 @@ impl Channels {
         self.connector.channel(address)
     }
 
+    /// Forgets the connections. One from an address that the host has lost would take ten seconds to fail.
+    pub(crate) fn reset(&self) {
+        self.channels.lock().clear();
+    }
+
     /// Returns the shared connection to the controller at `address`, creating it on first use.
     pub fn get(&self, address: &str) -> Channel {
         let mut channels = self.channels.lock();

@@ -12,9 +12,9 @@ use std::time::Duration;
 use berth_process::presence::{self, Status};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::host_health::Proxy;
-use berth_proto::agent::v1::{HostFault, HostHealth, SilentPeers, host_fault};
+use berth_proto::agent::v1::{HostFault, HostHealth, PeerCheck, PublicPort, SilentPeers, host_fault};
 use berth_types::ec2::network::Block;
-use berth_types::ecs::instance_health::Checks;
+use berth_types::ecs::instance_health::{Checks, FailedCheck};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -26,6 +26,7 @@ use crate::runtime::Runtime;
 mod faults;
 mod space;
 mod starts;
+mod writes;
 
 pub(crate) use starts::SETUP_FAILED;
 
@@ -39,7 +40,10 @@ const HEALTHY_THRESHOLD: u32 = 3;
 pub struct Health {
     current: Mutex<HostHealth>,
     starts: Mutex<starts::Evidence>,
+    /// Whether a disk has taken no writes for long enough that the controllers have stored the fault.
+    is_disk_reported: AtomicBool,
     progress: Notify,
+    public_ports: Mutex<Vec<PublicPort>>,
     silent_peers: watch::Sender<SilentPeers>,
 }
 
@@ -90,6 +94,39 @@ impl Health {
         }
     }
 
+    pub(crate) fn is_disk_reported(&self) -> bool {
+        self.is_disk_reported.load(Ordering::Relaxed)
+    }
+
+    fn fault(&self, kind: host_fault::Kind) -> Option<String> {
+        self.current
+            .lock()
+            .faults
+            .iter()
+            .find(|fault| fault.kind() == kind)
+            .map(|fault| fault.message.clone())
+    }
+
+    /// Returns the ports of other hosts that the controllers want checked.
+    pub(crate) fn public_ports(&self) -> Vec<PublicPort> {
+        self.public_ports.lock().clone()
+    }
+
+    pub(crate) fn set_public_ports(&self, ports: &[PublicPort]) {
+        *self.public_ports.lock() = ports.iter().take(FailedCheck::PER_HOST).cloned().collect();
+    }
+
+    pub(crate) fn set_path_checks(&self, paths: Vec<PeerCheck>) {
+        let checks = &mut self.current.lock().peer_checks;
+        *checks = paths.into_iter().chain(checks.drain(..).filter(|check| check.port != 0)).collect();
+    }
+
+    pub(crate) fn set_port_checks(&self, ports: Vec<PeerCheck>) {
+        let checks = &mut self.current.lock().peer_checks;
+        checks.retain(|check| check.port == 0);
+        checks.extend(ports);
+    }
+
     /// Records which neighbouring hosts have just stopped answering probes.
     pub(crate) fn set_silent_peers(&self, blocks: &[Block]) {
         let now = SilentPeers { blocks: blocks.iter().map(Block::to_string).collect() };
@@ -107,9 +144,8 @@ impl Health {
 
     /// Returns an error with the reason if this host is impaired and gets no new tasks.
     pub(crate) fn readiness(&self) -> Result<(), String> {
-        Checks::from(&self.current())
-            .impairment()
-            .map_or(Ok(()), |impairment| Err(impairment.message().to_owned()))
+        let impairment = Checks::from(&self.current()).impairment().map(|it| it.message().to_owned());
+        self.fault(host_fault::Kind::Writes).or(impairment).map_or(Ok(()), Err)
     }
 
     /// Records that the session loop has sent a heartbeat or tried to connect.

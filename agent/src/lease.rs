@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_types::ecs::lease::{DURATION, STOP_TIMEOUT};
@@ -26,6 +27,8 @@ pub struct Lease {
     /// When the lease was last renewed after it had expired.
     regained_at: Mutex<Option<Duration>>,
     guard: Option<GuardConfig>,
+    /// Held during a write, so that only one thread waits for a disk that hangs.
+    writing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The arguments of the separate process that stops `atMostOne` tasks when the host's lease expires.
@@ -52,14 +55,15 @@ impl Lease {
     /// Creates a lease that is initially expired.
     #[must_use]
     pub fn new(guard: Option<GuardConfig>) -> Self {
-        Self { expires_at: watch::Sender::default(), regained_at: Mutex::default(), guard }
+        Self { guard, ..Self::default() }
     }
 
     /// Extends the lease after a controller has granted the request that was sent at `requested_at`.
     pub(crate) async fn renew(&self, requested_at: Duration) -> io::Result<()> {
         let expires_at = requested_at + DURATION;
         if let Some(guard) = self.guard.clone() {
-            tokio::task::spawn_blocking(move || guard.extend(expires_at)).await??;
+            let Ok(writing) = self.writing.clone().try_lock_owned() else { return Ok(()) };
+            tokio::task::spawn_blocking(move || guard.extend(expires_at).map(|()| drop(writing))).await??;
         }
         if self.is_expired() {
             *self.regained_at.lock() = now();
@@ -75,7 +79,7 @@ impl Lease {
     }
 
     /// Returns whether a lease that a guard enforces was held, and has ended. The guard counts whole seconds.
-    fn is_expired(&self) -> bool {
+    pub(crate) fn is_expired(&self) -> bool {
         let expires_at = self.expires_at.borrow().as_secs();
         self.guard.is_some() && expires_at > 0 && now().is_some_and(|now| now.as_secs() >= expires_at)
     }

@@ -183,11 +183,18 @@ pub const PROBE_WAIT_STEPS: usize = 8;
 pub const PROBE_SILENT_STEPS: std::ops::Range<u32> = 12..48;
 /// Maximum number of ICMP packets that are read at once. Further packets wait in the socket, or are dropped.
 pub const PROBE_PACKETS: usize = 1_024;
-/// The number of consecutive rounds of probes that must fail before the host is marked impaired. They take longer than
-/// the repair of a WireGuard tunnel.
-pub const PROBE_FAILED_ROUNDS: u32 = 10;
-/// The number of consecutive rounds of probes that must pass before the host recovers.
-pub const PROBE_PASSED_ROUNDS: u32 = 3;
+/// The number of consecutive rounds in which a check of another host must fail before it is reported.
+pub const PROBE_FAILED_ROUNDS: u32 = 3;
+/// The number of targets that are remembered as having passed a check. Beyond it, those no longer checked are forgotten.
+pub const PROBE_REMEMBERED: usize = 256;
+/// The interval and the timeout of checks of public ports. It allows for a repeated SYN.
+pub const PUBLIC_PORT_PERIOD: Duration = Duration::from_millis(2_500);
+/// The interval between test writes to each disk.
+pub const WRITE_TEST_PERIOD: Duration = Duration::from_secs(3);
+/// A disk hangs if a test write takes this many periods. A busy disk takes less.
+pub const WRITE_TEST_HUNG_PERIODS: u32 = 4;
+/// How long the session waits for a write to the disk, which is less than the controller waits for a heartbeat.
+pub const SESSION_WRITE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Interval between sweeps that remove the cgroups of tasks that have ended.
 pub const TASK_LIMITS_PERIOD: Duration = Duration::from_secs(5);
 /// How long a task waits for an IP address. Controllers send the host's address block at the start of a session.

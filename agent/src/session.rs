@@ -47,6 +47,7 @@ use crate::volume::registry::Registry;
 
 mod address_book;
 mod host_address;
+mod identity;
 mod logs;
 mod prefetch;
 mod resume;
@@ -54,9 +55,16 @@ mod stream;
 mod usage;
 
 pub use host_address::HostAddress;
+pub use identity::Identity;
 
 use address_book::AddressBook;
 use resume::RetainedState;
+
+/// The longest that a session waits for the disk, which may hang.
+const DISK_WAIT: Duration = Duration::from_secs(1);
+/// The pause between attempts while the host's known machine is challenged, and once this one is known to be a copy.
+const CHALLENGE_PAUSE: Duration = Duration::from_millis(500);
+const COPY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The dependencies and settings of a [`Session`].
 pub struct Parts {
@@ -90,6 +98,7 @@ pub struct Parts {
     pub names: Option<Arc<Dns>>,
     /// The address at which other hosts reach this host.
     pub address: HostAddress,
+    pub identity: Identity,
     /// Whether the operator says that the host is behind NAT.
     pub behind_nat: bool,
     pub system: Arc<System>,
@@ -124,6 +133,11 @@ pub struct Session {
     address_book: AddressBook,
     backoff: Backoff,
     retained: RetainedState,
+    /// The controller that has just refused this machine, and its challenge. After any other failure the challenge begins
+    /// again, because the known machine may have been unable to answer.
+    refused: Option<(String, u64)>,
+    /// The copies of volumes when their record was last read.
+    volumes: Option<Vec<wire::PersistentVolume>>,
 }
 
 /// The reason why a session ended or could not be opened.
@@ -151,11 +165,19 @@ pub enum Error {
     /// The outbound channel to the controller is full.
     #[error("the controller is not reading messages")]
     OutboundFull,
+    #[error("the disk was too slow to store every manifest")]
+    SlowDisk,
+    #[error("the disk takes no writes, so this host leaves its atMostOne tasks to other hosts")]
+    BrokenDisk,
     /// Only a new session registers the host's attributes again.
     #[error("the container runtime has another version or other settings")]
     RuntimeChanged,
-    #[error("this host now has an address, with which it registers again")]
+    #[error("this host has a new address, with which it registers again")]
     AddressChosen,
+    #[error("the controllers are checking whether another machine runs as this host")]
+    Challenged,
+    #[error("this machine is a copy of another host; `berth status` has the cure")]
+    Copy,
 }
 
 // === impl Session ===
@@ -169,20 +191,35 @@ impl Session {
             (mem::take(&mut parts.controllers), mem::take(&mut parts.learned_controllers));
         let address_book = AddressBook::new(named, reported, parts.entropy.u64());
         parts.task_controllers.set_addresses(address_book.all());
-        Self { parts, address_book, backoff, retained: RetainedState::default() }
+        Self {
+            parts,
+            address_book,
+            backoff,
+            retained: RetainedState::default(),
+            refused: None,
+            volumes: None,
+        }
     }
 
     /// Keeps a session open until shutdown, reconnecting as needed.
     pub async fn run(mut self) -> Result<(), Error> {
         let token = self.parts.shutdown.token().clone();
         while !token.is_cancelled() {
-            let Some(controller) = self.address_book.next() else { return Ok(()) };
-            match self.run_once(&controller, &token).await {
+            self.parts.follow_address(&self.address_book);
+            self.address_book.add_moved(|it| self.parts.address.translate(it));
+            let next = self.refused.take().or_else(|| Some((self.address_book.next()?, 0)));
+            let Some((controller, challenge)) = next else { return Ok(()) };
+            let error = match self.run_once(&controller, challenge, &token).await {
                 Ok(()) => return Ok(()),
                 Err(error @ Error::Ledger(_)) => return Err(error),
-                Err(error) => self.record_failure(&controller, &error),
-            }
-            let delay = self.backoff.next_delay();
+                Err(error) => error,
+            };
+            self.record_failure(&controller, &error);
+            let delay = match error {
+                Error::Copy if challenge == 0 => COPY_PAUSE,
+                Error::Copy | Error::Challenged => CHALLENGE_PAUSE,
+                _ => self.backoff.next_delay(),
+            };
             // Both branches are cancel-safe.
             tokio::select! {
                 () = token.cancelled() => {}
@@ -212,9 +249,15 @@ impl Session {
     }
 
     /// Runs one session with a controller, from the hello to its end. Returns `Ok` only on shutdown.
-    async fn run_once(&mut self, controller: &str, token: &CancellationToken) -> Result<(), Error> {
+    async fn run_once(
+        &mut self,
+        controller: &str,
+        challenge: u64,
+        token: &CancellationToken,
+    ) -> Result<(), Error> {
         self.parts.metrics.session_attempted();
         self.parts.health.note_progress();
+        stream::disk::require_lease_file(&self.parts)?;
         let client = self.client(controller);
         let (sender, receiver) = mpsc::channel::<Box<wire::AgentMessage>>(limits::OUTBOUND);
         let outbound = ReceiverStream::new(receiver).map(|message| *message);
@@ -223,7 +266,10 @@ impl Session {
             self.parts.inventory.refresh(host);
         }
         let address = self.parts.address.propose(controller, &self.address_book.all()).await;
+        self.read_volumes().await;
         let mut hello = self.hello(controller, address).await;
+        hello.identity =
+            self.parts.identity.claim(challenge, self.parts.address.actual(address, controller).await);
         self.parts.simulated_network.iter().for_each(|network| network.complete(&mut hello));
         if sender.try_send(Box::new(wire::AgentMessage { message: Some(Up::Hello(hello)) })).is_err() {
             return Err(Error::OutboundFull);
@@ -241,12 +287,21 @@ impl Session {
         let (inbound, first) = opened.map_err(|_| Error::NoWelcome)??;
         let welcome = match first.and_then(|first| first.message) {
             Some(wire::controller_message::Message::Welcome(welcome)) => welcome,
+            Some(wire::controller_message::Message::Identity(check)) => {
+                self.refused = Some((controller.to_owned(), check.challenge));
+                if !check.is_copy {
+                    return Err(Error::Challenged);
+                }
+                self.parts.identity.mark_as_copy();
+                self.parts.engine.stop_all().await;
+                return Err(Error::Copy);
+            }
             Some(_) => return Err(Error::NotWelcome),
             None => return Err(Error::Ended),
         };
         self.backoff.reset();
         if let Some(address) = address {
-            self.parts.address.confirm(address);
+            self.parts.address.confirm(address).await;
         }
         self.parts.signer.request_refresh(controller);
         self.parts.engine.supersede(welcome.stale_reports.clone()).await;
@@ -289,13 +344,21 @@ impl Session {
         addresses.chain(crate::dns::host_resolvers()).collect()
     }
 
+    /// A write that hangs holds the record's lock. The first session has no earlier content, and waits longer.
+    async fn read_volumes(&mut self) {
+        let wait = if self.volumes.is_some() { DISK_WAIT } else { limits::WELCOME_TIMEOUT };
+        match tokio::time::timeout(wait, self.parts.volumes.copies()).await {
+            Ok(Ok(copies)) => self.volumes = Some(copies),
+            Ok(Err(error)) => tracing::error!(%error, "cannot read the record of persistent volumes"),
+            Err(_) => {
+                tracing::info!("the record of persistent volumes is busy; reporting its earlier content")
+            }
+        }
+    }
+
     async fn hello(&self, controller: &str, address: Option<Ipv4Addr>) -> wire::Hello {
         let inventory = &self.parts.inventory;
         let public_key = self.parts.network.as_ref().and_then(|network| network.public_key());
-        let volumes = self.parts.volumes.copies().await.unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot read the record of persistent volumes");
-            Vec::new()
-        });
         let mut attributes = inventory.attributes.clone();
         if !self.parts.runtime.is_simulated() {
             // First, so that `--attribute` overrides it.
@@ -313,7 +376,8 @@ impl Session {
             manifest_generation: self.parts.ledger.manifest().generation,
             tasks: self.parts.engine.snapshot().await,
             host_name: inventory.host_name.clone(),
-            volumes,
+            volumes: self.volumes.clone().unwrap_or_default(),
+            identity: None,
             address: address.map(|address| address.to_string()).unwrap_or_default(),
             public_key: public_key.map(|key| key.to_string()).unwrap_or_default(),
             behind_nat: self.parts.behind_nat,
@@ -321,6 +385,29 @@ impl Session {
             takes_names: self.parts.names.is_some(),
             ignores_network: self.parts.network.is_none(),
             resume: Some(self.retained.digests.clone()),
+        }
+    }
+}
+
+// === impl Parts ===
+
+impl Parts {
+    /// Returns whether the host has got a new address.
+    fn follow_address(&self, controllers: &AddressBook) -> bool {
+        let has_moved = self.address.follow(&controllers.all(), (&self.health, &self.inventory.host_name));
+        if has_moved {
+            self.channels.reset();
+        }
+        has_moved
+    }
+
+    /// The stored addresses only help the next process to find a controller, so a failure does not end the session.
+    async fn store_controllers(&self, addresses: Vec<String>) {
+        if !matches!(
+            tokio::time::timeout(DISK_WAIT, self.ledger.record_controllers(addresses)).await,
+            Ok(Ok(()))
+        ) {
+            tracing::info!("cannot store the addresses of the controllers now");
         }
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::{BootReport, HostOrders};
+use futures::future::join;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -17,10 +18,14 @@ use crate::program::run;
 use crate::runtime::{Runtime, Status};
 
 pub(crate) mod addresses;
+mod locks;
 
 /// Debian's and Ubuntu's packages create this file, and a boot removes it.
 const REBOOT_REQUIRED: &str = "/run/reboot-required";
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const LOCK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the reboot command may fail. The lock that made systemd refuse may be gone before the agent sees it.
+const ATTEMPTS: u32 = 3;
 const POLL: Duration = Duration::from_millis(200);
 
 /// The controllers give a host that shuts down 90 s. `TimeoutStopSec` of the agent's unit covers both timeouts.
@@ -51,7 +56,7 @@ impl System {
         let system = Arc::new(Self { report: report.into(), reboot_command, ..Self::default() });
         let (running, token) = (Arc::clone(&system), shutdown.token().clone());
         shutdown.spawn("host orders", OnError::Shutdown, async move {
-            token.run_until_cancelled(running.run()).await;
+            token.run_until_cancelled(join(running.follow_addresses(), running.follow_reboots())).await;
             Ok::<(), Infallible>(())
         });
         system
@@ -65,29 +70,52 @@ impl System {
         self.orders.send_replace(orders);
     }
 
-    /// Carries out the controllers' orders. Never returns.
-    async fn run(&self) {
-        let (mut changes, mut has_rebooted, mut floating) = (self.orders.subscribe(), false, None);
+    /// Accepts the floating IPs that the controllers name. Never returns.
+    async fn follow_addresses(&self) {
+        let (mut changes, mut floating) = (self.orders.subscribe(), None);
         loop {
-            self.report.lock().is_reboot_required = Path::new(REBOOT_REQUIRED).exists();
             let orders = changes.borrow_and_update().clone();
             if let Some(orders) = orders {
                 // Repeated while there are any, because a restart of the host's network removes them.
                 if !orders.floating_ips.is_empty() || floating.as_ref() != Some(&orders.floating_ips) {
                     addresses::accept(&orders.floating_ips).await;
                 }
-                let report = self.report();
-                let must_reboot = report.can_reboot
-                    && !report.is_shutting_down
-                    && orders.released_boot_id == report.boot_id;
-                if must_reboot != std::mem::replace(&mut has_rebooted, must_reboot) {
-                    let error = if must_reboot { self.reboot().await.err() } else { None };
-                    self.report.lock().error = error.unwrap_or_default();
-                }
                 floating = Some(orders.floating_ips);
             }
             // Cancel-safe: the next pass reads the orders anyway.
             let _ = timeout(CHECK_INTERVAL, changes.changed()).await;
+        }
+    }
+
+    /// Reports whether the host needs a reboot and what prevents it, and reboots when it may. Never returns.
+    async fn follow_reboots(&self) {
+        let (mut changes, mut attempts) = (self.orders.subscribe(), 0);
+        loop {
+            let lock = if self.report().can_reboot { locks::holder().await } else { None };
+            self.reboot_if_released(lock, &mut attempts).await;
+            // Cancel-safe: the next pass reads the orders anyway.
+            let _ = timeout(LOCK_INTERVAL, changes.changed()).await;
+        }
+    }
+
+    async fn reboot_if_released(&self, lock: Option<String>, attempts: &mut u32) {
+        let report = {
+            let mut report = self.report.lock();
+            report.is_reboot_required = Path::new(REBOOT_REQUIRED).exists();
+            report.blocked_by = lock.unwrap_or_default();
+            report.clone()
+        };
+        let Some(orders) = self.orders.borrow().clone() else { return };
+        if !report.can_reboot || report.is_shutting_down || orders.released_boot_id != report.boot_id {
+            *attempts = 0;
+            self.report.lock().error.clear();
+        } else if report.blocked_by.is_empty() && *attempts < ATTEMPTS {
+            *attempts += 1;
+            match self.reboot().await {
+                Ok(()) => *attempts = ATTEMPTS,
+                Err(error) if *attempts == ATTEMPTS => self.report.lock().error = error,
+                Err(error) => tracing::info!(error, "the reboot was refused, and will be tried again"),
+            }
         }
     }
 
@@ -145,5 +173,31 @@ async fn stop_everything(engine: &Handle, runtime: &dyn Runtime) {
     {
         // What fails here is left to the system.
         let _ = runtime.stop(&container.runtime_id, None).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reboot_waits_for_a_lock_and_is_retried_after_a_refusal() {
+        for (refusals, runs, has_failed) in [(0, 1, false), (2, 3, false), (9, 3, true)] {
+            let log = tempfile::NamedTempFile::new().unwrap();
+            let (path, count) = (log.path().display(), || std::fs::read(log.path()).unwrap().len());
+            let system = System {
+                report: BootReport { boot_id: "1".into(), can_reboot: true, ..Default::default() }.into(),
+                reboot_command: format!("echo >>{path}; [ $(wc -l <{path}) -gt {refusals} ]"),
+                ..System::default()
+            };
+            system.set_orders(Some(HostOrders { released_boot_id: "1".into(), ..Default::default() }));
+            let mut attempts = 0;
+            system.reboot_if_released(Some("apt".into()), &mut attempts).await;
+            assert_eq!((count(), system.report().blocked_by.as_str()), (0, "apt"));
+            for _ in 0..5 {
+                system.reboot_if_released(None, &mut attempts).await;
+            }
+            assert_eq!((count(), !system.report().error.is_empty()), (runs, has_failed));
+        }
     }
 }

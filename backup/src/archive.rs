@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use rustic_core::repofile::{MasterKey, Node, NodeType, SnapshotFile, SnapshotId};
+use rustic_core::repofile::{Chunker, MasterKey, Node, NodeType, SnapshotFile, SnapshotId};
 use rustic_core::{
-    BackupOptions, IndexedFullStatus, LsOptions, ReadSource, ReadSourceEntry, ReadSourceOpen, Repository,
-    RusticResult, TreeId,
+    BackupOptions, ConfigOptions, IndexedFullStatus, LsOptions, ReadSource, ReadSourceEntry, ReadSourceOpen,
+    Repository, RusticResult, TreeId,
 };
 
 use crate::backend::{Backend, OrIo as _, to_rustic};
@@ -33,6 +33,14 @@ pub(crate) struct Pass {
 /// Opens a repository for one pass, with the index as it is now.
 pub(crate) fn open(server: &Arc<dyn Server>, key: &MasterKey) -> io::Result<Indexed> {
     Backend::for_drafts(server).open(key)?.to_indexed().or_io()
+}
+
+/// Like [`open`], for data that shifts. It is cut by content, also in a repository that was created for files.
+pub(crate) fn open_for_dump(server: &Arc<dyn Server>, key: &MasterKey) -> io::Result<Indexed> {
+    let (mut repository, mut options) = (Backend::for_drafts(server).open(key)?, ConfigOptions::default());
+    options.set_chunker = Some(Chunker::Rabin);
+    repository.apply_config(&options).or_io()?;
+    repository.to_indexed().or_io()
 }
 
 /// Stores the items, but no snapshot. `repository` must come from [`open`].

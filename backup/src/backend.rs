@@ -190,6 +190,10 @@ impl ReadBackend for Backend {
 
 impl WriteBackend for Backend {
     fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
+        // The settings of one pass are not those of the repository.
+        if kind == FileType::Config && self.drafts.is_some() {
+            return Ok(());
+        }
         if let Some(drafts) = self.drafts(kind) {
             drafts.lock().insert(*id, content.slice().concat().into());
             return Ok(());

@@ -139,13 +139,26 @@ impl Repository {
             Some(found) => found.inner,
             None => initialise(server, &Credentials::Masterkey(key.0.clone()), chunking)?,
         };
-        if inner.list::<KeyId>().or_io()?.next().is_none() {
-            // Deriving a key from a passphrase takes 128 MiB, and the first backups of all volumes start together.
-            static ONE_AT_A_TIME: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-            let _turn = ONE_AT_A_TIME.lock();
-            inner.add_key(passphrase, &KeyOptions::default()).or_io()?;
+        let repository = Self { server: Arc::clone(server), inner };
+        if repository.inner.list::<KeyId>().or_io()?.next().is_none() {
+            repository.add_passphrase(passphrase)?;
         }
-        Ok(Self { server: Arc::clone(server), inner })
+        Ok(repository)
+    }
+
+    /// Lets a passphrase open the repository. Returns the paths of the key files that were there before. Deleting only those
+    /// leaves a key file even if two callers do it at once.
+    pub fn add_passphrase(&self, passphrase: &str) -> io::Result<Vec<String>> {
+        // Deriving a key from a passphrase takes 128 MiB, and the first backups of all volumes start together.
+        static ONE_AT_A_TIME: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+        let (_turn, files) = (ONE_AT_A_TIME.lock(), Backend::new(&self.server));
+        let earlier = files.list(FileType::Key).or_io()?;
+        let id = self.inner.add_key(passphrase, &KeyOptions::default()).or_io()?;
+        if crate::protocol::sha256(&files.read_full(FileType::Key, &id).or_io()?) != id.to_hex().as_str() {
+            files.remove(FileType::Key, &id, false).or_io()?;
+            return Err(io::Error::other("the store has damaged the new key file"));
+        }
+        Ok(earlier.iter().map(|id| crate::backend::path(FileType::Key, id)).collect())
     }
 
     /// Returns the backups, oldest first. Snapshots that are unreadable, or that Berth did not write, are left out.

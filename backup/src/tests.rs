@@ -27,6 +27,7 @@ struct Memory {
     files: Mutex<BTreeMap<String, Bytes>>,
     hook: Mutex<Option<Hook>>,
     done: Mutex<Summary>,
+    dump: Mutex<Option<Bytes>>,
 }
 
 struct Store {
@@ -55,7 +56,8 @@ impl Server for Memory {
                 *self.done.lock() = summary;
                 None
             }
-            Request::Pause | Request::Resume | Request::Dump | Request::Staged | Request::Damaged(_) => None,
+            Request::Dump => self.dump.lock().take(),
+            Request::Pause | Request::Resume | Request::Staged | Request::Damaged(_) => None,
         })
     }
 }
@@ -227,6 +229,22 @@ proptest! {
 }
 
 #[test]
+fn dumps_share_their_data_in_a_repository_that_was_created_for_files() {
+    let (store, dir, rows) = (Store::new(), tempdir().unwrap(), noise(1, 24 << 20));
+    let (root, config) = (dir.path().join("rows"), store.memory.files.lock()["config"].clone());
+    fs::create_dir(&root).unwrap();
+    let [first, second] = [&b"a"[..], b"a longer head"].map(|head| {
+        *store.memory.dump.lock() = Some([head, &rows].concat().into());
+        store.session(Job::Dump).back_up(&root).unwrap();
+        store.memory.done.lock().clone()
+    });
+    assert!(second.added_bytes < first.added_bytes / 2, "{first:?} {second:?}");
+    assert_eq!(store.memory.files.lock()["config"], config);
+    let restored = store.restore(&Point { summary: second, ..Point::default() }).unwrap();
+    assert!(fs::read(restored.path().join("dump")).unwrap().ends_with(&rows));
+}
+
+#[test]
 fn a_small_change_adds_little_and_an_interrupted_backup_damages_nothing() {
     let (store, dir) = (Store::new(), volume());
     let (first, before) = (store.back_up(dir.path()).unwrap(), listing(dir.path()));
@@ -253,6 +271,17 @@ fn a_small_change_adds_little_and_an_interrupted_backup_damages_nothing() {
     store.repository.prune().unwrap();
     store.repository.verify().unwrap();
     assert_eq!(listing(store.restore(&second).unwrap().path()), listing(dir.path()));
+}
+
+#[test]
+fn the_leftovers_of_an_interrupted_backup_are_no_damage_after_two_prunes() {
+    let (store, dir) = (Store::new(), volume());
+    store.memory.files.lock().insert(format!("data/ab/{}", "ab".repeat(32)), vec![0; 100].into());
+    for _ in 0..3 {
+        store.repository.forget(&[store.back_up(dir.path()).unwrap().id]).unwrap();
+        store.repository.prune().unwrap();
+        store.repository.verify().unwrap();
+    }
 }
 
 /// Opens the repository at `path` of the store in an archive of `tests/fixtures`.

@@ -92,8 +92,11 @@ impl Session {
             item(root, NodeType::Dir, GO_DIRECTORY | 0o755, 0, Box::new(io::empty())),
             item(&root.join(DUMP_FILE), NodeType::File, 0o644, spool.end, Box::new(spool.file)),
         ];
-        let pass =
-            archive::save(&archive::open(&self.server, &self.key)?, None, Box::new(items.into_iter()))?;
+        let pass = archive::save(
+            &archive::open_for_dump(&self.server, &self.key)?,
+            None,
+            Box::new(items.into_iter()),
+        )?;
         pass.error.map_or(Ok(Summary { method: Method::Dump, ..pass.summary }), |error| {
             Err(io::Error::other(error))
         })

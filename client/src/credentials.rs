@@ -17,7 +17,8 @@ pub struct OwnCredentials(BTreeMap<String, String>);
 
 /// The beginnings of the gRPC paths whose requests can define what a container gets. Secrets Manager and Parameter Store
 /// are left out, because they are the way to pass a key on purpose.
-const DEPLOYING_PATHS: [&str; 7] = [
+const DEPLOYING_PATHS: [&str; 8] = [
+    "/berth.admin.v1.Projects/",
     "/berth.admin.v1.ServiceSetup/",
     "/berth.cloudformation.",
     "/berth.ecs.",

@@ -1,6 +1,11 @@
-//! Makes a cluster match a Compose project or a manifest, as `berth apply` and `berth compose up` do.
+//! Makes a cluster match a Compose project or a manifest, as `berth apply` and `berth compose up` do. It reads the
+//! files, builds and uploads, and submits one desired state. The controllers plan the release and carry it out.
 
+use std::path::Path;
+
+use berth_proto::admin::v1::{DeployProjectRequest, Release, ReleaseOptions};
 use berth_proto::ecs::v1::{CapacityProviderStrategyItem, RunTaskRequest, SchedulingStrategy};
+use tokio::time::Instant;
 
 use crate::context::{Context, Session};
 use crate::credentials::OwnCredentials;
@@ -8,8 +13,9 @@ use crate::failure::Failure;
 use crate::image::Mode;
 use crate::wait::WaitArgs;
 
-// The hidden modules are public only for the other commands of `berth compose`.
-mod archive;
+// The hidden modules are public only for the CLI and the controllers.
+#[doc(hidden)]
+pub mod archive;
 #[doc(hidden)]
 pub mod build;
 #[doc(hidden)]
@@ -20,38 +26,34 @@ pub mod compose;
 pub mod condition;
 #[doc(hidden)]
 pub mod deployed;
-mod domain;
-mod dry_run;
-#[doc(hidden)]
-pub mod execute;
 mod expose;
 mod fingerprint;
-mod forecast;
 mod host_name;
 #[doc(hidden)]
 pub mod manifest;
-mod namespace;
-mod network;
+#[doc(hidden)]
+pub mod namespace;
 mod notes;
 #[doc(hidden)]
 pub mod one_off;
-mod placement;
 #[doc(hidden)]
 pub mod ports;
 #[doc(hidden)]
 pub mod pull;
-mod scaling;
-mod secret;
+#[doc(hidden)]
+pub mod scaling;
 mod seed;
 #[doc(hidden)]
 pub mod selection;
 #[doc(hidden)]
-pub mod service;
-#[doc(hidden)]
 pub mod stopped;
 #[doc(hidden)]
 pub mod storage;
+#[doc(hidden)]
+pub mod submit;
 mod tarball;
+#[doc(hidden)]
+pub mod target;
 #[doc(hidden)]
 pub mod volume;
 
@@ -65,7 +67,7 @@ pub use self::{
 
 use compose::load;
 use manifest::Manifest;
-use storage::Storage;
+use submit::Until;
 
 /// How to deploy. The futures of its methods are not `Send`.
 #[derive(Debug, Default)]
@@ -78,6 +80,8 @@ pub struct Deployment {
     pub no_build: bool,
     /// Checks the changes with the controllers, and makes none.
     pub dry_run: bool,
+    /// Returns to the last good release if this one fails, or takes longer than the timeout of `wait`.
+    pub rollback_on_failure: bool,
     pub selection: Selection,
     pub volumes: VolumeArgs,
     pub wait: WaitArgs,
@@ -131,10 +135,8 @@ impl Deployment {
         let mut wanted = manifest::read(document, name, file)?;
         self.set_capacity(&mut wanted);
         let session = context.connect()?;
-        check_support(&session, &wanted).await?;
-        let mut storage = Box::pin(deployed::storage_of(&session, &wanted)).await?;
-        storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
-        self.apply(context, &session, &wanted, Vec::new(), &storage, review).await.map(drop)
+        let dir = Path::new(file).parent().filter(|_| Path::new(file).is_file());
+        Box::pin(self.apply(context, &session, &wanted, Vec::new(), dir, review)).await.map(drop)
     }
 
     /// Deploys a Compose project. Returns the request that starts the one-off task, if there is one.
@@ -174,8 +176,10 @@ impl Deployment {
         self.selection.narrow(&mut checked);
         build::check(&checked)?;
         let session = context.connect()?;
-        check_support(&session, &checked).await?;
-        let target = deployed::target(&session, &project, &former_name).await?;
+        if !checked.builds.is_empty() {
+            submit::require_support(&session).await?;
+        }
+        let target = target::read(&session, &project, &former_name).await?;
         let mut target = compose::Target { may_build: !self.no_build, ..target };
         target.storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
         let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
@@ -193,10 +197,9 @@ impl Deployment {
         if self.one_off.is_none() {
             seed::check(&session, &mut wanted)?;
         }
-        host_name::add(&mut wanted, &target.storage);
+        host_name::keep(&mut wanted, &target.storage);
         Box::pin(expose::add(&session, &mut wanted, &target.storage)).await?;
-        Box::pin(host_name::add_to_changed(&session, &mut wanted, &target.storage)).await?;
-        self.apply(context, &session, &wanted, images, &target.storage, review).await
+        Box::pin(self.apply(context, &session, &wanted, images, Some(&project.dir), review)).await
     }
 
     fn set_capacity(&self, manifest: &mut Manifest) {
@@ -213,41 +216,112 @@ impl Deployment {
         context: &Context,
         session: &Session,
         wanted: &Manifest,
-        images: Vec<Step>,
-        storage: &Storage,
+        mut steps: Vec<Step>,
+        dir: Option<&Path>,
         review: Review<'_>,
     ) -> Result<Option<RunTaskRequest>, Failure> {
-        let mut plan = Box::pin(change::plan(session, wanted, self.prune)).await?;
-        Box::pin(namespace::confirm(session, wanted, &plan)).await?;
-        plan.steps.splice(..0, images);
-        let notes = Box::pin(volume::check(session, wanted, &plan, storage)).await?;
+        let request = self.request(session, wanted, dir);
+        let plan = submit::send(session, DeployProjectRequest { plan_only: true, ..request.clone() }).await?;
+        steps.extend(submit::steps(&plan));
+        let changed =
+            |resource| steps.iter().filter(move |it| it.resource == resource && it.kind != Kind::Unchanged);
+        let is_changed = |name: &str| changed(Resource::Service).any(|it| it.name == name);
+        let mut notes = [&wanted.notes[..], &plan.notes].concat();
+        for unkept in &wanted.unkept {
+            notes.push(unkept.check(is_changed(&unkept.service))?);
+        }
         if self.one_off.is_none() {
-            review(Preview {
-                steps: &plan.steps,
-                notes: &notes::merge(&[&wanted.notes[..], &notes].concat()),
-                unsent: &wanted.unsent,
-            })?;
+            review(Preview { steps: &steps, notes: &notes::merge(&notes), unsent: &wanted.unsent })?;
         } else {
             // Standard output belongs to the task.
-            for one in wanted.services.iter().filter(|one| !one.is_one_off) {
-                if plan.changes(change::Resource::Service, one.request.service_name()) {
-                    context.reporter.note(&format!("Deploying {} first.", one.request.service_name()));
-                }
+            for one in
+                wanted.services.iter().filter(|it| !it.is_one_off && is_changed(it.request.service_name()))
+            {
+                context.reporter.note(&format!("Deploying {} first.", one.request.service_name()));
             }
         }
-        Box::pin(self.try_plan(context, session, wanted, &plan)).await?;
-        if self.dry_run {
-            return Ok(None);
+        if self.dry_run || changed(Resource::Files).next().is_some() {
+            let checked =
+                submit::send(session, DeployProjectRequest { dry_run: true, ..request.clone() }).await?;
+            if self.dry_run && !checked.quota_excess.is_empty() {
+                return Err(Failure::rejected(checked.quota_excess)
+                    .hint("reserve less, or ask an administrator to raise the quota"));
+            } else if self.dry_run {
+                checked.warnings.iter().for_each(|text| context.reporter.warn(text));
+                return Ok(None);
+            }
+            Box::pin(archive::put(session, wanted)).await?;
         }
-        Box::pin(execute::run(context, session, wanted, plan, &self.wait, &self.volumes)).await
+        let started = submit::send(session, request).await?;
+        if !started.quota_excess.is_empty() {
+            context.reporter.warn(&format!("{}, so some tasks will wait", started.quota_excess));
+        }
+        Box::pin(self.follow(context, session, wanted, started.release.unwrap_or_default())).await
     }
-}
 
-async fn check_support(session: &Session, wanted: &Manifest) -> Result<(), Failure> {
-    if wanted.services.iter().any(|one| one.request.priority.is_some()) {
-        crate::placement::require_support(session, "a priority").await?;
+    fn request(&self, session: &Session, wanted: &Manifest, dir: Option<&Path>) -> DeployProjectRequest {
+        let name = |it: &manifest::DesiredService| it.request.service_name().to_owned();
+        let options = ReleaseOptions {
+            prune: self.prune,
+            replace_volumes: self.volumes.replace_volume.clone(),
+            volume_hosts: self.volumes.volume_host.iter().cloned().collect(),
+            forced_services: wanted.services.iter().filter(|it| it.is_forced).map(name).collect(),
+            one_off_service: wanted.services.iter().find(|it| it.is_one_off).map(name).unwrap_or_default(),
+            ..submit::options(dir, self.wait.timeout, self.rollback_on_failure)
+        };
+        DeployProjectRequest {
+            cluster: session.cluster.clone(),
+            project: wanted.name.clone(),
+            content: Some(wanted.content()),
+            options: Some(options),
+            ..Default::default()
+        }
     }
-    Ok(())
+
+    async fn follow(
+        &self,
+        context: &Context,
+        session: &Session,
+        wanted: &Manifest,
+        release: Release,
+    ) -> Result<Option<RunTaskRequest>, Failure> {
+        let deadline = Instant::now() + self.wait.timeout;
+        let remaining = || deadline.saturating_duration_since(Instant::now());
+        let until = match &self.one_off {
+            Some(_) => Until::Applied,
+            None if self.wait.wait || self.rollback_on_failure => Until::Stable,
+            None if self.selection.is_awaited => Until::Started,
+            None => Until::Completed,
+        };
+        let release = submit::follow(context, session, release, until, self.wait.timeout).await?;
+        if let Some(task) = wanted.services.iter().find(|it| it.is_one_off) {
+            let waiter = condition::Waiter::new(context, session, remaining()).among(&release.services);
+            for needed in &task.depends_on {
+                match waiter.until(&needed.service, needed.condition).await {
+                    Err(failure) if !needed.is_required => {
+                        context.reporter.note(&format!("Optional dependency: {failure}"))
+                    }
+                    outcome => outcome?,
+                }
+            }
+            let own = release.services.iter().find(|it| it.name == task.request.service_name());
+            let (definition, _) =
+                deployed::definition(session, own.map_or("", |it| &it.task_definition)).await?;
+            return Ok(Some(one_off::request(session, wanted, task, definition)));
+        }
+        for service in wanted.services.iter().filter(|it| !it.domains.is_empty()) {
+            let (name, timeout) = (service.request.service_name(), self.wait.wait.then(remaining));
+            for domain in
+                crate::domain::settle(context, session, name, &service.domains, timeout).await?.domains
+            {
+                context.reporter.note(&match domain.redirect_to.as_str() {
+                    "" => format!("{name} is published at {}", domain.url),
+                    other => format!("{} redirects to {other}", domain.url),
+                });
+            }
+        }
+        Ok(None)
+    }
 }
 
 /// Fails if a project would get the caller's own credentials.

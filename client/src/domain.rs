@@ -29,6 +29,40 @@ pub fn list(session: &Session, service: &str) -> pb::ListDomainsRequest {
     pb::ListDomainsRequest { cluster: session.cluster.clone(), service: service.to_owned(), check_dns: false }
 }
 
+/// Changes the routing settings of a service, and keeps those that `changes` does not name.
+pub async fn change_routing(
+    session: &Session,
+    service: &str,
+    changes: &pb::DomainRoutingChanges,
+) -> Result<pb::DomainsResponse, Failure> {
+    let known = session.client.call(list(session, service)).await?;
+    if known.domains.is_empty() && !changes.paths.is_empty() {
+        return Err(Failure::usage(format!("--path needs a domain, and {service} has none"))
+            .hint(format!("add one with `berth domain add {service} NAME`")));
+    }
+    let routing = merged_routing(known, changes);
+    if routing.from_file {
+        return Err(Failure::rejected(format!("the routing of {service} comes from a Compose file"))
+            .hint("change its `x-berth`, and deploy the project again"));
+    }
+    let (cluster, service) = (session.cluster.clone(), service.to_owned());
+    session.client.call(pb::UpdateDomainRoutingRequest { cluster, service, routing: Some(routing) }).await
+}
+
+#[doc(hidden)]
+pub fn merged_routing(known: pb::DomainsResponse, changes: &pb::DomainRoutingChanges) -> pb::DomainRouting {
+    let mut routing = known.routing.into_values().next().unwrap_or_default();
+    routing.paths.retain(|path, _| !changes.removed_paths.contains(path));
+    routing.paths.extend(changes.paths.clone());
+    routing
+        .public_paths
+        .retain(|path| !changes.removed_paths.contains(path) && !changes.public_paths.contains(path));
+    routing.public_paths.extend_from_slice(&changes.public_paths);
+    routing.timeout_seconds = changes.timeout_seconds.unwrap_or(routing.timeout_seconds);
+    routing.allow_http = changes.allow_http.unwrap_or(routing.allow_http);
+    routing
+}
+
 /// Waits up to `timeout` for the certificates of `names`, and notes what the user still has to do.
 pub async fn settle(
     context: &Context,

@@ -8,7 +8,7 @@ use std::fmt;
 mod status;
 
 pub(crate) use status::was_not_sent;
-pub use status::{from_status, is_connection_loss};
+pub use status::{from_status, is_connection_loss, to_status};
 
 /// The exit status of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +62,12 @@ pub fn require_linux(command: &str) -> Result<(), Failure> {
 // === impl Exit ===
 
 impl Exit {
+    /// Reads the code that the controllers give for a failure.
+    pub(crate) fn of_failure(code: i32) -> Self {
+        let known = [Self::Rejected, Self::Usage, Self::Unreachable, Self::TimedOut];
+        known.into_iter().find(|it| i32::from(it.code()) == code).unwrap_or(Self::WaitFailed)
+    }
+
     /// Returns the process exit code.
     pub fn code(self) -> u8 {
         match self {

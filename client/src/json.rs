@@ -26,30 +26,31 @@ pub use render::{render, to_value};
 pub trait HasDescriptor: Named {
     /// Returns the descriptor of the message.
     fn schema_descriptor() -> MessageDescriptor {
-        SCHEMA.pool.get_message_by_name(Self::NAME).expect("`Named::NAME` is a message of the schema")
+        descriptor(Self::NAME)
     }
 }
 
 impl<M: Named> HasDescriptor for M {}
 
-struct Schema {
-    pool: DescriptorPool,
-    aws_name: ExtensionDescriptor,
-    bare_list: ExtensionDescriptor,
+/// A controller converts only services and task definitions, and the whole schema would double its memory.
+#[doc(hidden)]
+pub fn descriptor(name: &str) -> MessageDescriptor {
+    fn decode(set: &[u8]) -> DescriptorPool {
+        DescriptorPool::decode(set).expect("the schema was compiled with this binary")
+    }
+    static SERVICES: LazyLock<DescriptorPool> = LazyLock::new(|| decode(berth_proto::SERVICE_DESCRIPTOR_SET));
+    static WHOLE: LazyLock<DescriptorPool> = LazyLock::new(|| decode(berth_proto::DESCRIPTOR_SET));
+    let of_services = name.starts_with("berth.ecs.").then(|| SERVICES.get_message_by_name(name)).flatten();
+    of_services.or_else(|| WHOLE.get_message_by_name(name)).expect("`Named::NAME` is a message of the schema")
 }
 
-static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
-    let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET)
-        .expect("the schema was compiled with this binary");
-    let extension = |name| pool.get_extension_by_name(name).expect("the schema declares its options");
-    let aws_name = extension("berth.options.v1.aws_name");
-    let bare_list = extension("berth.options.v1.bare_list");
-    Schema { pool, aws_name, bare_list }
-});
+fn option(pool: &DescriptorPool, name: &str) -> ExtensionDescriptor {
+    pool.get_extension_by_name(name).expect("the schema declares its options")
+}
 
 /// Returns the AWS spelling of an enum value, or its protobuf name if it has no `aws_name` option.
 fn aws_spelling(value: &EnumValueDescriptor) -> String {
-    match value.options().get_extension(&SCHEMA.aws_name).as_str() {
+    match value.options().get_extension(&option(value.parent_pool(), "berth.options.v1.aws_name")).as_str() {
         Some(name) if !name.is_empty() => name.to_owned(),
         _ => value.name().to_owned(),
     }
@@ -57,7 +58,8 @@ fn aws_spelling(value: &EnumValueDescriptor) -> String {
 
 /// Returns whether the message is written in JSON as a plain array, which holds the items of its only field.
 pub fn is_bare_list(message: &MessageDescriptor) -> bool {
-    message.options().get_extension(&SCHEMA.bare_list).as_bool() == Some(true)
+    message.options().get_extension(&option(message.parent_pool(), "berth.options.v1.bare_list")).as_bool()
+        == Some(true)
 }
 
 fn to_dynamic<M: HasDescriptor>(message: &M) -> DynamicMessage {

@@ -17,6 +17,8 @@ pub mod credentials;
 pub mod deploy;
 pub mod domain;
 pub mod events;
+#[doc(hidden)]
+pub mod express;
 pub mod failure;
 pub mod image;
 #[doc(hidden)]
@@ -35,6 +37,8 @@ pub mod release;
 mod report;
 #[doc(hidden)]
 pub mod service_tasks;
+#[doc(hidden)]
+pub mod stack;
 #[doc(hidden)]
 pub mod syntax;
 #[doc(hidden)]

@@ -9,14 +9,14 @@ use berth_proto::secretsmanager::v1 as secretsmanager;
 use crate::context::Session;
 
 /// The tag of a revision, secret or repository that the controllers may trim once nothing needs it.
-pub(crate) const GENERATED: &str = "berth:generated";
+pub const GENERATED: &str = "berth:generated";
 
 pub fn secret(session: &Session) -> Vec<secretsmanager::Tag> {
     vec![secretsmanager::Tag { key: Some(KEY.to_owned()), value: cluster(session) }]
 }
 
 /// Returns the cluster in a secret's tag, unless the tag or the name gives the secret to the session's cluster.
-pub(crate) fn other_of_secret<'a>(
+pub fn other_of_secret<'a>(
     session: &Session,
     name: &str,
     tags: &'a [secretsmanager::Tag],

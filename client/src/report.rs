@@ -26,6 +26,8 @@ pub enum Event<'a> {
     Services(&'a [Service]),
     /// A new event of a service that is being waited for.
     ServiceEvent(&'a ServiceEvent),
+    /// The release that is being followed, or `None` once that is over. A release goes on without its follower.
+    Release(Option<&'a berth_proto::admin::v1::Release>),
 }
 
 /// Receives the progress of the library's work. Any `Fn(Event<'_>)` is one.
@@ -71,11 +73,13 @@ impl Reporter {
         self.0.on(event);
     }
 
-    pub(crate) fn note(&self, text: &str) {
+    #[doc(hidden)]
+    pub fn note(&self, text: &str) {
         self.send(Event::Note(text));
     }
 
-    pub(crate) fn warn(&self, text: &str) {
+    #[doc(hidden)]
+    pub fn warn(&self, text: &str) {
         self.send(Event::Warning(text));
     }
 }

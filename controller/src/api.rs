@@ -51,6 +51,7 @@ pub(crate) mod scratch;
 mod state_budget;
 pub(crate) mod tagging;
 pub(crate) mod trace;
+pub(crate) mod transaction;
 pub(crate) mod transport;
 pub(crate) mod usage;
 

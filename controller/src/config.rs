@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{AUDIT_MIB, CALLS_PER_KEY, LOG_ARCHIVE_MIB};
 use berth_raft::limits::LOG_MIB_BEFORE_SNAPSHOT;
 
+mod address;
 pub mod blobs;
 mod defaults;
 mod derived;

@@ -32,6 +32,7 @@ use crate::web;
 pub(crate) struct Job {
     pub(crate) handlers: Handlers,
     pub(crate) client: Client,
+    pub(crate) operations: &'static crate::api::authorization::Operations,
     pub(crate) feed: Feed,
     pub(crate) proposer: Proposer,
     pub(crate) web: web::Client,

@@ -1,6 +1,7 @@
 //! The `berth-controller` binary: parses the configuration, sets up telemetry, and calls [`berth_controller::run`].
 
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 use berth_controller::config::{Args, Config, Intent};
@@ -43,7 +44,7 @@ fn start() -> anyhow::Result<ExitCode> {
         print(&tokio::runtime::Runtime::new()?.block_on(fetched)?);
         return Ok(ExitCode::SUCCESS);
     }
-    let config = match Args::parse().resolve()? {
+    let mut config = match Args::parse().resolve()? {
         Intent::Run(config) => config,
         Intent::Checked => return Ok(ExitCode::SUCCESS),
         Intent::Print(text) => {
@@ -54,10 +55,10 @@ fn start() -> anyhow::Result<ExitCode> {
     files::raise_open_file_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let handlers = tokio::runtime::Builder::new_multi_thread().thread_name("handler").enable_all().build()?;
-    runtime.block_on(serve(&config, Threads::separate(handlers.handle().clone())))
+    runtime.block_on(serve(&mut config, Threads::separate(handlers.handle().clone())))
 }
 
-async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
+async fn serve(config: &mut Config, threads: Threads) -> anyhow::Result<ExitCode> {
     let telemetry = telemetry::Config {
         service_name: "berth-controller",
         log: config.log.clone(),
@@ -69,6 +70,7 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
     if let Some(dir) = &config.time_zones {
         load_time_zones(dir).with_context(|| format!("cannot read time zones from {}", dir.display()))?;
     }
+    let own_address = config.follow_address();
     let listen = net::bind(config.listen).with_context(|| format!("cannot listen on {}", config.listen))?;
     let ops_listen =
         net::bind(config.ops_listen).with_context(|| format!("cannot listen on {}", config.ops_listen))?;
@@ -92,7 +94,27 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
         threads,
         signal: Box::pin(async move { signalled.wait_for_signal().await }),
     };
-    Box::pin(run(config, &identity, environment)).await?;
+    let mut running = Box::pin(run(config, &identity, environment));
+    let moved = async {
+        config.await_new_address(own_address?).await;
+        Some(())
+    };
+    tokio::select! {
+        // Cancel-safe: the other branch awaits it again.
+        ended = &mut running => ended?,
+        // Cancel-safe: it only observes.
+        Some(()) = moved => {
+            let was_stopping = shutdown.token().is_cancelled();
+            shutdown.trigger();
+            let ended = running.await;
+            if !was_stopping {
+                // Listeners, certificates and Raft take the address at the start. This needs no service manager.
+                let error = Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).exec();
+                return Err(error).context("cannot restart with the host's new address");
+            }
+            ended?;
+        }
+    }
     Ok(if shutdown.failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 

@@ -46,6 +46,7 @@ pub(crate) mod jobs;
 mod kms;
 mod login;
 pub(crate) mod logs;
+mod projects;
 mod quarantine;
 mod rds;
 mod reboots;
@@ -137,7 +138,9 @@ pub(crate) fn reconcilers() -> impl Iterator<Item = Start> {
 
 /// The background jobs of all services.
 pub(crate) fn jobs() -> impl Iterator<Item = job::Start> {
-    ALL.iter().flat_map(|service| service.jobs).copied()
+    // A release uses the definitions of the other services, so none of them can list its job.
+    let releases: job::Start = job::start::<projects::worker::Releases>;
+    ALL.iter().flat_map(|service| service.jobs).copied().chain([releases])
 }
 
 /// Whether a path, `/package.Service/Method`, belongs to a throttled service.

@@ -50,6 +50,7 @@ mod credential;
 mod dns;
 pub mod exec_streams;
 mod health;
+mod identity;
 pub mod leases;
 pub mod liveness;
 pub mod logs;
@@ -301,6 +302,10 @@ impl Sessions {
         let mut hello = first_message(&mut inbound).await?;
         proven.check(&hello.container_instance_id)?;
         self.admit(&credential, &mut hello).await?;
+        if let Some(refusal) = self.identify(region.as_ref(), &hello).await? {
+            let message = Some(controller_message::Message::Identity(refusal));
+            return Ok(Box::pin(tokio_stream::once(Ok(pb::ControllerMessage { message }))));
+        }
         let tracked = credential.track("agent", &hello.host_name);
         hello.behind_nat |= nat::is_detected(&hello, seen, &self.consensus.view());
         let id = self.register(region.as_ref(), &hello).await?;

@@ -167,6 +167,14 @@ impl ProxiesService for Proxies {
         credential.check(&view).map_err(|error| Status::permission_denied(error.message))?;
         let host = credential.host_name(&first.host_name, &view)?;
         let mut first = credential::scope_to_host(first, &credential, &host);
+        let boot_id = std::mem::take(&mut first.boot_id);
+        if credential::is_copy(&boot_id, &credential, &view) {
+            return Err(Status::already_exists(format!("this machine is a copy of host {host}")));
+        }
+        if credential::other_boot(&boot_id, &credential, &view).is_some() {
+            // It may turn out to be a copy, which must not inherit the virtual IPs of the original.
+            first.predecessor.clear();
+        }
         first.region.clone_from(&view.in_region(region.as_ref()).scope().region);
         let (id, level, tracked) = (first.proxy_id.clone(), first.level, credential.track("proxy", &host));
         let (digests, progress) = (std::mem::take(&mut first.digests), Arc::<Progress>::default());
@@ -182,7 +190,7 @@ impl ProxiesService for Proxies {
             progress: shared,
         });
         self.joined.notify_one();
-        let connection = Connection { proxies: self.clone(), id, host, level, credential, progress };
+        let connection = Connection { proxies: self.clone(), id, host, boot_id, level, credential, progress };
         let ((sender, tables), scope) = (mpsc::channel(1), self.scope.lock().clone());
         let token = scope.token().clone();
         scope.spawn("proxy session", OnError::Log, async move {

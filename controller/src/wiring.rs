@@ -144,6 +144,10 @@ impl api::Consensus for Store {
         self.consensus.local_basis().await.map(|(view, condition)| api::Basis { view, condition })
     }
 
+    fn check(&self, command: &Command) -> Result<(), api::ProposeError> {
+        self.proposer.check(command)
+    }
+
     async fn propose(&self, command: Command) -> Result<(Revision, Outcome), api::ProposeError> {
         self.proposer.propose(command).await
     }

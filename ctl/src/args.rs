@@ -7,6 +7,8 @@ use crate::failure::EXIT_CODES;
 use crate::output::{ColorChoice, Format};
 use crate::profile::Overrides;
 
+#[cfg(test)]
+mod cures;
 mod groups;
 mod paragraphs;
 

@@ -16,6 +16,7 @@ pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod config;
+mod conflict;
 pub(crate) mod console;
 pub(crate) mod controller;
 pub(crate) mod cp;

@@ -10,6 +10,7 @@ mod context;
 mod details;
 mod dev;
 mod exec_stream;
+mod interrupt;
 mod inventory;
 mod logs;
 mod observer;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::Stdio;
 
+use berth_client::deploy::submit::command;
 use berth_client::{Event, Observer};
 use parking_lot::Mutex;
 
@@ -56,6 +57,17 @@ impl Observer for Printer {
                 if let Some((progress, summary)) = activities.remove(&activity).zip(summary) {
                     progress.done(summary);
                 }
+            }
+            Event::Release(release) => {
+                let farewell = release.map(|it| {
+                    let (history, cancel) =
+                        (command(it, &format!("history {}", it.number)), command(it, "cancel"));
+                    format!(
+                        "Release {} goes on in the controllers. {history} shows it, and {cancel} ends it.",
+                        it.number
+                    )
+                });
+                crate::interrupt::set(self.output.clone(), farewell);
             }
             _ => {}
         }

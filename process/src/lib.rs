@@ -18,6 +18,7 @@
 
 pub mod backoff;
 pub mod backup;
+pub mod boot;
 pub mod clock;
 pub mod compute;
 pub mod config;
@@ -30,6 +31,7 @@ pub mod jwt;
 pub mod net;
 pub mod oidc;
 pub mod ops;
+pub mod own_address;
 #[cfg(target_os = "linux")]
 pub mod presence;
 pub mod reconcile;

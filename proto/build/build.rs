@@ -20,6 +20,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         protox::Compiler::new(["."])?.include_imports(true).open_files(&files)?.encode_file_descriptor_set();
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptor_set.bin"), &set)?;
+    let deployed = ["service", "task_definition", "express_gateway_service"]
+        .map(|it| format!("berth/ecs/v1/{it}.proto"));
+    let deployed = protox::Compiler::new(["."])?
+        .include_imports(true)
+        .open_files(deployed)?
+        .encode_file_descriptor_set();
+    std::fs::write(out.join("service_descriptor_set.bin"), deployed)?;
     let pool = DescriptorPool::decode(set.as_slice())?;
     std::fs::write(out.join("packages.rs"), packages(&pool)?)?;
     std::fs::write(out.join("aws_names.rs"), aws_names(&pool)?)?;

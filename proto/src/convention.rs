@@ -10,6 +10,12 @@ use crate::elb::v2::{LoadBalancer, LoadBalancerAddress};
 pub const MAIN: &str = "Main";
 /// The tag that gives a resource to a cluster, so that a key which is limited to the cluster may change it.
 pub const CLUSTER_TAG: &str = "berth:cluster";
+/// The tags with which Copilot marks its stacks.
+pub const APPLICATION_TAG: &str = "copilot-application";
+pub const ENVIRONMENT_TAG: &str = "copilot-environment";
+pub const SERVICE_TAG: &str = "copilot-service";
+/// The logical id of the nested stack of Copilot's addons.
+pub const ADDONS_STACK: &str = "AddonsStack";
 /// The default health check grace period of an exposed service. `berth up` has the same default.
 pub const GRACE_PERIOD_SECONDS: i32 = 120;
 /// The default time limit of a release command.

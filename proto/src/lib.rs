@@ -31,6 +31,11 @@ include!(concat!(env!("OUT_DIR"), "/packages.rs"));
 /// The encoded descriptor set of the whole schema, for reflection and for walking messages by name.
 pub const DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptor_set.bin"));
 
+/// The part of [`DESCRIPTOR_SET`] that describes services and task definitions.
+#[doc(hidden)]
+pub const SERVICE_DESCRIPTOR_SET: &[u8] =
+    include_bytes!(concat!(env!("OUT_DIR"), "/service_descriptor_set.bin"));
+
 /// The spelling that the AWS API uses for an enum value.
 pub trait AwsName: Copy + Sized + 'static {
     /// Every enum value that has an AWS spelling, in schema order.

@@ -84,7 +84,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         readiness.set_ready(true, "serving the cached configuration");
     }
     let (signer, entropy) = (credential.signer().in_region(config.region.as_deref()), Entropy::system());
-    let connector = control::connector::new(credential.trust());
+    let connector = control::connector::new(credential.trust(), config.controllers.clone(), &config.data_dir);
     traffic.authenticate_with(config.controllers.clone(), connector.clone(), signer.clone());
     control::credential::maintain(credential, &shutdown);
     let host_name = if config.host_name.is_empty() { system_host_name() } else { config.host_name };

@@ -52,7 +52,7 @@ pub(crate) async fn run(config: Config, count: u32) -> anyhow::Result<()> {
         async move { ops::serve(listen, registry, readiness, &scope).await },
     );
     let signer = credential.signer().in_region(config.region.as_deref());
-    let connector = control::connector::new(credential.trust());
+    let connector = control::connector::new(credential.trust(), Vec::new(), &config.data_dir);
     control::credential::maintain(credential, &shutdown);
     let name = if config.host_name.is_empty() { system_host_name() } else { config.host_name };
     let threads = Threads::start().context("start the threads")?;

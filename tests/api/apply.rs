@@ -1,6 +1,6 @@
-//! Tests what `berth apply` deploys as stacks, without hosts: imported clusters and Copilot's addons.
+//! Tests what `berth apply` deploys as stacks, without real hosts: imported clusters and Copilot workspaces.
 
-use berth_tests::harness::fleet::Fleet;
+use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::{binary, require_aws_clients};
 
 use crate::clients::Clients;
@@ -25,4 +25,20 @@ async fn an_imported_cluster_is_recreated_in_another_region() {
 #[tokio::test(flavor = "multi_thread")]
 async fn copilot_addons_are_deployed_and_lose_data_only_on_request() {
     run("copilot_addons.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copilot_release_outlives_the_leader_and_its_rollback_deletes_nothing() {
+    let Some(python) = require_aws_clients() else { return };
+    let mut fleet = Fleet::builder().simulated().controller_flag("--task-healthy-after 1s").start().await;
+    fleet.allow_disturbance();
+    let (context, leader) = (fleet.library().await, Member::Controller(fleet.leader().await));
+    let clients = Clients::new(&python, &fleet)
+        .with("BERTH", &binary::path("berth").unwrap().display().to_string())
+        .with("BERTH_HOME", &context.home.display().to_string())
+        .with("BERTH_ENDPOINTS", &context.overrides.endpoints.join(","))
+        .with("LEADER", &fleet.pid(leader).unwrap().to_string());
+    clients.run("copilot_releases.py").await;
+    fleet.kill(leader);
+    fleet.finish().await;
 }

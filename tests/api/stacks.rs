@@ -53,6 +53,11 @@ async fn the_idioms_of_public_templates_deploy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_the_services_of_one_template_share_a_volume() {
+    run("stack_writers.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_finishes_a_stack_without_creating_anything_twice() {
     let Some(python) = require_aws_clients() else { return };
     let mut fleet = Fleet::builder().controllers(3).agents(0).start().await;

@@ -71,9 +71,6 @@ async fn a_small_host_takes_any_size_and_a_deployment_that_cannot_fit_says_so() 
     .await;
     assert_eq!(up("--detach --memory 96 --cpu 150").await.0, Some(0));
     let (code, text) = up("--memory 900 --timeout 2m").await;
-    assert!(
-        code == Some(5) && text.contains("needs 900 MiB") && text.contains("berth up --memory"),
-        "{text}"
-    );
+    assert!(code == Some(5) && text.contains("needs 900 MiB") && text.contains("`--memory`"), "{text}");
     fleet.finish().await;
 }

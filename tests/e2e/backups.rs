@@ -1,6 +1,7 @@
 //! Scheduled backups to a folder, on hosts with real Docker daemons. `install::restore` rebuilds a whole installation.
 
 mod databases;
+mod passphrase;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -67,6 +68,7 @@ async fn volumes_are_backed_up_verified_restored_and_recovered() {
     assert_eq!(run(&format!("stat -c %a:%u:%h {plain}/volume/table")).unwrap().trim(), "4750:70:2");
 
     Box::pin(a_restore_keeps_what_it_replaces(&fleet, rows["id"].as_str().unwrap(), &content)).await;
+    Box::pin(a_restore_from_a_file_supersedes_a_bad_backup(&fleet)).await;
     Box::pin(a_damaged_backup_gives_way_to_the_one_before(&fleet, &store, &content)).await;
     Box::pin(a_rebuild_falls_back_too(&fleet, &store)).await;
     Box::pin(faults_of_the_store_are_reported(&fleet, &store)).await;
@@ -120,6 +122,27 @@ async fn a_restore_keeps_what_it_replaces(fleet: &Fleet, id: &str, content: &str
     for name in kept {
         berth(fleet, &["volume", "delete", &name]).await;
     }
+}
+
+async fn a_restore_from_a_file_supersedes_a_bad_backup(fleet: &Fleet) {
+    let file = fleet.scratch("rows.tar").display().to_string();
+    berth(fleet, &["volume", "backup", "rows", &file]).await;
+    shell(fleet, "echo bad >/rows/mistake").await;
+    berth(fleet, &["backup", "run", "rows"]).await;
+    let bad = latest(fleet, "rows").await["id"].take();
+    berth(fleet, &["volume", "restore", "rows", &file]).await;
+    until("the restored data is backed up", LATER, async || {
+        ensure!(latest(fleet, "rows").await["id"] != bad);
+        Ok(())
+    })
+    .await;
+    assert!(!restic(fleet, "ls latest").contains("mistake"));
+    for name in kept_volumes(fleet).await {
+        berth(fleet, &["volume", "delete", &name]).await;
+    }
+    // The next step needs a backup of both volumes from one instant.
+    shell(fleet, "true").await;
+    berth(fleet, &["backup", "run", "rows"]).await;
 }
 
 async fn a_damaged_backup_gives_way_to_the_one_before(fleet: &Fleet, store: &Path, content: &str) {

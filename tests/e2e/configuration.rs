@@ -102,6 +102,10 @@ async fn a_changed_secret_deploys_the_services_that_use_it() {
     user.ok("config unset api --container app A DB --release", "").await;
     user.ok("secret put default/db three --deploy", "No service uses").await;
 
+    let missing =
+        fleet.berth(&["config", "set", "api", "--container", "app", "--secret-from", "P=/none"]).await;
+    assert!(format!("{missing:?}").contains("/none: there is no parameter"), "{missing:?}");
+
     // Neither a reference nor a release command gives the key a secret that it may not read.
     fleet.berth(&["secret", "create", "private", "value"]).await.expect("create a secret");
     let foreign = "config set api --container app --secret-from P=private";

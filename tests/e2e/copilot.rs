@@ -92,6 +92,16 @@ async fn a_workspace_is_deployed_changed_and_pruned() {
     assert_eq!(apply(&fleet, &dir).await.unwrap(), ["~ stack shop-test-web", "- stack shop-test-report"]);
     responds("/", "revision=2").await;
     assert!(fleet.berth(&["schedule", "run", "shop-test-report"]).await.is_err());
+
+    let project = ["--cluster", "shop-test", "compose", "-p", "copilot/shop"];
+    let history = fleet.berth(&[&project[..], &["history"]].concat()).await.unwrap();
+    assert!(
+        history.contains("variable REVISION of web changed") && history.contains("shop-test-report: removed"),
+        "{history}"
+    );
+    fleet.berth(&[&project[..], &["rollback"]].concat()).await.unwrap();
+    responds("/", "revision=1.10").await;
+    fleet.berth(&["schedule", "run", "shop-test-report"]).await.unwrap();
     drop(proxy);
     fleet.finish().await;
 }

@@ -48,6 +48,8 @@ async fn an_image_and_a_port_get_an_address_that_stays_through_a_new_version() {
     })
     .await;
 
+    Box::pin(releases(&fleet, url)).await.expect("release and roll back");
+
     fleet.berth(&["service", "delete", "web", "--force"]).await.expect("delete the service");
     until("nothing of it is left", LATER, async || {
         let left = fleet.berth(&["load-balancer", "list", "--output", "name"]).await?;
@@ -57,4 +59,46 @@ async fn an_image_and_a_port_get_an_address_that_stays_through_a_new_version() {
     .await;
     drop(proxy);
     fleet.finish().await;
+}
+
+/// Continues after the releases 1 and 2.
+async fn releases(fleet: &Fleet, url: &str) -> Result<()> {
+    let berth = async |line: &str| fleet.berth(&Vec::from_iter(line.split(' '))).await;
+    let fails = async |line: &str, text: &str| {
+        let result = format!("{:?}", berth(line).await.err());
+        ensure!(result.contains(text), "{line}: {result}");
+        Ok(())
+    };
+    let before = berth("config show web").await?;
+    fails("up web --set REVISION=third --domain web.test --path /api=absent", "absent, which does not exist")
+        .await?;
+    fails("up new --image berth-app:1 --path /api=81", "needs a domain").await?;
+    ensure!(berth("config show web").await? == before && berth("domain list --quiet").await?.is_empty());
+    ensure!(!berth("service list --quiet").await?.contains("new"));
+
+    let history = berth("compose -p service/web history").await?;
+    ensure!(history.contains("variable REVISION changed") && !history.contains("=second"), "{history}");
+    berth("compose -p service/web rollback").await?;
+    until("the first version answers", LATER, async || {
+        ensure!(get(fleet, url)?.contains("revision=first"));
+        Ok(())
+    })
+    .await;
+
+    // The automatic rollback keeps a change that no release has made.
+    berth("config set web KEPT=1").await?;
+    let before = berth("config show web").await?;
+    fails("up web --port 81 --set LOST=1 --rollback-on-failure --timeout 5s", "Rolling back").await?;
+    ensure!(berth("config show web").await? == before);
+
+    let lines =
+        Vec::from_iter((0..4).flat_map(|at| {
+            [format!("up web -d --set BOTH_U{at}=1"), format!("config set web -d BOTH_C{at}=1")]
+        }));
+    futures::future::try_join_all(lines.iter().map(|line| berth(line))).await?;
+    let shown = berth("config show web").await?;
+    ensure!(shown.matches("BOTH_").count() == lines.len(), "{shown}");
+
+    berth("up web --volume data:/data").await?;
+    fails("compose -p service/web rollback 1", "--replace-volume web_data").await
 }

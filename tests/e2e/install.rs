@@ -153,7 +153,7 @@ async fn power_cut(site: &Site, public: &[&str]) -> Result<()> {
         reasons.iter().any(|reason| reason.contains("host restarted")),
         "no restart is named: {reasons:?}"
     );
-    Ok(())
+    shop::even_out(site).await
 }
 
 /// Upgrades under a client, and checks that Berth's processes are replaced and the shop's containers are not.
@@ -170,7 +170,12 @@ async fn upgrade(site: &Site, arguments: &str, public: &[&str]) -> Result<()> {
     shop::has_all_orders(site, public).await?;
     // A subset, because a surplus task of an earlier step may have stopped meanwhile.
     let now = shop::containers(site)?;
-    ensure!(now.is_subset(&containers), "containers have started: {containers:#?} became {now:#?}");
+    ensure!(
+        now.is_subset(&containers),
+        "containers have started: {:#?}\n{}",
+        &now - &containers,
+        site.berth("events --since 10m").unwrap_or_else(|error| error.to_string())
+    );
     Ok(())
 }
 

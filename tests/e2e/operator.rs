@@ -9,6 +9,7 @@ mod oracle;
 mod project;
 mod sequence;
 mod stage;
+mod without_compose;
 
 use std::time::Duration;
 
@@ -19,11 +20,11 @@ use tokio::time::Instant;
 
 use self::oracle::Fault;
 use self::project::Project;
-use self::sequence::{Action, Event, Sequence, Step};
+use self::sequence::{Action, Event, Sequence, Step, Tool};
 use self::stage::{Effect, Stage, Tools, require_tools};
 
 const SEED: u64 = 2054;
-const SEQUENCES: usize = 8;
+const SEQUENCES: usize = 10;
 
 #[derive(Debug)]
 struct Finding {
@@ -53,7 +54,7 @@ async fn no_sequence_loses_a_row_unasked_or_adds_a_writer() {
     );
 }
 
-/// These are the steps that lost data in version 0.4.0.
+/// These are the steps that lost data in versions 0.4.0 and 0.5.0.
 #[test]
 fn the_default_seed_draws_the_known_faults() {
     assert!(draws_the_known_faults(SEED), "take seed {:?}", (0..).find(|seed| draws_the_known_faults(*seed)));
@@ -66,8 +67,10 @@ fn draws_the_known_faults(seed: u64) -> bool {
     };
     // The preview comes first, while the project is in its original folder.
     sequences.iter().any(|it| it.has_data_folder && it.steps[0] == Step::Own(Action::Preview))
-        && has(&|_, steps| steps[0] == Step::Own(Action::RenameService))
-        && has(&|_, steps| steps[0] == Step::Own(Action::Restart))
+        && [Tool::Compose, Tool::Up, Tool::Stack].into_iter().all(|tool| {
+            let does = |action| has(&|it, steps| it.tool == tool && steps[0] == Step::Own(action));
+            does(Action::RenameService) && does(Action::Restart)
+        })
         && has(&|_, steps| matches!(steps[0], Step::Shared(Event::Night, _)))
         && has(&|_, steps| {
             matches!(steps, [Step::Own(Action::UndoMistake), Step::Shared(Event::Rebuild, _), ..])

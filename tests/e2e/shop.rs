@@ -2,6 +2,7 @@
 //! two databases never run at once.
 
 mod observer;
+mod releases;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -8,7 +8,7 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{PathUse, used_paths};
 
 /// The workspace crates that each crate may depend on. Every crate of the workspace must be listed here.
-pub(crate) const WORKSPACE: [(&str, &[&str]); 19] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 20] = [
     ("proto", &[]),
     ("model/types", &["berth-proto", "berth-yaml"]),
     // Planning and validation change between versions, but `apply` must give one result for a log entry in every version.
@@ -25,11 +25,13 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 19] = [
         "controller",
         &[
             "berth-backup",
+            "berth-client",
             "berth-driver",
             "berth-planners",
             "berth-process",
             "berth-proto",
             "berth-raft",
+            "berth-release",
             "berth-scheduler",
             "berth-stack",
             "berth-state",
@@ -39,9 +41,10 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 19] = [
         ],
     ),
     ("controller/raft", &["berth-process", "berth-proto", "berth-state", "berth-types"]),
+    ("controller/release", &["berth-client", "berth-proto", "berth-stack"]),
     ("agent", &["berth-backup", "berth-process", "berth-proto", "berth-types"]),
     ("proxy", &["berth-process", "berth-proto"]),
-    ("client", &["berth-process", "berth-proto", "berth-yaml"]),
+    ("client", &["berth-process", "berth-proto", "berth-stack", "berth-yaml"]),
     ("ctl", &["berth-client", "berth-driver", "berth-process", "berth-proto", "berth-stack", "berth-yaml"]),
     (
         "tests",

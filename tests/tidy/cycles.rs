@@ -1,7 +1,7 @@
 //! Checks that modules do not import each other in a cycle, and that no layer of the model imports a higher layer.
 //!
-//! The units of the check are the top-level modules of each crate, each service of the controller, and each layer of a
-//! service in the model. Tests and crate roots may import anything.
+//! The units of the check are the top-level modules of each crate, each service of the controller, each module of the
+//! client's `deploy`, and each layer of a service in the model. Tests and crate roots may import anything.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -93,6 +93,7 @@ fn unit(dir: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<S
     let is_nested = match (dir, path) {
         ("model/state", [_, second, ..]) => ["view", "apply"].contains(&second.as_str()),
         ("controller", [first, _, ..]) => first == "services" && modules.contains(&path[..2]),
+        ("client", [first, _, ..]) => first == "deploy" && modules.contains(&path[..2]),
         _ => false,
     };
     Some(path.get(..if is_nested { 2 } else { 1 })?.join("::"))

@@ -3,13 +3,19 @@
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::host_fault::Kind;
+use berth_proto::agent::v1::{PersistentVolume, persistent_volume};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
+use super::writes::Writes;
 use super::{Health, INTERVAL, space, starts};
+use crate::ledger::Ledger;
+use crate::limits::WRITE_TEST_PERIOD;
 use crate::pause::PauseContainers;
 use crate::program;
 use crate::runtime::Runtime;
@@ -20,6 +26,8 @@ const TRIAL_INTERVAL: Duration = Duration::from_secs(10);
 const RULES_INTERVAL: Duration = Duration::from_secs(15);
 /// The time between looks at the disks.
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of test writes during which a broken disk is reported, also if the agent has to find another controller.
+const REPORTED_AFTER_PERIODS: u32 = 4;
 
 // === impl Health ===
 
@@ -29,15 +37,17 @@ impl Health {
         self: &Arc<Self>,
         runtime: Arc<dyn Runtime>,
         pauses: Arc<PauseContainers>,
-        data_dir: Option<PathBuf>,
+        (data_dir, ledger): (Option<PathBuf>, Arc<Ledger>),
         shutdown: &Shutdown,
     ) {
         let (health, token) = (Arc::clone(self), shutdown.token().clone());
         shutdown.spawn("fault checks", OnError::Shutdown, async move {
-            let checks = futures::future::join3(
+            let folders = Mutex::new(Vec::from_iter(data_dir));
+            let checks = futures::future::join4(
                 health.check_starts(&pauses),
                 health.check_docker_rules(),
-                health.check_disks(&*runtime, data_dir),
+                health.check_space(&*runtime, &folders),
+                health.check_writes(&ledger, &folders),
             );
             token.run_until_cancelled(Box::pin(checks)).await;
             Ok::<(), Infallible>(())
@@ -77,13 +87,34 @@ impl Health {
         }
     }
 
-    async fn check_disks(&self, runtime: &dyn Runtime, data_dir: Option<PathBuf>) {
+    async fn check_writes(&self, ledger: &Ledger, folders: &Mutex<Vec<PathBuf>>) {
+        let (mut writes, mut failed_periods) = (Writes::default(), 0_u32);
+        loop {
+            let (manifest, system) = (ledger.manifest(), folders.lock().clone());
+            let host_path = |volume: &PersistentVolume| match &volume.source {
+                Some(persistent_volume::Source::HostPath(path)) => Some(PathBuf::from(path)),
+                _ => None,
+            };
+            // Docker's volumes are often on a disk of their own.
+            let mut volumes = Vec::from_iter(system.iter().map(|folder| folder.join("volumes")));
+            volumes.extend(manifest.tasks.values().flat_map(|task| &task.volumes).filter_map(host_path));
+            let fault = writes.step(&system, &volumes);
+            failed_periods = if fault.is_some() { failed_periods.saturating_add(1) } else { 0 };
+            self.is_disk_reported.store(failed_periods > REPORTED_AFTER_PERIODS, Ordering::Relaxed);
+            self.set_fault(Kind::Writes, fault);
+            sleep(WRITE_TEST_PERIOD).await;
+        }
+    }
+
+    /// Also adds the runtime's folders to `folders`, once the runtime names them.
+    async fn check_space(&self, runtime: &dyn Runtime, folders: &Mutex<Vec<PathBuf>>) {
         let (mut of_runtime, mut low_looks) = (Vec::<PathBuf>::new(), 0_u32);
         loop {
             if of_runtime.is_empty() {
                 of_runtime = timeout(DISK_INTERVAL, runtime.data_directories()).await.unwrap_or_default();
+                folders.lock().splice(..0, of_runtime.clone());
             }
-            let paths: Vec<PathBuf> = of_runtime.iter().chain(&data_dir).cloned().collect();
+            let paths = folders.lock().clone();
             // One look may catch a disk that is full only for a moment, as when a pull fails and is cleaned up.
             let was_full = low_looks >= 2;
             let look = move || paths.iter().find_map(|path| space::fault(path, was_full));

@@ -4,7 +4,7 @@
 //! Changes that arrive during a sync share the next sync.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ use prost::Message as _;
 
 use super::reserve::DiskReserve;
 use super::{Error, LogProgress, PulledImage, Store, StoredRecords};
+use crate::disk;
+use crate::limits::WRITE_TEST_PERIOD;
 
 /// The size of sled's cache. It is small because most of the agent's database is read only once, at startup.
 const CACHE_BYTES: u64 = 4 << 20;
@@ -35,6 +37,7 @@ pub struct DiskStore {
 }
 
 struct Inner {
+    dir: PathBuf,
     reserve: DiskReserve,
     db: sled::Db,
     instance: sled::Tree,
@@ -84,6 +87,7 @@ impl DiskStore {
             let reserve = DiskReserve::open(dir);
             let db = open_when_unlocked(dir)?;
             Ok(Inner {
+                dir: dir.to_owned(),
                 reserve,
                 instance: db.open_tree("instance")?,
                 manifest: db.open_tree("manifest")?,
@@ -107,8 +111,7 @@ impl DiskStore {
         let inner = self.inner.clone();
         let write = move || -> Result<(), Cause> {
             inner.reserve.ensure();
-            change(&inner)?;
-            inner.make_durable()
+            change(&inner).and_then(|()| inner.make_durable()).inspect_err(|_| inner.await_working_disk())
         };
         let ended = tokio::task::spawn_blocking(write).await;
         ended.map_err(Cause::from).and_then(|result| result).map_err(|source| Error::Write { what, source })
@@ -229,6 +232,14 @@ impl Store for DiskStore {
 // === impl Inner ===
 
 impl Inner {
+    /// A failed write ends the agent, and the next one could not open the ledger on a broken disk. So this one stays until
+    /// the disk works again, and reports the disk meanwhile.
+    fn await_working_disk(&self) {
+        while disk::test_write(&self.dir, &|_| true).err().and_then(disk::breakage).is_some() {
+            std::thread::sleep(WRITE_TEST_PERIOD);
+        }
+    }
+
     fn make_durable(&self) -> Result<(), Cause> {
         use std::sync::atomic::Ordering::SeqCst;
         let mine = self.written.fetch_add(1, SeqCst) + 1;

@@ -1,4 +1,4 @@
-//! Probes a few peers over the path that tasks use, and reports a broken network as a fault of this host.
+//! Probes a few peers over the path that tasks use, and at their public ports. The leader judges the results.
 //!
 //! Hosts form a ring in the order of their blocks, and each probes its nearest neighbours on both sides. The cost does
 //! not grow with the fleet, and the hosts that one probes also probe it, which shows that their agents are alive.
@@ -8,14 +8,15 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use berth_process::shutdown::{OnError, Shutdown};
-use berth_proto::agent::v1::host_fault::Kind;
+use berth_proto::agent::v1::PeerCheck;
 use berth_types::ec2::network::Block;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::sleep;
 
 use self::echo::{Echo, Received, SMALL_BYTES, Socket, Way};
-use self::judgement::{Judgement, Observation, PeerResult, Status, Transport};
+use self::history::History;
+use self::result::{Observation, PeerResult, Status, Transport};
 use self::silence::Silence;
 use super::Network;
 use super::link::{OVERLAY, TUNNEL};
@@ -24,7 +25,9 @@ use crate::health::Health;
 use crate::limits::{PROBE_NEIGHBOURS, PROBE_PACKETS, PROBE_SPACING, PROBE_WAIT_STEPS};
 
 mod echo;
-mod judgement;
+mod history;
+mod public;
+mod result;
 mod silence;
 
 pub(super) use echo::PATH_MARKER;
@@ -80,7 +83,9 @@ impl Network {
         shutdown.spawn("peer probes", OnError::Shutdown, async move {
             match Socket::open() {
                 Ok(socket) => {
-                    token.run_until_cancelled(network.probes.run(&socket, &health)).await;
+                    let probes =
+                        futures::future::join(network.probes.run(&socket, &health), public::run(&health));
+                    token.run_until_cancelled(probes).await;
                 }
                 Err(error) => tracing::info!(%error, "cannot probe other hosts"),
             }
@@ -114,7 +119,7 @@ impl Probes {
     }
 
     async fn run(&self, socket: &Socket, health: &Health) -> Infallible {
-        let (mut judgement, mut earlier, mut round) = (Judgement::default(), Vec::<Received>::new(), 0_u16);
+        let (mut history, mut earlier, mut round) = (History::default(), Vec::<Received>::new(), 0_u16);
         let mut silence = Silence::default();
         loop {
             round = round.wrapping_add(1);
@@ -140,11 +145,10 @@ impl Probes {
                 PeerResult::new(target.address, target.block.to_string(), target.transport, seen)
             };
             let peers: Vec<PeerResult> = targets.iter().zip(sizes).map(result).collect();
-            let fault = judgement.record(&peers);
-            let before = std::mem::replace(&mut *self.report.lock(), Report { fault: fault.clone(), peers });
-            if before.fault != fault {
-                health.set_fault(Kind::Network, fault);
-            }
+            let round = peers.iter().map(PeerResult::to_check).map(|check| (check.block.clone(), check));
+            let checks = history.record(round.collect());
+            *self.report.lock() = Report { fault: isolation(&peers, &checks), peers };
+            health.set_path_checks(checks);
             earlier = received;
         }
     }
@@ -194,6 +198,14 @@ impl Target {
         }
         seen
     }
+}
+
+/// Describes the failure, for `berth doctor`, if this host reaches none of its peers and one of them is alive.
+fn isolation(peers: &[PeerResult], checks: &[PeerCheck]) -> Option<String> {
+    let reaches_one = checks.iter().any(|check| check.failure.is_empty());
+    let check = checks.iter().find(|check| check.is_peer_alive && !reaches_one)?;
+    let names = Vec::from_iter(peers.iter().map(|peer| peer.address.to_string())).join(", ");
+    Some(format!("The task network to {names} fails: {}.", check.failure))
 }
 
 /// Returns the peers whose blocks are nearest to `own` in the ring.

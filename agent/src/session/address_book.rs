@@ -47,6 +47,15 @@ impl AddressBook {
         Some(reported)
     }
 
+    /// Adds the new address of this host's own controller. The old one stays, because on a copy it is the original's.
+    pub(super) fn add_moved(&mut self, translate: impl Fn(&str) -> String) {
+        for address in self.all().iter().map(|it| translate(it)) {
+            if !self.addresses().any(|known| known == address) {
+                self.configured.push(address);
+            }
+        }
+    }
+
     /// Returns all known addresses, without duplicates.
     pub(super) fn all(&self) -> Vec<String> {
         self.addresses().map(str::to_owned).collect()

@@ -1,29 +1,31 @@
 //! The address at which other hosts reach this host.
 //!
 //! It is chosen once and stored, so that it depends neither on the controller that a session uses nor on the routes of
-//! the moment. Only `--address` replaces it. A loopback address serves a cluster on one machine, and is never stored.
+//! the moment. `--address` replaces it, and so does a clear new address once the host has lost it. A loopback address
+//! serves a cluster on one machine, and is never stored.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use berth_process::own_address::{self, ELSEWHERE, Finding, OwnAddress};
+use berth_proto::agent::v1::host_fault::Kind;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
+use crate::health::Health;
 use crate::{limits, secret_file};
 
 /// The file in the data directory that holds the address as text.
 const FILE: &str = "address";
-/// An address that only a default route covers. Source: RFC 5737. Nothing is sent to it.
-const ELSEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)), 9);
 
 /// This host's address.
 #[derive(Debug)]
 pub struct HostAddress {
     /// `None` on a simulated instance, which has no data directory.
     file: Option<PathBuf>,
-    /// Whether the operator set the address. It may then belong to a router that forwards to this host.
-    is_configured: bool,
     chosen: Mutex<Option<Ipv4Addr>>,
+    /// What has become of `chosen`.
+    followed: Mutex<Option<OwnAddress>>,
 }
 
 // === impl HostAddress ===
@@ -35,9 +37,9 @@ impl HostAddress {
         let text = file.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
         let stored = text.and_then(|text| text.trim().parse().ok()).filter(|it| is_reachable(*it));
         let chosen = Mutex::new(configured.or(stored));
-        let address = Self { file, is_configured: configured.is_some(), chosen };
+        let address = Self { file, chosen, followed: Mutex::default() };
         if let Some(configured) = configured.filter(|it| is_reachable(*it) && Some(*it) != stored) {
-            address.store(configured);
+            address.file.iter().for_each(|file| store(file, configured));
         }
         address
     }
@@ -46,8 +48,7 @@ impl HostAddress {
     /// is the source address of the route to a controller.
     pub(super) async fn propose(&self, controller: &str, known: &[String]) -> Option<Ipv4Addr> {
         if let Some(chosen) = self.chosen() {
-            self.warn_if_gone(chosen, controller).await;
-            return Some(chosen);
+            return Some(self.followed.lock().as_ref().map_or(chosen, OwnAddress::current));
         }
         let direct = source_to(controller).await;
         if direct.is_some_and(is_reachable) || self.file.is_none() {
@@ -58,10 +59,17 @@ impl HostAddress {
     }
 
     /// Keeps the address with which a session was opened, unless one is chosen already.
-    pub(super) fn confirm(&self, address: Ipv4Addr) {
+    pub(super) async fn confirm(&self, address: Ipv4Addr) {
         if is_reachable(address) && self.chosen().is_none() {
             *self.chosen.lock() = Some(address);
-            self.store(address);
+            if let Some(file) = self.file.clone() {
+                // After the timeout, the write goes on by itself.
+                let _ = tokio::time::timeout(
+                    super::DISK_WAIT,
+                    tokio::task::spawn_blocking(move || store(&file, address)),
+                )
+                .await;
+            }
         }
     }
 
@@ -72,10 +80,10 @@ impl HostAddress {
             return false;
         }
         let sources = join_all(controllers.iter().map(|controller| source_to(controller))).await;
-        let Some(address) = choose(controllers, &sources, || source_of_route(ELSEWHERE)) else {
+        let Some(address) = choose(controllers, &sources, || own_address::source_to(ELSEWHERE)) else {
             return false;
         };
-        self.confirm(address);
+        self.confirm(address).await;
         true
     }
 
@@ -83,27 +91,47 @@ impl HostAddress {
         *self.chosen.lock()
     }
 
-    fn store(&self, address: Ipv4Addr) {
-        let Some(file) = &self.file else { return };
-        match secret_file::write(file, format!("{address}\n").as_bytes()) {
-            Ok(()) => tracing::info!(%address, "stored the address at which other hosts reach this host"),
-            Err(error) => tracing::warn!(%error, file = %file.display(), "cannot store this host's address"),
-        }
+    /// Returns whether the host has got a new address. If it has lost its own and has no clear new one, that is a fault.
+    pub(super) fn follow(&self, controllers: &[String], (health, name): (&Health, &str)) -> bool {
+        let dir = self.file.as_deref().and_then(Path::parent);
+        let Some((chosen, dir)) = self.chosen().filter(|it| is_reachable(*it)).zip(dir) else { return false };
+        let mut followed = self.followed.lock();
+        let own = followed.get_or_insert_with(|| OwnAddress::open(chosen, dir));
+        let finding = own.check(controllers);
+        let fault = (finding == Finding::Gone).then(|| {
+            let peers = controllers.iter().filter_map(|it| own_address::of_endpoint(it));
+            let lost = format!("it has lost its address {}", own.current());
+            match peers.chain([ELSEWHERE]).find_map(own_address::source_to) {
+                Some(other) => format!(
+                    "{lost}, and {other} is not clearly its new one. To fix it, restore the address, or run \
+                     `berth host set-address {other}` on {name}"
+                ),
+                None => format!("{lost}. To fix it, restore the address"),
+            }
+        });
+        health.set_fault(Kind::Address, fault);
+        finding == Finding::Moved
     }
 
-    /// Warns if the host has lost the address and has another, as after a new DHCP lease. A host that has no address at
-    /// all is only being reconfigured.
-    async fn warn_if_gone(&self, address: Ipv4Addr, controller: &str) {
-        if self.is_configured || self.file.is_none() || UdpSocket::bind((address, 0)).is_ok() {
-            return;
+    /// Returns the current address of a controller, which differs if it is on this host and has moved with it.
+    pub(super) fn translate(&self, controller: &str) -> String {
+        self.followed.lock().as_ref().map_or_else(|| controller.to_owned(), |own| own.translate(controller))
+    }
+
+    /// Returns `proposed` if an interface has it, and otherwise the address from which the host reaches `controller`.
+    pub(super) async fn actual(&self, proposed: Option<Ipv4Addr>, controller: &str) -> Option<Ipv4Addr> {
+        if self.file.is_none() || proposed.is_some_and(own_address::is_local) {
+            proposed
+        } else {
+            source_to(controller).await
         }
-        if let Some(current) = source_to(controller).await.filter(|current| is_reachable(*current)) {
-            tracing::warn!(
-                %address,
-                %current,
-                "this host's address is on none of its interfaces; restore it, or start the agent with --address"
-            );
-        }
+    }
+}
+
+fn store(file: &Path, address: Ipv4Addr) {
+    match secret_file::write(file, format!("{address}\n").as_bytes()) {
+        Ok(()) => tracing::info!(%address, "stored the address at which other hosts reach this host"),
+        Err(error) => tracing::warn!(%error, file = %file.display(), "cannot store this host's address"),
     }
 }
 
@@ -134,17 +162,10 @@ fn is_reachable(address: Ipv4Addr) -> bool {
 async fn source_to(controller: &str) -> Option<Ipv4Addr> {
     let found =
         tokio::time::timeout(limits::SERVER_LOOKUP_TIMEOUT, tokio::net::lookup_host(controller)).await;
-    source_of_route(found.ok()?.ok()?.find(SocketAddr::is_ipv4)?)
-}
-
-/// Asks the kernel for the source address of a route. No packet is sent, and nothing blocks.
-fn source_of_route(to: SocketAddr) -> Option<Ipv4Addr> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect(to).ok()?;
-    match socket.local_addr().ok()?.ip() {
-        IpAddr::V4(own) => Some(own),
-        IpAddr::V6(_) => None,
-    }
+    found.ok()?.ok()?.find_map(|address| match address {
+        SocketAddr::V4(address) => own_address::source_to(*address.ip()),
+        SocketAddr::V6(_) => None,
+    })
 }
 
 #[cfg(test)]
@@ -155,13 +176,13 @@ mod tests {
     const PRIVATE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
     const OTHER: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_first_address_is_kept_until_the_operator_sets_another() {
         let dir = tempfile::tempdir().unwrap();
         let open = |configured| HostAddress::open(configured, Some(dir.path()));
         let first = open(None);
-        first.confirm(PRIVATE);
-        first.confirm(OTHER);
+        first.confirm(PRIVATE).await;
+        first.confirm(OTHER).await;
         assert_eq!(first.propose(LOCAL, &[]).await, Some(PRIVATE));
         assert_eq!(open(None).propose(LOCAL, &[]).await, Some(PRIVATE));
         assert_eq!(open(Some(OTHER)).propose(LOCAL, &[]).await, Some(OTHER));
@@ -173,7 +194,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (address, known) = (HostAddress::open(None, Some(dir.path())), [LOCAL.to_owned()]);
         assert_eq!(address.propose(LOCAL, &known).await, Some(Ipv4Addr::LOCALHOST));
-        address.confirm(Ipv4Addr::LOCALHOST);
+        address.confirm(Ipv4Addr::LOCALHOST).await;
         assert!(!address.reconsider(&known).await);
         assert!(address.chosen().is_none() && !dir.path().join(FILE).exists());
     }

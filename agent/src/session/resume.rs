@@ -6,12 +6,13 @@ use berth_types::task_network::update::merge_digests;
 
 /// The state that is carried over to the next session. It is in memory only, so a restarted agent receives everything
 /// again.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct RetainedState {
     /// The digests of the retained DNS names and task network, to send in the hello message of the next session.
     pub(super) digests: wire::Resume,
     /// The task network, with all updates applied.
     pub(super) network: wire::FleetNetwork,
+    pub(super) overdue: super::stream::disk::OverdueWrite,
 }
 
 // === impl RetainedState ===

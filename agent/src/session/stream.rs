@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::address_book::AddressBook;
+use super::identity::Exchange;
 use super::logs::Logs;
 use super::prefetch::Prefetch;
 use super::resume::RetainedState;
@@ -19,6 +20,8 @@ use super::{Error, Parts, usage};
 use crate::channels::Client;
 use crate::ledger::Verdict;
 use crate::{lease, limits, monitor};
+
+pub(super) mod disk;
 
 /// The heartbeat interval if the controller specifies none.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(1);
@@ -47,6 +50,7 @@ pub(super) struct Stream<'a> {
     /// The host health that was last reported in this session.
     health: wire::HostHealth,
     boot: wire::BootReport,
+    identity: Exchange,
     heartbeat_interval: Duration,
     last_received_at: Instant,
     /// The number of heartbeats sent since `last_received_at`. Counting heartbeats instead of elapsed time means that a stall
@@ -90,6 +94,7 @@ impl<'a> Stream<'a> {
             names: Vec::new(),
             health: wire::HostHealth::default(),
             boot: wire::BootReport::default(),
+            identity: Exchange::default(),
             heartbeat_interval: interval,
             last_received_at: now,
             missed_heartbeats: 0,
@@ -123,6 +128,8 @@ impl<'a> Stream<'a> {
                     self.request_lease();
                     self.send_monitoring();
                 }
+                // Cancel-safe: the write is stored in `self`.
+                verdict = self.retained.overdue.ended() => self.catch_up(verdict?).await?,
                 // Cancel-safe: a partly read message stays in the stream's buffer.
                 message = inbound.message() => match message? {
                     Some(message) => self.receive(message).await?,
@@ -171,14 +178,14 @@ impl<'a> Stream<'a> {
         if self.parts.simulated_network.as_ref().is_some_and(|network| network.consume(&message)) {
             return Ok(());
         }
-        match message.message {
+        match message.message.filter(|message| !self.retained.overdue.skips(message)) {
             Some(Down::Manifest(manifest)) => {
-                let verdict = self.parts.ledger.accept(manifest).await?;
-                self.apply_verdict(verdict).await
+                let ledger = self.parts.ledger.clone();
+                self.store_manifest(Box::pin(async move { ledger.accept(manifest).await })).await
             }
             Some(Down::ManifestDelta(delta)) => {
-                let verdict = self.parts.ledger.accept_delta(delta).await?;
-                self.apply_verdict(verdict).await
+                let ledger = self.parts.ledger.clone();
+                self.store_manifest(Box::pin(async move { ledger.accept_delta(delta).await })).await
             }
             Some(Down::ReportsAck(ack)) => {
                 let acknowledged = self.parts.outbox.acknowledge(ack.sequence);
@@ -192,10 +199,7 @@ impl<'a> Stream<'a> {
                 Ok(())
             }
             Some(Down::Lease(lease)) => {
-                if let Err(error) = self.parts.lease.renew(Duration::from_millis(lease.requested_at_ms)).await
-                {
-                    tracing::warn!(%error, "cannot renew the host's lease");
-                }
+                self.renew_lease(lease).await;
                 Ok(())
             }
             Some(Down::OpenLogs(request)) => {
@@ -203,6 +207,10 @@ impl<'a> Stream<'a> {
                 Ok(())
             }
             Some(Down::OpenConduit(request)) => {
+                // This may be a backup, which a disk from before now does not have.
+                if request.task_id.is_empty() {
+                    self.parts.identity.raise_soon();
+                }
                 self.parts.exec_streams.open(self.controller, request);
                 Ok(())
             }
@@ -229,7 +237,7 @@ impl<'a> Stream<'a> {
             Some(Down::Controllers(controllers)) => {
                 if let Some(reported) = self.address_book.learn(controllers.addresses) {
                     self.parts.task_controllers.set_addresses(self.address_book.all());
-                    self.parts.ledger.record_controllers(reported).await?;
+                    self.parts.store_controllers(reported).await;
                 }
                 let known = self.address_book.all();
                 if self.parts.address.reconsider(&known).await { Err(Error::AddressChosen) } else { Ok(()) }
@@ -259,7 +267,12 @@ impl<'a> Stream<'a> {
                 self.monitoring.acknowledge(ack);
                 Ok(())
             }
+            Some(Down::Identity(check)) => {
+                self.identity.check = Some(check);
+                Ok(())
+            }
             Some(Down::Orders(orders)) => {
+                self.parts.health.set_public_ports(&orders.public_ports);
                 self.parts.system.set_orders(Some(orders));
                 Ok(())
             }
@@ -328,7 +341,12 @@ impl<'a> Stream<'a> {
         if self.parts.runtime.observed_host().is_some_and(|host| !self.parts.inventory.is_current(&host)) {
             return Err(Error::RuntimeChanged);
         }
+        if self.parts.follow_address(self.address_book) {
+            return Err(Error::AddressChosen);
+        }
+        self.send_identity();
         self.parts.health.note_progress();
+        disk::require_lease_file(self.parts)?;
         let health = self.parts.health.current();
         if health != self.health && self.push(Up::Health(health.clone())).is_ok() {
             self.health = health;
@@ -346,6 +364,17 @@ impl<'a> Stream<'a> {
             // Skip the heartbeat if the channel is full. The connection's keepalive pings detect a dead peer.
             Err(Error::OutboundFull) => Ok(()),
             result => result,
+        }
+    }
+
+    fn send_identity(&mut self) {
+        let manifest = self.parts.ledger.manifest();
+        let has_volumes = manifest.tasks.values().any(|task| !task.volumes.is_empty());
+        if let Some(claim) =
+            self.parts.identity.on_heartbeat(&mut self.identity, (manifest.generation, has_volumes))
+            && self.push(Up::Identity(claim.clone())).is_ok()
+        {
+            self.identity.sent = claim;
         }
     }
 

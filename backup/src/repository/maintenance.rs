@@ -100,6 +100,9 @@ impl Repository {
             .read_data(true)
             .read_data_subset(ReadSubsetOption::IdSubSet((part, parts)));
         let mut results = self.inner.check(options).or_io()?;
+        // No backup needs a pack that is marked for deletion, and rustic's second prune forgets the size of one that an
+        // interrupted backup has left.
+        results.0.retain(|(_, error)| !error.to_string().contains("marked to delete: true"));
         if results.is_ok().is_ok() {
             return Ok(());
         }

@@ -14,9 +14,6 @@ use crate::failure::{Failure, from_status};
 /// These change nothing, so the real state answers those that a dry run does not offer.
 const READS: [&str; 4] = ["Describe", "List", "Get", "StartLogin"];
 
-/// Ends the error of any other call that a dry run does not offer.
-pub(crate) const NOT_OFFERED: &str = "cannot be tried";
-
 pub struct DryRun {
     stream: Mutex<(mpsc::Sender<DryRunRequest>, Streaming<DryRunResponse>)>,
     abandoned: OnceLock<String>,
@@ -65,14 +62,14 @@ impl DryRun {
             Code::Ok => Ok(Some(result.response)),
             Code::Unimplemented if READS.iter().any(|verb| name.starts_with(verb)) => Ok(None),
             Code::Unimplemented if result.details.is_empty() => {
-                Err(self.abandon(format!("{name} {NOT_OFFERED}")))
+                Err(self.abandon(format!("{name} cannot be tried")))
             }
             code => Err(from_status(&Status::with_details(code, result.message, result.details.into()))),
         }
     }
 
     /// Records that the dry run cannot tell whether the real calls would succeed. Returns a failure that ends it.
-    pub(crate) fn abandon(&self, reason: String) -> Failure {
+    fn abandon(&self, reason: String) -> Failure {
         Failure::rejected(self.abandoned.get_or_init(|| reason))
     }
 

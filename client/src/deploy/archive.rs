@@ -49,7 +49,7 @@ pub(super) fn secret_name(session: &Session, project: &str, tree: &Tree, digest:
 }
 
 /// Returns how much of an archive is stored, or `None` if its secret does not exist.
-pub(super) async fn stored_bytes(session: &Session, name: &str) -> Result<Option<usize>, Failure> {
+pub async fn stored_bytes(session: &Session, name: &str) -> Result<Option<usize>, Failure> {
     let found = deployed::find(session, DescribeArchiveRequest { secret_id: name.to_owned() }).await;
     Ok(found.map_err(|failure| explained(name, failure))?.and_then(|it| it.stored_bytes.try_into().ok()))
 }
@@ -60,9 +60,6 @@ pub(super) async fn put(session: &Session, manifest: &Manifest) -> Result<(), Fa
         let stored = stored_bytes(session, name).await?;
         if stored.is_none() {
             create_key(session, name).await.map_err(|failure| explained(name, failure))?;
-        }
-        if session.client.dry_run().is_some() {
-            continue;
         }
         for (index, part) in
             bytes.chunks(PART_BYTES).enumerate().skip(stored.unwrap_or(0).div_ceil(PART_BYTES))
@@ -79,7 +76,7 @@ pub(super) async fn put(session: &Session, manifest: &Manifest) -> Result<(), Fa
     Ok(())
 }
 
-async fn create_key(session: &Session, name: &str) -> Result<(), Failure> {
+pub async fn create_key(session: &Session, name: &str) -> Result<(), Failure> {
     let mut key = [0; 32];
     Entropy::system().fill(&mut key);
     let request = CreateSecretRequest {
@@ -99,11 +96,5 @@ async fn create_key(session: &Session, name: &str) -> Result<(), Failure> {
 }
 
 fn explained(name: &str, failure: Failure) -> Failure {
-    let is_too_old = deployed::is_unavailable(&failure) && !failure.is("AccessDeniedException");
-    let failure = Failure { message: format!("{name}: {}", failure.message), ..failure };
-    if is_too_old {
-        failure.hint("upgrade the controllers, which cannot store a project's files")
-    } else {
-        failure
-    }
+    Failure { message: format!("{name}: {}", failure.message), ..failure }
 }

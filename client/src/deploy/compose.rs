@@ -84,6 +84,11 @@ pub fn service_name(prefix: &str, key: &str) -> String {
     format!("{prefix}-{}", key.replace('.', "-"))
 }
 
+/// Returns whether a `pull_policy` asks for the image that the tag has now.
+pub(super) fn follows_tag(policy: &str) -> bool {
+    ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_")
+}
+
 /// Iterates over the entries of a mapping. Yields nothing for any other value.
 pub fn entries(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
     value.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))

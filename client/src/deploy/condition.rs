@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use berth_proto::admin::v1::ReleaseService;
 use berth_proto::convention::primary;
 use berth_proto::ecs::v1 as ecs;
 use tokio::time::{Instant, sleep};
@@ -16,7 +17,8 @@ use crate::report::Activity;
 use crate::time::unix_ms;
 use crate::wait::POLL;
 use crate::wait::machines::ScalingProgress;
-use crate::wait::service::OBSTRUCTED_FOR;
+use crate::wait::release::until_released;
+use crate::wait::service::{OBSTRUCTED_FOR, until_deployed};
 
 /// If it is unclear whether a service is a one-off job or a server, it is assumed to be a server once it has run this
 /// long.
@@ -32,7 +34,7 @@ pub struct Waiter<'a> {
     session: Session,
     deadline: Instant,
     /// The project's services that will exit and so make room. If they are known, a task that can never fit ends a wait.
-    pub(super) one_shots: Option<Vec<String>>,
+    one_shots: Option<Vec<String>>,
 }
 
 // === impl Waiter ===
@@ -57,12 +59,72 @@ impl<'a> Waiter<'a> {
         }
     }
 
+    /// Returns a waiter that knows which services of a release will exit.
+    pub fn among(self, services: &[ReleaseService]) -> Self {
+        let one_shots =
+            services.iter().filter(|it| !matches!(it.goal(), Condition::Healthy | Condition::Stable));
+        Self { one_shots: Some(one_shots.map(|it| it.name.clone()).collect()), ..self }
+    }
+
+    pub fn text(name: &str, condition: Condition) -> String {
+        format!("waiting for {name} to {}", verb(condition))
+    }
+
+    /// Like [`Self::until`], but continues with any later deployment. Fails if the service has returned to an earlier one than
+    /// `own`, also before this call.
+    pub async fn until_newest(
+        &self,
+        name: &str,
+        condition: Condition,
+        own: Option<&ecs::Deployment>,
+    ) -> Result<(), Failure> {
+        let mut awaited = self.primary(name).await?;
+        if own.is_some_and(|own| created(&awaited) < created(own)) {
+            let text = format!("service {name} did not {}: it was rolled back or deleted", verb(condition));
+            return Err(Failure::wait_failed(text).hint(format!("see `berth service events {name}`")));
+        }
+        loop {
+            let Err(failure) = Box::pin(self.until(name, condition)).await else { return Ok(()) };
+            awaited = self.successor(name, &awaited).await?.ok_or(failure)?;
+        }
+    }
+
+    /// Waits for the release command of a deployment. A later deployment stops that command, and runs its own instead.
+    pub async fn until_released(&self, name: &str, mut awaited: ecs::Deployment) -> Result<(), Failure> {
+        loop {
+            let service = deployed::service(&self.session, name).await?.unwrap_or_default();
+            let released =
+                until_released(self.context, &self.session, &service, Some(&awaited), self.remaining());
+            let Err(failure) = released.await else { return Ok(()) };
+            awaited = self.successor(name, &awaited).await?.ok_or(failure)?;
+        }
+    }
+
+    /// Returns the deployment with which another call has replaced this one.
+    async fn successor(
+        &self,
+        name: &str,
+        replaced: &ecs::Deployment,
+    ) -> Result<Option<ecs::Deployment>, Failure> {
+        let is_later = |it: &ecs::Deployment| it.id != replaced.id && created(it) >= created(replaced);
+        Ok(Some(self.primary(name).await?)
+            .filter(|it| is_later(it) && !it.rollout_state_reason().contains("rolling back")))
+    }
+
+    async fn primary(&self, name: &str) -> Result<ecs::Deployment, Failure> {
+        Ok(deployed::service(&self.session, name)
+            .await?
+            .as_ref()
+            .and_then(primary)
+            .cloned()
+            .unwrap_or_default())
+    }
+
     pub async fn until(&self, name: &str, condition: Condition) -> Result<(), Failure> {
-        let goal = match condition {
-            Condition::Started => "start",
-            Condition::Healthy => "become healthy",
-            Condition::Completed | Condition::Settled => "complete",
-        };
+        if condition == Condition::Stable {
+            return until_deployed(self.context, &self.session, name, None, self.remaining()).await.map(drop);
+        }
+        let goal = verb(condition);
         let failed = |reason: &str| {
             Failure::wait_failed(format!("service {name} did not {goal}: {reason}"))
                 .hint(format!("see `berth ps --all --service {name}` and `berth logs TASK`"))
@@ -70,7 +132,7 @@ impl<'a> Waiter<'a> {
         let first = deployed::service(&self.session, name).await?.unwrap_or_default();
         let (definition, _) = deployed::definition(&self.session, first.task_definition()).await?;
         let has_health_check = definition.container_definitions.iter().any(|one| one.health_check.is_some());
-        let waiting = format!("waiting for {name} to {goal}");
+        let waiting = Self::text(name, condition);
         let progress = Activity::start(&self.context.reporter, &waiting);
         let (mut seen, mut machines) = (BTreeSet::new(), ScalingProgress::default());
         let mut hopeful_at = Instant::now();
@@ -120,19 +182,29 @@ impl<'a> Waiter<'a> {
     }
 
     async fn pause(&self, service: &ecs::Service, goal: &str) -> Result<(), Failure> {
-        if let Some(dry_run) = self.session.client.dry_run() {
-            return Err(dry_run.abandon(format!("{} has to {goal} first", service.service_name())));
-        }
         if Instant::now() >= self.deadline {
             let event = service.events.first().map_or("none", ecs::ServiceEvent::message);
             return Err(Failure::timed_out(format!(
                 "timed out waiting for {} to {goal}",
                 service.service_name()
             ))
-            .hint(format!("apply again to continue, or raise --timeout. Last event: {event}")));
+            .hint(format!("the deployment goes on; raise --timeout to wait longer. Last event: {event}")));
         }
         sleep(POLL).await;
         Ok(())
+    }
+}
+
+fn created(deployment: &ecs::Deployment) -> Option<i64> {
+    deployment.created_at.as_ref().map(unix_ms)
+}
+
+fn verb(condition: Condition) -> &'static str {
+    match condition {
+        Condition::Unspecified | Condition::Started => "start",
+        Condition::Healthy => "become healthy",
+        Condition::Completed | Condition::Settled => "complete",
+        Condition::Stable => "become stable",
     }
 }
 
@@ -173,7 +245,7 @@ impl Status<'_> {
         let have_run =
             |ms: i64| all(&|task| task.started_at.as_ref().is_some_and(|at| self.now_ms - unix_ms(at) >= ms));
         match condition {
-            Condition::Started => Ok(all(&|_| true).then_some("started")),
+            Condition::Unspecified | Condition::Started => Ok(all(&|_| true).then_some("started")),
             Condition::Healthy
                 if self.tasks.iter().any(|task| task.health_status() == ecs::HealthStatus::Unhealthy) =>
             {
@@ -183,7 +255,7 @@ impl Status<'_> {
                 Ok(all(&|task| task.health_status() == ecs::HealthStatus::Healthy).then_some("is healthy"))
             }
             Condition::Healthy => Ok(have_run(HEALTHY_MS).then_some("is running")),
-            Condition::Completed => Ok(None),
+            Condition::Completed | Condition::Stable => Ok(None),
             Condition::Settled => {
                 Ok(have_run(SETTLED_MS).then_some("is still running; not waiting for it to exit"))
             }

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use berth_proto::convention::primary;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::volume::v1::{DescribeVolumesRequest, Volume};
 use tonic::metadata::MetadataMap;
 
-use super::compose::load::Project;
-use super::compose::{self, Target};
-use super::manifest::Manifest;
+use super::fingerprint::checksum;
 use super::storage::Storage;
 use crate::api;
 use crate::client::Operation;
@@ -21,22 +20,38 @@ pub const OWNER: &str = "berth:manifest";
 /// The tag that holds a checksum of the resource's settings in the applied file.
 pub const CHECKSUM: &str = "berth:checksum";
 /// The tag that lists the optional settings in the applied file, so that a setting which is later removed can be reset.
-pub(super) const SETTINGS: &str = "berth:settings";
+pub const SETTINGS: &str = "berth:settings";
 /// The tag that holds the Compose project name.
 pub const PROJECT: &str = "berth:compose-project";
 
 /// The request metadata that limits ListServices to a project.
 const PROJECT_FILTER: &str = "berth-project";
 
-/// The attribute of container instances that support `awsvpc` networking. Source: ECS agent, `task-eni`.
-const TASK_NETWORK: &str = "ecs.capability.task-eni";
-
 pub fn tag<'a>(tags: &'a [ecs::Tag], key: &str) -> Option<&'a str> {
     tags.iter().find(|tag| tag.key() == key).map(ecs::Tag::value)
 }
 
-pub(super) fn new_tag(key: &str, value: &str) -> ecs::Tag {
+pub fn new_tag(key: &str, value: &str) -> ecs::Tag {
     ecs::Tag { key: Some(key.to_owned()), value: Some(value.to_owned()) }
+}
+
+pub fn definition_checksum(definition: &ecs::RegisterTaskDefinitionRequest) -> String {
+    checksum(&crate::json::to_value(definition).to_string())
+}
+
+/// Returns whether a service needs a new deployment to run its tasks, even if nothing else changes.
+pub fn needs_new_deployment(known: &ecs::Service) -> bool {
+    has_failed(known) || primary(known).is_some_and(|one| one.completed_count() > 0)
+}
+
+pub fn has_failed(known: &ecs::Service) -> bool {
+    primary(known).is_some_and(|one| {
+        one.rollout_state() == ecs::DeploymentRolloutState::Failed || one.abandoned_count() > 0
+    })
+}
+
+pub fn is_daemon(known: &ecs::Service) -> bool {
+    known.scheduling_strategy() == ecs::SchedulingStrategy::Daemon
 }
 
 /// Sends a request for a resource that may not exist. Returns `None` if it does not.
@@ -77,7 +92,7 @@ pub async fn project_arns(session: &Session, projects: &[&str]) -> Result<Vec<St
 }
 
 /// Returns the active services of [`project_arns`], and those with these names, whoever owns them.
-pub(super) async fn of_project(
+pub async fn of_project(
     session: &Session,
     projects: &[&str],
     names: Vec<String>,
@@ -86,7 +101,7 @@ pub(super) async fn of_project(
 }
 
 /// Returns the active services among these names or ARNs.
-pub(super) async fn named(session: &Session, names: Vec<String>) -> Result<Vec<ecs::Service>, Failure> {
+pub async fn named(session: &Session, names: Vec<String>) -> Result<Vec<ecs::Service>, Failure> {
     let names: BTreeSet<String> = names.iter().map(|name| short(name).to_owned()).collect();
     let mut all = api::services(session, &Vec::from_iter(names)).await?.services;
     all.retain(|service| service.status() == "ACTIVE");
@@ -127,67 +142,6 @@ pub async fn newest(
     definition(session, family).await.map(Some)
 }
 
-/// Fetches the cluster details that are needed to map a Compose project. `former_name` is the project's name under
-/// earlier releases.
-pub async fn target(session: &Session, project: &Project, former_name: &str) -> Result<Target, Failure> {
-    let mut target =
-        Target { cluster: short(&session.cluster).to_owned(), ..Target::new(&project.given_name) };
-    let names = |prefix: &str| -> Vec<String> {
-        compose::entries(&project.model["services"])
-            .map(|(key, _)| compose::service_name(prefix, key))
-            .collect()
-    };
-    let mut all =
-        of_project(session, &[&target.prefix, &project.name, former_name], names(&target.prefix)).await?;
-    if !all.iter().any(|one| tag(&one.tags, OWNER) == Some(&target.prefix)) {
-        let former = BTreeSet::from_iter(names(former_name));
-        let is_same_project = |one: &&ecs::Service| {
-            let is_old = tag(&one.tags, SETTINGS).is_none() && tag(&one.tags, OWNER) == Some(former_name);
-            tag(&one.tags, PROJECT) == Some(&project.name) || (is_old && former.contains(one.service_name()))
-        };
-        if let Some(owner) = all.iter().find(is_same_project).and_then(|one| tag(&one.tags, OWNER)) {
-            owner.clone_into(&mut target.prefix);
-            all = of_project(session, &[&target.prefix], names(&target.prefix)).await?;
-        }
-    }
-    target.namespace = super::namespace::choose(session, &target.prefix, &all).await?;
-    let mut families = BTreeSet::from_iter(names(&target.prefix));
-    let own = all.iter().filter(|one| tag(&one.tags, OWNER) == Some(&target.prefix));
-    families.extend(own.map(|one| one.service_name().to_owned()));
-    target.storage = storage(session, &all, families, &target.prefix).await?;
-    target.storage.lacks_host_access =
-        match session.client.call(berth_proto::admin::v1::WhoAmIRequest {}).await {
-            Err(failure) if is_unavailable(&failure) => false,
-            caller => caller?.policies.iter().any(|arn| {
-                arn.split_once(":aws:policy/berth/").is_some_and(|(_, preset)| !preset.ends_with("Viewer"))
-            }),
-        };
-    target.bare_volumes = target.storage.definitions.values().flat_map(compose::bare_volumes).collect();
-    let is_capable = has_instance(session, Some(format!("attribute:{TASK_NETWORK} exists"))).await?;
-    let has_networks = all
-        .iter()
-        .any(|one| one.network_configuration.is_some() && tag(&one.tags, OWNER) == Some(&target.prefix));
-    target.has_task_network = has_networks || is_capable || !has_instance(session, None).await?;
-    Ok(target)
-}
-
-async fn has_instance(session: &Session, filter: Option<String>) -> Result<bool, Failure> {
-    let request = ecs::ListContainerInstancesRequest {
-        cluster: session.cluster(),
-        filter,
-        max_results: Some(1),
-        ..Default::default()
-    };
-    Ok(!session.client.call(request).await?.container_instance_arns.is_empty())
-}
-
-/// Fetches the storage of a manifest's services.
-pub(super) async fn storage_of(session: &Session, manifest: &Manifest) -> Result<Storage, Failure> {
-    let all = named(session, manifest.service_names()).await?;
-    let names = all.iter().map(|one| one.service_name().to_owned()).collect();
-    storage(session, &all, names, &manifest.name).await
-}
-
 /// Returns the persistent volumes of the cluster by name, or none if the caller cannot list them.
 pub async fn volumes(session: &Session) -> Result<BTreeMap<String, Volume>, Failure> {
     let request = DescribeVolumesRequest { cluster: session.cluster.clone(), ..Default::default() };
@@ -198,17 +152,18 @@ pub async fn volumes(session: &Session) -> Result<BTreeMap<String, Volume>, Fail
 }
 
 /// Returns whether a call failed because the controllers lack the operation, or the caller's policy does.
-pub(super) fn is_unavailable(failure: &Failure) -> bool {
+pub fn is_unavailable(failure: &Failure) -> bool {
     failure.is("AccessDeniedException") || failure.is_unknown_operation()
 }
 
-async fn storage(
+/// Reads what the services of these names mount. The caller adds the `volumes`.
+pub async fn storage(
     session: &Session,
     all: &[ecs::Service],
     names: BTreeSet<String>,
     owner: &str,
 ) -> Result<Storage, Failure> {
-    let mut storage = Storage { volumes: volumes(session).await?, ..Storage::default() };
+    let mut storage = Storage::default();
     for name in names {
         let service = all.iter().find(|one| one.service_name() == name && one.task_definition.is_some());
         let found = match service {
@@ -217,9 +172,6 @@ async fn storage(
         };
         if service.is_some_and(|one| one.running_count() + one.pending_count() > 0) {
             storage.running.insert(name.clone());
-        }
-        if service.is_some_and(|one| one.desired_count() > 1) {
-            storage.replicated.insert(name.clone());
         }
         storage.definitions.extend(found.map(|(definition, _)| (name, definition)));
     }

@@ -2,7 +2,7 @@
 
 use berth_proto::ecs::v1 as ecs;
 
-use super::change::definition_checksum;
+use super::deployed::definition_checksum;
 use super::deployed::{self, CHECKSUM, tag};
 use super::manifest::Manifest;
 use super::storage::Storage;

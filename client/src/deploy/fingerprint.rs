@@ -1,4 +1,4 @@
-//! Names a secret by its content.
+//! Names secrets and settings by their content.
 
 use std::num::NonZeroU32;
 
@@ -12,4 +12,9 @@ pub(super) fn fingerprint(salt: &str, content: &[u8]) -> String {
     let mut hash = [0; 8];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, HASH_ROUNDS, salt.as_bytes(), content, &mut hash);
     hex::encode(hash)
+}
+
+/// Returns a checksum of `text`, as 32 hexadecimal digits.
+pub fn checksum(text: &str) -> String {
+    berth_process::backup::checksum(text.as_bytes())[..32].to_owned()
 }

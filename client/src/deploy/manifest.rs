@@ -2,18 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use berth_proto::admin::v1 as pb;
+pub use berth_proto::admin::v1::ServiceGoal as Condition;
 use berth_proto::ecs::v1::{CreateServiceRequest, RegisterTaskDefinitionRequest};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::deployed::tag;
-use super::seed::Seed;
+pub use super::fingerprint::checksum;
 use super::storage::Unkept;
 use super::tarball::Tree;
 use crate::failure::Failure;
 use crate::image::Build;
 use crate::input::message_of;
 use crate::placement::PRIORITY_TAG;
+
+/// The ports of the hosts that all domains share.
+pub const DOMAIN_PORTS: [i32; 2] = [80, 443];
 
 /// The desired state that a manifest or Compose project describes.
 #[derive(Debug, Default)]
@@ -48,6 +53,18 @@ pub struct Manifest {
     pub(super) inactive: Vec<String>,
     /// Notes to show to the user.
     pub notes: Vec<String>,
+}
+
+/// A local folder or file that has seeded a volume, and that Berth took for data without being told.
+#[derive(Clone, Debug)]
+pub(super) struct Seed {
+    pub tree: Tree,
+    /// The name of the persistent volume.
+    pub volume: String,
+    /// The secret of the archive that seeded it.
+    pub secret_id: String,
+    /// The name of the volume's host, if the volume is at the same path there.
+    pub(super) host_with_path: Option<String>,
 }
 
 /// An image that a Compose service builds.
@@ -87,8 +104,6 @@ pub struct DesiredService {
     pub(super) is_forced: bool,
     /// Whether one task is run with these settings, and the service itself is left alone.
     pub(super) is_one_off: bool,
-    /// Whether to wait until its tasks have started, also without `--wait`.
-    pub is_awaited: bool,
 }
 
 /// A service that must reach a condition before another one is deployed.
@@ -99,16 +114,6 @@ pub(super) struct Dependency {
     pub(super) is_required: bool,
     /// Whether a new task definition of the dependency also redeploys the dependent service.
     pub restarts: bool,
-}
-
-/// A condition of a service that `berth apply` can wait for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
-    Started,
-    Healthy,
-    Completed,
-    /// The service has completed, or has run for so long that it is probably a server.
-    Settled,
 }
 
 /// A Compose network.
@@ -184,11 +189,6 @@ pub struct Secret {
 
 fn root() -> String {
     "/".to_owned()
-}
-
-/// Returns a checksum of `text`, as 32 hexadecimal digits.
-pub fn checksum(text: &str) -> String {
-    berth_process::backup::checksum(text.as_bytes())[..32].to_owned()
 }
 
 /// Converts `text` to a valid service, cluster or namespace name: lowercase letters, digits and hyphens. Falls back to
@@ -283,8 +283,78 @@ fn service(document: &Value, path: &str) -> Result<DesiredService, Failure> {
 // === impl Manifest ===
 
 impl Manifest {
-    pub(super) fn service_names(&self) -> Vec<String> {
-        self.services.iter().map(|one| one.request.service_name().to_owned()).collect()
+    /// Returns what the controllers need, once the images are built and the archives packed.
+    pub fn content(&self) -> pb::ProjectContent {
+        let network = |it: &Network| pb::ProjectNetwork {
+            group: it.group.clone(),
+            internal: it.is_internal,
+            external: it.is_external,
+        };
+        pb::ProjectContent {
+            compose_project: self.project.clone().unwrap_or_default(),
+            namespace: self.namespace.clone().unwrap_or_default(),
+            task_definitions: self.definitions.clone(),
+            services: self.services.iter().map(service_message).collect(),
+            secrets: self
+                .secrets
+                .iter()
+                .cloned()
+                .map(|(name, value)| pb::SecretValue { name, value })
+                .collect(),
+            networks: self.networks.iter().map(network).collect(),
+            other_services: self.inactive.clone(),
+            archives: self.archives.keys().cloned().collect(),
+            ..Default::default()
+        }
+    }
+}
+
+fn service_message(service: &DesiredService) -> pb::ProjectService {
+    let dependency = |it: &Dependency| pb::ProjectDependency {
+        service: it.service.clone(),
+        goal: it.condition.into(),
+        is_optional: !it.is_required,
+        restarts: it.restarts,
+    };
+    pb::ProjectService {
+        request: Some(service.request.clone()),
+        ports: service.exposed.iter().map(port_message).collect(),
+        domains: service.domains.clone(),
+        dns_validation: service.has_dns_validation,
+        redirects: service.redirects.clone(),
+        routing: service.routing.clone(),
+        scaling: service.scaling.map(|Scaling { min, max, cpu, memory, requests }| pb::ProjectScaling {
+            min,
+            max,
+            cpu,
+            memory,
+            requests,
+        }),
+        depends_on: service.depends_on.iter().map(dependency).collect(),
+        one_shot: service.is_one_shot,
+    }
+}
+
+fn port_message(port: &ExposedPort) -> pb::ExposedPort {
+    let protocol = match port.transport {
+        Transport::Tcp if port.is_plain => "TCP",
+        Transport::Tcp => "HTTP",
+        Transport::Udp => "UDP",
+        Transport::Both => "TCP_UDP",
+    };
+    let ip_address_type = match port.families {
+        Families::Ipv4 => "ipv4",
+        Families::Unspecified => "",
+        Families::Both => "dualstack",
+    };
+    pb::ExposedPort {
+        container_port: port.port.into(),
+        port: port.at.into(),
+        protocol: protocol.to_owned(),
+        health_check_path: port.health_path.clone(),
+        host_addresses: port.host_addresses.clone(),
+        ip_address_type: ip_address_type.to_owned(),
+        ..Default::default()
     }
 }
 

@@ -4,43 +4,25 @@ use berth_proto::convention::primary;
 use berth_proto::discovery::v1::{ListNamespacesRequest, NamespaceFilter, NamespaceSummary};
 use berth_proto::ecs::v1 as ecs;
 
-use super::change::{Kind, Plan, Resource};
 use super::deployed::{self, OWNER, tag};
-use super::manifest::{Manifest, plain_name};
+use super::manifest::plain_name;
 use crate::api;
 use crate::context::Session;
 use crate::failure::Failure;
 use crate::names::{cluster_of, short};
 
-pub(super) const TAKEN: &str = "NamespaceAlreadyExists";
+pub const TAKEN: &str = "NamespaceAlreadyExists";
 
-/// Fails if another cluster has taken the chosen namespace while the project's images were being built.
-pub(super) async fn confirm(session: &Session, wanted: &Manifest, plan: &Plan) -> Result<(), Failure> {
-    let is_first = wanted
-        .services
-        .iter()
-        .all(|it| plan.kind(Resource::Service, it.request.service_name()) == Some(Kind::New));
-    if let Some(name) = wanted.namespace.as_ref().filter(|_| is_first && wanted.project.is_some())
-        && !plan.changes(Resource::Namespace, name)
-        && *name
-            != choose(
-                session,
-                &wanted.name,
-                &deployed::of_project(session, &[&wanted.name], Vec::new()).await?,
-            )
-            .await?
-    {
+/// Fails if another cluster has taken the namespace that was chosen for a new project.
+pub async fn confirm(session: &Session, prefix: &str, name: &str) -> Result<(), Failure> {
+    if name != choose(session, prefix, &[]).await? {
         return Err(Failure::rejected(format!("another cluster uses the namespace {name} ({TAKEN})")));
     }
     Ok(())
 }
 
 /// Returns `PROJECT`, or `PROJECT.CLUSTER` if another cluster uses that. A deployed project keeps its namespace.
-pub(super) async fn choose(
-    session: &Session,
-    prefix: &str,
-    services: &[ecs::Service],
-) -> Result<String, Failure> {
+pub async fn choose(session: &Session, prefix: &str, services: &[ecs::Service]) -> Result<String, Failure> {
     let cluster = short(&session.cluster);
     let qualified = format!("{prefix}.{}", plain_name(cluster));
     let found = (find(session, prefix).await?, find(session, &qualified).await?);
@@ -63,7 +45,7 @@ pub(super) async fn choose(
     Ok(if is_plain { prefix.to_owned() } else { qualified })
 }
 
-pub(super) async fn find(session: &Session, name: &str) -> Result<Option<NamespaceSummary>, Failure> {
+pub async fn find(session: &Session, name: &str) -> Result<Option<NamespaceSummary>, Failure> {
     let filter = NamespaceFilter {
         name: Some("NAME".to_owned()),
         values: vec![name.to_owned()],

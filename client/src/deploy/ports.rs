@@ -3,14 +3,13 @@
 use berth_proto::admin::v1 as pb;
 use berth_proto::ecs::v1::Service;
 
-use super::manifest::{ExposedPort, Families, Transport};
 use crate::context::Session;
 use crate::failure::Failure;
 
 pub async fn describe(
     session: &Session,
     service: &str,
-    ports: &[ExposedPort],
+    ports: &[pb::ExposedPort],
     known: Option<&Service>,
 ) -> Result<pb::DescribeExposedPortsResponse, Failure> {
     let pb::ExposeServiceRequest { cluster, service, ports, .. } = request(session, service, ports);
@@ -24,11 +23,11 @@ pub async fn describe(
 }
 
 /// Returns the request that leaves a service with the load balancers of `ports`, and no others.
-pub fn request(session: &Session, service: &str, ports: &[ExposedPort]) -> pb::ExposeServiceRequest {
+pub fn request(session: &Session, service: &str, ports: &[pb::ExposedPort]) -> pb::ExposeServiceRequest {
     pb::ExposeServiceRequest {
         cluster: session.cluster.clone(),
         service: service.to_owned(),
-        ports: ports.iter().map(message).collect(),
+        ports: ports.to_vec(),
         prune: true,
         prepare_only: true,
         ..Default::default()
@@ -50,27 +49,4 @@ pub async fn send(
 /// Older controllers lack the operation, but can still run a service that has no load balancer.
 fn is_needless(failure: &Failure, known: Option<&Service>) -> bool {
     failure.is("UnknownOperationException") && known.is_none_or(|it| it.load_balancers.is_empty())
-}
-
-fn message(port: &ExposedPort) -> pb::ExposedPort {
-    let protocol = match port.transport {
-        Transport::Tcp if port.is_plain => "TCP",
-        Transport::Tcp => "HTTP",
-        Transport::Udp => "UDP",
-        Transport::Both => "TCP_UDP",
-    };
-    let ip_address_type = match port.families {
-        Families::Ipv4 => "ipv4",
-        Families::Unspecified => "",
-        Families::Both => "dualstack",
-    };
-    pb::ExposedPort {
-        container_port: port.port.into(),
-        port: port.at.into(),
-        protocol: protocol.to_owned(),
-        health_check_path: port.health_path.clone(),
-        host_addresses: port.host_addresses.clone(),
-        ip_address_type: ip_address_type.to_owned(),
-        ..Default::default()
-    }
 }

@@ -6,7 +6,7 @@ use berth_proto::convention::primary;
 use berth_proto::ecs::v1 as ecs;
 
 use super::compose::load::{Project, text};
-use super::compose::{entries, service_name};
+use super::compose::{entries, follows_tag, service_name};
 use super::deployed::{self, new_tag, tag};
 use super::manifest::Manifest;
 use crate::context::{Context, Session};
@@ -22,11 +22,6 @@ pub struct Users<'a> {
     platform: Option<&'a str>,
     /// Those that are deployed, each with the digest that it has pinned. A very short task pins none.
     deployed: Vec<(ecs::Service, Option<String>)>,
-}
-
-/// Returns whether a `pull_policy` asks for the image that the tag has now.
-pub(super) fn follows_tag(policy: &str) -> bool {
-    ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_")
 }
 
 /// Returns the keys of the services whose image the project does not build.
@@ -49,7 +44,7 @@ pub async fn mark(session: &Session, service: &ecs::Service) -> Result<(), Failu
         .map(drop)
 }
 
-pub(super) fn is_marked(service: &ecs::Service) -> bool {
+pub fn is_marked(service: &ecs::Service) -> bool {
     primary(service).is_some_and(|it| tag(&service.tags, OUTDATED) == Some(it.id()))
 }
 

@@ -1,13 +1,14 @@
 //! Compares a service's current auto scaling with the `scaling` in its manifest.
 
+use berth_proto::admin::v1::ProjectScaling as Scaling;
 use berth_proto::autoscaling::v1 as pb;
 
-use super::manifest::Scaling;
 use crate::context::Session;
 use crate::failure::Failure;
 
 /// A service's scalable target and policies.
-pub(super) struct CurrentScaling {
+#[derive(Default)]
+pub struct CurrentScaling {
     target: Option<pb::ScalableTarget>,
     policies: Vec<pb::ScalingPolicy>,
 }
@@ -15,7 +16,7 @@ pub(super) struct CurrentScaling {
 // === impl CurrentScaling ===
 
 impl CurrentScaling {
-    pub(super) async fn load(session: &Session, service: &str) -> Result<Self, Failure> {
+    pub async fn load(session: &Session, service: &str) -> Result<Self, Failure> {
         let id = format!("service/{}/{service}", crate::names::short(&session.cluster));
         let namespace = || Some("ecs".to_owned());
         let targets = pb::DescribeScalableTargetsRequest {
@@ -34,12 +35,12 @@ impl CurrentScaling {
         })
     }
 
-    pub(super) fn is_enabled(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.target.is_some()
     }
 
     /// Returns whether scaling in, scaling out and scheduled scaling are suspended.
-    pub(super) fn suspended(&self) -> [bool; 3] {
+    pub fn suspended(&self) -> [bool; 3] {
         let state = self.target.as_ref().and_then(|it| it.suspended_state).unwrap_or_default();
         [
             state.dynamic_scaling_in_suspended(),
@@ -49,7 +50,7 @@ impl CurrentScaling {
     }
 
     /// Sets what [`Self::suspended`] returns, if the service has auto scaling.
-    pub(super) async fn suspend(self, session: &Session, wanted: [bool; 3]) -> Result<(), Failure> {
+    pub async fn suspend(self, session: &Session, wanted: [bool; 3]) -> Result<(), Failure> {
         let Some(target) = self.target else { return Ok(()) };
         let request = pb::RegisterScalableTargetRequest {
             service_namespace: target.service_namespace,
@@ -67,7 +68,7 @@ impl CurrentScaling {
 
     /// Returns whether the current auto scaling matches `wanted`. A file without `scaling` always matches, because auto
     /// scaling may have been set up manually.
-    pub(super) fn matches(&self, wanted: Option<Scaling>) -> bool {
+    pub fn matches(&self, wanted: Option<Scaling>) -> bool {
         let Some(wanted) = wanted else { return true };
         let bounds = self.target.as_ref().map(|target| (target.min_capacity(), target.max_capacity()));
         bounds == Some((wanted.min, wanted.max))
@@ -76,11 +77,7 @@ impl CurrentScaling {
 
     /// Removes the scaling policies that are not in the file, or the whole scalable target if the file has no
     /// `scaling`.
-    pub(super) async fn reduce_to(
-        &mut self,
-        session: &Session,
-        wanted: Option<Scaling>,
-    ) -> Result<(), Failure> {
+    pub async fn reduce_to(&mut self, session: &Session, wanted: Option<Scaling>) -> Result<(), Failure> {
         let Some(pb::ScalableTarget { service_namespace, resource_id, scalable_dimension, .. }) =
             self.target.clone()
         else {

@@ -3,22 +3,9 @@
 use std::io::Read as _;
 
 use super::archive;
-use super::manifest::Manifest;
-use super::tarball::Tree;
+use super::manifest::{Manifest, Seed};
 use crate::context::Session;
 use crate::failure::Failure;
-
-/// A local folder or file that has seeded a volume, and that Berth took for data without being told.
-#[derive(Clone, Debug)]
-pub(super) struct Seed {
-    pub tree: Tree,
-    /// The name of the persistent volume.
-    pub volume: String,
-    /// The secret of the archive that seeded it.
-    pub secret_id: String,
-    /// The name of the volume's host, if the volume is at the same path there.
-    pub(super) host_with_path: Option<String>,
-}
 
 /// Fails if text was edited, because that is configuration or code. Other differences may come from running the project
 /// locally, so they only give a note.
@@ -68,6 +55,7 @@ fn is_text(archive: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::deploy::tarball::Tree;
 
     #[test]
     fn only_a_folder_of_text_counts_as_edited_by_hand() {

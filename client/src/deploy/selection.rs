@@ -74,7 +74,6 @@ impl Selection {
         let mut kept: BTreeSet<String> =
             self.services.iter().map(|key| service_name(&manifest.name, key)).collect();
         for one in &mut manifest.services {
-            one.is_awaited = self.is_awaited;
             one.is_forced =
                 self.force_recreate && (kept.is_empty() || kept.contains(one.request.service_name()));
         }

@@ -1,13 +1,13 @@
-//! Stops and starts a service. A tag remembers what to restore. It is written first and removed last, so either step can
+//! Stops, starts and removes a service. A tag remembers what to restore. It is written first and removed last, so either step can
 //! be repeated after an interruption.
 
 use berth_proto::convention::primary;
 use berth_proto::ecs::v1 as ecs;
 
-use super::deployed::{new_tag, tag};
+use super::deployed::{self, is_daemon, needs_new_deployment, new_tag, tag};
+use super::ports;
 use super::scaling::CurrentScaling;
-use super::service::{is_daemon, needs_new_deployment};
-use crate::context::Session;
+use crate::context::{Context, Session};
 use crate::failure::Failure;
 
 /// The tag of a stopped service: its desired count, followed by those of [`SUSPENSIONS`] that it already had.
@@ -21,7 +21,7 @@ pub fn is_stopped(service: &ecs::Service) -> bool {
 }
 
 /// Returns the desired count that a stopped replica service had.
-pub(super) fn former_count(service: &ecs::Service) -> Option<i32> {
+pub fn former_count(service: &ecs::Service) -> Option<i32> {
     tag(&service.tags, STOPPED).filter(|_| !is_daemon(service))?.split(' ').next()?.parse().ok()
 }
 
@@ -77,6 +77,21 @@ pub async fn clear(session: &Session, service: &ecs::Service) -> Result<(), Fail
         tag_keys: vec![STOPPED.to_owned()],
     };
     session.client.call(request).await.map(drop)
+}
+
+/// Deletes a service with its load balancers and its auto scaling.
+pub async fn remove(context: &Context, session: &Session, name: &str) -> Result<(), Failure> {
+    let known = deployed::service(session, name).await?;
+    ports::send(session, ports::request(session, name, &[]), known.as_ref()).await?;
+    CurrentScaling::load(session, name).await?.reduce_to(session, None).await?;
+    let request = ecs::DeleteServiceRequest {
+        cluster: session.cluster(),
+        service: Some(name.to_owned()),
+        force: Some(true),
+    };
+    session.client.call(request).await?;
+    context.reporter.note(&format!("Deleted service {name}."));
+    Ok(())
 }
 
 /// Returns the request that sets a replica service's count, or gives a daemon service its own constraints.

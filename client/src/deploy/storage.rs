@@ -7,6 +7,9 @@ use berth_proto::volume::v1::Volume;
 
 use crate::failure::Failure;
 
+/// The container label that lists the services that may write to the same volumes.
+pub const WRITERS_LABEL: &str = "berth.writers";
+
 /// The prefix of the container label that makes a volume of a task definition persistent.
 pub(super) const PERSISTENT_LABEL_PREFIX: &str = "berth.volume.";
 
@@ -19,8 +22,6 @@ pub struct Storage {
     pub definitions: BTreeMap<String, ecs::TaskDefinition>,
     /// The services that have tasks.
     pub running: BTreeSet<String>,
-    /// The services with a desired count above 1.
-    pub(super) replicated: BTreeSet<String>,
     /// Whether the caller's role may not mount host paths.
     pub(super) lacks_host_access: bool,
     /// The volumes of `--replace-volume`.
@@ -39,7 +40,7 @@ pub struct Mounted<'a> {
     /// The name of the persistent volume.
     pub name: Option<&'a str>,
     pub(super) outlives_task: bool,
-    pub(super) is_writable: bool,
+    pub is_writable: bool,
 }
 
 /// Data that a running task keeps in a volume of its image, which is deleted with the task.
@@ -84,7 +85,7 @@ pub fn mounts<'a>(
 // === impl Storage ===
 
 impl Storage {
-    pub(super) fn mounts_of(&self, service: &str) -> Vec<Mounted<'_>> {
+    pub fn mounts_of(&self, service: &str) -> Vec<Mounted<'_>> {
         self.definitions
             .get(service)
             .map(|it| mounts(&it.container_definitions, &it.volumes))
@@ -136,31 +137,6 @@ impl Storage {
             }
         }
         Ok(notes)
-    }
-
-    /// Fails if `wanted` makes a service write to a persistent volume that one of `orphans` writes to. That is what a
-    /// renamed database would do.
-    pub(super) fn check_orphans(
-        &self,
-        service: &str,
-        wanted: &[Mounted<'_>],
-        orphans: &[&String],
-    ) -> Result<(), Failure> {
-        let writes = |service: &str, volume: &str| {
-            self.mounts_of(service).iter().any(|mount| mount.is_writable && mount.name == Some(volume))
-        };
-        let volumes = wanted.iter().filter(|mount| mount.is_writable).filter_map(|mount| mount.name);
-        for volume in volumes.filter(|volume| !writes(service, volume)) {
-            if let Some(orphan) = orphans.iter().find(|orphan| writes(orphan, volume)) {
-                return Err(Failure::rejected(format!(
-                    "service {service} would write to volume {volume} beside service {orphan}, which is no longer in the file"
-                ))
-                .hint(format!(
-                    "`berth compose up --remove-orphans` or `berth apply --prune` deletes {orphan} first, and keeps the data"
-                )));
-            }
-        }
-        Ok(())
     }
 
     /// Returns the existing volume behind a mount. A service keeps its volume even if the label is removed.

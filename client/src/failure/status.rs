@@ -11,6 +11,37 @@ use super::{Exit, Failure};
 /// name.
 const DOMAIN: &str = "berth.ecs";
 
+/// The keys of the details that [`to_status`] adds.
+const EXIT_CODE: &str = "exitCode";
+const HINT: &str = "hint";
+
+/// Lets a controller respond with the failure of calls that it made for its caller.
+#[doc(hidden)]
+pub fn to_status(failure: Failure) -> Status {
+    let is_exception = |name: &str| {
+        name.starts_with(char::is_uppercase) && name.chars().all(|it| it.is_ascii_alphabetic() || it == '.')
+    };
+    let parts =
+        failure.message.strip_suffix(')').and_then(|it| it.rsplit_once(" (")).filter(|it| is_exception(it.1));
+    let (message, exception) = parts.unwrap_or((&failure.message, "InvalidParameterException"));
+    let code = match failure.exit {
+        _ if AUTHENTICATION.contains(&exception) => Code::Unauthenticated,
+        _ if exception.starts_with("AccessDenied") => Code::PermissionDenied,
+        Exit::Unreachable => Code::Unavailable,
+        Exit::TimedOut => Code::DeadlineExceeded,
+        _ => Code::InvalidArgument,
+    };
+    let mut metadata =
+        std::collections::HashMap::from([(EXIT_CODE.to_owned(), failure.exit.code().to_string())]);
+    metadata.extend(failure.hint.map(|hint| (HINT.to_owned(), hint)));
+    // The message travels in headers, whose size is limited.
+    Status::with_error_details(
+        code,
+        format!("{message:.1500}"),
+        tonic_types::ErrorDetails::with_error_info(exception, DOMAIN, metadata),
+    )
+}
+
 /// Converts a gRPC status to a failure.
 pub fn from_status(status: &Status) -> Failure {
     let reason = reason(status);
@@ -21,6 +52,11 @@ pub fn from_status(status: &Status) -> Failure {
         (None, message) => message.to_owned(),
     };
     let failure = Failure::new(exit(status.code(), reason.as_deref()), message);
+    if let Some(mut known) = status.get_details_error_info().map(|it| it.metadata)
+        && let Some(code) = known.get(EXIT_CODE).and_then(|it| it.parse().ok())
+    {
+        return Failure { exit: Exit::of_failure(code), hint: known.remove(HINT), ..failure };
+    }
     match hint_for(status.code(), reason.as_deref().unwrap_or_default(), status.message()) {
         Some(hint) => failure.hint(hint),
         None => failure,

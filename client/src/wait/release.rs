@@ -132,7 +132,8 @@ impl Follower<'_> {
 
     /// Opens the container's log once it has started. Returns whether the task exists.
     async fn attach(&mut self, arn: &str, container: &str) -> Result<bool, Failure> {
-        if self.stream.is_some() {
+        // The output belongs to the user, and not into the state of the controllers.
+        if self.stream.is_some() || self.session.client.is_embedded() {
             return Ok(true);
         }
         let Some(task) = api::tasks(&self.session, &[arn.to_owned()]).await?.tasks.pop() else {

@@ -137,7 +137,7 @@ struct Inner {
     /// The number of times that the cluster has been recovered, as far as this controller knows.
     generation: AtomicU64,
     seeds: Vec<String>,
-    joining: Option<Vec<String>>,
+    joining: Option<startup_check::Joining>,
     stopping: CancellationToken,
     ending: CancellationToken,
 }
@@ -227,7 +227,11 @@ impl Consensus {
     /// Returns the addresses to send a join request to, if the startup check decided that this controller must join an
     /// existing cluster.
     pub fn join_addresses(&self) -> Option<&[String]> {
-        self.0.joining.as_deref()
+        self.0.joining.as_ref().map(|it| it.addresses.as_slice())
+    }
+
+    pub(super) fn former_id(&self) -> u64 {
+        self.0.joining.as_ref().map_or(0, |it| it.former_id)
     }
 
     /// Returns a watch of the current leader and term.

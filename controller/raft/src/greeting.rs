@@ -136,6 +136,7 @@ impl Consensus {
             acknowledged: replicated.and_then(|logs| logs.get(&id).copied().flatten()).map(|log| log.index),
             level: level::SUPPORTED,
             copying,
+            addresses: self.directory().borrow().to_vec(),
             has_cluster: metrics.membership_config.membership().nodes().next().is_some(),
             host_clock_ms: Some(self.bounded_clock().host().unix_ms()),
             has_clock_jumped: self.bounded_clock().jump_ms().is_some(),
@@ -173,7 +174,7 @@ impl Consensus {
             let is_settled = leader.is_some() && self.is_address_current();
             if let Some(leader) = leader.filter(|_| !is_settled) {
                 let told: Result<(), MembershipError> = if leader.id == self.id() {
-                    self.admit(self.id(), self.address(), level::SUPPORTED).await.map(drop)
+                    self.admit((self.id(), self.id()), self.address(), level::SUPPORTED).await.map(drop)
                 } else {
                     let address = self.peers().address_of(leader.id, &leader.address);
                     self.request_join(&address).await.map(drop)

@@ -102,6 +102,7 @@ pub use consensus::{ClusterOptions, Consensus, Storage};
 pub use disk::DiskError;
 pub use identity::ControllerId;
 pub use leadership::{Leader, Leadership};
+pub use membership_file::stored_addresses;
 pub use memory::MemoryDisk;
 pub use recovery::{RecoveryError, RecoverySource};
 pub use snapshot_store::{FormatError, SnapshotError};

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use crate::consensus::Consensus;
+use crate::greeting::greet;
 use crate::peers::request_for;
 use crate::{ControllerId, LogId};
 
@@ -142,7 +143,12 @@ impl Consensus {
 
     pub(super) async fn request_join(&self, seed: &str) -> Result<Vec<Member>, MembershipError> {
         let (controller_id, address) = (self.id().get(), self.address().to_owned());
-        let message = proto::JoinRequest { controller_id, address, level: level::SUPPORTED };
+        let message = proto::JoinRequest {
+            controller_id,
+            address,
+            level: level::SUPPORTED,
+            former_id: self.former_id(),
+        };
         // The request names no target controller id, because only the address of a seed controller is known.
         let call = self.peers().client(seed).join(message).await;
         let response = call.map_err(|status| MembershipError::Rejected(status.message().to_owned()))?;
@@ -152,7 +158,7 @@ impl Consensus {
     /// Adds a controller to the cluster, or updates its address. Runs on the leader.
     pub(super) async fn admit(
         &self,
-        id: ControllerId,
+        (id, former_id): (ControllerId, ControllerId),
         address: &str,
         level: u32,
     ) -> Result<Vec<Member>, MembershipError> {
@@ -163,6 +169,9 @@ impl Consensus {
         let place = BasicNode::new(address);
         let known = self.membership().get_node(&id).map(|known| known.addr.clone());
         match known {
+            None if self.is_taken(id, address).await => {
+                return Err(MembershipError::Rejected(format!("another controller runs at {address}")));
+            }
             None => self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, place)])), true).await?,
             Some(known) if known != address => {
                 info!(controller_id = %id, from = known, to = address, "a controller's address has changed");
@@ -173,8 +182,10 @@ impl Consensus {
         if !self.is_voter(id) {
             self.wait_until_caught_up(id).await?;
             let mut voters: BTreeSet<ControllerId> = self.membership().voter_ids().collect();
-            let replaced: Vec<_> =
-                self.previous_ids_at(id, address).into_iter().filter(|one| voters.remove(one)).collect();
+            let mut previous = self.previous_ids_at(id, address);
+            // A snapshot that is restored as a new machine has both older data and another address.
+            previous.extend(Some(former_id).filter(|it| *it != self.id() && !self.is_reachable(*it)));
+            let replaced: Vec<_> = previous.into_iter().filter(|one| voters.remove(one)).collect();
             voters.insert(id);
             // Add the new voter and remove the one it replaces in a single change, so that the dead controller never
             // increases the quorum size.
@@ -186,6 +197,15 @@ impl Consensus {
             }
         }
         Ok(self.members())
+    }
+
+    /// Returns whether a member other than `id` responds at `address`, as it does if `id` runs on a copy of its machine.
+    async fn is_taken(&self, id: ControllerId, address: &str) -> bool {
+        if self.previous_ids_at(id, address).is_empty() {
+            return false;
+        }
+        let heard = greet(self.peers(), &proto::GreetRequest::default(), [address.to_owned()].into()).await;
+        heard.iter().any(|it| it.address == address && it.response.controller_id != id.get())
     }
 
     /// Forwards a join request to the leader.

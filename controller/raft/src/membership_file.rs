@@ -40,6 +40,14 @@ pub(super) struct ControllerAddress {
 
 pub(super) const FILE: &str = "standing.json";
 
+/// Returns the last known addresses of all controllers, without opening Raft's data.
+pub fn stored_addresses(data_dir: &Path) -> Vec<String> {
+    let file = fs::read(data_dir.join(FILE))
+        .ok()
+        .and_then(|text| serde_json::from_slice::<MembershipFile>(&text).ok());
+    file.unwrap_or_default().controllers.into_iter().map(|it| it.address).collect()
+}
+
 // === impl MembershipFile ===
 
 impl MembershipFile {

@@ -133,6 +133,11 @@ impl Proposer {
         Timestamp::from_unix_ms(self.consensus.expiry_clock().unix_ms())
     }
 
+    /// Fails if the command could not be proposed now, because of its feature level, its size or a full disk.
+    pub fn check(&self, command: &Command) -> Result<(), ProposeError> {
+        self.encode_command(command.clone()).map(drop)
+    }
+
     fn encode_command(&self, command: Command) -> Result<EncodedCommand, ProposeError> {
         if command.level() > self.consensus.view().level() {
             return Err(ProposeError::TooNew);

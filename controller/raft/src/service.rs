@@ -246,7 +246,8 @@ impl Peers for PeerService {
             return self.consensus.forward_join(message).await.map(Response::new);
         }
         let id = message.controller_id.into();
-        let members = self.consensus.admit(id, &message.address, message.level).await;
+        let members =
+            self.consensus.admit((id, message.former_id.into()), &message.address, message.level).await;
         let members = members.map_err(|error| match error {
             MembershipError::NotLeader | MembershipError::TooOld => {
                 Status::failed_precondition(error.to_string())

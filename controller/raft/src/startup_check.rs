@@ -10,6 +10,7 @@
 //! | corrupt data, and no other controllers | fail, with an error that lists the recovery options |
 //! | data from before the cluster was recovered | quarantine it, and join the cluster |
 //! | data of a removed controller | with `--join`, quarantine it and rejoin; otherwise wait |
+//! | a copy of the data of a running controller | wait, without voting or serving (`copy`) |
 //! | data of another cluster | fail |
 //!
 //! A controller whose data was quarantined rejoins under a new id, because the votes and acknowledgements of its old id
@@ -40,12 +41,20 @@ use crate::snapshot_store::SnapshotStore;
 use crate::start_error::StartError;
 use crate::{ControllerId, SnapshotMeta, identity, recovery};
 
+mod copy;
+
 /// A data directory that has passed the startup check.
 pub(super) struct CheckedDataDir {
     pub(super) stores: Stores,
     pub(super) membership_file: MembershipFile,
-    /// If set, this controller must send a join request to these addresses, regardless of its command-line flags.
-    pub(super) joining: Option<Vec<String>>,
+    /// If set, this controller must send a join request, regardless of its command-line flags.
+    pub(super) joining: Option<Joining>,
+}
+
+pub(super) struct Joining {
+    pub(super) addresses: Vec<String>,
+    /// The id that this controller had at its start. It has another if its data was quarantined.
+    pub(super) former_id: u64,
 }
 
 /// The opened contents of a data directory.
@@ -67,6 +76,7 @@ struct LocalState {
     corruption: Option<String>,
     /// Whether the controller was started with `--join`.
     joins: bool,
+    address: String,
 }
 
 /// The outcome of the startup check.
@@ -116,8 +126,13 @@ pub(super) async fn open(dir: &Path, setup: &Setup, peers: &Peers) -> Result<Che
     }
     let id = found.as_ref().map_or(0, |stores| stores.id.get());
     let last = found.as_ref().ok().and_then(|stores| stores.log.last().or_else(|| stores.snapshot_index()));
-    let own =
-        LocalState { generation: membership_file.generation, last, corruption, joins: setup.cluster.joins };
+    let own = LocalState {
+        generation: membership_file.generation,
+        last,
+        corruption,
+        joins: setup.cluster.joins,
+        address: setup.address.clone(),
+    };
     let request = GreetRequest {
         controller_id: id,
         address: setup.address.clone(),
@@ -133,8 +148,10 @@ pub(super) async fn open(dir: &Path, setup: &Setup, peers: &Peers) -> Result<Che
         }
         found => found,
     };
+    Box::pin(copy::run(dir, (id.into(), &membership_file), setup, peers)).await?;
     let (verdict, heard) = wait_for_verdict(&own, peers, &request, &others, setup).await?;
-    let joining = || heard.iter().map(|one| one.address.clone()).collect();
+    let joining =
+        || Joining { addresses: heard.iter().map(|one| one.address.clone()).collect(), former_id: id };
     let generation = heard.iter().map(|one| one.response.generation).max().unwrap_or_default();
     let known = |membership_file: MembershipFile| MembershipFile {
         cluster_id: setup.cluster.cluster_id.clone(),
@@ -230,6 +247,9 @@ fn decide(local_state: &LocalState, heard: &[GreetingReply]) -> Verdict {
                 "the cluster was recovered from the data of the controller at {}",
                 leader.address
             ))
+        }
+        Some(_) if !response.takes_part && response.addresses.contains(&local_state.address) => {
+            Verdict::Quarantine("the data is from before this controller last rejoined".to_owned())
         }
         Some(_) if !response.takes_part && local_state.joins => {
             Verdict::Quarantine("this controller was removed".to_owned())
@@ -341,6 +361,7 @@ mod tests {
             acknowledged,
             level: 0,
             has_cluster: true,
+            addresses: vec!["a:1".to_owned()],
             ..GreetResponse::default()
         };
         let follower =
@@ -383,6 +404,8 @@ mod tests {
         assert!(is_over(decide(&own(Some(9)), &leader(1, false, None))), "begun again without it");
         assert!(is_over(decide(&damaged, &leader(0, true, Some(9)))));
         assert!(waits(decide(&damaged, &leader(0, true, Some(9))[..1])), "a follower alone cannot fill it");
+        let replaced = LocalState { address: "a:1".to_owned(), ..own(Some(9)) };
+        assert!(is_over(decide(&replaced, &leader(0, false, None))), "the same snapshot for a second time");
         let newer = LocalState { generation: 2, ..own(Some(9)) };
         assert_eq!(
             decide(&newer, &leader(1, false, None)),

@@ -55,7 +55,7 @@ struct StoredCaller {
 
 impl Caller {
     /// Creates a caller. A `region` of `None` is the installation's home region.
-    fn new(principal: Principal, region: Option<&Region>) -> Self {
+    pub(crate) fn new(principal: Principal, region: Option<&Region>) -> Self {
         // These calls never leave the process, which satisfies policies that require TLS.
         let origin = Origin { is_secure: true, ..principal.origin };
         Self { principal: Principal { origin, ..principal }, region: region.cloned() }
@@ -84,6 +84,10 @@ impl Caller {
 impl Client {
     pub(crate) fn view(&self) -> berth_state::state::View {
         self.shared.parts.consensus.view()
+    }
+
+    pub(crate) fn service_changes(&self) -> &super::keyed_lock::KeyedLock {
+        &self.shared.service_changes
     }
 
     /// Creates the controller's client. Handlers can get it with [`Self::of`] for as long as a clone of it exists.
@@ -145,11 +149,16 @@ impl Client {
         service: &'static str,
         region: Option<&Region>,
     ) -> Result<Caller, Failure> {
+        Ok(Caller::on_behalf_of(self.stored_principal(stored)?, service, region))
+    }
+
+    /// Like [`Self::resume`], for calls that count as the caller's own.
+    pub(crate) fn stored_principal(&self, stored: &str) -> Result<Principal, Failure> {
         let StoredCaller { claims, source_ip } = serde_json::from_str(stored)
             .map_err(|_| denied("The stored caller is not readable.".to_owned()))?;
         let mut principal = self.principal_of(claims)?;
         principal.origin.ip = source_ip;
-        Ok(Caller::on_behalf_of(principal, service, region))
+        Ok(Caller::new(principal, None).principal)
     }
 
     /// Calls an operation. `service` is the service's name in botocore. See [`berth_stack::Api::call`] for the JSON

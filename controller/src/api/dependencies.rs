@@ -41,6 +41,9 @@ pub trait Consensus: Send + Sync + 'static {
         None
     }
 
+    /// Fails if the command could not be proposed now, because of its feature level, its size or a full disk.
+    fn check(&self, command: &Command) -> Result<(), ProposeError>;
+
     /// Appends a command to the log, and returns its revision and its outcome.
     async fn propose(&self, command: Command) -> Result<(Revision, Outcome), ProposeError>;
 

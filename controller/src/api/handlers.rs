@@ -59,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) image_download_requests: Arc<Semaphore>,
     /// Locks that prevent duplicate concurrent downloads by the pull-through cache.
     pub(crate) fetches: KeyedLock,
+    /// Lets changes of services take turns where they would conflict.
+    pub(crate) service_changes: KeyedLock,
     /// The bearer tokens of the pull-through cache's upstream registries.
     pub(crate) upstream_tokens: ExpiringMap<String>,
     /// The upstream registries whose `Retry-After` has not passed yet, with the status that they responded with.
@@ -111,6 +113,7 @@ impl Handlers {
             image_downloads: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOADS)),
             image_download_requests: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOAD_REQUESTS)),
             fetches: KeyedLock::default(),
+            service_changes: KeyedLock::default(),
             upstream_tokens: ExpiringMap::default(),
             upstream_delays: ExpiringMap::default(),
             transport: OnceLock::new(),
@@ -328,10 +331,14 @@ fn is_contended(command: &Command) -> bool {
         Command::Together(commands) => commands.iter().any(|command| {
             matches!(
                 command,
-                Command::Asg(_) | Command::Vpc(_) | Command::PutSecurityGroup(_) | Command::Elb(_)
+                Command::Asg(_)
+                    | Command::Vpc(_)
+                    | Command::PutSecurityGroup(_)
+                    | Command::Elb(_)
+                    | Command::UpdateService(_)
             )
         }),
-        Command::Vpc(_) | Command::PutSecurityGroup(_) => true,
+        Command::Vpc(_) | Command::PutSecurityGroup(_) | Command::UpdateService(_) => true,
         other => matches!(other, Command::Iam(_) | Command::PutRole(_) | Command::Asg(_)),
     }
 }

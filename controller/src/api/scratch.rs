@@ -1,4 +1,4 @@
-//! The API's handlers and authorisation on a private copy of the state, for dry runs (ADR 93).
+//! The API's handlers and authorisation on a private copy of the state, for dry runs (ADR 93) and transactions (ADR 103).
 
 use std::sync::Arc;
 
@@ -10,18 +10,24 @@ use berth_state::command::{Command, Envelope, Outcome};
 use berth_state::state::{Installation, View};
 use berth_types::core::id::Revision;
 use berth_types::core::time::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::service::Routes;
 use tower::layer::layer_fn;
 
+use super::audit::{self, Trail};
 use super::authorization::{self, Authorizer, Operations};
 use super::chain::Next;
 use super::handlers::{Handlers, Shared};
 use super::{Basis, Condition, Consensus, Parts, ProposeError, lengths};
 
-struct Scratch {
+pub(super) struct Scratch {
+    original: Arc<dyn Consensus>,
     clock: Clock,
     views: watch::Sender<View>,
+    /// The commands that the copy has accepted.
+    pub(super) commands: Mutex<Vec<Command>>,
+    pub(super) audit: Trail,
 }
 
 /// Returns the routes of `services`, on a copy of `view`. Call them one at a time, with the principal and the region in
@@ -30,36 +36,48 @@ pub(crate) fn routes(
     shared: &Shared,
     view: View,
     operations: &'static Operations,
-    services: impl FnOnce(&Handlers) -> Routes,
+    services: fn(&Handlers) -> Routes,
 ) -> Routes {
-    let copy = Scratch { clock: shared.parts.clock.clone(), views: watch::Sender::new(view) };
-    routes_on(Arc::new(copy), shared, operations, services)
+    Scratch::new(shared, view).routes(shared, operations, services)
 }
 
-/// Like [`routes`], on a copy that exists already.
-pub(crate) fn routes_on(
-    consensus: Arc<dyn Consensus>,
-    shared: &Shared,
-    operations: &'static Operations,
-    services: impl FnOnce(&Handlers) -> Routes,
-) -> Routes {
-    let Shared { parts, load, budget, authenticator, .. } = shared;
-    let authorizer = Authorizer {
-        consensus: consensus.clone(),
-        clock: parts.clock.host(),
-        operations,
-        budget: budget.clone(),
-    };
-    let handlers = Handlers::new(
-        Parts { consensus, ..parts.clone() },
-        load.clone(),
-        budget.clone(),
-        authenticator.clone(),
-    );
-    let chain = layer_fn(move |route: Route| {
-        Next::to(route).wrapped_in(authorizer.clone(), authorization::authorize)
-    });
-    Routes::from(services(&handlers).into_axum_router().layer(lengths::layer()).layer(chain)).prepare()
+// === impl Scratch ===
+
+impl Scratch {
+    pub(super) fn new(shared: &Shared, view: View) -> Arc<Self> {
+        let Parts { consensus, clock, audit, .. } = &shared.parts;
+        Arc::new(Self {
+            original: Arc::clone(consensus),
+            clock: clock.clone(),
+            views: watch::Sender::new(view),
+            commands: Mutex::default(),
+            audit: audit.for_copy(),
+        })
+    }
+
+    pub(super) fn routes(
+        self: Arc<Self>,
+        shared: &Shared,
+        operations: &'static Operations,
+        services: fn(&Handlers) -> Routes,
+    ) -> Routes {
+        let Shared { parts, load, budget, authenticator, .. } = shared;
+        let authorizer = Authorizer {
+            consensus: self.clone(),
+            clock: parts.clock.host(),
+            operations,
+            budget: budget.clone(),
+        };
+        let recorder = (self.audit.clone(), parts.regions.clone());
+        let parts = Parts { audit: self.audit.clone(), consensus: self, ..parts.clone() };
+        let handlers = Handlers::new(parts, load.clone(), budget.clone(), authenticator.clone());
+        let chain = layer_fn(move |route: Route| {
+            Next::to(route)
+                .wrapped_in(authorizer.clone(), authorization::authorize)
+                .wrapped_in(recorder.clone(), audit::record)
+        });
+        Routes::from(services(&handlers).into_axum_router().layer(lengths::layer()).layer(chain)).prepare()
+    }
 }
 
 #[tonic::async_trait]
@@ -76,12 +94,20 @@ impl Consensus for Scratch {
         None
     }
 
+    fn check(&self, command: &Command) -> Result<(), ProposeError> {
+        self.original.check(command)
+    }
+
     async fn propose(&self, command: Command) -> Result<(Revision, Outcome), ProposeError> {
+        self.check(&command)?;
+        let mut commands = self.commands.lock();
         let mut state = Installation::clone(&self.view());
         let (revision, issued_at) = (state.revision() + 1, Timestamp::from_unix_ms(self.clock.unix_ms()));
-        let applied = state.apply(revision, &Envelope { command, issued_at, traceparent: None });
+        let envelope = Envelope { command, issued_at, traceparent: None };
+        let outcome = state.apply(revision, &envelope).reply?;
         self.views.send_replace(Arc::new(state));
-        applied.reply.map(|outcome| (revision, outcome)).map_err(ProposeError::Rejected)
+        commands.push(envelope.command);
+        Ok((revision, outcome))
     }
 
     async fn propose_if(&self, _: Condition, command: Command) -> Result<(Revision, Outcome), ProposeError> {

@@ -20,6 +20,7 @@ use crate::store::backups::Patience;
 mod choice;
 pub(super) mod definition;
 mod installation;
+mod passphrase;
 pub mod rebuild;
 mod relay;
 mod restore;
@@ -65,6 +66,19 @@ impl Backups for Handlers {
             move |_, whole, _| validate::plan(whole).map(disabled),
             |(), whole| Ok(all(self, whole)),
         )
+    }
+
+    async fn set_backup_passphrase(
+        &self,
+        request: Request<pb::SetBackupPassphraseRequest>,
+    ) -> RpcResult<pb::SetBackupPassphraseResponse> {
+        let (shared, request) = (self.shared(), request.get_ref());
+        let whole = shared.installation().await?;
+        validate::plan(&whole).map_err(ApiError::into_status)?;
+        if !vault::PASSPHRASE_LENGTH.contains(&request.passphrase.chars().count()) {
+            return Err(ApiError::invalid("A passphrase must have 12 to 1,024 characters.").into_status());
+        }
+        ask_store(Box::pin(passphrase::set(shared, request))).await.map(Response::new)
     }
 
     fn describe_backups(

@@ -27,6 +27,7 @@ pub(super) mod definition;
 mod describe;
 mod engine;
 mod explain;
+mod fellows;
 mod find;
 mod operation;
 mod permissions;

@@ -29,13 +29,12 @@ const DRY_RUN_CALLS: usize = 5_000;
 const DRY_RUN_BYTES: usize = 8 << 20;
 const DRY_RUN_TIME: Duration = Duration::from_secs(300);
 
-/// The handlers of these operations must change nothing but the state. They must also return no secret, because the audit
-/// trail does not see them.
+/// The handlers of these operations must change nothing but the state. They must also return no secret.
 static OPERATIONS: [(&Definition, &str); 9] = [
     (
         &crate::services::admin::definition::SERVICE,
         "AddDomains RemoveDomains UpdateDomainRouting ListDomains ChangeSecurityGroup DescribeSecurityGroups \
-         ExposeService DescribeExposedPorts",
+         ExposeService DescribeExposedPorts ConfigureService",
     ),
     (
         &application_autoscaling::definition::SERVICE,
@@ -47,7 +46,7 @@ static OPERATIONS: [(&Definition, &str); 9] = [
     (
         &ecs::definition::SERVICE,
         "RegisterTaskDefinition DescribeTaskDefinition CreateService UpdateService DeleteService DescribeServices \
-         ListServices TagResource UntagResource",
+         ListServices ListTaskDefinitions TagResource UntagResource DescribeExpressGatewayService",
     ),
     (
         &elbv2::definition::SERVICE,
@@ -78,11 +77,7 @@ impl DryRuns for Handlers {
             return Err(ApiError::invalid("The first message must be empty.").into_status());
         }
         let (slot, view) = (self.shared().load.open_stream()?, self.shared().installation().await?);
-        let routes = scratch::routes(self.shared(), view, probe.operations(), |handlers| {
-            OPERATIONS
-                .iter()
-                .fold(Routes::default(), |routes, (service, _)| (service.routes)(routes, handlers))
-        });
+        let routes = scratch::routes(self.shared(), view, probe.operations(), services);
         let responses = async_stream::try_stream! {
             let (_slot, deadline) = (slot, Instant::now() + DRY_RUN_TIME);
             let (mut count, mut bytes) = (0, 0);
@@ -106,12 +101,22 @@ impl DryRuns for Handlers {
     }
 }
 
+/// Returns the routes for a copy of the state. Call only the methods that it [`offers`].
+pub(super) fn services(handlers: &Handlers) -> Routes {
+    OPERATIONS.iter().fold(Routes::default(), |routes, (service, _)| (service.routes)(routes, handlers))
+}
+
+pub(super) fn offers(path: &str) -> bool {
+    let Ok(method) = METHODS.binary_search_by_key(&path, |it| it.path).map(|at| &METHODS[at]) else {
+        return false;
+    };
+    OPERATIONS.iter().any(|(service, names)| {
+        service.package == method.package && names.split(' ').any(|name| name == method.name)
+    })
+}
+
 async fn send(routes: Routes, caller: Extensions, call: pb::DryRunRequest) -> Result<Vec<u8>, Status> {
-    let method = METHODS.iter().filter(|it| it.input.full_name == call.request_type).find(|it| {
-        OPERATIONS.iter().any(|(service, names)| {
-            service.package == it.package && names.split(' ').any(|name| name == it.name)
-        })
-    });
+    let method = METHODS.iter().find(|it| it.input.full_name == call.request_type && offers(it.path));
     let method = method.ok_or_else(|| Status::unimplemented("This operation cannot be tried."))?;
     let mut client = Client::<_, ()>::new(routes).max_decoding_message_size(usize::MAX);
     let request = Request::from_parts(tonic::metadata::MetadataMap::new(), caller, call.request);

@@ -1,11 +1,12 @@
-//! The handlers that expose and configure a service, by calling other operations as their caller (ADR 96).
+//! The handlers that expose and configure a service, by calling other operations as their caller (ADR 96), in a transaction.
 
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::service_setup_server::ServiceSetup;
 use tonic::{Request, Response};
 
-use self::steps::Steps;
+use self::steps::Attempts;
 use crate::api::handlers::{Handlers, RpcResult};
+use crate::api::transaction::Committed;
 
 mod alternate_group;
 mod changes;
@@ -22,9 +23,14 @@ impl ServiceSetup for Handlers {
         request: Request<pb::ExposeServiceRequest>,
     ) -> RpcResult<pb::ExposeServiceResponse> {
         let (_, extensions, request) = request.into_parts();
-        let steps = Steps::new(self.shared(), &extensions, &request.cluster, &request.service)?;
-        Box::pin(expose::run(&steps.on_copy(self.shared()).await?, &request)).await?;
-        Box::pin(expose::run(&steps, &request)).await.map(Response::new)
+        let mut attempts = Attempts::new(self.shared(), &extensions, &request.cluster, &request.service)?;
+        loop {
+            let steps = Box::pin(attempts.begin()).await?;
+            let response = Box::pin(expose::run(&steps, &request)).await?;
+            if Box::pin(attempts.commit(steps)).await? == Committed::Yes {
+                return Ok(Response::new(response));
+            }
+        }
     }
 
     async fn describe_exposed_ports(
@@ -32,7 +38,8 @@ impl ServiceSetup for Handlers {
         request: Request<pb::DescribeExposedPortsRequest>,
     ) -> RpcResult<pb::DescribeExposedPortsResponse> {
         let (_, extensions, request) = request.into_parts();
-        let steps = Steps::new(self.shared(), &extensions, &request.cluster, &request.service)?;
+        let attempts = Attempts::new(self.shared(), &extensions, &request.cluster, &request.service)?;
+        let steps = Box::pin(attempts.read()).await?;
         Box::pin(expose::describe(&steps, &request.ports)).await.map(Response::new)
     }
 
@@ -41,9 +48,14 @@ impl ServiceSetup for Handlers {
         request: Request<pb::ConfigureServiceRequest>,
     ) -> RpcResult<pb::ConfigureServiceResponse> {
         let (_, extensions, request) = request.into_parts();
-        let steps = Steps::new(self.shared(), &extensions, &request.cluster, &request.service)?;
-        Box::pin(configure::run(&steps.on_copy(self.shared()).await?, &request)).await?;
-        Box::pin(configure::run(&steps, &request)).await.map(Response::new)
+        let mut attempts = Attempts::new(self.shared(), &extensions, &request.cluster, &request.service)?;
+        loop {
+            let steps = Box::pin(attempts.begin()).await?;
+            let response = Box::pin(configure::run(&steps, &request)).await?;
+            if Box::pin(attempts.commit(steps)).await? == Committed::Yes {
+                return Ok(Response::new(response));
+            }
+        }
     }
 }
 

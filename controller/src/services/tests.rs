@@ -28,6 +28,7 @@ mod maintenance;
 mod missing_gateways;
 mod permissions;
 mod policies;
+mod projects;
 mod protection;
 mod pull;
 mod pull_through_cache;

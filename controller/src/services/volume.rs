@@ -106,6 +106,10 @@ impl Volumes for Handlers {
         .await
     }
 
+    fn accept_volume(&self, request: Request<pb::AcceptVolumeRequest>) -> Reply<'_, pb::VolumesResponse> {
+        self.change(request, validate::accept_rollback, changed)
+    }
+
     fn delete_volume(&self, request: Request<pb::DeleteVolumeRequest>) -> Reply<'_, pb::VolumesResponse> {
         self.change(request, validate::delete, changed)
     }

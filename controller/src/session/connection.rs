@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::health::ReportedHealth;
+use super::identity::Machine;
 use super::manifest::{SentManifest, confirm_stops};
 use super::monitoring::Monitoring;
 use super::network::SentNetwork;
@@ -62,6 +63,7 @@ pub(super) struct Connection {
     sent: SentManifest,
     pending_reports: PendingReports,
     health: ReportedHealth,
+    machine: Machine,
     monitoring: Monitoring,
     deferred: DeferredStops,
     in_flight: Option<InFlight>,
@@ -107,6 +109,7 @@ impl Connection {
             sent,
             pending_reports: gathering,
             health: ReportedHealth::default(),
+            machine: Machine::default(),
             monitoring: Monitoring::new(),
             deferred: DeferredStops::default(),
             in_flight: None,
@@ -135,6 +138,7 @@ impl Connection {
         }
         let (mut heard, mut stalls) = (Instant::now(), 0);
         loop {
+            self.propose_identity();
             self.propose_health();
             self.propose_reports();
             self.monitoring.start_write(&self.sessions, self.region.as_ref(), self.instance);
@@ -215,6 +219,7 @@ impl Connection {
             heartbeat_interval_ms: u32::try_from(HEARTBEAT_INTERVAL.as_millis()).unwrap_or(u32::MAX),
         };
         self.sent = SentManifest::from_hello(hello, &view, self.instance).unwrap_or_default();
+        self.machine = Machine::new(hello, &view, self.instance);
         self.pending_reports.add(0, &hello.tasks);
         self.send(controller_message::Message::Welcome(welcome)).await?;
         self.send_controllers().await?;
@@ -247,6 +252,10 @@ impl Connection {
                 self.request_lease(lease);
                 Ok(())
             }
+            Some(Message::Identity(claim)) => {
+                self.machine.set(&claim);
+                Ok(())
+            }
             Some(Message::Boot(report)) => {
                 self.health.boot = Some(report);
                 Ok(())
@@ -261,6 +270,7 @@ impl Connection {
                 self.monitoring.note_heartbeat();
                 let view = self.view();
                 self.send_monitoring(&view).await?;
+                self.send_identity_check(&view).await?;
                 self.send_orders(&view).await?;
                 if let Some(candidates) = self.deferred.pending.clone() {
                     self.confirm(&candidates).await?;
@@ -453,20 +463,6 @@ impl Connection {
                 Err("its reports could not be recorded")
             }
         }
-    }
-
-    /// Ends the session if its credential is no longer valid. Called for every message in either direction, so a
-    /// revocation takes effect within one heartbeat.
-    async fn check_credential(&mut self) -> Result<(), EndReason> {
-        let whole = self.sessions.consensus.view();
-        if self.credential.check_instance(self.instance, &whole).is_ok() {
-            return Ok(());
-        }
-        self.sessions.exec_streams.end_of_instance(self.instance);
-        if whole.hosts().is_revoked(self.instance) {
-            self.record_agent_shutdown().await;
-        }
-        Err("its credential is no longer accepted")
     }
 
     async fn send(&mut self, message: controller_message::Message) -> Result<(), EndReason> {

@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
-use berth_proto::agent::v1::{BootReport, HostHealth};
+use berth_proto::agent::v1::{BootReport, HostHealth, PeerCheck};
 use berth_state::command::Command;
 use berth_types::core::id::InstanceId;
-use berth_types::ecs::instance_health::{Checks, Fault, Health};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::instance_health::{self, Checks, FailedCheck, Fault, Health};
 use tokio::time::Instant;
 
 /// The shortest time between log entries that change only the message of a fault, such as a number in it.
 const REWORDING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// After this many heartbeats, an agent that has just started has a result for each of its checks of other hosts.
+const STARTING_HEARTBEATS: u32 = 30;
 
 /// An agent's latest report on its host's health.
 #[derive(Default)]
@@ -17,6 +21,8 @@ pub(super) struct ReportedHealth {
     /// `None` until the agent has had its chance to report.
     latest: Option<(Checks, Vec<Fault>)>,
     faults_proposed_at: Option<Instant>,
+    peer_checks: Vec<PeerCheck>,
+    heartbeats: u32,
     /// Empty for an agent that sends no such report before its first heartbeat.
     pub(super) boot: Option<BootReport>,
 }
@@ -26,12 +32,28 @@ pub(super) struct ReportedHealth {
 impl ReportedHealth {
     pub(super) fn set(&mut self, report: &HostHealth) {
         self.latest = Some((Checks::from(report), Fault::all_of(report)));
+        self.peer_checks = report.peer_checks.iter().take(FailedCheck::PER_HOST).cloned().collect();
     }
 
     /// An agent reports failed health checks before its first heartbeat. If it has reported none by then, it is healthy.
     pub(super) fn note_heartbeat(&mut self) {
         self.latest.get_or_insert_default();
         self.boot.get_or_insert_default();
+        self.heartbeats = self.heartbeats.saturating_add(1);
+    }
+
+    /// Returns the command that stores the failed checks of other hosts, if they have changed.
+    pub(super) fn checks_command(
+        &self,
+        id: InstanceId,
+        stored: &Health,
+        level: u32,
+        now: Timestamp,
+    ) -> Option<Command> {
+        let is_starting = self.heartbeats < STARTING_HEARTBEATS;
+        let failed = FailedCheck::after(&stored.failed_checks, &self.peer_checks, is_starting, now);
+        (level >= instance_health::LEVEL && failed != stored.failed_checks)
+            .then(|| Command::SetFailedChecks(id, failed))
     }
 
     /// Returns a command that brings `stored` closer to the report, if one is due and feature `level` allows it.
@@ -41,16 +63,13 @@ impl ReportedHealth {
             let command = Command::SetInstanceHealth(id, *checks);
             return (command.level() <= level).then_some(command);
         }
+        let faults = Vec::from_iter(faults.iter().filter(|fault| fault.kind.level() <= level).cloned());
         let is_recent = self.faults_proposed_at.is_some_and(|at| at.elapsed() < REWORDING_INTERVAL);
-        if stored.faults == *faults || (is_recent && stored.has_kinds_of(faults)) {
-            return None;
-        }
-        let command = Command::SetInstanceFaults(id, faults.clone());
-        if command.level() > level {
+        if stored.faults == faults || (is_recent && stored.has_kinds_of(&faults)) {
             return None;
         }
         self.faults_proposed_at = Some(Instant::now());
-        Some(command)
+        Some(Command::SetInstanceFaults(id, faults))
     }
 }
 

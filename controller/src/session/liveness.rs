@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use berth_proto::peer::v1::ReportSessionsRequest;
 use berth_raft::Leadership;
-use tokio::time::MissedTickBehavior;
+use futures::FutureExt as _;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::leases::Leases;
 use super::{Sessions, witnesses};
@@ -28,6 +29,9 @@ const EXTRA_REPORT_DELAY: Duration = Duration::from_millis(50);
 /// After this many consecutive failed liveness reports, the controller disconnects its agents.
 const MAX_FAILURES: u32 = 4;
 
+/// Reports count as failed once Raft has shown no progress for this long. Its probe takes up to three intervals.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+
 /// The count of consecutive failed liveness reports.
 #[derive(Default)]
 struct Failures {
@@ -41,6 +45,8 @@ pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, proxy_
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut failures = Failures::default();
+    let (mut progress, mut progressed_at) =
+        (Box::pin(sessions.consensus.clone().shows_progress()), Instant::now());
     loop {
         tokio::select! {
             biased;
@@ -53,7 +59,14 @@ pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, proxy_
             }
         }
         let reported = report_to_leader(&sessions, &leases, (&proxies, &proxy_reports)).await;
-        let is_cut_off = failures.record(reported, &sessions.consensus.leadership().borrow());
+        let has_progressed = (&mut progress).now_or_never().is_some();
+        if has_progressed {
+            (progress, progressed_at) =
+                (Box::pin(sessions.consensus.clone().shows_progress()), Instant::now());
+        }
+        // A controller whose disk hangs still reaches the leader, but its manifests and routes are outdated.
+        let is_current = progressed_at.elapsed() < STALLED_AFTER;
+        let is_cut_off = failures.record(reported && is_current, &sessions.consensus.leadership().borrow());
         sessions.is_cut_off.store(is_cut_off, Ordering::Relaxed);
         if is_cut_off && !sessions.registry().is_empty() {
             tracing::warn!(

@@ -151,6 +151,9 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
         if task.service().is_none() {
             berth_types::ecs::host_port::remove(&mut message);
         }
+        if let Some(name) = &task.scheduling.host_name {
+            berth_state::volume::view::host_name::set(&mut message, name);
+        }
         if let Some(images) = &task.images {
             for container in &mut message.container_definitions {
                 let digest = images.get(container.name());

@@ -35,7 +35,10 @@ pub(super) fn stale_reports(state: &State, instance: InstanceId, hello: &pb::Hel
         reports.get(&task.id.to_string()).is_none_or(|report| {
             report.version < known.report_version
                 || report.version == known.report_version
-                    && observed(report).is_ok_and(|seen| seen.observed.containers != known.containers)
+                    && observed(report).is_ok_and(|seen| {
+                        seen.observed.containers != known.containers
+                            || seen.observed.address.is_some_and(|it| Some(it) != known.address)
+                    })
         })
     };
     let reported =
@@ -67,5 +70,29 @@ impl DeferredStops {
         }
         let task_ids: Vec<_> = confirmed.extract_if(.., |id| self.needed_at.contains_key(id)).collect();
         self.pending = (!task_ids.is_empty()).then(|| pb::StopCandidates { task_ids, ..candidates.clone() });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_state::fixture::{self, Machine};
+
+    use super::*;
+
+    #[test]
+    fn a_task_is_reported_again_if_its_host_knows_another_address() {
+        let (mut machine, definition) = (Machine::new(), fixture::definition("db", 1, 1, 1));
+        let task = fixture::task(1, 1, &definition, "group");
+        machine.register(fixture::instance(1, "a", 10, 10));
+        machine.define(&definition);
+        machine.start(vec![task.clone()]);
+        machine
+            .observe(task.id, |it| (it.address, it.containers) = (Some([10, 80, 0, 6].into()), Vec::new()));
+        for (address, count) in [("10.80.0.6", 0), ("10.80.0.8", 1)] {
+            let (task_id, last_status, address) = (task.id.to_string(), "RUNNING".into(), address.into());
+            let report = pb::TaskReport { task_id, version: 1, last_status, address, ..Default::default() };
+            let hello = pb::Hello { tasks: vec![report], ..Default::default() };
+            assert_eq!(stale_reports(&machine.state, task.instance, &hello).len(), count);
+        }
     }
 }

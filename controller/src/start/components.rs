@@ -259,6 +259,7 @@ impl Components {
         };
         let binding = config.acme_eab_file.as_deref().map(acme::read_binding).transpose()?;
         let job = Job {
+            operations: crate::services::operations(),
             handlers: api.handlers().clone(),
             client,
             feed: consensus.feed().clone(),

@@ -169,6 +169,21 @@ impl Store {
         })
     }
 
+    /// Returns the paths of the directories directly in `parent`.
+    pub(crate) async fn directories(&self, parent: &str) -> io::Result<Vec<String>> {
+        let path = format!("{}{parent}", self.prefix);
+        let names: Vec<String> = match self.place.clone() {
+            Place::Bucket(bucket) => {
+                let listed = bucket.client.list_with_delimiter(Some(&Path::from(path))).await?;
+                listed.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect()
+            }
+            Place::Folder(root) => {
+                tokio::task::spawn_blocking(move || folder::directories(&root.join(path))).await??
+            }
+        };
+        Ok(names.iter().map(|name| format!("{parent}/{name}")).collect())
+    }
+
     /// Runs `work` on a thread that may block. When this future is dropped, the thread's requests fail, so a former
     /// leader changes nothing further.
     pub(crate) async fn blocking<T: Send + 'static>(

@@ -30,6 +30,7 @@ pub(super) struct Connection {
     pub(super) proxies: Proxies,
     pub(super) id: String,
     pub(super) host: String,
+    pub(super) boot_id: String,
     /// The version of the routing protocol that the proxy supports. See `Report.level`.
     pub(super) level: u32,
     pub(super) credential: HostCredential,
@@ -66,7 +67,8 @@ impl Connection {
     }
 
     fn is_revoked(&self) -> bool {
-        self.credential.check(&self.proxies.consensus.view()).is_err()
+        let view = self.proxies.consensus.view();
+        self.credential.check(&view).is_err() || credential::is_copy(&self.boot_id, &self.credential, &view)
     }
 
     async fn read(&self, mut reports: Streaming<pb::Report>) -> &'static str {

@@ -52,6 +52,17 @@ struct Host {
     detections_ack: Option<u64>,
     leases: usize,
     system: boot::System,
+    /// Whether containers take until the next heartbeat to stop, and the tasks that are waiting for it.
+    stops_slowly: bool,
+    stopping: Vec<String>,
+    starts: Vec<Start>,
+}
+
+/// A task that has started, with the ids of those that were running on its host at that moment.
+#[derive(Clone)]
+pub(crate) struct Start {
+    pub(crate) task: pb::ManifestTask,
+    pub(crate) beside: Vec<String>,
 }
 
 // === impl Agent ===
@@ -102,6 +113,15 @@ impl Agent {
             .attributes
             .extend(names.map(|name| ecs::Attribute { name: Some(name.to_owned()), ..Default::default() }));
         self
+    }
+
+    pub(crate) fn stopping_slowly(self) -> Self {
+        self.host.borrow_mut().stops_slowly = true;
+        self
+    }
+
+    pub(crate) fn starts(&self) -> Vec<Start> {
+        self.host.borrow().starts.clone()
     }
 
     /// Makes the host a member of the task network, whose hosts probe each other.
@@ -172,6 +192,7 @@ impl Agent {
                 Ok(_) => return,
                 Err(_) => {
                     heartbeat = Instant::now() + HEARTBEAT;
+                    self.host.borrow_mut().finish_stops();
                     self.host.borrow().report_boot();
                     self.host.borrow().send(Up::Heartbeat(pb::Heartbeat {}));
                 }
@@ -248,6 +269,14 @@ impl Host {
         }
     }
 
+    fn finish_stops(&mut self) {
+        let stopped = std::mem::take(&mut self.stopping)
+            .iter()
+            .filter_map(|id| exit(&mut self.tasks.get_mut(id)?.1))
+            .collect();
+        self.report(stopped);
+    }
+
     fn receive(&mut self, message: pb::ControllerMessage) {
         match message.message {
             Some(Down::Welcome(_)) => (self.sessions, self.has_session) = (self.sessions + 1, true),
@@ -295,16 +324,32 @@ impl Host {
     fn converge(&mut self, task: &pb::ManifestTask) -> Option<pb::TaskReport> {
         let is_new = !self.tasks.contains_key(&task.task_id);
         self.started += u16::from(is_new);
+        let must_stop = task.desired_status() == pb::DesiredTaskStatus::Stopped;
+        if is_new && !must_stop {
+            let beside = self
+                .tasks
+                .iter()
+                .filter(|(_, (_, it))| it.last_status == "RUNNING")
+                .map(|(id, _)| id.clone())
+                .collect();
+            self.starts.push(Start { task: task.clone(), beside });
+        }
+        // A task with a command of its own, such as a release command, ends by itself.
+        if self.stops_slowly && ((must_stop && !is_new) || has_command(task)) {
+            self.stopping.push(task.task_id.clone());
+        }
         let start = || (task.group.clone(), running(task, 32_768 + self.started));
         let (_, report) = self.tasks.entry(task.task_id.clone()).or_insert_with(start);
         let mut containers = task.task_definition.iter().flat_map(|it| &it.container_definitions);
-        if task.desired_status() == pb::DesiredTaskStatus::Stopped
-            || containers.any(|it| it.image() == EXITING_IMAGE)
-        {
+        if (must_stop && (is_new || !self.stops_slowly)) || containers.any(|it| it.image() == EXITING_IMAGE) {
             return exit(report);
         }
         is_new.then(|| report.clone())
     }
+}
+
+pub(crate) fn has_command(task: &pb::ManifestTask) -> bool {
+    task.overrides.iter().flat_map(|it| &it.container_overrides).any(|it| !it.command.is_empty())
 }
 
 fn running(task: &pb::ManifestTask, host_port: u16) -> pb::TaskReport {

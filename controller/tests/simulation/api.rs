@@ -42,6 +42,11 @@ pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
+pub(crate) fn to_json<M: berth_proto::operation::Named>(message: &M) -> Value {
+    let descriptor = SCHEMA.get_message_by_name(M::NAME).unwrap();
+    serde_json::to_value(DynamicMessage::decode(descriptor, &message.encode_to_vec()[..]).unwrap()).unwrap()
+}
+
 pub(crate) fn unix_ms(timestamp: &Value) -> i64 {
     let time: prost_types::Timestamp =
         timestamp.as_str().expect("the timestamp is a string").parse().unwrap();
@@ -167,7 +172,7 @@ fn method(operation: &str) -> MethodDescriptor {
 
 /// Returns whether a call is worth retrying. An error with a source is a connection error. `Unauthenticated` counts,
 /// because a controller with a wrong clock treats every token as expired.
-fn is_temporary(status: &Status) -> bool {
+pub(crate) fn is_temporary(status: &Status) -> bool {
     let codes = [Code::Unavailable, Code::DeadlineExceeded, Code::Aborted, Code::Unauthenticated];
     status.source().is_some() || codes.contains(&status.code())
 }

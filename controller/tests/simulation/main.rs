@@ -17,6 +17,7 @@ mod isolation;
 mod jobs;
 mod outages;
 mod pass_role;
+mod projects;
 mod proxy;
 mod reboots;
 mod seeded;

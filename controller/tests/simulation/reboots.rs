@@ -106,6 +106,22 @@ fn a_host_that_does_not_return_stops_the_round() {
 }
 
 #[test]
+fn a_round_passes_over_a_locked_host_until_it_is_free() {
+    scenario(1, async |world| {
+        let site = Site::start(&world).await;
+        site.hosts[0].set_lock("apt holds a lock");
+        wait(3).await;
+        site.api.must_call("admin.RebootHosts", json!({"hosts": ["host-1", "host-2"], "force": true})).await;
+        site.await_down(1).await;
+        wait(60).await;
+        let status = site.status().await;
+        assert!(status[0]["status"] == "QUEUED" && status[0]["reason"] == "apt holds a lock", "{status:?}");
+        site.hosts[0].set_lock("");
+        site.settle([1, 1, 0]).await;
+    });
+}
+
+#[test]
 fn the_window_reboots_a_host_that_asks_once() {
     scenario(1, async |world| {
         let site = Site::start(&world).await;

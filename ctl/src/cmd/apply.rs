@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use berth_client::deploy::{
-    Deployment, Preview, build, change, compose, condition, deployed, execute, invalid, manifest, one_off,
-    ports, pull, selection, service, stopped, storage, volume,
+    Deployment, Preview, build, change, compose, condition, deployed, invalid, manifest, one_off, ports,
+    pull, selection, stopped, storage, submit, target, volume,
 };
 use berth_proto::ecs::v1::{CapacityProviderStrategyItem, RunTaskRequest};
 use clap::Args;
@@ -20,7 +20,6 @@ use crate::wait::WaitArgs;
 mod copilot;
 pub(super) mod imported;
 pub(crate) mod project;
-mod stack;
 
 pub(super) use compose::load::{env_file, items, text};
 pub(super) use manifest::{checksum, plain_name};
@@ -79,6 +78,9 @@ pub(crate) struct Apply {
     /// Show what would change, and change nothing. Images are built, but not pushed
     #[arg(long)]
     dry_run: bool,
+    /// Wait, and return to the last good release if this one fails or exceeds --timeout
+    #[arg(long)]
+    rollback_on_failure: bool,
     /// Print the merged configuration as JSON, without contacting a cluster
     #[arg(long)]
     print_config: bool,
@@ -156,6 +158,7 @@ impl Apply {
             prune: self.prune,
             no_build: self.no_build,
             dry_run: self.dry_run,
+            rollback_on_failure: self.rollback_on_failure,
             selection: self.selection.clone(),
             volumes: self.volumes.clone(),
             wait: self.wait.clone(),
@@ -170,6 +173,7 @@ impl Apply {
             (!self.env_file.is_empty(), "--env-file"),
             (!self.capacity_provider.is_empty(), "--capacity-provider"),
             (self.no_build, "--no-build"),
+            (self.rollback_on_failure, "--rollback-on-failure"),
         ];
         match given.iter().find(|(is_given, _)| *is_given) {
             Some((_, flag)) => Err(Failure::usage(format!("{flag} is not supported for {input}"))),

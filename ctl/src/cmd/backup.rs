@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _, from_status};
 use crate::time::date_time;
 
+pub(crate) mod passphrase;
 pub(crate) mod scheduled;
 pub(crate) mod store;
 

@@ -12,6 +12,7 @@ use ipnet::Ipv4Net;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _, require_linux};
+use crate::inventory::Inventory;
 use crate::profile::normalise;
 use crate::ssh::SshOptions;
 
@@ -39,7 +40,8 @@ pub(crate) use settings::Settings;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Checks each host's address, its peers, its firewall, Docker, overlapping address ranges, the clock and the disks. It
-changes nothing. The exit code is 1 if a check failed, and 0 if there are only warnings.
+changes nothing. The exit code is 1 if a check failed, and 0 if there are only warnings. On an installed host
+without a profile, it checks that host.
 
 Examples:
   berth doctor                                    the hosts that `berth install` set up
@@ -86,7 +88,7 @@ pub(crate) async fn check_host(settings: Settings, context: &Context) -> Report 
 impl Doctor {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let mut bundle = self.bundle.as_deref().map(|path| Bundle::create(path, context)).transpose()?;
-        let report = if self.local {
+        let report = if self.local || self.has_only_this_host(context) {
             require_linux("doctor --local")?;
             let settings = self.settings()?;
             if let Some(bundle) = &mut bundle {
@@ -103,6 +105,15 @@ impl Doctor {
         let failed = || report.failed().map(|check| format!("{}/{}", check.host, check.name)).collect();
         context.output.document(&report, failed, || report.text(context.output.render_options()))?;
         Ok(if report.failed().next().is_some() { Exit::Rejected } else { Exit::Success })
+    }
+
+    /// Returns whether this is an installed host that knows no cluster and no other hosts.
+    fn has_only_this_host(&self, context: &Context) -> bool {
+        self.destinations.is_empty()
+            && Settings::is_installed()
+            && context.overrides.profile.is_none()
+            && context.connect().is_err()
+            && matches!(Inventory::load(context), Ok(None))
     }
 
     fn settings(&self) -> Result<Settings, Failure> {

@@ -98,7 +98,7 @@ pub(crate) struct DomainArgs {
     #[arg(long, requires = "domain_names", value_name = "NAME")]
     redirect: Vec<String>,
     #[command(flatten)]
-    routing: RoutingArgs,
+    pub(super) routing: RoutingArgs,
 }
 
 /// Returns the URLs of a service's domains, or none if they cannot be read, as from older controllers.
@@ -186,23 +186,7 @@ impl Add {
 // === impl DomainArgs ===
 
 impl DomainArgs {
-    /// Rejects names that cannot be added, before anything is built or deployed.
-    pub(crate) async fn prepare(&self, session: &Session, service: &str) -> Result<(), Failure> {
-        for request in self.requests(session, service) {
-            session.client.call(pb::AddDomainsRequest { prepare_only: true, ..request }).await?;
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn add(&self, session: &Session, service: &str) -> Result<(), Failure> {
-        for request in self.requests(session, service) {
-            add(session, request).await?;
-        }
-        Ok(())
-    }
-
-    /// Changes the routing, waits for the certificates if there is a timeout, and returns the URLs of all domains of the
-    /// service. Routing comes after the service's own deployment, because a new port starts another.
+    /// Waits for the certificates if there is a timeout, and returns the URLs of all domains of the service.
     pub(crate) async fn finish(
         &self,
         context: &Context,
@@ -210,9 +194,6 @@ impl DomainArgs {
         service: &str,
         timeout: Option<Duration>,
     ) -> Result<Vec<String>, Failure> {
-        if self.routing != RoutingArgs::default() {
-            Box::pin(self.routing.apply(context, session, service, timeout)).await?;
-        }
         if !self.domain_names.is_empty() {
             let names = [&self.domain_names[..], &self.redirect[..]].concat();
             Box::pin(settle(context, session, service, &names, timeout)).await?;
@@ -220,7 +201,7 @@ impl DomainArgs {
         Ok(urls(session, service).await)
     }
 
-    fn requests(&self, session: &Session, service: &str) -> Vec<pb::AddDomainsRequest> {
+    pub(crate) fn requests(&self, session: &Session, service: &str) -> Vec<pb::AddDomainsRequest> {
         let served =
             pb::AddDomainsRequest { redirect_to: Some(String::new()), ..self.request(session, service) };
         let redirect_to = self.domain_names.first().cloned();

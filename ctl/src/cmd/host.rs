@@ -1,4 +1,6 @@
-//! `berth host`: manages the credentials of hosts.
+//! `berth host`: manages the credentials and identities of hosts.
+
+use std::net::Ipv4Addr;
 
 use berth_proto::host::v1::{
     ListHostsRequest, ListHostsResponse, RevokeHostRequest, UpdateSharedKeysRequest,
@@ -9,7 +11,9 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::view;
 
-/// Manage the credentials of hosts
+mod local;
+
+/// Manage the credentials and identities of hosts
 #[derive(Debug, Subcommand)]
 pub(crate) enum Host {
     /// List the hosts that have joined, and who still uses the shared keys
@@ -35,16 +39,27 @@ To retire a healthy host, run `berth instance drain ID --wait` first.")]
     },
     /// Accept the shared agent.json and proxy.json again
     EnableSharedKeys,
+    /// On a host, as root: make its agent, proxy and controller use another of its addresses
+    SetAddress {
+        /// The address at which other hosts reach this one
+        #[arg(value_name = "IP")]
+        address: Ipv4Addr,
+    },
+    /// On a machine that was refused as a copy, as root: take the place of the original, which must be off
+    TakeOver,
 }
 
 // === impl Host ===
 
 impl Host {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
-        let (client, output) = (context.connect()?.client, &context.output);
+        let (client, output) = (|| context.connect().map(|session| session.client), &context.output);
         match self {
+            Self::SetAddress { address } => return local::set_address(context, address).await,
+            Self::TakeOver => return local::take_over(context).await,
             Self::List { token_id } => {
-                let listed = client.call(ListHostsRequest { token_id: token_id.unwrap_or_default() }).await?;
+                let listed =
+                    client()?.call(ListHostsRequest { token_id: token_id.unwrap_or_default() }).await?;
                 output.result(
                     &listed,
                     || listed.hosts.iter().map(|host| host.host_id.clone()).collect(),
@@ -60,17 +75,17 @@ impl Host {
                 }
             }
             Self::Revoke { host } => {
-                let revoked = client.call(RevokeHostRequest { host_id: host }).await?;
+                let revoked = client()?.call(RevokeHostRequest { host_id: host }).await?;
                 let host = revoked.host.clone().unwrap_or_default();
                 let text = || format!("Revoked host {} ({}).", host.host_id, host.name);
                 output.result(&revoked, || vec![host.host_id.clone()], text)?;
             }
             Self::DisableSharedKeys { force } => {
-                client.call(UpdateSharedKeysRequest { enabled: false, force }).await?;
+                client()?.call(UpdateSharedKeysRequest { enabled: false, force }).await?;
                 output.note("The shared agent and proxy keys are disabled.");
             }
             Self::EnableSharedKeys => {
-                client.call(UpdateSharedKeysRequest { enabled: true, force: false }).await?;
+                client()?.call(UpdateSharedKeysRequest { enabled: true, force: false }).await?;
                 output.note("The shared agent and proxy keys are enabled.");
             }
         }

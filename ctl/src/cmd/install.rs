@@ -19,6 +19,7 @@ use crate::ssh::{SshOptions, is_forwarded};
 mod address;
 pub(crate) mod catalog;
 pub(crate) mod cluster;
+mod copy;
 mod download;
 pub(crate) mod host;
 mod keys;
@@ -69,6 +70,9 @@ pub(crate) struct Install {
     packages: PackageOptions,
     #[command(flatten)]
     ssh: SshOptions,
+    /// Make a machine that was refused as a copy of a host a new host, with this host name; deletes no volume
+    #[arg(long, value_parser = parse_name, value_name = "NAME", conflicts_with = "dry_run")]
+    new_host: Option<String>,
     /// Print what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -102,14 +106,18 @@ impl Install {
         let mut catalog = self.packages.find_or_own()?;
         let restore = self.restore.read(&inventory, context.now_unix_ms())?;
         context.output.note("checking the hosts");
-        let (hosts, absent) = Box::pin(self.connect(context, &inventory)).await?;
-        let facts: Vec<&Facts> = hosts.iter().map(|host| &host.facts).collect();
+        let (mut hosts, absent) = Box::pin(self.connect(context, &inventory)).await?;
         let mut keys = Keys::find(context, &selected, &inventory, &hosts)?;
-        plan::check(&facts)?;
         let (members, joined) = match selected.profile.as_ref().map(|_| context.connect()).transpose()? {
             Some(session) => Box::pin(ask(&session)).await,
             None => (None, Vec::new()),
         };
+        if let Some(name) = &self.new_host {
+            Box::pin(copy::renew(context, &mut hosts[..self.destinations.len()], name, &joined)).await?;
+        }
+        copy::check_none(&hosts)?;
+        let facts: Vec<&Facts> = hosts.iter().map(|host| &host.facts).collect();
+        plan::check(&facts)?;
         if restore.is_some() {
             restore::begin(&hosts, members.is_some(), &mut inventory)?;
             keys.is_adopted = false;
@@ -145,7 +153,9 @@ impl Install {
             .iter()
             .flat_map(|host| &host.controller)
             .any(|one| one.flags.get("--traffic-domain").is_some());
-        let missing = Box::pin(safeguards::missing(&context.connect()?.client, name)).await;
+        let may_lack_passphrase = keys.is_adopted && !super::backup::passphrase::path(context)?.exists();
+        let missing =
+            Box::pin(safeguards::missing(&context.connect()?.client, name, may_lack_passphrase)).await;
         report(context, &work, &selected.name, || {
             next_steps(&selected.name, &keys.directory, has_domain) + &missing
         })
@@ -256,7 +266,11 @@ fn place_of(entry: &Entry) -> Option<Place> {
 pub(crate) fn is_entry_of(entry: &Entry, host: &Host) -> bool {
     let has_address =
         || host.facts.addresses().iter().any(|(_, net)| net.addr().to_string() == entry.address);
-    entry.destination == host.destination() || (entry.name == host.facts.name && has_address())
+    // The names of joined hosts are unique.
+    let has_moved = !host.facts.host_id.is_empty()
+        && !host.facts.is_copy
+        && host.facts.agent_flags.get("--host-name").is_none();
+    entry.destination == host.destination() || (entry.name == host.facts.name && (has_address() || has_moved))
 }
 
 /// Checks that the plan can work, prints the warnings, and chooses the packages.

@@ -3,31 +3,29 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use berth_client::deploy::submit::{self, Until};
 use berth_client::domain::check_login;
-use berth_client::placement::require_support;
-use berth_proto::admin::v1::{ConfigurationChanges, ConfigureServiceRequest, ConfigureServiceResponse};
+use berth_client::express::{current, find};
+use berth_proto::admin::v1::{
+    ConfigurationChanges, DeployProjectRequest, ProjectContent, ProjectExpressService,
+};
 use berth_proto::ecs::v1::{
-    CreateExpressGatewayServiceRequest, Deployment, DescribeExpressGatewayServiceRequest,
     DescribeExpressGatewayServiceResponse, EcsExpressGatewayService, ExpressCpuArchitecture,
-    ExpressGatewayContainer, ExpressGatewayScalingTarget, ExpressGatewayServiceConfiguration, KeyValuePair,
-    PlacementStrategyList, UpdateExpressGatewayServiceRequest,
+    ExpressGatewayContainer, ExpressGatewayScalingTarget, KeyValuePair, UpdateExpressGatewayServiceRequest,
 };
 use clap::Args;
 
 use super::application_login;
 use super::config::SetFlags;
-use crate::api;
+use super::domain::routing::until_targets_deployed;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::image::{self, Architecture, Build, Dockerfile, Mode};
 use crate::syntax;
 use crate::time::parse_duration;
-use crate::wait::release::until_released;
-use crate::wait::service::until_deployed;
 
-/// The infrastructure role that AWS would use to create load balancers. Berth only displays this role.
-const ROLE: &str = "arn:aws:iam::000000000000:role/ecsInfrastructureRole";
-const ACTIVE: &str = "ACTIVE";
+/// Stands for the image in the check that precedes its build.
+const UNBUILT_IMAGE: &str = "unbuilt";
 
 /// Deploy a web service from a Dockerfile or an image, and print its URL
 #[derive(Debug, Args)]
@@ -43,6 +41,7 @@ Examples:
   berth up web --image shop/web:2
   berth up web --set DEBUG=1 --min 2 --max 10
   berth up web . --env-file .env --secret DATABASE_URL --release './manage.py migrate'
+  berth compose -p service/web rollback
   berth service delete web --force")]
 pub(crate) struct Up {
     /// Service name: letters, digits, - and _
@@ -108,6 +107,9 @@ pub(crate) struct Up {
     /// Do not wait for the deployment
     #[arg(short, long)]
     detach: bool,
+    /// If the deployment fails or times out, return to the version before it
+    #[arg(long)]
+    rollback_on_failure: bool,
     /// Maximum time to wait; exits with 4 on timeout
     #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
     timeout: Duration,
@@ -127,18 +129,14 @@ impl Up {
         changes.environment.iter().try_for_each(|it| credentials.check(it.name(), it.value()))?;
         changes.secret_values.iter().try_for_each(|it| credentials.check(&it.name, &it.value))?;
         let session = context.connect()?;
-        if self.placement.strategies()?.is_some() {
-            require_support(&session, "`--placement-strategy`").await?;
-        } else if self.placement.priority.is_some() {
-            require_support(&session, "a priority").await?;
-        }
-        let mut known = find(&session, &self.name).await?;
+        // An invalid name is reported as that of a service, and not of a project.
+        find(&session, &self.name).await?;
         Box::pin(check_login(&session, self.login.setting().as_ref())).await?;
-        self.domains.prepare(&session, &self.name).await?;
         if let Some(build) = build {
+            let check = self.request(&session, changes.clone(), Some(UNBUILT_IMAGE.to_owned()))?;
+            submit::send(&session, DeployProjectRequest { dry_run: true, ..check }).await?;
             let built = Box::pin(image::build(context, &session, &self.name, &build, Mode::Push)).await?;
-            // Read the service again: another user may have changed it during the build.
-            known = find(&session, &self.name).await?;
+            let known = find(&session, &self.name).await?;
             let container = known.as_ref().and_then(current).and_then(|own| own.primary_container.as_ref());
             if self.port.is_none() {
                 let (port, note) = port(container.and_then(|own| own.container_port), &built.ports);
@@ -147,23 +145,8 @@ impl Up {
             }
             (self.image, self.platform) = (Some(built.pushed.image_uri), built.architecture);
         }
-        let response = Box::pin(self.deploy(context, &session, changes, known)).await?;
-        let (target, deployed) =
-            (response.target_configuration.map(deployment), response.service.unwrap_or_default());
-        let service = describe(&session, deployed.service_arn()).await?;
-        let memory = current(&service).map_or("", |own| own.memory());
-        if target.is_none() && self.memory.is_none() && memory.parse().is_ok_and(|mib: u32| mib < 512) {
-            context.output.note(&format!(
-                "The hosts are small, so each task gets {memory} MiB. Use `--memory` to change that."
-            ));
-        }
-        self.domains.add(&session, &self.name).await?;
-        if !self.detach {
-            let awaited = target.as_ref().or_else(|| deployed.deployments.first());
-            let left = until_released(context, &session, &deployed, awaited, self.timeout).await?;
-            until_deployed(context, &session, &self.name, target.as_ref(), left).await?;
-        }
         let timeout = (!self.detach).then_some(self.timeout);
+        let service = Box::pin(self.deploy(context, &session, changes, timeout)).await?;
         let urls = self.domains.finish(context, &session, &self.name, timeout).await?;
         let addresses = if urls.is_empty() { addresses(&service) } else { urls };
         self.login.advise(context, &addresses);
@@ -204,121 +187,72 @@ impl Up {
         &self,
         context: &Context,
         session: &Session,
-        mut changes: ConfigurationChanges,
-        known: Option<EcsExpressGatewayService>,
-    ) -> Result<ConfigureServiceResponse, Failure> {
-        if known.is_none() && self.image.is_none() {
-            let text = format!("service {} does not exist, and creating it requires an image", self.name);
-            return Err(
-                Failure::usage(text).hint("add `--image IMAGE`, or a folder with a Dockerfile, such as `.`")
-            );
+        changes: ConfigurationChanges,
+        timeout: Option<Duration>,
+    ) -> Result<EcsExpressGatewayService, Failure> {
+        let (routing, mut targets) = (&self.domains.routing, Vec::new());
+        if routing.changes().is_some() {
+            targets = routing.targets(session, &self.name).await?;
+            targets.retain(|it| it.service_name() != self.name);
         }
+        let started = submit::send(session, self.request(session, changes, self.image.clone())?).await?;
+        let until = if self.detach { Until::Changed } else { Until::Stable };
+        submit::follow(context, session, started.release.unwrap_or_default(), until, self.timeout).await?;
+        until_targets_deployed(context, session, &targets, timeout).await?;
+        find(session, &self.name)
+            .await?
+            .ok_or_else(|| Failure::wait_failed(format!("service {} has been deleted", self.name)))
+    }
+
+    /// The request has only what the flags name, so it cannot undo another user's change.
+    fn request(
+        &self,
+        session: &Session,
+        mut changes: ConfigurationChanges,
+        image: Option<String>,
+    ) -> Result<DeployProjectRequest, Failure> {
         // `--env` overrides files, as in Docker.
         let is_free = |name: &str| self.environment.iter().all(|it| it.name() != name);
         changes.environment.retain(|it| is_free(it.name()));
         changes.secret_values.retain(|it| is_free(&it.name));
         changes.secrets.retain(|it| is_free(it.name()));
         changes.unset.retain(|name| is_free(name));
-        let before =
-            known.as_ref().and_then(current).and_then(|it| it.primary_container.clone()).unwrap_or_default();
-        let container = self.container(before.clone());
-        let strategies = self.placement.strategies()?;
-        let request = ConfigureServiceRequest {
-            cluster: session.cluster.clone(),
-            service: self.name.clone(),
-            container: String::new(),
-            changes: Some(changes),
-            create_express: known
-                .is_none()
-                .then(|| self.create(session, container.clone(), strategies.clone())),
-            update_express: known.map(|known| self.update(&known, container, strategies)),
-        };
-        let response = match Box::pin(session.client.call(request.clone())).await {
-            Err(failure)
-                if failure.is("UnknownOperationException") && request.changes == Some(Default::default()) =>
-            {
-                Box::pin(deploy_directly(session, request, &before)).await?
-            }
-            result => result?,
-        };
-        response.notes.iter().for_each(|note| context.output.note(note));
-        let is_gone = |old: &&KeyValuePair| {
-            response
-                .container
-                .as_ref()
-                .map_or(&self.environment, |it| &it.environment)
-                .iter()
-                .all(|new| new.name != old.name)
-        };
-        let gone: Vec<&str> = before.environment.iter().filter(is_gone).map(KeyValuePair::name).collect();
-        if !self.environment.is_empty() && !gone.is_empty() {
-            context.output.note(&format!("`--env` removes the variables {gone:?}. `--set` would keep them."));
-        }
-        Ok(response)
-    }
-
-    fn create(
-        &self,
-        session: &Session,
-        container: ExpressGatewayContainer,
-        placement_strategy: Option<PlacementStrategyList>,
-    ) -> CreateExpressGatewayServiceRequest {
-        CreateExpressGatewayServiceRequest {
-            cluster: session.cluster(),
-            service_name: Some(self.name.clone()),
-            infrastructure_role_arn: Some(ROLE.to_owned()),
-            health_check_path: self.health_check.clone().or_else(|| Some("/".to_owned())),
-            primary_container: Some(container),
+        let settings = UpdateExpressGatewayServiceRequest {
+            health_check_path: self.health_check.clone(),
+            primary_container: Some(ExpressGatewayContainer {
+                image,
+                container_port: self.port.map(i32::from),
+                environment: self.environment.clone(),
+                command: self.command.clone(),
+                ..Default::default()
+            }),
             health_check_grace_period_seconds: self.health_check_grace_period,
             cpu: self.cpu.map(|units| units.to_string()),
             memory: self.memory.map(|mib| mib.to_string()),
             cpu_architecture: self.architecture(),
-            scaling_target: Some(self.scaling()),
-            login: self.login.setting(),
-            idle_seconds: self.sleep.idle_seconds(),
-            expires_in_seconds: self.sleep.expires_in_seconds(),
-            priority: self.placement.priority,
-            placement_strategy,
-            ..CreateExpressGatewayServiceRequest::default()
-        }
-    }
-
-    fn update(
-        &self,
-        known: &EcsExpressGatewayService,
-        container: ExpressGatewayContainer,
-        placement_strategy: Option<PlacementStrategyList>,
-    ) -> UpdateExpressGatewayServiceRequest {
-        UpdateExpressGatewayServiceRequest {
-            health_check_path: self.health_check.clone(),
-            primary_container: Some(container),
-            health_check_grace_period_seconds: self.health_check_grace_period,
-            cpu: self.cpu.map(|units| units.to_string()),
-            memory: self.memory.map(|mib| mib.to_string()),
-            cpu_architecture: self
-                .architecture()
-                .filter(|new| current(known).and_then(|own| own.cpu_architecture) != Some(*new)),
             scaling_target: (self.least.is_some() || self.most.is_some()).then(|| self.scaling()),
-            service_arn: known.service_arn.clone(),
             login: self.login.setting(),
             idle_seconds: self.sleep.idle_seconds(),
             expires_in_seconds: self.sleep.expires_in_seconds(),
             priority: self.placement.priority,
-            placement_strategy,
-            ..UpdateExpressGatewayServiceRequest::default()
-        }
-    }
-
-    fn container(&self, mut container: ExpressGatewayContainer) -> ExpressGatewayContainer {
-        container.image = self.image.clone().or(container.image);
-        container.container_port = self.port.map(i32::from).or(container.container_port);
-        if !self.environment.is_empty() {
-            container.environment.clone_from(&self.environment);
-        }
-        if !self.command.is_empty() {
-            container.command.clone_from(&self.command);
-        }
-        container
+            placement_strategy: self.placement.strategies()?,
+            ..Default::default()
+        };
+        let express = ProjectExpressService {
+            name: self.name.clone(),
+            settings: Some(settings),
+            changes: Some(changes),
+            domains: self.domains.requests(session, &self.name),
+            routing: self.domains.routing.changes(),
+            previous: None,
+        };
+        Ok(DeployProjectRequest {
+            cluster: session.cluster.clone(),
+            project: format!("service/{}", self.name),
+            content: Some(ProjectContent { express: Some(express), ..Default::default() }),
+            options: Some(submit::options(self.folder.as_deref(), self.timeout, self.rollback_on_failure)),
+            ..Default::default()
+        })
     }
 
     fn scaling(&self) -> ExpressGatewayScalingTarget {
@@ -348,58 +282,6 @@ fn port(current: Option<i32>, exposed: &[u16]) -> (Option<u16>, Option<String>) 
             (Some(*lowest), note(format!("The image exposes {list}, and requests go to port {lowest}")))
         }
     }
-}
-
-/// Deploys an image with controllers before 0.5.0, which lack `ConfigureService`.
-async fn deploy_directly(
-    session: &Session,
-    request: ConfigureServiceRequest,
-    before: &ExpressGatewayContainer,
-) -> Result<ConfigureServiceResponse, Failure> {
-    let mut response = ConfigureServiceResponse::default();
-    if let Some(create) = request.create_express {
-        session.client.call(create).await?;
-    } else if let Some(mut update) = request.update_express {
-        update.primary_container.take_if(|it| it == before);
-        response.target_configuration =
-            session.client.call(update).await?.service.and_then(|it| it.target_configuration);
-    }
-    response.service = api::services(session, &[request.service]).await?.services.pop();
-    Ok(response)
-}
-
-/// Returns the active Express service of this name, or `None`. Fails if the name belongs to an ordinary service.
-async fn find(session: &Session, name: &str) -> Result<Option<EcsExpressGatewayService>, Failure> {
-    let found = api::services(session, &[name.to_owned()]).await?.services;
-    let Some(service) = found.into_iter().find(|service| service.status() == ACTIVE) else { return Ok(None) };
-    let described = describe(session, service.service_arn()).await;
-    described.map(Some).map_err(|failure| {
-        failure
-            .hint("use `berth config` or `berth service update` for services that `berth up` did not create")
-    })
-}
-
-async fn describe(session: &Session, arn: &str) -> Result<EcsExpressGatewayService, Failure> {
-    let request = DescribeExpressGatewayServiceRequest {
-        service_arn: Some(arn.to_owned()),
-        ..DescribeExpressGatewayServiceRequest::default()
-    };
-    Ok(session.client.call(request).await?.service.unwrap_or_default())
-}
-
-/// Returns the deployment of an Express service configuration. The deployment's ID contains the number of the service
-/// revision.
-fn deployment(target: ExpressGatewayServiceConfiguration) -> Deployment {
-    Deployment {
-        id: target.service_revision_arn().rsplit('/').next().map(|number| format!("ecs-svc/{number}")),
-        task_definition: target.task_definition_arn,
-        created_at: target.created_at,
-        ..Deployment::default()
-    }
-}
-
-fn current(service: &EcsExpressGatewayService) -> Option<&ExpressGatewayServiceConfiguration> {
-    service.active_configurations.first()
 }
 
 fn addresses(service: &EcsExpressGatewayService) -> Vec<String> {

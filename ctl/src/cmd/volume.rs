@@ -74,6 +74,11 @@ pub(crate) enum Volume {
         #[arg(long)]
         force: bool,
     },
+    /// Keep the data of a volume whose host's disk was rolled back, and resume its backups
+    Accept {
+        /// Volume name
+        name: String,
+    },
     /// Cancel a move, backup or restore
     Cancel {
         /// Volume name
@@ -206,6 +211,7 @@ impl Volume {
                     pb::RestoreVolumeRequest { cluster, name, container_instance, data: Vec::new() };
                 transfer::restore(context, session, request, &file).await?
             }
+            Self::Accept { name } => client.call(pb::AcceptVolumeRequest { cluster, name }).await?,
             Self::Cancel { name } => client.call(pb::CancelVolumeOperationRequest { cluster, name }).await?,
             Self::Release { name, to, force } => {
                 let container_instance = instance(session, to).await?;

@@ -8,7 +8,8 @@ use berth_state::condition::view::{one_line, subscribers};
 use berth_state::state::{Installation, State};
 use berth_types::condition::limits::ROUND_BYTES;
 use berth_types::condition::{
-    Announced, Condition, DETAILS_LEVEL, Details, Kind, LEVEL, Record, Round, Severity, Tables, kind_of,
+    Announced, Condition, DETAILS_LEVEL, Details, Kind, LEVEL, Record, Resource, Round, Severity, Tables,
+    kind_of,
 };
 use berth_types::core::id::Region;
 use berth_types::core::messagepack::encoded_len;
@@ -34,6 +35,9 @@ const SCHEDULE_RESOLVED_AFTER: Duration = Duration::from_mins(15);
 
 /// The time that services and backups get to recover after the condition that covered them has ended.
 pub const RECOVERY: Duration = Duration::from_mins(5);
+
+/// Tasks may fail for this long after a host has returned, because the services that they need are still starting.
+const AFTERMATH: Duration = Duration::from_secs(45);
 
 /// How often the leader records that it has a quorum.
 const STAMP_EVERY: Duration = Duration::from_secs(20);
@@ -66,8 +70,16 @@ pub fn plan(whole: &Installation, check: Check<'_>, now: Timestamp) -> Option<Co
     let listeners: Vec<_> =
         whole.every_region().filter(|it| is_listening(it)).map(|it| it.region().cloned()).collect();
     let has_details = whole.level >= DETAILS_LEVEL;
-    let mut planner =
-        Planner { tables, has_details, listeners, now, records: Vec::new(), news: BTreeMap::new(), bytes: 0 };
+    let mut planner = Planner {
+        whole,
+        tables,
+        has_details,
+        listeners,
+        now,
+        records: Vec::new(),
+        news: BTreeMap::new(),
+        bytes: 0,
+    };
     planner.follow(check.conditions, gap.is_some());
     planner.resolve(check);
     if let Some(began) =
@@ -125,6 +137,7 @@ fn is_rebooting(whole: &Installation) -> bool {
 }
 
 struct Planner<'a> {
+    whole: &'a Installation,
     tables: &'a Tables,
     has_details: bool,
     /// The regions in which somebody gets messages. The home region comes first.
@@ -175,7 +188,11 @@ impl Planner<'_> {
         if has_gap || record.waits_from > now.plus(RECOVERY) {
             record.waits_from = now;
         }
-        if record.is_covered && !is_covered {
+        let has_new_cause = condition.kind == Kind::ServiceUnhealthy
+            && (record.ended_at.is_some() || self.fails_by_itself(condition, &record));
+        if has_new_cause && !is_covered && (record.is_covered || record.waits_from > now) {
+            record.waits_from = now;
+        } else if record.is_covered && !is_covered {
             record.waits_from = now.plus(self.limited(RECOVERY));
         } else if condition.rank() > record.peak {
             record.waits_from = record.waits_from.max(now);
@@ -197,6 +214,27 @@ impl Planner<'_> {
             ended_at: None,
             ..record
         }
+    }
+
+    /// Returns whether a task of a service that has been given time to recover has failed well into that time.
+    fn fails_by_itself(&self, condition: &Condition, record: &Record) -> bool {
+        let Resource::Service(key) = &condition.resource else { return false };
+        let region = self.whole.in_region(condition.region.as_ref());
+        let failure = region.service(key).and_then(|it| it.primary()?.trouble.last_failure.as_ref());
+        let excused_until = record.waits_from.minus(self.limited(RECOVERY)).plus(AFTERMATH);
+        !record.is_covered && failure.is_some_and(|it| it.at > excused_until)
+    }
+
+    /// Returns whether a service is still down that the condition of a host has covered.
+    fn is_recovering(&self, condition: &Condition) -> bool {
+        let has_no_message = |it: &Record| {
+            it.is_covered
+                || it.waits_from > self.now
+                || (condition.is_worse && it.announced.is_none() && !it.is_lasting)
+        };
+        (condition.kind, condition.severity, &condition.caused_by)
+            == (Kind::ServiceUnhealthy, Severity::Failed, &None)
+            && self.tables.records.get(&condition.id).is_some_and(has_no_message)
     }
 
     fn next_message(&self, condition: &Condition, record: &Record) -> Option<(News, Timestamp)> {
@@ -224,6 +262,7 @@ impl Planner<'_> {
             .records
             .iter()
             .filter(|(id, _)| !present.contains(id) && !check.unknown.contains(*id));
+        let is_any_recovering = check.conditions.iter().any(|it| self.is_recovering(it));
         for (id, record) in absent {
             if self.bytes >= ROUND_BYTES {
                 return;
@@ -231,7 +270,10 @@ impl Planner<'_> {
             let is_schedule = kind_of(id) == Kind::ScheduleFailed.name();
             let wait = self.limited(if is_schedule { SCHEDULE_RESOLVED_AFTER } else { RESOLVED_AFTER });
             let ended_at = record.ended_at.unwrap_or(now).min(now);
-            if now.since(ended_at) >= wait {
+            // The host's message was the only one about its services, so its end must not read as their recovery.
+            let is_early = is_any_recovering
+                && [Kind::HostLost.name(), Kind::HostImpaired.name()].contains(&kind_of(id));
+            if now.since(ended_at) >= wait && !is_early {
                 self.store(id, None);
                 if let Some(last) = &record.announced {
                     self.tell(&record.region, News::End, Entry::of_end(id, record, &last.title, ended_at));

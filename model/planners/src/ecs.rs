@@ -14,6 +14,7 @@ use crate::Plan;
 pub mod disruption;
 pub mod instance;
 pub mod reaper;
+pub mod verdict;
 
 // === impl Plan ===
 

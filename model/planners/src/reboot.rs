@@ -27,6 +27,12 @@ use progress::Progress;
 const PHASE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long tasks get to move if the host cannot wait.
 const HURRIED_TIMEOUT: Duration = Duration::from_secs(45);
+/// How long a host whose tasks have stopped waits for a lock. Its services with volumes are down meanwhile.
+const LOCK_TIMEOUT: Duration = Duration::from_mins(4);
+/// How long a round may stand still. Later, nobody expects it. It is shorter than the wait of `berth reboot`.
+const QUEUE_TIMEOUT: Duration = Duration::from_mins(50);
+/// From getting the slot to being back.
+const LONGEST_TURN: Duration = PHASE_TIMEOUT.saturating_mul(3).saturating_add(RETURN_TIMEOUT);
 
 /// Plans the reboots of all regions. `proxies` names the hosts whose proxies are ready.
 pub fn plan(around: &Surroundings<'_>, proxies: &BTreeSet<String>, now: Timestamp) -> Plan {
@@ -44,7 +50,7 @@ pub fn plan(around: &Surroundings<'_>, proxies: &BTreeSet<String>, now: Timestam
         plan.commands.extend(command.map(|command| view.addressed(command)));
     }
     if plan.commands.is_empty() {
-        plan.commands.extend(grant(around, proxies, failed_at, now));
+        plan.commands.extend(expire(around, now).or_else(|| grant(around, proxies, failed_at, now)));
     }
     plan
 }
@@ -56,6 +62,32 @@ pub fn has_work(installation: &Installation) -> bool {
         boot.reboot.is_some()
             || (*status != InstanceStatus::Inactive && (boot.report.is_shutting_down || is_due))
     })
+}
+
+/// Fails the first host of a round that has stood still for too long, which ends the round.
+fn expire(around: &Surroundings<'_>, now: Timestamp) -> Option<Command> {
+    let all = || hosts(around.installation);
+    let reboots =
+        || all().filter_map(|(_, host)| host.boot.reboot.as_ref()).filter(|it| it.cause != Cause::Shutdown);
+    if reboots().any(|it| it.phase != Phase::Queued) {
+        return None;
+    }
+    let mut moved_at = reboots().map(|it| it.since).max()?;
+    // A boot extends only a round that has not expired yet, which the controllers may have been unable to record.
+    for booted_at in all().map(|(_, host)| host.boot.booted_at).collect::<BTreeSet<_>>() {
+        if booted_at.since(moved_at) < QUEUE_TIMEOUT + LONGEST_TURN {
+            moved_at = moved_at.max(booted_at);
+        }
+    }
+    if now.since(moved_at) < QUEUE_TIMEOUT {
+        return None;
+    }
+    let queued = all().filter(|(_, host)| host.boot.phase() == Some(Phase::Queued));
+    let (view, host) = queued.min_by_key(|(_, host)| host.host_name())?;
+    let obstacle = disruption::permit(view, Subject::Host(host, around), now).err();
+    let obstacle = obstacle.map(|it| format!(", because {it}")).unwrap_or_default();
+    let reason = format!("it could not begin within {} minutes{obstacle}", QUEUE_TIMEOUT.as_secs() / 60);
+    Some(view.addressed(fail(host, reason)))
 }
 
 fn grant(
@@ -122,6 +154,7 @@ fn step(progress: &Progress<'_>) -> Result<Option<Command>, String> {
     let timeout = match reboot.phase {
         Phase::Draining | Phase::Stopping if is_hurried => HURRIED_TIMEOUT,
         Phase::Withdrawing if is_hurried => HURRIED_TIMEOUT + drain_time(view),
+        Phase::Rebooting if progress.lock(reboot).is_some() => LOCK_TIMEOUT,
         Phase::Rebooting => RETURN_TIMEOUT,
         Phase::Queued | Phase::Withdrawing | Phase::Draining | Phase::Stopping | Phase::Starting => {
             PHASE_TIMEOUT + drain_time(view)

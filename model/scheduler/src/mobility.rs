@@ -50,13 +50,18 @@ pub(crate) fn is_movable(view: &State, service: &Service, task: &Task, now: Time
 /// Returns whether another task could take this one's place. It could not if the task is protected, is the destination of a
 /// move, or keeps data on its host to which nothing would tie the other task.
 pub(crate) fn is_dispensable(view: &State, task: &Task, now: Timestamp) -> bool {
-    let has_host_data = view
-        .task_definition(&task.definition)
-        .is_none_or(|it| it.definition.volumes.iter().any(|volume| Source::of(volume).is_some()));
-    (!has_host_data || !task.scheduling.volumes.is_empty())
+    !keeps_host_data(view, task)
         && view.protected_until(task.id, now).is_none()
         && view.quarantine().status(task.id).is_none()
         && !task.scheduling.replaces.and_then(|id| view.task(id)).is_some_and(|old| old.is_running())
+}
+
+/// Returns whether a task has a host path or a shared volume that is not persistent.
+pub(crate) fn keeps_host_data(view: &State, task: &Task) -> bool {
+    task.scheduling.volumes.is_empty()
+        && view
+            .task_definition(&task.definition)
+            .is_none_or(|it| it.definition.volumes.iter().any(|volume| Source::of(volume).is_some()))
 }
 
 /// Returns the task to which this one is moving.

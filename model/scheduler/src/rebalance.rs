@@ -35,7 +35,7 @@ use berth_types::ecs::task::Task;
 use berth_types::ecs::task_definition::TaskDefinition;
 
 use super::gpu;
-use super::mobility::flapping_hosts;
+use super::mobility::{flapping_hosts, is_dispensable, keeps_host_data};
 use super::placement::{CountScope, Placer, Request};
 use super::scale_in::{Order, TaskCondition};
 use super::service::start::Template;
@@ -236,6 +236,9 @@ impl<'a> Rebalancer<'a> {
         if !service.steady || service.deployments.len() != 1 || tasks.len() != self.desired_count() {
             return held("it is not in a steady state");
         }
+        if tasks.iter().any(|task| keeps_host_data(self.view, task)) {
+            return held("its tasks keep data on their hosts, which would not move with them");
+        }
         let launching = LaunchSettings::of(self.view, service, primary.id);
         let of_pool = |pool| {
             let tasks: Vec<&'a Task> = tasks.iter().copied().filter(|task| task.pool() == pool).collect();
@@ -333,7 +336,7 @@ impl<'a> Rebalancer<'a> {
     }
 
     /// Returns the tasks to try moving, in scale-in order. Only one task per instance is returned, because moving any
-    /// other task of that instance has the same effect. Tasks with scale-in protection are excluded.
+    /// other task of that instance has the same effect.
     fn candidates(
         &self,
         tasks: &[&'a Task],
@@ -341,7 +344,7 @@ impl<'a> Rebalancer<'a> {
     ) -> impl Iterator<Item = &'a Task> + use<'a> {
         let mut staying: Vec<&'a Task> = tasks.to_vec();
         staying.retain(|task| !leaving.contains(&task.id));
-        let is_free = |task: &&&Task| self.view.protected_until(task.id, self.now).is_none();
+        let is_free = |task: &&&Task| is_dispensable(self.view, task, self.now);
         let movable: Vec<(&'a Task, TaskCondition)> =
             staying.iter().filter(is_free).map(|task| (*task, TaskCondition::Healthy)).collect();
         let order = Order::new(self.view, &self.service.placement.strategy, 0, staying, movable);

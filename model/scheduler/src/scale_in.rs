@@ -122,6 +122,11 @@ impl<'a> Order<'a> {
 
     /// Returns the score that orders a task among the other tasks on the same host.
     fn score_on_host(&self, task: &Task, task_condition: TaskCondition) -> Score {
+        // The replica that remains must be the one with the lasting host name. All of them are on its volume's host.
+        if task.scheduling.host_name.is_some() {
+            let ranks = [u64::MAX; STRATEGIES];
+            return Score { class: task_condition.rank(), ranks, tie: u64::MAX, id: task.id.number() };
+        }
         let mut ranks = [0; STRATEGIES];
         for (rank, strategy) in ranks.iter_mut().zip(self.strategy) {
             *rank = match strategy {

@@ -202,6 +202,10 @@ pub enum Command {
     SetInstanceHealth(InstanceId, berth_types::ecs::instance_health::Checks),
     /// Replaces the faults that an agent has found on its host.
     SetInstanceFaults(InstanceId, Vec<berth_types::ecs::instance_health::Fault>),
+    /// Records which of an instance's checks of other hosts fail.
+    SetFailedChecks(InstanceId, Vec<berth_types::ecs::instance_health::FailedCheck>),
+    /// Records the leader's verdicts on hosts.
+    SetVerdicts(Vec<(InstanceId, berth_types::ecs::instance_health::Verdict)>),
     /// Creates an IAM role, or replaces it with its next generation.
     PutRole(Box<Role>),
     /// Deletes an IAM role.
@@ -238,6 +242,8 @@ pub enum Command {
     Archive(Box<berth_types::archive::Command>),
     Ingress(Box<berth_types::ingress::Command>),
     Reboot(Box<berth_types::reboot::Command>),
+    /// Records which machine acts for a host.
+    Identity(Box<berth_types::ecs::identity::Command>),
     /// Sets or removes the window for automatic reboots.
     SetRebootWindow(Option<berth_types::core::wire::Wire<berth_proto::admin::v1::RebootWindow>>),
     /// Records conditions, or changes how they are announced.
@@ -279,6 +285,10 @@ pub enum Command {
     GuardDuty(Box<berth_types::guardduty::Command>),
     /// Changes a KMS key, an alias or a DB subnet group.
     Placeholder(Box<berth_types::placeholder::Command>),
+    Project(Box<berth_types::project::Command>),
+    /// Changes nothing, and is rejected unless the active service has this generation, or there is none and it is 0. It
+    /// guards the other commands of a `Together`.
+    RequireService(ServiceKey, berth_types::core::id::Generation),
 }
 
 /// A command addressed to a region.

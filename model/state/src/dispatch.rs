@@ -37,7 +37,7 @@ impl Installation {
         let (shared, before) = (SharedValues::of(self, None), EcsSnapshot::of(self));
         let mut context = Context::new(self, revision, now, shared);
         let reply = context.dispatch(command);
-        context.in_home(|home| home.finish(reply, before))
+        context.in_home(|home| home.finish(command, reply, before))
     }
 
     /// Advances the revision past a log entry without a command, such as a Raft membership change or a leader's first
@@ -62,7 +62,7 @@ impl State {
         let before = EcsSnapshot::of(self);
         let mut context = Context::new(self, revision, now, shared_values);
         let reply = context.dispatch(command);
-        context.finish(reply, before)
+        context.finish(command, reply, before)
     }
 }
 
@@ -70,9 +70,10 @@ impl State {
 
 impl Context<'_> {
     /// Emits a command's EventBridge events if it succeeded, and collects the list of resources that it changed.
-    fn finish(&mut self, reply: Reply, before: Option<EcsSnapshot>) -> Applied {
+    fn finish(&mut self, command: &Command, reply: Reply, before: Option<EcsSnapshot>) -> Applied {
         if reply.is_ok() {
             crate::ecs::apply::room::trim(self);
+            crate::ecs::apply::backoff::end_if_supplied(self, command);
         }
         if let Some(before) = before.filter(|_| reply.is_ok()) {
             before.emit(self);
@@ -141,9 +142,13 @@ impl Context<'_> {
             Command::EndAgent(id) => container_instance::end_agent(self, *id),
             Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
             Command::SetInstanceFaults(id, faults) => container_instance::set_faults(self, *id, faults),
+            Command::SetFailedChecks(id, checks) => container_instance::set_failed_checks(self, *id, checks),
+            Command::SetVerdicts(verdicts) => container_instance::set_verdicts(self, verdicts),
             Command::Ingress(command) => crate::ingress::apply::apply(self, command),
+            Command::Identity(command) => crate::ecs::apply::identity::apply(self, command),
             Command::Reboot(command) => crate::reboot::apply::apply(self, command),
             Command::RequireRunning(tasks) => task::require_running(self, tasks),
+            Command::RequireService(key, seen) => service::require(self, key, *seen),
             Command::MakeRoom(command) => promise::make(self, command),
             Command::WithdrawRoom(service, task) => promise::withdraw(self, service, *task),
             Command::Archive(command) => crate::archive::apply::apply(self, command),
@@ -158,6 +163,7 @@ impl Context<'_> {
             Command::Ecr(command) => crate::ecr::apply::apply(self, command),
             Command::Events(command) => crate::events::apply::apply(self, command),
             Command::Schedules(command) => crate::schedules::apply::apply(self, command),
+            Command::Project(command) => crate::project::apply::apply(self, command),
             Command::Placeholder(command) => crate::placeholder::apply::apply(self, command),
             Command::GuardDuty(command) => crate::guardduty::apply::apply(self, command),
             Command::Sns(command) => crate::sns::apply::apply(self, command),

@@ -25,7 +25,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 29;
+pub const SUPPORTED: u32 = 31;
 
 // === impl Installation ===
 
@@ -147,6 +147,15 @@ impl Command {
     /// Returns the lowest feature level at which the command may be written to the log.
     pub fn level(&self) -> u32 {
         match self {
+            Self::RequireService(..) => berth_types::ecs::service::TRANSACTION_LEVEL,
+            Self::CreateService(service) if service.spec.fellow_writers.is_some() => {
+                berth_types::volume::FELLOWS_LEVEL
+            }
+            Self::UpdateService(update)
+                if update.spec.as_ref().is_some_and(|spec| spec.fellow_writers.is_some()) =>
+            {
+                berth_types::volume::FELLOWS_LEVEL
+            }
             Self::StartTasks(start) if start.tasks.iter().any(|task| task.scheduling.is_standby) => {
                 room::LEVEL
             }
@@ -157,6 +166,7 @@ impl Command {
                 room::LEVEL
             }
             // The settings that `IgnoreHardening` admits can be stored only after it.
+            Self::Project(_) => berth_types::project::LEVEL,
             Self::Placeholder(_) | Self::Access(berth_types::access::Command::IgnoreHardening(_)) => {
                 berth_types::placeholder::LEVEL
             }
@@ -168,9 +178,8 @@ impl Command {
             }
             Self::MakeRoom(_) | Self::WithdrawRoom(..) => room::PROMISE_LEVEL,
             Self::Condition(command) => command.level(),
-            Self::Ingress(_) | Self::Reboot(_) | Self::SetRebootWindow(_) | Self::RequireRunning(_) => {
-                boot::LEVEL
-            }
+            Self::Reboot(command) => command.level(),
+            Self::Ingress(_) | Self::SetRebootWindow(_) | Self::RequireRunning(_) => boot::LEVEL,
             Self::RegisterTaskDefinition(new) if new.facts.service_group.is_some() => boot::LEVEL,
             _ if tuning::is_in(self) => tuning::LEVEL,
             Self::EndAgent(_) => 1,
@@ -210,8 +219,13 @@ impl Command {
             Self::RecordAvailability(_) => berth_types::ecs::service::availability::LEVEL,
             Self::UpdateQuota(_) => berth_types::ecs::quota::LEVEL,
             Self::SetInstanceHealth(..) => 12,
-            Self::SetInstanceFaults(..) => 19,
+            Self::SetInstanceFaults(_, faults) => faults.iter().map(|it| it.kind.level()).fold(19, u32::max),
+            Self::SetFailedChecks(..) | Self::SetVerdicts(_) => berth_types::ecs::instance_health::LEVEL,
             Self::Backup(command) if command.has_history() => berth_types::backup::HISTORY_LEVEL,
+            Self::Identity(_) => berth_types::ecs::identity::LEVEL,
+            Self::Volume(command) if command.action == berth_types::volume::Action::Accept => {
+                berth_types::ecs::identity::LEVEL
+            }
             Self::Volume(command) if command.action.falls_back() => berth_types::backup::HISTORY_LEVEL,
             Self::Backup(_) => berth_types::backup::LEVEL,
             Self::Volume(command) if command.action.needs_backups() => berth_types::backup::LEVEL,

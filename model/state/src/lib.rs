@@ -99,6 +99,10 @@ pub mod logs {
 mod placeholder {
     pub(crate) mod apply;
 }
+pub mod project {
+    pub(crate) mod apply;
+    pub mod view;
+}
 pub mod reboot {
     pub(crate) mod apply;
     pub mod view;

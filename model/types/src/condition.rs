@@ -223,25 +223,18 @@ impl Condition {
         self
     }
 
-    /// Replaces a placeholder in the cure. A host chooses its own name, so a value that a shell would interpret stays out.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other resources belong to no cluster")]
+    /// Replaces a placeholder in the cure. A host chooses its own name, so a value that could end the command, or be taken
+    /// for a flag, stays out.
     pub fn with(&mut self, placeholder: &str, value: &str) -> &mut Self {
-        if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:".contains(&byte)) {
-            let cluster = match &self.resource {
-                Resource::Host(cluster, _) if placeholder == "INSTANCE" => Some(cluster),
-                Resource::Service(key) if placeholder == "SERVICE" => Some(&key.cluster),
-                Resource::Task(cluster, _) | Resource::Volume(cluster, _) => Some(cluster),
-                _ => None,
-            };
-            let cluster = cluster.filter(|it| it.as_str() != "default").map(|it| format!(" --cluster {it}"));
-            let region = self
-                .region
-                .as_ref()
-                .filter(|_| !self.cure.contains("--region"))
-                .map(|it| format!(" --region {it}"));
-            let words = format!("{value}{}{}", cluster.unwrap_or_default(), region.unwrap_or_default());
-            self.cure = self.cure.replace(placeholder, &words);
-        }
+        let has_only =
+            |others: &[u8]| value.bytes().all(|it| it.is_ascii_alphanumeric() || others.contains(&it));
+        let filled = match value {
+            _ if value.is_empty() || value.starts_with('-') => return self,
+            _ if has_only(b"-_./:@") => value.to_owned(),
+            _ if has_only(b"-_./:@*+=,[] ") => format!("'{value}'"),
+            _ => return self,
+        };
+        self.cure = self.cure.replace(placeholder, &filled);
         self
     }
 }

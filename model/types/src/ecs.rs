@@ -12,6 +12,7 @@ pub mod domain;
 pub mod environment_file;
 pub mod gateway;
 pub mod host_port;
+pub mod identity;
 pub mod instance_health;
 pub mod interruption;
 pub mod isolation;

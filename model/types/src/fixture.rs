@@ -53,6 +53,7 @@ pub fn instance(number: u128, zone: &str, cpu_units: u32, memory_mib: u32) -> Co
         address: None,
         agent_ended_at: None,
         boot: Default::default(),
+        identity: Box::default(),
         health: Default::default(),
     }
 }

@@ -173,6 +173,8 @@ pub enum SealedRecord {
     Subscription(String),
     /// The data encryption key of the CloudFormation stack with this name.
     Stack(String),
+    /// The data encryption key of a project.
+    Project(crate::project::Key),
     /// The client secrets of a load balancer, by its name.
     Balancer(String),
     /// The key of a region's logins at load balancers.

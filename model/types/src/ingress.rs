@@ -17,6 +17,9 @@ pub const SEAL_CONTEXT: &str = "ingress token";
 /// The attribute in which an agent lists its host's public addresses, separated by spaces.
 pub const PUBLIC_ADDRESSES: &str = "berth.public-addresses";
 
+/// The attribute of a host whose public ports other hosts do not check.
+pub const SKIP_PUBLIC_CHECKS: &str = "berth.skip-public-checks";
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tables {
     pub settings: Arc<Settings>,

@@ -29,6 +29,7 @@ pub mod iam;
 pub mod ingress;
 pub mod logs;
 pub mod placeholder;
+pub mod project;
 pub mod reboot;
 pub mod retention;
 pub mod route53;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::id::InstanceId;
 use crate::core::wire::Wire;
-use crate::ecs::boot::{Phase, Reboot};
+use crate::ecs::boot::{LEVEL, LOCK_LEVEL, Phase, Reboot};
 
 pub mod window;
 
@@ -24,4 +24,11 @@ pub enum Action {
         to: Option<Reboot>,
         failure: Option<String>,
     },
+}
+
+impl Command {
+    pub fn level(&self) -> u32 {
+        let has_lock = matches!(&self.action, Action::Report(report) if !report.blocked_by.is_empty());
+        if has_lock { LOCK_LEVEL } else { LEVEL }
+    }
 }

@@ -4,7 +4,7 @@
 //! with the volume. The binding changes only when an operator requests it, or when a host reports a newer copy of the
 //! data. See ADR 37.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::agent::v1::{self as agent, persistent_volume};
 use berth_proto::ecs::v1 as pb;
@@ -19,6 +19,9 @@ pub mod obstacle;
 
 /// The feature level from which a volume checks its writers at placement, and a deleted volume leaves no trace.
 pub const WRITERS_LEVEL: u32 = 24;
+
+/// The feature level from which services name their fellow writers, and writers keep their host names.
+pub const FELLOWS_LEVEL: u32 = 31;
 
 /// The capability attribute of container instances whose agents support persistent volumes.
 pub const CAPABILITY: &str = "berth.capability.persistent-volumes";
@@ -57,6 +60,17 @@ pub struct Volume {
     /// `None` until a task is placed with the volume at [`WRITERS_LEVEL`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writers: Option<Admitted>,
+    /// Set from a rollback of the host's disk until the volume gets other data, or an operator accepts this data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
+}
+
+/// The return of a disk to an earlier content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollback {
+    pub noticed_at: Timestamp,
+    /// When the counter on that disk was written, by the host's clock. Zero if it has none.
+    pub written_at: Timestamp,
 }
 
 /// The writers that a volume has admitted.
@@ -66,6 +80,12 @@ pub struct Admitted {
     pub services: BTreeSet<ServiceName>,
     /// When a volume of an earlier version began to check its writers. Task definitions from before then are not checked.
     pub upgraded_at: Option<Timestamp>,
+    /// The services that had left the volume when another one began to write to it, as after a rename.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub replaced: BTreeSet<ServiceName>,
+    /// The host name under which each service has written.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_names: BTreeMap<ServiceName, String>,
 }
 
 /// The storage that holds a volume's data on its host.
@@ -222,6 +242,8 @@ pub enum Action {
     Release(Option<InstanceId>),
     /// Removes the record of a released volume.
     Forget,
+    /// Accepts the data that a rollback has left.
+    Accept,
     /// Binds the volume to a copy that a host has reported, because that copy's version is newer than the recorded one.
     Adopt {
         /// The container instance that has the copy of the volume.
@@ -266,6 +288,11 @@ impl Volume {
     /// Returns the operation in progress, if any.
     pub fn active_operation(&self) -> Option<&Operation> {
         self.operation.as_ref().filter(|operation| operation.phase < Phase::Succeeded)
+    }
+
+    /// Returns whether the volume has data on that host's disk. A driver may keep its data elsewhere.
+    pub fn is_on_disk_of(&self, host: InstanceId) -> bool {
+        self.host == Some(host) && self.has_data && !matches!(self.source, Source::Driver(_))
     }
 
     /// Returns whether the volume is data that a restore has replaced, and that no task has used since.

@@ -17,10 +17,13 @@ use berth_types::core::time::Timestamp;
 
 mod automation;
 mod controllers;
+mod cure;
 mod data;
 mod disks;
 mod expiry;
 mod hosts;
+mod identity;
+mod releases;
 pub mod resilience;
 mod services;
 pub mod settings;
@@ -42,7 +45,7 @@ const SECTIONS: [(&str, &str); 14] = [
     ("ingress", "`berth ingress describe` has the settings"),
     ("reboots", "`berth reboot status` has the details"),
     ("groups", "some would lose several members with one host"),
-    ("volumes", "some have undeclared writers"),
+    ("volumes", "some need a decision"),
     ("access", "some keys or policies need a change"),
     ("automation", "some schedules, stacks, rules or alarms need attention"),
     ("notifications", "some messages do not arrive"),
@@ -99,7 +102,10 @@ pub fn assess(whole: &Installation, observed: &Observed, may_see: MaySee<'_>, no
     judge.backups();
     for region in whole.every_region() {
         judge.resilience(region);
+        judge.identities(region);
+        judge.rollbacks(region);
         judge.volumes(region);
+        judge.releases(region);
         judge.automation(region);
     }
     let (mut found, mut ids) = (judge.found, BTreeSet::new());
@@ -108,6 +114,7 @@ pub fn assess(whole: &Installation, observed: &Observed, may_see: MaySee<'_>, no
         may_see(&whole.in_region(it.region.as_ref()), &it.resource) && ids.insert(it.id.clone())
     });
     found.conditions.iter_mut().for_each(|it| drop(it.caused_by.take_if(|id| !ids.contains(id))));
+    found.conditions.iter_mut().for_each(|it| cure::add_scope(it, whole));
     found
 }
 
@@ -206,7 +213,7 @@ struct Judge<'a> {
     may_see: MaySee<'a>,
     now: Timestamp,
     found: Assessment,
-    /// The hosts that are lost or rebooting, each with the id of the condition that says so.
+    /// The hosts that are lost, rebooting or out of order, each with the id of the condition that says so.
     absent: BTreeMap<InstanceId, String>,
 }
 

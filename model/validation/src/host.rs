@@ -15,6 +15,8 @@ use berth_types::host::{self, Component, Host, JoinToken, PublicKey};
 
 use crate::{Accepted, MaybeAccepted};
 
+pub mod identity;
+
 /// The stored form of a join token: its id and hash.
 #[derive(Clone, Debug)]
 pub struct HashedToken {

@@ -136,6 +136,15 @@ pub fn release(
     accept(command(volume, Action::Release(to)))
 }
 
+/// Validates `AcceptVolume`.
+pub fn accept_rollback(
+    request: &pb::AcceptVolumeRequest,
+    view: &State,
+    _: &mut Admission,
+) -> Accepted<volume::Command> {
+    accept(command(find(&request.cluster, &request.name, view)?, Action::Accept))
+}
+
 /// Validates `DeleteVolume`.
 pub fn delete(
     request: &pb::DeleteVolumeRequest,

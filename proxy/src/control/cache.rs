@@ -4,9 +4,7 @@
 //! first record with a wrong checksum, so a crash leaves an older table and never a corrupt one. Controllers of older
 //! Berth versions send full tables, which are stored in the file `table` instead.
 
-use std::fs::{OpenOptions, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use berth_proto::rpc::Portable as _;
@@ -14,10 +12,15 @@ use berth_proto::traffic::v1::{CacheRecord, Table};
 use prost::Message as _;
 use ring::digest::{SHA256, digest};
 
+use self::writer::{Job, Writer};
+
+mod writer;
+
 /// The routing table cache in the data directory.
 #[derive(Debug)]
 pub(crate) struct TableCache {
     directory: PathBuf,
+    writer: Writer,
     /// How many more bytes may be appended before the file is rewritten.
     remaining_bytes: usize,
 }
@@ -35,7 +38,7 @@ const MIN_APPEND_BYTES: usize = 1 << 20;
 impl TableCache {
     pub(crate) fn new(folder: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
-        Ok(Self { directory: folder.to_owned(), remaining_bytes: 0 })
+        Ok(Self { directory: folder.to_owned(), writer: Writer::default(), remaining_bytes: 0 })
     }
 
     /// Saves this proxy's id, and returns the id of the previous proxy process, or an empty string.
@@ -73,8 +76,11 @@ impl TableCache {
     pub(super) fn append(&mut self, update: &Table) -> bool {
         let Some(room) = self.remaining_bytes.checked_sub(update.encoded_len() + 1) else { return false };
         self.remaining_bytes = room;
-        let file = OpenOptions::new().append(true).open(self.directory.join(UPDATES_FILE));
-        file.and_then(|mut file| file.write_all(&record(update))).is_ok()
+        self.writer.write(Job {
+            path: self.directory.join(UPDATES_FILE),
+            bytes: record(update),
+            outdates: None,
+        })
     }
 
     /// Replaces the on-disk cache with this routing table, which is either a full table or one update that has all
@@ -86,24 +92,12 @@ impl TableCache {
         } else {
             (FULL_TABLE_FILE, UPDATES_FILE, table.written())
         };
-        let (path, beside) = (self.directory.join(name), self.directory.join("table.tmp"));
-        let write = || {
-            let mut options = OpenOptions::new();
-            // The file contains the private keys of certificates.
-            let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
-            file.set_permissions(Permissions::from_mode(0o600))?;
-            file.write_all(&bytes)?;
-            std::fs::rename(&beside, &path)?;
-            match std::fs::remove_file(self.directory.join(other)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-                _ => Ok(()),
-            }
-        };
-        let written = write().inspect_err(
-            |error| tracing::warn!(%error, path = %path.display(), "cannot cache the configuration"),
-        );
-        self.remaining_bytes =
-            if is_update && written.is_ok() { bytes.len().max(MIN_APPEND_BYTES) } else { 0 };
+        self.remaining_bytes = if is_update { bytes.len().max(MIN_APPEND_BYTES) } else { 0 };
+        self.writer.write(Job {
+            path: self.directory.join(name),
+            bytes,
+            outdates: Some(self.directory.join(other)),
+        });
     }
 }
 

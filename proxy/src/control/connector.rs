@@ -4,11 +4,14 @@
 //! pings alone would need up to ten seconds to notice a partition.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use berth_process::net::{BoxedIo, Connector};
+use berth_process::own_address::{self, OwnAddress};
 use berth_process::tls;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -18,9 +21,25 @@ use crate::transport::socket::Socket;
 /// controller that is merely busy does not lose its sessions.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(1_500);
 
-/// Creates a connector that trusts the installation's CA.
-pub(crate) fn new(trust: tls::Trust) -> Connector {
-    Connector::custom(Arc::new(move |address| Box::pin(connect(TlsConnector::from(trust.config()), address))))
+/// Creates a connector that trusts the installation's CA. If one of `controllers` is on this host, it follows that one to
+/// the host's new address.
+pub(crate) fn new(trust: tls::Trust, controllers: Vec<String>, data_dir: &Path) -> Connector {
+    let addresses = controllers.iter().filter_map(|it| own_address::of_endpoint(it));
+    let addresses = Mutex::new(Vec::from_iter(addresses.map(|it| OwnAddress::open(it, data_dir))));
+    Connector::custom(Arc::new(move |configured| {
+        let mut current = configured.clone();
+        for own in addresses.lock().iter_mut() {
+            own.check(&controllers);
+            current = own.translate(&current);
+        }
+        let tls = TlsConnector::from(trust.config());
+        if current == configured {
+            return Box::pin(connect(tls, configured));
+        }
+        // On a copy of a host, the controller that responds is still at the configured address.
+        let attempts = [current, configured].map(|address| Box::pin(connect(tls.clone(), address)));
+        Box::pin(async { Ok(futures::future::select_ok(attempts).await?.0) })
+    }))
 }
 
 async fn connect(connector: TlsConnector, address: String) -> io::Result<BoxedIo> {

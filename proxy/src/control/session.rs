@@ -141,6 +141,11 @@ impl Session {
             if ended.code() == tonic::Code::Unauthenticated {
                 self.signer.request_refresh(controller);
             }
+            if ended.code() == tonic::Code::AlreadyExists {
+                // A copy of a host must not go on with the original's listeners and virtual IPs.
+                self.replica.apply(Table::default(), &self.traffic);
+                self.readiness.set_ready(false, ended.message());
+            }
             if exchange.has_table {
                 backoff.reset();
             }
@@ -161,8 +166,11 @@ impl Session {
             ProxiesClient::with_interceptor(self.connector.channel(controller), self.signer.clone())
                 .max_decoding_message_size(usize::MAX);
         let (sender, reports) = mpsc::channel(OUTBOUND);
-        let mut first =
-            Report { digests: self.replica.digests(), ..self.report(connection_state, ReportReason::Tick) };
+        let mut first = Report {
+            digests: self.replica.digests(),
+            boot_id: berth_process::boot::id(),
+            ..self.report(connection_state, ReportReason::Tick)
+        };
         first.target_groups.retain(|group| group.requests > 0);
         if sender.try_send(first).is_err() {
             return Status::internal("cannot queue the first report");

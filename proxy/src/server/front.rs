@@ -21,7 +21,7 @@ const HTTPS_PORT: u16 = 443;
 
 pub(crate) fn health(traffic: &Traffic, routes: &Routes) -> Response<ResponseBody> {
     let (status, text) = match (routes.front.is_withdrawn, traffic.is_starting()) {
-        (true, _) => (StatusCode::SERVICE_UNAVAILABLE, "This host is draining.\n"),
+        (true, _) => (StatusCode::SERVICE_UNAVAILABLE, "This host is draining or impaired.\n"),
         (false, true) => (StatusCode::SERVICE_UNAVAILABLE, "This proxy is starting.\n"),
         (false, false) => (StatusCode::OK, "This host is ready.\n"),
     };

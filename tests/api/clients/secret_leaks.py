@@ -66,6 +66,29 @@ def stores() -> None:
     drive("admin.ConfigureService", service="configured", changes={"secretValues": [{"name": "KEY", "value": mark("configured")}]})
 
 
+def projects() -> None:
+    def deploy(project: str, **request: object) -> None:
+        drive("admin.DeployProject", project=project, **request)
+        view("admin.DeployProject", project=project, planOnly=True, **request)
+        until("the release succeeds", lambda: call("admin.DescribeRelease", project=project)["release"]["status"] == "SUCCEEDED")
+
+    service = {"serviceName": "released", "taskDefinition": "released", "desiredCount": 0}
+    manifest = {"secrets": [{"name": "released", "value": mark("manifest")}], "taskDefinitions": [definition("released")], "services": [service]}
+    deploy("released", manifest=json.dumps(manifest))
+    deploy("released", content=manifest | {"secrets": [{"name": "released", "value": mark("content")}], "services": [{"request": service}]})
+    # A parser's message may quote what it did not expect.
+    for secrets in (mark("list"), [mark("entry")], [{"name": "released", "value": [mark("value")]}]):
+        assert not view("admin.DeployProject", project="released", planOnly=True, manifest=json.dumps({"secrets": secrets, "services": []}))
+    call("admin.RollBackProject", project="released")
+    berth("up", "express", "--image", "berth-app:1", "--port", "8080", "--secret", f"KEY={mark('express')}", "--detach")
+    for project in ("released", "service/express"):
+        assert call("admin.ListReleases", project=project)["releases"][0]["differences"]
+        assert view("admin.ListReleases", project=project) and view("admin.DescribeRelease", project=project)
+        berth("compose", "-p", project, "history")
+        call("admin.CancelRelease", project=project)
+    berth("service", "delete", "express", "--force")
+
+
 def machines() -> None:
     data = {"UserData": b64(f"#!/bin/sh\necho {STORED_MARK}"), "InstanceType": "small", "ImageId": "ami-12345678"}
     drive("asg.CreateLaunchConfiguration", LaunchConfigurationName="hosts{n}", **data)
@@ -202,6 +225,7 @@ def backups() -> None:
     spoil("backup.EnableBackups", store=store | {"passphrase": mark("passphrase")})
     (FLEET / "store").mkdir()
     call("backup.EnableBackups", store={"url": str(FLEET / "store"), "passphrase": mark("passphrase")})
+    drive("backup.SetBackupPassphrase", passphrase=mark("passphrase"))
     berth("backup", "run")
     berth("backup", "save", str(FLEET / "saved"))
 
@@ -236,7 +260,7 @@ def search() -> list[str]:
     return leaks(outputs + logs, values) + leaks(files, values - {STORED_MARK, PRIVATE_KEY}) + leaks(keyless, {PRIVATE_KEY})
 
 
-for scenario in (stores, machines, webhooks, identities, load_balancer, containers, stacks, backups):
+for scenario in (stores, machines, webhooks, identities, load_balancer, containers, stacks, projects, backups):
     scenario()
 problems = uncovered() + search()
 assert not problems, "\n".join(problems)

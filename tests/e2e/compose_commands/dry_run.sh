@@ -29,7 +29,7 @@ ROWS
 prints '' everything
 
 project "x-berth: {domain: [$(seq -s, -f 'd%g.example.test' 21)]}"
-says 0 'did not check all changes.*berth:DryRun' as "$(key viewer default)" compose up --dry-run
+says 0 'did not check all changes.*not authorized' as "$(key viewer default)" compose up --dry-run
 ok as "$deployer" compose up --dry-run 2>notes
 ! grep 'did not check' notes || fail 'the dry run was abandoned'
 ok berth cluster quota default --tasks 1

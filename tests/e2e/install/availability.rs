@@ -1,4 +1,4 @@
-//! Ingress, reboots, a small disk, a full fleet and the Patroni example. The steps are in the scripts of `availability/`.
+//! Ingress, reboots, a small disk, a full fleet, half-alive hosts and the Patroni example. The steps are in the scripts of `availability/`.
 #![expect(clippy::print_stderr, reason = "the scripts report the figures of docs/performance.md")]
 
 use std::path::Path;
@@ -77,6 +77,76 @@ async fn previews_make_room_for_production_after_a_power_cut() {
     })
     .await;
     play(&site, "previews.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reboot_waits_for_locks_with_systemd_252() {
+    with_shell_image(System::Debian12, 1, "locks.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reboot_waits_for_locks_with_systemd_257() {
+    with_shell_image(System::Debian13, 1, "locks.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cures_work_on_the_machines_that_they_name() {
+    with_shell_image(System::Debian13, 3, "cures.py").await;
+}
+
+async fn with_shell_image(system: System, hosts: usize, script: &str) {
+    let Some(disk) = require_system(system).filter(|_| require_shell_image()) else { return };
+    let site = step("boot", async || Site::boot(&disk, hosts).await).await;
+    step("load the image", async || site.load_images(&["berth-shell:1"])).await;
+    step("install", async || site.install_all()).await;
+    play(&site, script).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn traffic_goes_around_a_fault_of_the_network() {
+    with_half_alive_hosts("network").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_hangs_or_turns_read_only_is_named() {
+    with_half_alive_hosts("disks other_disks").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn saturated_cores_and_packet_loss_withdraw_no_host() {
+    with_half_alive_hosts("no_false_alarm").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_stays_itself_through_power_cuts_and_new_addresses() {
+    with_changing_host("same_machine").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_and_rollbacks_of_a_host_are_recognised() {
+    with_changing_host("snapshots").await;
+}
+
+/// `steps` names a function of `identity.py`.
+async fn with_changing_host(steps: &str) {
+    let Some(weed) = require_seaweed() else { return };
+    let Some(site) = super::boot(System::Debian13, &[]).await else { return };
+    step("install", async || {
+        std::fs::copy(weed, site.shared().join("weed"))?;
+        std::fs::write(site.shared().join("store.sh"), SEAWEED)?;
+        std::fs::write(site.shared().join("steps"), steps)?;
+        site.install("m1 m2 m3 --zone m1,m2,m3")?;
+        healthy(&site).await
+    })
+    .await;
+    play(&site, "identity.py").await;
+}
+
+/// `steps` names functions of `half_alive.py`.
+async fn with_half_alive_hosts(steps: &str) {
+    let Some(site) = super::boot(System::Debian13, &[]).await else { return };
+    step("choose the steps", async || Ok(std::fs::write(site.shared().join("steps"), steps)?)).await;
+    play(&site, "half_alive.py").await;
 }
 
 /// `steps` names functions of `three_hosts.py`.

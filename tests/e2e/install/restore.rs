@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use berth_tests::harness::requirement::require_seaweed;
 use berth_tests::harness::site::{CLIENT, Site, System};
 use berth_tests::harness::wait::try_until;
@@ -28,6 +28,7 @@ async fn the_shop_is_restored_after_all_machines_are_wiped() {
     step("deploy the shop", async || shop::deploy(&site, "berth", &site.hosts()).await).await;
     let saved = step("back up", async || back_up(&site).await).await;
     let time = step("lose the orders", async || lose_orders(&site)).await;
+    step("lose the laptop", async || replace_passphrase(&site)).await;
     step("wipe", async || {
         site.wipe(&site.hosts())?;
         // The operator has lost everything but the passphrase, too.
@@ -37,7 +38,7 @@ async fn the_shop_is_restored_after_all_machines_are_wiped() {
     let restore = |file: &str| {
         site.install(&format!("m3 m2 m1 --restore {STORE} --passphrase-file {file} --at {time}"))
     };
-    assert!(format!("{:#}", restore("key.json").unwrap_err()).contains("the passphrase is wrong"));
+    assert!(format!("{:#}", restore("lost").unwrap_err()).contains("the passphrase is wrong"));
     // The images were in no registry, as `berth status` has warned.
     let error = format!("{:#}", restore("passphrase").unwrap_err());
     let of_database = error.lines().find(|line| line.contains("default/shop-db is down: 0 of 1 running"));
@@ -87,6 +88,30 @@ fn lose_orders(site: &Site) -> Result<String> {
     Ok(time.trim().to_owned())
 }
 
+/// No backup is made afterwards, so the restore reads those of the old passphrase.
+fn replace_passphrase(site: &Site) -> Result<()> {
+    let keys = || {
+        site.run(
+            CLIENT,
+            "curl -sSf -H 'Accept: application/json' \
+             http://10.0.0.100:8888/buckets/backups/berth/volumes/us-east-1/default/shop_data/keys/ | \
+             grep -o 'keys/[0-9a-f]\\{64\\}' | sort -u",
+        )
+    };
+    let before = keys()?;
+    site.run(
+        CLIENT,
+        "cp .config/berth/backup-passphrases/default lost; rm -r .config; keys=.config/berth/installations/default; \
+         umask 077; mkdir -p $keys; ssh -F ssh_config m1 cat /etc/berth/controller.json >$keys/controller.json",
+    )?;
+    let said = site.install("m1 m2 m3")?;
+    let warning = said.lines().find(|line| line.contains("does not have the passphrase"));
+    site.run(CLIENT, warning.and_then(|line| line.split('`').nth(1)).with_context(|| said.clone())?)?;
+    let after = keys()?;
+    ensure!(after != before && after.lines().count() == 1, "{before} {after}");
+    Ok(())
+}
+
 async fn check(site: &Site, saved: &BTreeSet<u64>) -> Result<()> {
     let orders =
         try_until(PATIENCE, async || site.run(CLIENT, "curl -sSf -m 20 http://10.0.0.12:8000/orders"))
@@ -103,7 +128,9 @@ async fn check(site: &Site, saved: &BTreeSet<u64>) -> Result<()> {
     ensure!(site.berth("backup list shop_data")?.contains("other history"));
     site.berth("backup verify")?;
     healthy(site).await?;
-    ensure!(!site.berth("status")?.contains("keeps old data"), "blank hosts had no data");
+    let status = site.berth("status")?;
+    ensure!(!status.contains("keeps old data"), "blank hosts had no data");
+    ensure!(!status.contains("host-copied") && !status.contains("rolled-back"), "{status}");
     Ok(())
 }
 

@@ -10,6 +10,8 @@ use berth_tests::harness::wait::try_until;
 use super::{PATIENCE, on_each_host};
 
 pub(super) const IMAGES: [&str; 3] = [POSTGRES, REDIS, SHOP];
+const WAIT: &str = "service wait shop-db shop-queue shop-web shop-worker --timeout 30s";
+const TASKS: usize = 5;
 /// Enough for their list to need more than one packet of 1,400 bytes.
 const ORDERS: usize = 80;
 const FIRST_ORDER: usize = 100_000_000_000_000_000;
@@ -40,7 +42,20 @@ pub(super) async fn has_all_orders(site: &Site, hosts: &[&str]) -> Result<()> {
             let orders: Vec<usize> = serde_json::from_str(&orders)?;
             ensure!(orders.len() == ORDERS, "{host} lists {} of {ORDERS} orders", orders.len());
         }
-        site.berth("service wait shop-db shop-queue shop-web shop-worker --timeout 30s").map(drop)
+        site.berth(WAIT).map(drop)
+    })
+    .await
+}
+
+/// Makes the moves that Berth would make by itself a minute after a reboot, if one host came back last and stayed empty.
+pub(super) async fn even_out(site: &Site) -> Result<()> {
+    try_until(PATIENCE, async || {
+        site.berth(WAIT)?;
+        // No further move is proposed until the task that was replaced has stopped.
+        ensure!(containers(site)?.len() == TASKS, "a task is still moving");
+        let moved = site.berth("service rebalance --output name")?;
+        ensure!(moved.trim().is_empty(), "tasks are moving: {moved}");
+        Ok(())
     })
     .await
 }
@@ -51,7 +66,7 @@ pub(super) fn containers(site: &Site) -> Result<BTreeSet<String>> {
                 docker ps --quiet --filter label=com.amazonaws.ecs.container-name=$name; done \
                 | xargs -r docker inspect --format '{{.Name}} {{.Id}} {{.State.StartedAt}}'";
     let running: BTreeSet<String> = on_each_host(site, line)?.concat().lines().map(str::to_owned).collect();
-    ensure!(running.len() >= 5, "too few containers run: {running:?}");
+    ensure!(running.len() >= TASKS, "too few containers run: {running:?}");
     Ok(running)
 }
 

@@ -1,6 +1,6 @@
-//! Upgrades a cluster of version 0.4.0 that has volumes and backups.
+//! Upgrades a cluster of version 0.4.0 that has volumes and backups, and uses the CLI of 0.5.0 beside this one.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -11,21 +11,49 @@ use tokio::time::Instant;
 
 use super::oracle::Fault;
 use super::project::Project;
-use super::sequence::{Action, Event, Sequence};
+use super::sequence::{Action, Event, Sequence, Step, Tool};
 use super::stage::{Effect, Stage, require_tools};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_from_before_and_after_an_upgrade_from_format_4_are_restored() {
     let Some(tools) = require_tools(System::Debian12) else { return };
-    // This compiles for many minutes the first time, so it comes before the site and its time limit.
-    let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/upgrade.sh"));
-    let earlier = output(build.args(["4d875c61", "package"])).unwrap();
-    let stage = Stage::start(&tools, Some(Path::new(earlier.trim()))).await.unwrap();
+    let stage = Stage::start(&tools, Some(&package_of("4d875c61").unwrap())).await.unwrap();
     Box::pin(upgrade_and_restore(&stage)).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cli_of_format_5_adds_no_writer_and_restarts_nothing() {
+    use Action::{DownAndUp, RenameService, Restart, Scale, SwitchCli};
+    let Some(tools) = require_tools(System::Debian13) else { return };
+    let older = package_of("17ff75ec").unwrap();
+    let stage = Stage::start(&tools, None).await.unwrap();
+    std::fs::copy(older, stage.site.shared().join("older.deb")).unwrap();
+    stage.run("dpkg-deb --extract /srv/older.deb older").await.unwrap();
+    let sequences = [
+        (Tool::OlderCompose, [RenameService, SwitchCli, Scale, RenameService]),
+        (Tool::Compose, [SwitchCli, Restart, DownAndUp, RenameService]),
+    ]
+    .map(|(tool, actions)| Sequence {
+        tool,
+        steps: actions.map(Step::Own).to_vec(),
+        ..Sequence::default()
+    });
+    let findings = Box::pin(super::play(&stage, &sequences, "p")).await;
+    assert!(findings.is_empty(), "{findings:#?}");
+}
+
+/// This compiles for many minutes the first time, so call it before the site's time limit begins. `BERTH_PACKAGE_<commit>`
+/// names a package that exists already.
+fn package_of(commit: &str) -> Result<PathBuf> {
+    let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/upgrade.sh"));
+    let path = std::env::var(format!("BERTH_PACKAGE_{commit}"))
+        .or_else(|_| output(build.args([commit, "package"])))?;
+    Ok(path.trim().into())
+}
+
 async fn upgrade_and_restore(stage: &Stage) -> Result<()> {
-    let sequences = [Sequence::default(), Sequence { has_data_folder: true, recovers: true, steps: vec![] }];
+    let sequences =
+        [Sequence::default(), Sequence { has_data_folder: true, recovers: true, ..Sequence::default() }];
     let mut projects = Vec::new();
     for (number, sequence) in sequences.iter().enumerate() {
         let mut project = Project::new(stage, sequence, format!("p{number}"));

@@ -1,4 +1,4 @@
-//! One Compose project: the operator's commands, and the checks after each step.
+//! One project: the operator's commands, and the checks after each step.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,14 +9,16 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::oracle::{Fault, Oracle, Report, Rows};
-use super::sequence::{Action, Sequence};
+use super::sequence::{Action, Sequence, Tool};
 use super::stage::{Effect, PATIENCE, Stage};
+use super::without_compose;
 
 const UP: &str = "up --detach --wait";
 
 pub(super) struct Project<'a> {
     stage: &'a Stage,
     sequence: &'a Sequence,
+    tool: Tool,
     name: String,
     folder: String,
     service: String,
@@ -43,6 +45,7 @@ impl<'a> Project<'a> {
         Self {
             stage,
             sequence,
+            tool: sequence.tool,
             folder: name.clone(),
             name,
             service: "db".to_owned(),
@@ -56,8 +59,7 @@ impl<'a> Project<'a> {
     }
 
     pub(super) async fn deploy(&mut self) -> Result<Backup> {
-        self.write_file().await?;
-        self.compose(UP).await?;
+        self.up().await?;
         let volumes = self.stage.run("berth volume list --output name").await?;
         let volume = volumes.lines().find(|volume| volume.starts_with(&format!("{}_", self.name)));
         self.volume = volume.context("the project has no volume")?.to_owned();
@@ -68,14 +70,18 @@ impl<'a> Project<'a> {
     pub(super) async fn act(&mut self, action: Action) -> Result<()> {
         let (start, mut effect) = (Instant::now(), Effect::Keeps);
         match action {
+            Action::Restart if matches!(self.tool, Tool::Up | Tool::Stack) => self.up().await?,
             Action::Restart => self.compose("restart").await?,
             Action::RenameService => {
-                self.service.push('x');
-                self.host_name = None;
-                self.write_file().await?;
-                if self.compose(UP).await.is_err() {
-                    self.compose(&format!("{UP} --remove-orphans")).await?;
-                }
+                self.rename("renamed").await?;
+                self.check(effect, start).await?;
+                self.rename("db").await?;
+            }
+            Action::SwitchCli => {
+                self.tool = if self.tool == Tool::Compose { Tool::OlderCompose } else { Tool::Compose };
+                let before = self.await_report().await?.run;
+                self.up().await?;
+                ensure!(self.await_report().await?.run == before, "an unchanged file restarted the service");
             }
             Action::RenameProject => {
                 self.compose("down").await?;
@@ -90,8 +96,8 @@ impl<'a> Project<'a> {
                 self.compose(&format!("{UP} --force-recreate")).await?;
             }
             Action::DownAndUp => {
-                self.compose("down").await?;
-                self.compose(UP).await?;
+                self.down().await?;
+                self.up().await?;
             }
             Action::Discard => {
                 self.compose("down --volumes").await?;
@@ -183,6 +189,42 @@ impl<'a> Project<'a> {
         Ok(self.sequence.recovers && self.stage.run(&events).await?.contains(&announcement))
     }
 
+    /// Without Compose, each call changes a variable. `berth up` names the volume after the service, so it never renames that.
+    async fn up(&self) -> Result<()> {
+        match self.tool {
+            Tool::Up => without_compose::up(self.stage, &self.name, self.recorded).await,
+            Tool::Stack => {
+                without_compose::stack(self.stage, &self.name, Some(&self.service), self.recorded).await
+            }
+            Tool::Compose | Tool::OlderCompose => {
+                self.write_file().await?;
+                self.compose(UP).await
+            }
+        }
+    }
+
+    async fn down(&self) -> Result<()> {
+        match self.tool {
+            Tool::Up => {
+                self.stage.run(&format!("berth service delete {} --force --wait", self.name)).await.map(drop)
+            }
+            Tool::Stack => without_compose::stack(self.stage, &self.name, None, self.recorded).await,
+            Tool::Compose | Tool::OlderCompose => self.compose("down").await,
+        }
+    }
+
+    /// Follows Berth's advice if it refuses.
+    async fn rename(&mut self, service: &str) -> Result<()> {
+        service.clone_into(&mut self.service);
+        let Err(error) = self.up().await else { return Ok(()) };
+        ensure!(format!("{error:#}").contains("write to volume"), error);
+        if self.tool != Tool::Stack {
+            return self.compose(&format!("{UP} --remove-orphans")).await;
+        }
+        self.down().await?;
+        self.up().await
+    }
+
     /// Replicas are declared writers. A service that recovers cannot have two.
     async fn scale(&mut self) -> Result<()> {
         for count in if self.sequence.recovers { [0, 1].as_slice() } else { &[0, 2, 1] } {
@@ -229,7 +271,8 @@ impl<'a> Project<'a> {
 
     async fn compose(&self, arguments: &str) -> Result<()> {
         let (folder, name) = (&self.folder, &self.name);
-        let line = format!("cd {folder}; DATA={name} berth compose --project-name {name} {arguments}");
+        let berth = if self.tool == Tool::OlderCompose { "~/older/usr/bin/berth" } else { "berth" };
+        let line = format!("cd {folder}; DATA={name} {berth} compose --project-name {name} {arguments}");
         self.stage.run(&line).await.map(drop)
     }
 

@@ -9,6 +9,7 @@ use super::stage::HOSTS;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Restart,
+    /// Renames the service, and reverts that.
     RenameService,
     /// Takes the project down, tries it under another name, and goes back.
     RenameProject,
@@ -25,6 +26,19 @@ pub(super) enum Action {
     Restore,
     /// Deletes the rows by mistake, backs up, and restores the backup from before.
     UndoMistake,
+    /// Goes on with the other one of the two CLIs, and deploys the unchanged file.
+    SwitchCli,
+}
+
+/// What deploys a project.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Tool {
+    #[default]
+    Compose,
+    /// `berth compose` of version 0.5.0.
+    OlderCompose,
+    Up,
+    Stack,
 }
 
 /// What affects all projects at once.
@@ -50,6 +64,7 @@ pub(super) enum Step {
 /// The life of one project, which starts with `up` and a backup.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sequence {
+    pub(super) tool: Tool,
     /// The rows are in `./data`, and not in a named volume.
     pub(super) has_data_folder: bool,
     pub(super) recovers: bool,
@@ -71,6 +86,15 @@ const ACTIONS: [Action; 13] = [
     Action::Restore,
     Action::UndoMistake,
 ];
+/// Those that need no Compose file.
+const PLAIN_ACTIONS: [Action; 6] = [
+    Action::Restart,
+    Action::RenameService,
+    Action::DownAndUp,
+    Action::Move,
+    Action::BackUp,
+    Action::Restore,
+];
 const EVENTS: [Event; 7] =
     [Event::Drain, Event::Pause, Event::Reboot, Event::Outage, Event::Night, Event::Drill, Event::Rebuild];
 /// Whether each step of a sequence is shared.
@@ -82,12 +106,19 @@ pub(super) fn round(seed: u64, count: usize) -> Vec<Sequence> {
     let shared = PATTERN.map(|is_shared| {
         is_shared.then(|| Step::Shared(draw(&random, &mut events, &EVENTS), pick(&random, &HOSTS)))
     });
-    let sequence = |number: usize| Sequence {
-        has_data_folder: number & 1 != 0,
-        recovers: number & 2 != 0,
-        steps: shared
-            .map(|step| step.unwrap_or_else(|| Step::Own(draw(&random, &mut actions, &ACTIONS))))
-            .to_vec(),
+    let mut plain = Vec::new();
+    let sequence = |number: usize| {
+        let (tool, left, all) = match number % 10 {
+            8 => (Tool::Up, &mut plain, &PLAIN_ACTIONS[..]),
+            9 => (Tool::Stack, &mut plain, &PLAIN_ACTIONS[..]),
+            _ => (Tool::Compose, &mut actions, &ACTIONS[..]),
+        };
+        Sequence {
+            tool,
+            has_data_folder: tool == Tool::Compose && number & 1 != 0,
+            recovers: tool == Tool::Compose && number & 2 != 0,
+            steps: shared.map(|step| step.unwrap_or_else(|| Step::Own(draw(&random, left, all)))).to_vec(),
+        }
     };
     (0..count).map(sequence).collect()
 }

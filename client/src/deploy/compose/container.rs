@@ -202,7 +202,8 @@ fn environment(mapping: &mut Mapping<'_>) {
     mapping.container.docker_labels = pairs(&mapping.service["labels"]);
     if mapping.container.docker_labels.keys().any(|label| {
         label.starts_with("berth.")
-            && !["berth.writers", super::extension::GROUP_LABEL].contains(&label.as_str())
+            && ![crate::deploy::storage::WRITERS_LABEL, super::extension::GROUP_LABEL]
+                .contains(&label.as_str())
     }) {
         mapping.reject("labels", "must not start with `berth.`, which is reserved");
     }

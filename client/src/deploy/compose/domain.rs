@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use berth_proto::ecs::v1 as ecs;
 
-use super::super::domain::PORTS;
+use super::super::manifest::DOMAIN_PORTS as PORTS;
 use super::super::manifest::DesiredService;
 use super::extension::flag;
 use super::{Scope, text};

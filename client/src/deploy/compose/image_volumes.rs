@@ -20,7 +20,7 @@ const LABEL: &str = "berth-compose.image-volumes";
 const SCRATCH_PATHS: [&str; 7] = ["/run", "/sys", "/tmp", "/var/cache", "/var/log", "/var/run", "/var/tmp"];
 
 /// The volumes of the images that could be read, by image name.
-pub(in crate::deploy) type Declared = BTreeMap<String, Vec<String>>;
+pub(crate) type Declared = BTreeMap<String, Vec<String>>;
 
 /// Adds the volumes of their images to a project's task definitions.
 pub fn add(project: &Project, target: &Target, declared: &Declared, manifest: &mut Manifest) {

@@ -24,7 +24,7 @@ struct Mount<'a> {
 }
 
 /// Returns the Compose keys of the volumes whose names lack the project prefix in a deployed task definition.
-pub(in crate::deploy) fn bare_volumes(definition: &ecs::TaskDefinition) -> Vec<String> {
+pub(crate) fn bare_volumes(definition: &ecs::TaskDefinition) -> Vec<String> {
     match definition.container_definitions.iter().find_map(|one| one.docker_labels.get(BARE_VOLUMES_LABEL)) {
         Some(keys) => keys.split_whitespace().map(str::to_owned).collect(),
         None => {

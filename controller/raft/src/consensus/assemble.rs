@@ -31,7 +31,7 @@ pub(super) struct NodeContext {
     pub(super) id: ControllerId,
     pub(super) peers: Peers,
     pub(super) generation: u64,
-    pub(super) joining: Option<Vec<String>>,
+    pub(super) joining: Option<crate::startup_check::Joining>,
     pub(super) disk: Option<Arc<Disk>>,
 }
 

@@ -87,7 +87,8 @@ async fn a_join_request_without_an_id_or_address_is_rejected() {
     let controller = cluster.bootstrap().await;
     let mut client = client(&controller, &cluster.key);
     let nameless = JoinRequest { address: "127.0.0.1:1".to_owned(), ..JoinRequest::default() };
-    let homeless = JoinRequest { controller_id: 9, address: "somewhere".to_owned(), level: 0 };
+    let homeless =
+        JoinRequest { controller_id: 9, address: "somewhere".to_owned(), ..JoinRequest::default() };
     for request in [nameless, homeless] {
         assert_eq!(client.join(request).await.unwrap_err().code(), Code::InvalidArgument);
     }

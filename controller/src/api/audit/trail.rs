@@ -27,6 +27,7 @@ use super::limits::{
     BATCH_BYTES, CONCURRENT_WRITES, FLUSH_TIMEOUT, PRINCIPAL_RATES, QUEUE_BYTES, SUMMARY_PERIOD,
     UNAUTHENTICATED_RATES, WRITE_PERIOD,
 };
+use super::operation::Kind;
 use super::source::{self, Source};
 use super::throttle::Throttle;
 use super::{operation, resource};
@@ -35,7 +36,7 @@ use crate::store::logs::LogArchive;
 
 /// The audit trail of one controller. Clones share the queue.
 #[derive(Clone)]
-pub struct Trail(Arc<Shared>);
+pub struct Trail(Arc<Shared>, Option<Arc<Mutex<Vec<Call>>>>);
 
 struct Shared {
     /// The archive that stores the events. `None` in a simulation, which records nothing.
@@ -81,20 +82,37 @@ impl Trail {
     pub fn new(archive: Option<Arc<dyn LogArchive>>, scope: Scope, clock: Clock, entropy: Entropy) -> Self {
         // Build the operation table in advance, so that the first call does not wait for it.
         let _ = operation::all();
-        Self(Arc::new(Shared {
-            archive,
-            scope,
-            clock,
-            entropy,
-            queue: Mutex::default(),
-            activities: Mutex::new(Activities::new()),
-            unauthenticated: Mutex::new(Throttle::new(UNAUTHENTICATED_RATES)),
-            principals: Mutex::new(Throttle::new(PRINCIPAL_RATES)),
-            urgent: Notify::new(),
-            stored: Counter::default(),
-            suppressed: Counter::default(),
-            dropped: Counter::default(),
-        }))
+        Self(
+            Arc::new(Shared {
+                archive,
+                scope,
+                clock,
+                entropy,
+                queue: Mutex::default(),
+                activities: Mutex::new(Activities::new()),
+                unauthenticated: Mutex::new(Throttle::new(UNAUTHENTICATED_RATES)),
+                principals: Mutex::new(Throttle::new(PRINCIPAL_RATES)),
+                urgent: Notify::new(),
+                stored: Counter::default(),
+                suppressed: Counter::default(),
+                dropped: Counter::default(),
+            }),
+            None,
+        )
+    }
+
+    /// Returns a trail for calls on a copy of the state. It records reads and denials, and holds changes back.
+    pub(crate) fn for_copy(&self) -> Self {
+        Self(Arc::clone(&self.0), Some(Arc::default()))
+    }
+
+    /// Records the changes that the trail of a copy has held back.
+    pub(crate) fn take_over(&self, of_copy: &Self) {
+        let held = of_copy.1.as_ref().map(|held| std::mem::take(&mut *held.lock()));
+        for mut call in held.unwrap_or_default() {
+            let request = call.request.take();
+            self.observe(call, || request);
+        }
     }
 
     /// Writes queued events to the archive until this future is dropped.
@@ -186,6 +204,10 @@ impl Trail {
     pub(super) fn observe(&self, mut call: Call, request: impl FnOnce() -> Option<Bytes>) {
         if self.0.archive.is_none() {
             return;
+        }
+        let is_change = matches!(call.subject, Subject::Operation(it) if matches!(it.kind, Kind::Change | Kind::ChangeWith(_)));
+        if let Some(held) = self.1.as_ref().filter(|_| is_change && !call.is_denial()) {
+            return held.lock().push(Call { request: request(), ..call });
         }
         call.time_ms = self.0.clock.unix_ms();
         self.note_activity(&call);

@@ -24,6 +24,7 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::disks_server::DisksServer,
         pb::dry_runs_server::DryRunsServer,
         pb::service_setup_server::ServiceSetupServer,
+        pb::projects_server::ProjectsServer,
         pb::watches_server::WatchesServer,
         pb::domains_server::DomainsServer
     ],
@@ -32,6 +33,7 @@ pub(crate) static SERVICE: Definition = Definition {
         reconcile::start_reaper,
         quarantine::reconcile::start,
         ingress::reconcile::start,
+        ingress::reconcile::start_verdicts,
         reboots::reconcile::start,
     ],
     jobs: &[

@@ -81,6 +81,14 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.administrator(&["DescribeDiskUsage", "PruneDisks"]);
     // Each call in a dry run needs its own permissions too.
     operations.any_resource(&["DryRun"]);
+    // The handlers ask for the permissions of the project's services or stacks.
+    operations.any_caller(&[
+        "DeployProject",
+        "RollBackProject",
+        "CancelRelease",
+        "DescribeRelease",
+        "ListReleases",
+    ]);
     security_groups(operations);
     domains(operations);
 }

@@ -24,13 +24,13 @@ pub(crate) static SERVICE: Definition = Definition {
     ],
 };
 
-request_scope! { global: EnableBackupsRequest, DisableBackupsRequest, DescribeBackupsRequest }
+request_scope! { global: EnableBackupsRequest, DisableBackupsRequest, SetBackupPassphraseRequest, DescribeBackupsRequest }
 request_scope! { cluster(|request| Some(&request.cluster)): StartBackupJobsRequest, ListRecoveryPointsRequest, StartRestoreJobRequest }
 
 fn permissions(operations: &mut Operations) {
     operations.any_resource(&["DescribeBackups"]);
     // Whoever chooses the store and the passphrase can read all keys and all data.
-    operations.administrator(&["EnableBackups", "DisableBackups"]);
+    operations.administrator(&["EnableBackups", "DisableBackups", "SetBackupPassphrase"]);
     declare!(operations, StartBackupJobsRequest, |request, needs| {
         if request.volumes.is_empty() || request.installation || request.repair {
             needs.administrator("back up or verify the whole installation, or repair backups");

@@ -216,17 +216,9 @@ async fn supersede_backups(job: &operation::Job) -> String {
                 }
             }
         }
-        if entry.status.latest.is_some() && entry.interval().is_some() {
-            outdated.push(entry.subject);
-        }
+        outdated.push(entry);
     }
-    if outdated.is_empty() {
-        return String::new();
-    }
-    // If the request is lost, the next scheduled backup does the same.
-    let request = Command::Request { subjects: outdated, work: Work::Backup, repairs: false };
-    let _ = job.shared.commit(request.into()).await;
-    "Until its next backup, the volume's newest backup has the data that was replaced.".to_owned()
+    job.replace_backups(outdated).await
 }
 
 /// Records the files that a volume has got as a backup of the instant `now`. No data is copied.

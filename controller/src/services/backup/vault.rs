@@ -16,7 +16,7 @@ use crate::store::backups::{Access, Patience, Store};
 
 /// The file that names the one installation that may write to the store.
 const OWNER: &str = "owner";
-const PASSPHRASE_LENGTH: std::ops::RangeInclusive<usize> = 12..=1_024;
+pub(super) const PASSPHRASE_LENGTH: std::ops::RangeInclusive<usize> = 12..=1_024;
 const CA_BYTES: usize = 64 << 10;
 
 /// The content of [`Plan::sealed`], as JSON.
@@ -32,7 +32,7 @@ pub(super) struct Vault {
     pub(super) plan: Plan,
     pub(super) store: Store,
     pub(super) key: Key,
-    root: Store,
+    pub(super) root: Store,
     passphrase: String,
     cluster_id: String,
 }
@@ -190,7 +190,7 @@ pub(crate) fn authority(shared: &Shared, whole: &Installation) -> Option<String>
     unseal(shared, whole.backup_plan().filter(|plan| plan.enabled_at.is_some())?).ok()?.access.ca
 }
 
-fn unseal(shared: &Shared, plan: &Plan) -> io::Result<Secrets> {
+pub(super) fn unseal(shared: &Shared, plan: &Plan) -> io::Result<Secrets> {
     let text = shared.authenticator.sealing_key().unseal_stored(SEAL_CONTEXT, &plan.sealed);
     let secrets = text.and_then(|text| serde_json::from_str(&text).ok());
     secrets.ok_or_else(|| {

@@ -116,6 +116,9 @@ impl Member {
         let failed = |why: &str| Failure::Permanent(why.to_owned());
         let (region, volume) =
             entry.volume.filter(|_| entry.has_data()).ok_or_else(|| failed("it holds no data yet"))?;
+        if entry.is_held() {
+            return Err(failed("it was rolled back, so its backups are paused; `berth status` has the cure"));
+        }
         let host = berth_validation::volume::connected_host(volume, region)
             .map_err(|_| failed("its host is not connected"))?;
         if !berth_state::volume::view::can_back_up(region, host) {

@@ -188,7 +188,9 @@ impl Backups {
             let whole = self.shared.parts.consensus.view();
             let volumes =
                 subjects.iter().filter_map(|(subject, _)| Some(view::entry(&whole, subject)?.volume?.1));
-            volumes.map(|it| it.active_operation().is_none().then_some(it.epoch)).collect::<Option<Vec<_>>>()
+            volumes
+                .map(|it| it.active_operation().is_none().then_some((it.epoch, it.rollback)))
+                .collect::<Option<Vec<_>>>()
         };
         let first = idle_epochs();
         while first.is_some() && idle_epochs() == first {

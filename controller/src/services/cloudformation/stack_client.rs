@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use berth_stack::{Api, Failure};
 use serde_json::{Value, json};
 
+use super::fellows::Fellows;
 use crate::api::audit::secrets::CallerSecrets;
 use crate::api::client::{Caller, Client};
 
@@ -19,13 +20,19 @@ pub(super) struct StackClient {
     client: Client,
     pub(super) caller: Caller,
     secrets: Arc<CallerSecrets>,
+    fellows: Option<Arc<Fellows>>,
 }
 
 // === impl StackClient ===
 
 impl StackClient {
     pub(super) fn new(client: Client, caller: Caller) -> Self {
-        Self { client, caller, secrets: CallerSecrets::current().unwrap_or_default() }
+        Self { client, caller, secrets: CallerSecrets::current().unwrap_or_default(), fellows: None }
+    }
+
+    /// Returns a client that declares the fellow writers of the service that it deploys.
+    pub(super) fn declaring(self, fellows: Option<Fellows>) -> Self {
+        Self { fellows: fellows.map(Arc::new), ..self }
     }
 
     /// Returns a client whose calls hide these values from the audit trail and from nested stacks' descriptions.
@@ -49,7 +56,16 @@ impl StackClient {
 
 #[tonic::async_trait]
 impl Api for StackClient {
-    async fn call(&self, service: &str, operation: &str, input: Value) -> Result<Value, Failure> {
+    async fn call(&self, service: &str, operation: &str, mut input: Value) -> Result<Value, Failure> {
+        let _turn = match (&self.fellows, service, operation) {
+            (Some(fellows), "ecs", "CreateService" | "UpdateService") => {
+                // Of two services that are created at once, neither would name the other.
+                let turn = self.client.service_changes().lock(fellows.stack.name.clone()).await;
+                fellows.declare(&mut input, &self.client.view())?;
+                Some(turn)
+            }
+            _ => None,
+        };
         Arc::clone(&self.secrets).scope(self.client.call(&self.caller, service, operation, &input)).await
     }
 

@@ -1,4 +1,5 @@
-//! The job that runs a region's ingress program: when the chosen hosts change, after an election, and every few minutes.
+//! The job that runs a region's ingress program: when the chosen hosts or their addresses change, after an election,
+//! and every few minutes.
 //!
 //! The repeated runs undo the late call of a deposed leader, and reveal an expired token before it is needed.
 
@@ -25,7 +26,14 @@ const BACKOFF: (Duration, Duration) = (Duration::from_secs(2), Duration::from_se
 pub(crate) struct Publisher {
     job: Job,
     /// The last success of this leader in each region.
-    succeeded: Mutex<BTreeMap<Option<Region>, (Generation, Instant)>>,
+    succeeded: Mutex<BTreeMap<Option<Region>, Success>>,
+}
+
+struct Success {
+    generation: Generation,
+    /// Their addresses change without a new generation.
+    hosts: Vec<Host>,
+    at: Instant,
 }
 
 impl Worker for Publisher {
@@ -74,17 +82,20 @@ impl Worker for Publisher {
         if let Err(error) = result {
             return Outcome::failed(error);
         }
-        self.succeeded.lock().insert(region, (key, Instant::now()));
+        self.succeeded
+            .lock()
+            .insert(region, Success { generation: key, hosts: hosts(&view), at: Instant::now() });
         Outcome::done(is_news.into(), "the program has published the hosts")
     }
 }
 
 impl Publisher {
     fn due(&self, view: &State) -> Option<Generation> {
-        let generation = view.ingress().generation;
-        let last = self.succeeded.lock().get(&view.region().cloned()).copied();
-        let is_fresh = last.is_some_and(|(done, at)| done == generation && at.elapsed() < REPEAT_AFTER);
-        (!is_fresh && !hosts(view).is_empty()).then_some(generation)
+        let (generation, hosts) = (view.ingress().generation, hosts(view));
+        let is_fresh = self.succeeded.lock().get(&view.region().cloned()).is_some_and(|last| {
+            last.generation == generation && last.hosts == hosts && last.at.elapsed() < REPEAT_AFTER
+        });
+        (!is_fresh && !hosts.is_empty()).then_some(generation)
     }
 
     async fn run(&self, view: &State) -> Result<(), String> {

@@ -1,11 +1,13 @@
-//! Starts the reconciler that chooses the hosts for ingress.
+//! Starts the reconcilers that judge the hosts, and that choose those for ingress.
 
 use std::time::Duration;
 
 use berth_planners::Plan;
+use berth_planners::ecs::verdict;
 use berth_process::shutdown::Shutdown;
 use berth_state::state::State;
 use berth_types::core::time::Timestamp;
+use berth_types::ecs::instance_health;
 
 use crate::reconcile::{Context, Group, WholeRegion, row};
 
@@ -15,6 +17,18 @@ const RESYNC: Duration = Duration::from_millis(500);
 pub(crate) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
     let keys = |view: &State| view.ingress().settings.program.iter().map(|_| WholeRegion).collect();
     Box::new(row("ingress", RESYNC, keys, context, plan).start(shutdown))
+}
+
+pub(crate) fn start_verdicts(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    let keys = |view: &State| Vec::from_iter(verdict::has_evidence(view).then_some(WholeRegion));
+    Box::new(row("verdict", RESYNC, keys, context, plan_verdicts).start(shutdown))
+}
+
+fn plan_verdicts(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
+    if (context.view)().level() < instance_health::LEVEL {
+        return Plan::default();
+    }
+    verdict::plan(view, &(context.liveness)(view).0, now)
 }
 
 fn plan(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {

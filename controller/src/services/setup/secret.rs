@@ -106,9 +106,11 @@ async fn grant(steps: &Steps, arn: &str, role: &str) -> Result<(), Status> {
 }
 
 fn about(name: &str, failure: Status) -> Status {
-    Status::with_details(
-        failure.code(),
-        format!("{name}: {}", failure.message()),
-        failure.details().to_vec().into(),
-    )
+    // As on AWS, this exception has no message.
+    let message = if is(&failure, "ParameterNotFound") {
+        "there is no parameter with this name"
+    } else {
+        failure.message()
+    };
+    Status::with_details(failure.code(), format!("{name}: {message}"), failure.details().to_vec().into())
 }

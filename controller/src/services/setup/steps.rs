@@ -1,6 +1,4 @@
-//! Calls the steps of one request. Each is authorised, limited and audited like a call of its own.
-
-use std::time::Duration;
+//! Calls the steps of one request. Each is authorised and audited like a call of its own, and all are committed together.
 
 use berth_proto::convention::{CLUSTER_TAG, copy_of};
 use berth_proto::ecs::v1 as ecs;
@@ -9,30 +7,41 @@ use berth_proto::operation::Operation;
 use berth_proto::rpc::Portable as _;
 use berth_proto::rpc::client::Client;
 use berth_state::ecs::view::name;
-use berth_types::core::error::ApiError;
+use berth_types::core::error::{ApiError, Exception};
+use berth_types::core::id::ServiceKey;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic::{Extensions, Request, Status};
 
 use crate::api::authorization::probe::Probe;
-use crate::api::error::{Error, IntoStatus as _, THROTTLING, Unauthenticated, aws_exception_of};
+use crate::api::error::{Error, IntoStatus as _, Unauthenticated, aws_exception_of};
 use crate::api::handlers::{Handlers, Shared};
-use crate::api::scratch;
+use crate::api::transaction::{Committed, Transaction};
 use crate::config::region::SelectedRegion;
 
-/// A step waits this long for the rate limit of the caller's key, this many times, so that a request does not end halfway.
-const THROTTLED: (Duration, usize) = (Duration::from_millis(250), 20);
+/// A request begins again at most this often. Each conflict means that another change has succeeded.
+const CONFLICTS: usize = 100;
+
+/// The attempts of one request.
+pub(super) struct Attempts<'a> {
+    shared: &'a Shared,
+    key: ServiceKey,
+    probe: Probe,
+    region: SelectedRegion,
+    turn: Option<OwnedSemaphorePermit>,
+    conflicts: usize,
+}
 
 pub(super) struct Steps {
     /// The names of the cluster and of the service, also if the request had ARNs.
     pub(super) cluster: String,
     pub(super) service: String,
-    routes: Routes,
-    probe: Probe,
-    region: SelectedRegion,
+    transaction: Transaction,
+    caller: Extensions,
     notes: Mutex<Vec<String>>,
 }
 
@@ -48,11 +57,11 @@ pub(super) fn given(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-// === impl Steps ===
+// === impl Attempts ===
 
-impl Steps {
+impl<'a> Attempts<'a> {
     pub(super) fn new(
-        shared: &Shared,
+        shared: &'a Shared,
         extensions: &Extensions,
         cluster: &str,
         service: &str,
@@ -63,44 +72,45 @@ impl Steps {
         let view = shared.parts.consensus.view().in_region(region.0.as_ref());
         let cluster = name::cluster(given(cluster).as_deref(), &view).map_err(Error::from)?;
         let key = name::service(service, &cluster, &view).map_err(Error::from)?;
-        let routes = match shared.transport.get() {
-            Some(transport) => transport
-                .upgrade()
-                .ok_or_else(|| Status::unavailable("The controller is stopping."))?
-                .routes(),
-            // The handlers of a dry run have no transport, and their consensus is the copy.
-            None => {
-                scratch::routes_on(shared.parts.consensus.clone(), shared, probe.operations(), used_services)
-            }
-        };
-        Ok(Self {
-            cluster: cluster.to_string(),
-            service: key.name.to_string(),
-            routes,
-            probe,
-            region,
-            notes: Mutex::default(),
-        })
+        Ok(Self { shared, key, probe, region, turn: None, conflicts: 0 })
     }
 
-    /// Returns steps that change only a copy of the state.
-    pub(super) async fn on_copy(&self, shared: &Shared) -> Result<Self, Status> {
-        Ok(Self {
-            routes: scratch::routes(
-                shared,
-                shared.installation().await?,
-                self.probe.operations(),
-                used_services,
-            ),
-            cluster: self.cluster.clone(),
-            service: self.service.clone(),
-            probe: self.probe.clone(),
-            region: self.region.clone(),
-            notes: Mutex::default(),
-        })
+    pub(super) async fn read(&self) -> Result<Steps, Status> {
+        let transaction = Transaction::begin(self.shared, self.probe.operations(), used_services).await?;
+        let mut caller = Extensions::new();
+        caller.insert(self.probe.principal().clone());
+        caller.insert(self.region.clone());
+        let (cluster, service) = (self.key.cluster.to_string(), self.key.name.to_string());
+        Ok(Steps { cluster, service, transaction, caller, notes: Mutex::default() })
     }
 
-    /// The operation must change nothing but the state, because it also runs on the copy.
+    /// Requests that have had a conflict take turns. Otherwise n of them would write n² log entries.
+    pub(super) async fn begin(&mut self) -> Result<Steps, Status> {
+        if self.conflicts > 0 && self.turn.is_none() {
+            self.turn = Some(self.shared.service_changes.lock(self.key.to_string()).await);
+        }
+        self.read().await
+    }
+
+    pub(super) async fn commit(&mut self, steps: Steps) -> Result<Committed, Status> {
+        let committed =
+            steps.transaction.commit(self.shared, self.region.0.as_ref(), &self.key, None).await?;
+        self.conflicts += usize::from(committed == Committed::Conflict);
+        if self.conflicts > CONFLICTS {
+            let message = format!(
+                "Other requests keep changing service {}, so this one changed nothing. Try again.",
+                self.key.name
+            );
+            return Err(ApiError::new(Exception::Conflict, message).into_status());
+        }
+        Ok(committed)
+    }
+}
+
+// === impl Steps ===
+
+impl Steps {
+    /// The operation must change nothing but the state, because it runs on a copy.
     pub(super) fn call<R: Operation>(&self, request: R) -> BoxFuture<'_, Result<R::Response, Status>> {
         let response = self.send(R::PATH, request.written());
         Box::pin(async {
@@ -109,23 +119,13 @@ impl Steps {
     }
 
     async fn send(&self, path: &'static str, message: Vec<u8>) -> Result<Bytes, Status> {
-        let mut client = Client::<_, ()>::new(self.routes.clone()).max_decoding_message_size(usize::MAX);
-        let (mut caller, mut attempts) = (Extensions::new(), 0);
-        caller.insert(self.probe.principal().clone());
-        caller.insert(self.region.clone());
-        let response = loop {
-            let request = Request::from_parts(MetadataMap::new(), caller.clone(), message.clone());
-            match Box::pin(client.send_encoded(request, path)).await {
-                Err(status) if is(&status, THROTTLING) && attempts < THROTTLED.1 => attempts += 1,
-                // The headers of the step's response do not belong into the response of the whole request.
-                result => {
-                    break result.map_err(|it| {
-                        Status::with_details(it.code(), it.message(), it.details().to_vec().into())
-                    })?;
-                }
-            }
-            tokio::time::sleep(THROTTLED.0).await;
-        };
+        let mut client =
+            Client::<_, ()>::new(self.transaction.routes()).max_decoding_message_size(usize::MAX);
+        let request = Request::from_parts(MetadataMap::new(), self.caller.clone(), message);
+        // The headers of the step's response do not belong into the response of the whole request.
+        let response = Box::pin(client.send_encoded(request, path))
+            .await
+            .map_err(|it| Status::with_details(it.code(), it.message(), it.details().to_vec().into()))?;
         if let Some(text) = response.metadata().get("berth-warning").and_then(|text| text.to_str().ok()) {
             self.note(&format!("warning: {text}"));
         }

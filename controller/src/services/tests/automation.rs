@@ -7,11 +7,15 @@ use berth_proto::ecs::v1 as ecs;
 use berth_proto::ecs::v1::task_definitions_client::TaskDefinitionsClient;
 use berth_proto::elb::v2 as elb;
 use berth_proto::rpc::client::Transport;
+use berth_state::command::Command;
+use berth_types::ecs::command::{Taggable, Tagging};
+use berth_types::ecs::service::TRANSACTION_LEVEL;
 use futures::TryStreamExt as _;
 
 use super::cases;
 use super::controller::exception;
-use super::fixture::web_definition;
+use super::fixture::{deployment_of, web_definition};
+use super::service::rival_update;
 
 fn expose(port: i32) -> pb::ExposeServiceRequest {
     let ports = vec![pb::ExposedPort { container_port: 8080, port, ..Default::default() }];
@@ -119,6 +123,51 @@ cases!(
             assert!(response.container.unwrap().secrets[0].value_from().contains(":secret:default/web/KEY"));
         }
     }),
+    (
+        ConfigureService,
+        Succeeded,
+        a_change_is_one_entry_and_begins_again_after_a_conflict,
+        async |controller| {
+            let mut client = Box::pin(start(controller.signed())).await;
+            for (level, revision) in [(TRANSACTION_LEVEL - 1, "web:2"), (TRANSACTION_LEVEL, "web:3")] {
+                controller.consensus.apply(Command::RaiseLevel(level)).unwrap();
+                controller.consensus.limit_level(level);
+                let (before, generation) =
+                    (controller.view().revision(), controller.service_named("web").generation);
+                controller.consensus.inject_races([vec![rival_update(&controller, "web", generation)]]);
+                let mut request = configure("OLD");
+                request.changes.as_mut().unwrap().secret_values[0].value = level.to_string();
+                let service = client.configure_service(request).await.unwrap().into_inner().service.unwrap();
+                assert_eq!(
+                    controller.view().revision(),
+                    before + 3,
+                    "the rival, the conflict and the change"
+                );
+                assert!(service.task_definition().ends_with(revision) && service.desired_count() == 9);
+                assert_eq!(deployment_of(&service), controller.service_named("web").deployments[0].id);
+            }
+        }
+    ),
+    (
+        ExposeService,
+        Succeeded,
+        a_tag_conflicts_even_with_steps_that_only_read_the_service,
+        async |controller| {
+            let mut client = Box::pin(start(controller.signed())).await;
+            controller.consensus.apply(Command::RaiseLevel(TRANSACTION_LEVEL)).unwrap();
+            let (before, resource) = (
+                controller.view().revision(),
+                Taggable::Service(controller.service_named("web").key.clone()),
+            );
+            let tagging = Tagging { resource, put: Vec::new(), remove: vec!["team".to_owned()] };
+            controller.consensus.inject_races([vec![Command::TagResource(tagging)]]);
+            client
+                .expose_service(pb::ExposeServiceRequest { prepare_only: true, ..expose(81) })
+                .await
+                .unwrap();
+            assert_eq!(controller.view().revision(), before + 3);
+        }
+    ),
     (ConfigureService, Rejected, a_rejected_change_stores_no_secret, async |controller| {
         let mut client = Box::pin(start(controller.signed())).await;
         let (before, mut missing) = (controller.view().revision(), configure("OLD"));

@@ -31,6 +31,7 @@ struct Script {
     before: VecDeque<Vec<Command>>,
     failures: VecDeque<ProposeError>,
     without_leader: bool,
+    highest_level: Option<u32>,
     /// The term in which this controller believes it leads, and the actual current term.
     leads: Option<(u64, u64)>,
     /// Committed commands that are not applied to the local state until the next linearizable read.
@@ -71,6 +72,11 @@ impl FakeConsensus {
     /// Makes the next proposal fail with `error`.
     pub(super) fn fail(&self, error: ProposeError) {
         self.script.lock().failures.push_back(error);
+    }
+
+    /// Refuses commands above this feature level from now on.
+    pub(super) fn limit_level(&self, level: u32) {
+        self.script.lock().highest_level = Some(level);
     }
 
     /// Makes all later linearizable reads fail because there is no leader.
@@ -124,6 +130,11 @@ impl Consensus for FakeConsensus {
         lags.then(|| Basis { condition: Condition::Revision(view.revision()), view })
     }
 
+    fn check(&self, command: &Command) -> Result<(), ProposeError> {
+        let is_too_new = self.script.lock().highest_level.is_some_and(|level| command.level() > level);
+        if is_too_new { Err(ProposeError::TooNew) } else { Ok(()) }
+    }
+
     async fn propose_if(
         &self,
         condition: Condition,
@@ -134,6 +145,7 @@ impl Consensus for FakeConsensus {
     }
 
     async fn propose(&self, command: Command) -> Result<(Revision, Outcome), ProposeError> {
+        self.check(&command)?;
         let (before, failure) = {
             let mut script = self.script.lock();
             (script.before.pop_front(), script.failures.pop_front())

@@ -68,6 +68,7 @@ fn every_operation_has_a_success_and_a_rejection_case() {
         super::cluster::COVERED,
         super::dry_run::COVERED,
         super::automation::COVERED,
+        super::projects::COVERED,
         super::task_definition::COVERED,
         super::task::COVERED,
         super::task::LISTING,

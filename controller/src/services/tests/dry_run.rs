@@ -41,6 +41,16 @@ cases!(
         assert_eq!(codes[1..], [Code::Ok, Code::Ok, Code::Unimplemented]);
         assert_eq!(controller.view().revision(), before);
     }),
+    (DryRun, Succeeded, a_call_fails_if_an_older_controller_would_make_it_fail, async |controller| {
+        controller.consensus.limit_level(0);
+        let mut definition = web_definition();
+        definition.container_definitions[0].docker_options =
+            Some(ecs::DockerOptions { pids_limit: Some(9), ..Default::default() });
+        let calls = [DryRunRequest::default(), call("RegisterTaskDefinition", &definition)];
+        let responses = DryRunsClient::new(controller.signed()).dry_run(stream::iter(calls)).await.unwrap();
+        let response = responses.into_inner().message().await.unwrap().unwrap();
+        assert!(response.message.contains("Upgrade all controllers"), "{response:?}");
+    }),
     (DryRun, Rejected, the_first_message_carries_no_call, async |controller| {
         let calls = stream::iter([call("RegisterTaskDefinition", &web_definition())]);
         assert_eq!(

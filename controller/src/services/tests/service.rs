@@ -60,7 +60,7 @@ fn advance(controller: &Controller, name: &str) -> AdvanceService {
 }
 
 /// Returns a competing update of the service, as if from another controller.
-fn rival_update(controller: &Controller, name: &str, generation: u64) -> Command {
+pub(super) fn rival_update(controller: &Controller, name: &str, generation: u64) -> Command {
     Command::UpdateService(Box::new(ServiceUpdate {
         key: controller.service_named(name).key.clone(),
         generation,
@@ -293,12 +293,29 @@ cases!(
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 1).await;
         let generation = controller.service_named("web").generation;
-        let rivals: Vec<_> =
-            (0..8).map(|later| vec![rival_update(&controller, "web", generation + later)]).collect();
+        let rivals: Vec<_> = (0..=crate::limits::CONTENDED_RETRIES as u64)
+            .map(|later| vec![rival_update(&controller, "web", generation + later)])
+            .collect();
         controller.consensus.inject_races(rivals);
         let answer = controller.services().update_service(scale("web", 5)).await;
         assert_eq!(code_and_retry(answer), (tonic::Code::Aborted, true));
     }),
+    (
+        UpdateService,
+        Rejected,
+        a_request_that_has_read_an_older_generation_changes_nothing,
+        async |controller| {
+            controller.define(small_definition("small")).await;
+            let expected_generation = controller.serve("web", "small", 1).await.generation;
+            let request = |count| pb::UpdateServiceRequest { expected_generation, ..scale("web", count) };
+            controller.services().update_service(request(2)).await.unwrap();
+            assert_eq!(
+                exception(controller.services().update_service(request(3)).await),
+                "ConflictException"
+            );
+            assert_eq!(controller.service_named("web").desired_count, 2);
+        }
+    ),
     (UpdateService, Rejected, only_an_active_service_is_updated, async |controller| {
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 1).await;

@@ -23,6 +23,7 @@ request_scope! {
     MoveVolumeRequest,
     ReleaseVolumeRequest,
     DeleteVolumeRequest,
+    AcceptVolumeRequest,
     CancelVolumeOperationRequest,
     BackupVolumeRequest,
     RestoreVolumeRequest,

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use berth_proto::agent::v1::VolumeAccess;
 use berth_proto::agent::v1::volume_access::Action;
+use berth_state::backup::view::Entry;
 use berth_state::command::Command;
 use berth_state::state::{RegionView, State};
 use berth_state::volume::view;
+use berth_types::backup;
 use berth_types::core::id::{InstanceId, Region};
 use berth_types::volume::{self, Kind, Method, Operation, Phase, Progress, Source, Step, Volume};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -78,7 +80,7 @@ impl Job {
             Kind::Delete => self.supervise(Box::pin(self.delete())).await,
             // The restore has already replaced the files, so complete it instead of failing it.
             Kind::Restore if self.operation.phase >= Phase::Verified => {
-                self.supervise(Box::pin(self.bind_restored())).await
+                self.supervise(Box::pin(self.bind_unpacked())).await
             }
             Kind::Backup | Kind::Restore => {
                 self.record(Step::Fail("The client or its controller disconnected.".to_owned())).await
@@ -115,7 +117,9 @@ impl Job {
             let kept =
                 if action == Action::Replace { self.record_kept(&self.volumes[0]).await? } else { None };
             checksum?;
-            Ok(kept.unwrap_or_default() + &self.bind_restored().await?)
+            Ok(format!("{} {}", kept.unwrap_or_default().trim_end(), self.bind_unpacked().await?)
+                .trim()
+                .to_owned())
         }))
         .await
     }
@@ -157,6 +161,31 @@ impl Job {
         Ok(old
             .map(|old| format!("The previous data remains on container instance {old}."))
             .unwrap_or_default())
+    }
+
+    /// Ends a restore from a client's file.
+    async fn bind_unpacked(&self) -> Result<String, Failure> {
+        let note = self.bind_restored().await?;
+        let (whole, region) = (self.shared.parts.consensus.view(), self.view());
+        let entries = self.volumes.iter().map(|it| Entry::of_volume(&whole, &region, it)).collect();
+        Ok(format!("{note} {}", self.replace_backups(entries).await).trim().to_owned())
+    }
+
+    /// Asks for a backup of restored data that the store lacks. Otherwise the next restore or recovery would bring back what
+    /// was replaced. Returns a warning for the time until then.
+    pub(crate) async fn replace_backups(&self, mut restored: Vec<Entry<'_>>) -> String {
+        restored.retain(|it| it.status.latest.is_some());
+        if restored.is_empty() {
+            return String::new();
+        }
+        let subjects =
+            Vec::from_iter(restored.into_iter().filter(|it| it.interval().is_some()).map(|it| it.subject));
+        if !subjects.is_empty() {
+            // If the request is lost, the next scheduled backup does the same.
+            let request = backup::Command::Request { subjects, work: backup::Work::Backup, repairs: false };
+            let _ = self.shared.commit(request.into()).await;
+        }
+        "Until its next backup, the volume's newest backup has the data that was replaced.".to_owned()
     }
 
     async fn delete(&self) -> Result<String, Failure> {

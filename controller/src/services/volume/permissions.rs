@@ -19,6 +19,7 @@ pub(super) fn declare(operations: &mut Operations) {
         operations,
         MoveVolumeRequest
             | ReleaseVolumeRequest
+            | AcceptVolumeRequest
             | DeleteVolumeRequest
             | CancelVolumeOperationRequest
             | BackupVolumeRequest

@@ -1,4 +1,4 @@
-//! The part of a session that is about the host itself: its lease, its health and its reboots.
+//! The part of a session that is about the host itself: its identity, its lease, its health and its reboots.
 
 use berth_proto::agent::v1::{Lease, controller_message};
 use berth_state::state::State;
@@ -8,6 +8,48 @@ use futures::FutureExt as _;
 use super::{Connection, EndReason};
 
 impl Connection {
+    /// Ends the session if its credential is no longer valid, or another machine acts for the host. Called for every
+    /// message in either direction, so a revocation takes effect within one heartbeat.
+    pub(super) async fn check_credential(&mut self) -> Result<(), EndReason> {
+        let whole = self.sessions.consensus.view();
+        if whole.instance_anywhere(self.instance).is_some_and(|host| self.machine.is_replaced(host)) {
+            return Err("another boot or machine acts for the host");
+        }
+        if self.credential.check_instance(self.instance, &whole).is_ok() {
+            return Ok(());
+        }
+        self.sessions.exec_streams.end_of_instance(self.instance);
+        if whole.hosts().is_revoked(self.instance) {
+            self.record_agent_shutdown().await;
+        }
+        Err("its credential is no longer accepted")
+    }
+
+    pub(super) async fn send_identity_check(&mut self, view: &State) -> Result<(), EndReason> {
+        let Some(check) = view.instance(self.instance).and_then(|host| self.machine.next_check(host)) else {
+            return Ok(());
+        };
+        self.send(controller_message::Message::Identity(check)).await
+    }
+
+    pub(super) fn propose_identity(&mut self) {
+        if self.in_flight.is_some() || !std::mem::take(&mut self.machine.is_due) {
+            return;
+        }
+        let (view, proposer) = (self.view(), self.sessions.proposer.clone());
+        let (host, level) = (view.instance(self.instance), self.sessions.consensus.view().level());
+        let Some(command) = host.and_then(|host| self.machine.command(host, level, proposer.now())) else {
+            return;
+        };
+        let command = view.addressed(command);
+        let write = async move {
+            // The next heartbeat tries again, so a lost race or a full disk need not end the session.
+            let _ = proposer.propose(command).await;
+            (0, Ok(()))
+        };
+        self.in_flight = Some(write.boxed());
+    }
+
     /// A lease needs a linearizable read that shows the instance as connected; see `berth_types::ecs::lease`. On a slow
     /// link that takes longer than a heartbeat, so the session goes on meanwhile, and ignores further requests.
     pub(super) fn request_lease(&mut self, lease: Lease) {
@@ -37,9 +79,11 @@ impl Connection {
         let (view, level) = (self.view(), self.sessions.consensus.view().level());
         let Some(known) = view.instance(self.instance) else { return };
         let report = self.health.boot.as_ref().filter(|_| level >= boot::LEVEL);
-        let command = report.and_then(|report| berth_state::reboot::view::record(known, report));
+        let command = report.and_then(|report| berth_state::reboot::view::record(known, report, level));
         if let Some(command) =
-            command.or_else(|| self.health.next_command(self.instance, &known.health, level))
+            command.or_else(|| self.health.next_command(self.instance, &known.health, level)).or_else(|| {
+                self.health.checks_command(self.instance, &known.health, level, self.sessions.proposer.now())
+            })
         {
             let (proposer, command) = (self.sessions.proposer.clone(), view.addressed(command));
             self.in_flight = Some(async move { (0, proposer.propose(command).await.map(drop)) }.boxed());

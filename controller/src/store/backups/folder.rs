@@ -25,6 +25,18 @@ pub(super) fn serve(root: &Path, path: &str, request: &Request, body: &[Bytes]) 
     }
 }
 
+pub(super) fn directories(dir: &Path) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?.collect::<io::Result<Vec<_>>>()?,
+    };
+    Ok(entries
+        .iter()
+        .filter(|it| it.path().is_dir())
+        .filter_map(|it| it.file_name().into_string().ok())
+        .collect())
+}
+
 fn list(dir: &Path) -> io::Result<Vec<(String, u64)>> {
     let mut files = Vec::new();
     let entries = match fs::read_dir(dir) {

@@ -45,7 +45,7 @@ async fn a_session_sends_a_table_only_in_its_turn() {
     let proxies = Box::pin(proxies(turns)).await;
     let credential = Keyring::new(&proxies.identity).credential("shared".into());
     let (id, host, progress) = ("proxy".to_owned(), "host".to_owned(), Arc::default());
-    let connection = Connection { proxies, id, host, level: 0, credential, progress };
+    let connection = Connection { proxies, id, host, boot_id: String::new(), level: 0, credential, progress };
     let ((desired, updates), (tables, mut sent)) = (watch::channel(None), mpsc::channel(1));
     desired.send_replace(Some(DesiredRouting {
         revision: 1,

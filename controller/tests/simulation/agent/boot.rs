@@ -30,6 +30,11 @@ impl Agent {
         self.host.borrow_mut().system.report.is_reboot_required = true;
     }
 
+    /// An empty text releases the lock.
+    pub(crate) fn set_lock(&self, holder: &str) {
+        holder.clone_into(&mut self.host.borrow_mut().system.report.blocked_by);
+    }
+
     /// Acts as if somebody had typed `reboot` on the host.
     pub(crate) fn shut_down(&self) {
         self.host.borrow_mut().system.report.is_shutting_down = true;

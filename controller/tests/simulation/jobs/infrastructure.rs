@@ -25,7 +25,7 @@ pub(super) const FAULTY_DRIVER: &str = "faulty";
 const KEYED_JOBS: [&str; 5] = ["acme-certificate", "machine", "machine-driver", "volume", "volume-cleanup"];
 
 /// The reconcilers. Their planners are pure functions, and `process::reconcile` tests how a failing one is quarantined.
-const PLANNERS: [&str; 21] = [
+const PLANNERS: [&str; 22] = [
     "service",
     "queue",
     "instance",
@@ -45,6 +45,7 @@ const PLANNERS: [&str; 21] = [
     "guardduty",
     "archive-expiry",
     "ingress",
+    "verdict",
     "reboot",
     "reaper",
 ];

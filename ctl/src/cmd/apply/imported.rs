@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use berth_client::stack::{Data, DesiredStack, Stacks, tag};
 use berth_proto::cloudformation::v1::{Parameter, Stack};
 use berth_stack::template::{Template, parse_document};
 use serde::de::DeserializeOwned;
@@ -16,7 +17,6 @@ use super::Apply;
 use super::change::{Kind, Resource, Step};
 use super::compose::load::entries;
 use super::manifest::plain_name;
-use super::stack::{Data, DesiredStack, Stacks, tag};
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::{api, input};
@@ -136,7 +136,9 @@ impl Run<'_> {
         let (mut outputs, mut steps) = (Parameters::new(), Vec::new());
         for (name, template) in &self.templates {
             let known = self.existing.get(name);
-            steps.push(step(self.desired(name, template, &outputs).0.compare(known)?, name));
+            let (stack, _) = self.desired(name, template, &outputs);
+            stack.check_credentials(self.context)?;
+            steps.push(step(stack.compare(known)?, name));
             outputs.extend(known.into_iter().flat_map(outputs_of));
         }
         Ok(steps)

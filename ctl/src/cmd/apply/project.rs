@@ -20,6 +20,7 @@ mod lifecycle;
 mod logs;
 mod members;
 mod ps;
+mod releases;
 mod up;
 
 const COUNTERPARTS: &str = "for top, use `exec SERVICE ps`; for stats, `berth top`; for events, `berth events`; for images, \
@@ -35,6 +36,7 @@ Examples:
   berth compose logs -f web
   berth compose exec db psql -U postgres
   berth compose run --rm web ./manage.py migrate
+  berth compose -p shop rollback
   berth compose -p shop down")]
 pub(crate) struct Compose {
     #[command(flatten)]
@@ -68,6 +70,12 @@ enum Verb {
     Up(up::Up),
     /// Delete the services, their load balancers and their networks; volumes stay
     Down(down::Down),
+    /// List the releases, or show what one has changed
+    History(releases::History),
+    /// Bring all services back to an earlier release; data stays as it is
+    Rollback(releases::Rollback),
+    /// End the release in progress; what it has changed stays
+    Cancel(releases::Cancel),
     /// List the tasks
     Ps(ps::Ps),
     /// Show the logs
@@ -132,6 +140,9 @@ impl Compose {
             Verb::Run(run) => return Box::pin(run.run(context, files)).await,
             Verb::Up(up) => return Box::pin(up.run(context, files)).await,
             Verb::Down(down) => Box::pin(down.run(context, files)).await,
+            Verb::History(history) => Box::pin(history.run(context, files)).await,
+            Verb::Rollback(rollback) => Box::pin(rollback.run(context, files)).await,
+            Verb::Cancel(cancel) => Box::pin(cancel.run(context, files)).await,
             Verb::Ps(ps) => Box::pin(ps.run(context, files)).await,
             Verb::Logs(logs) => Box::pin(logs.run(context, files)).await,
             Verb::Restart(stop) => Box::pin(stop.restart(context, files)).await,

@@ -1,8 +1,6 @@
 //! The subcommands of `berth backup` for scheduled backups.
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
 use berth_proto::backup::v1 as pb;
@@ -10,15 +8,16 @@ use clap::{Args, Subcommand};
 use prost_types::Timestamp;
 use tokio::time::Instant;
 
+use super::passphrase::{self, SetPassphrase};
 use super::store::StoreOptions;
 use crate::cmd::{notify, volume};
 use crate::context::{Context, Session};
-use crate::failure::{Exit, Failure, OrUsage as _};
+use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
 use crate::time::{date_time, parse_duration};
 use crate::view::backup as view;
 use crate::wait::POLL;
-use crate::{api, input, inventory};
+use crate::{api, input};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Scheduled {
@@ -26,6 +25,8 @@ pub(crate) enum Scheduled {
     Enable(Enable),
     /// Stop scheduled backups; nothing is deleted
     Disable,
+    /// Replace the passphrase of all backups; the old one is not needed
+    SetPassphrase(SetPassphrase),
     /// Show the newest backup of everything, or all backups of a volume
     #[command(visible_alias = "ls")]
     List {
@@ -128,6 +129,7 @@ impl Scheduled {
         match self {
             Self::Enable(enable) => show(context, &Box::pin(enable.run(context, session)).await?),
             Self::Disable => show(context, &session.client.call(pb::DisableBackupsRequest {}).await?),
+            Self::SetPassphrase(set) => Box::pin(set.run(context, session)).await,
             Self::List { volume: None, installation: false } => {
                 show(context, &session.client.call(pb::DescribeBackupsRequest {}).await?)
             }
@@ -168,8 +170,10 @@ impl Enable {
                 return Err(Failure::usage("name the store: `berth backup enable URL`"));
             }
             if store.passphrase.is_none() {
-                store.passphrase =
-                    Some(input::value_of(None, Some(generated.insert(passphrase_file(context)?)))?);
+                store.passphrase = Some(input::value_of(
+                    None,
+                    Some(generated.insert(passphrase::generate(&passphrase::path(context)?)?)),
+                )?);
             }
         }
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
@@ -189,9 +193,7 @@ impl Enable {
             ));
         }
         if keeps_passphrase {
-            context.output.note(
-                "The passphrase stays the same. To change it, give --passphrase-file with an empty store.",
-            );
+            context.output.note("The passphrase stays the same. `berth backup set-passphrase` changes it.");
         }
         notify::offer(context, &session.client, "failed backups").await;
         Ok(enabled)
@@ -315,23 +317,6 @@ async fn wait(
         progress.update_all(&lines);
         tokio::time::sleep(POLL).await;
     }
-}
-
-/// Returns the path of the profile's generated passphrase. It is written before it is used, and never replaced. It is
-/// not among the profile's keys, because `berth uninstall --delete-data` deletes those.
-fn passphrase_file(context: &Context) -> Result<String, Failure> {
-    let (directory, keys) = (context.home.join("backup-passphrases"), inventory::directory(context)?);
-    let path = directory.join(keys.file_name().unwrap_or_default());
-    if !path.exists() {
-        let write = || {
-            std::fs::create_dir_all(&directory)?;
-            let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-            writeln!(file, "{:032x}", rand::random::<u128>())?;
-            file.sync_all()
-        };
-        write().or_usage(|| format!("writing {}", path.display()))?;
-    }
-    Ok(path.display().to_string())
 }
 
 /// Returns the end of the second that `text` names, because lists show times without their fractions.

@@ -48,10 +48,9 @@ impl StoreOptions {
             ca: self.store_ca.as_deref().map(input::read_text).transpose()?,
             access_key_id,
             secret_access_key,
-            // restic trims a password file in the same way.
             passphrase: passphrase
                 .or_else(|| variable("BERTH_BACKUP_PASSPHRASE"))
-                .map(|text| text.trim_start_matches('\u{feff}').trim().to_owned()),
+                .map(|text| super::passphrase::trimmed(&text)),
         })
     }
 }

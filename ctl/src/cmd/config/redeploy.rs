@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::Rollout;
 use crate::api;
+use crate::cmd::conflict::should_repeat;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::names::short;
@@ -41,7 +42,7 @@ impl Redeploy {
         let (mut started, mut failures) = (Vec::new(), Vec::new());
         for (session, service) in services(context).await? {
             let name = format!("{}/{}", session.cluster, service.service_name());
-            match Box::pin(deploy(&session, &service, changed)).await {
+            match Box::pin(deploy(&session, service, changed)).await {
                 Ok(None) => {}
                 Ok(Some(updated)) => {
                     context.output.note(&format!("Deploying {name}."));
@@ -92,6 +93,22 @@ async fn services(context: &Context) -> Result<Vec<(Session, ecs::Service)>, Fai
 /// Starts a deployment if the service uses the value, and returns the updated service.
 async fn deploy(
     session: &Session,
+    mut service: ecs::Service,
+    changed: Changed<'_>,
+) -> Result<Option<ecs::Service>, Failure> {
+    let (name, mut conflicts) = ([service.service_name().to_owned()], 0);
+    loop {
+        match Box::pin(attempt(session, &service, changed)).await {
+            Err(failure) if should_repeat(&failure, &mut conflicts) => {
+                service = api::services(session, &name).await?.services.pop().unwrap_or_default();
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn attempt(
+    session: &Session,
     service: &ecs::Service,
     changed: Changed<'_>,
 ) -> Result<Option<ecs::Service>, Failure> {
@@ -122,6 +139,7 @@ async fn deploy(
     let request = ecs::UpdateServiceRequest {
         cluster: session.cluster(),
         service: service.service_name.clone(),
+        expected_generation: service.generation.filter(|_| task_definition.is_some()),
         task_definition,
         force_new_deployment: Some(true),
         ..Default::default()

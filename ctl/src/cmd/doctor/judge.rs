@@ -13,7 +13,7 @@ mod network;
 #[cfg(test)]
 mod tests;
 
-/// Older engines can deadlock.
+/// Older engines can deadlock, and prune named volumes too.
 const DOCKER_MAJOR_MIN: u32 = 23;
 
 /// A clock that is further off is not being synchronised.
@@ -75,8 +75,8 @@ fn docker(facts: &Facts) -> Vec<Check> {
     };
     let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
     let engine = if major.is_some_and(|major| major < DOCKER_MAJOR_MIN) {
-        Check::new("docker", Status::Warning, format!("Docker {version} can deadlock"))
-            .cure(format!("Upgrade to Docker {DOCKER_MAJOR_MIN} or later."))
+        Check::new("docker", Status::Warning, format!("Docker {version} can deadlock, and its `prune --volumes` deletes the volumes of stopped services"))
+            .cure(format!("Upgrade to Docker {DOCKER_MAJOR_MIN} or later. To free space, use `berth disk prune`."))
     } else {
         Check::new("docker", Status::Ok, format!("Docker {version}"))
     };

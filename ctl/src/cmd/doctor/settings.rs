@@ -53,6 +53,12 @@ impl Settings {
         }
     }
 
+    pub(super) fn is_installed() -> bool {
+        ["agent.env", "proxy.env", "controller.env"]
+            .iter()
+            .any(|name| Path::new(CONFIG_DIR).join(name).exists())
+    }
+
     /// Reads the settings of the systemd units. What is missing or unreadable has its default.
     pub(super) fn installed() -> Self {
         let directory = Path::new(CONFIG_DIR);

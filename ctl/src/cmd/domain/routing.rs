@@ -1,13 +1,13 @@
 //! The routing settings of a service's domains, for `berth up` and `berth domain route`.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_client::domain::{path_target, timeout_seconds};
+use berth_client::deploy::deployed;
+use berth_client::domain::{change_routing, merged_routing, path_target, timeout_seconds};
 use berth_proto::admin::v1 as pb;
+use berth_proto::ecs::v1::Service;
 use clap::Args;
 
-use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::time::parse_duration;
@@ -34,6 +34,27 @@ pub(crate) struct RoutingArgs {
     allow_http: Option<bool>,
 }
 
+/// Reports the targets that have got a deployment since they were read. With a timeout, waits for them.
+pub(crate) async fn until_targets_deployed(
+    context: &Context,
+    session: &Session,
+    before: &[Service],
+    timeout: Option<Duration>,
+) -> Result<(), Failure> {
+    let mut started = Vec::new();
+    for old in before {
+        let Some(new) = deployed::service(session, old.service_name()).await? else { continue };
+        if primary(old).map(|it| &it.id) != primary(&new).map(|it| &it.id) {
+            context.output.note(&format!("Deploying {} for its paths.", new.service_name()));
+            started.push((new.service_name().to_owned(), primary(&new).cloned()));
+        }
+    }
+    if let Some(timeout) = timeout.filter(|_| !started.is_empty()) {
+        Box::pin(until_all_deployed(context, session, started, timeout)).await?;
+    }
+    Ok(())
+}
+
 // === impl RoutingArgs ===
 
 impl RoutingArgs {
@@ -45,48 +66,30 @@ impl RoutingArgs {
         service: &str,
         timeout: Option<Duration>,
     ) -> Result<pb::DomainsResponse, Failure> {
-        let known = session.client.call(super::list(session, service)).await?;
-        if known.domains.is_empty() && !self.path.is_empty() {
-            return Err(Failure::usage(format!("--path needs a domain, and {service} has none"))
-                .hint(format!("add one with `berth domain add {service} NAME`")));
-        }
-        let routing = self.merged_onto(known.routing.into_values().next().unwrap_or_default());
-        if routing.from_file {
-            return Err(Failure::rejected(format!("the routing of {service} comes from a Compose file"))
-                .hint("change its `x-berth`, and deploy the project again"));
-        }
-        let targets =
-            routing.paths.values().map(|it| if it.service.is_empty() { service } else { &it.service });
-        let targets = Vec::from_iter(targets.map(str::to_owned).collect::<BTreeSet<_>>());
-        let before = api::services(session, &targets).await?.services;
-        let (cluster, service) = (session.cluster.clone(), service.to_owned());
-        let response = session
-            .client
-            .call(pb::UpdateDomainRoutingRequest { cluster, service, routing: Some(routing) })
-            .await?;
-        let mut started = Vec::new();
-        for (old, new) in before.iter().zip(&api::services(session, &targets).await?.services) {
-            if primary(old).map(|it| &it.id) != primary(new).map(|it| &it.id) {
-                context.output.note(&format!("Deploying {} for its paths.", new.service_name()));
-                started.push((new.service_name().to_owned(), primary(new).cloned()));
-            }
-        }
-        if let Some(timeout) = timeout.filter(|_| !started.is_empty()) {
-            Box::pin(until_all_deployed(context, session, started, timeout)).await?;
-        }
+        let before = self.targets(session, service).await?;
+        let response = change_routing(session, service, &self.changes().unwrap_or_default()).await?;
+        until_targets_deployed(context, session, &before, timeout).await?;
         Ok(response)
     }
 
-    fn merged_onto(&self, mut routing: pb::DomainRouting) -> pb::DomainRouting {
-        routing.paths.retain(|path, _| !self.remove_path.contains(path));
-        routing.paths.extend(self.path.iter().cloned());
-        routing
-            .public_paths
-            .retain(|path| !self.remove_path.contains(path) && !self.public_path.contains(path));
-        routing.public_paths.extend(self.public_path.iter().cloned());
-        routing.timeout_seconds = self.request_timeout.map_or(routing.timeout_seconds, timeout_seconds);
-        routing.allow_http = self.allow_http.unwrap_or(routing.allow_http);
-        routing
+    /// Returns `None` if no flag is given.
+    pub(crate) fn changes(&self) -> Option<pb::DomainRoutingChanges> {
+        (*self != Self::default()).then(|| pb::DomainRoutingChanges {
+            timeout_seconds: self.request_timeout.map(timeout_seconds),
+            paths: self.path.iter().cloned().collect(),
+            public_paths: self.public_path.clone(),
+            removed_paths: self.remove_path.clone(),
+            allow_http: self.allow_http,
+        })
+    }
+
+    /// Reads the services to which the paths of `service` will go.
+    pub(crate) async fn targets(&self, session: &Session, service: &str) -> Result<Vec<Service>, Failure> {
+        let known = deployed::find(session, super::list(session, service)).await?.unwrap_or_default();
+        let routing = merged_routing(known, &self.changes().unwrap_or_default());
+        let names =
+            routing.paths.values().map(|it| if it.service.is_empty() { service } else { &it.service });
+        deployed::named(session, names.map(str::to_owned).collect()).await
     }
 }
 

@@ -1,13 +1,12 @@
 //! Turns the description of a resource into its properties, by the schema of the request that creates it. A member that
 //! the schema lacks gets a note, so a new feature of AWS is never dropped silently.
 
-use berth_proto::ecs::v1::CreateServiceRequest;
 use prost_reflect::MessageDescriptor;
 use serde_json::{Value, json};
 
 use super::draft::Draft;
 use super::{items, text};
-use crate::json::HasDescriptor as _;
+use crate::json::descriptor;
 
 /// Converts `described` for the message `request`. `ignored` lists its members that are status, or handled by the caller.
 pub(super) fn convert(
@@ -16,13 +15,11 @@ pub(super) fn convert(
     described: &Value,
     (request, ignored): (&str, &str),
 ) -> Value {
-    let schema = CreateServiceRequest::schema_descriptor()
-        .parent_pool()
-        .get_message_by_name(&format!("berth.{request}"));
+    let schema = descriptor(&format!("berth.{request}"));
     let mut members = described.as_object().cloned().unwrap_or_default();
     members.retain(|key, _| !has(ignored, key));
     let mut unknown = |path: &str| draft.note(subject, format!("`{path}` is not supported, and is left out"));
-    message(&schema.expect("callers name a message of the schema"), &members.into(), "", &mut unknown)
+    message(&schema, &members.into(), "", &mut unknown)
 }
 
 /// Removes the property at a path such as `A/B`, in which a list stands for all its items. Notes it if it was set.

@@ -70,14 +70,14 @@ impl Selected {
         Ok(Self { name, profile, installation, keys: keys.map(Path::to_owned) })
     }
 
-    /// Rejects hosts that are known to belong to another installation than this profile's.
+    /// Rejects hosts that are known to belong to another installation than this profile's, and copies.
     pub(crate) fn check_owns(&self, hosts: &[Host]) -> Result<(), Failure> {
         let is_foreign = |host: &&Host| {
             let theirs = &host.facts.installation;
             !theirs.is_empty() && self.installation.as_ref().is_some_and(|ours| ours != theirs)
         };
         match hosts.iter().find(is_foreign) {
-            None => Ok(()),
+            None => super::copy::check_none(hosts),
             Some(host) => Err(Failure::usage(format!(
                 "{} belongs to another installation than profile `{}`",
                 host.destination(),

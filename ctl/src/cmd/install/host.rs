@@ -53,6 +53,8 @@ pub(crate) struct Facts {
     /// The ID of the installation whose keys the host has.
     pub(crate) installation: String,
     pub(crate) host_id: String,
+    /// Whether the machine was refused as a copy of another.
+    pub(crate) is_copy: bool,
     pub(crate) controller_data: bool,
     pub(crate) controller_flags: Flags,
     pub(crate) agent_flags: Flags,

@@ -8,6 +8,7 @@ ETC=/etc/berth
 DAEMON=/etc/docker/daemon.json
 PROBE_IMAGE=berth-install-check:1
 FETCHED=/var/lib/private/berth-fetched
+ORIGINAL=/var/lib/berth-original
 DOCKER_REPOSITORY=https://download.docker.com/linux
 
 has() { command -v "$1" >/dev/null; }
@@ -25,7 +26,13 @@ those() {
     printf '[%s]' "${list#,}"
 }
 
-flags_of() { sed -n 's/^ *BERTH_FLAGS=//p' "$ETC/$1.env" 2>/dev/null | tail -n 1 | tr -d '\042\047'; }
+# The flags as they are in effect: a server follows its host to a new address without changing its file.
+flags_of() {
+    from=$(field configured "/var/lib/berth-$1/own-address.json" | tr -cd 0-9. | sed 's/\./[.]/g')
+    to=$(field current "/var/lib/berth-$1/own-address.json" | tr -cd 0-9.)
+    sed -n 's/^ *BERTH_FLAGS=//p' "$ETC/$1.env" 2>/dev/null | tail -n 1 | tr -d '\042\047' | sed "${from:+s/\\b$from\\b/$to/g}"
+}
+is_copy() { [ -e /var/lib/berth-agent/copy ] || [ -e /var/lib/berth-controller/copy ] || [ -e $ETC/copy ]; }
 field() { name=$1; shift; cat "$@" 2>/dev/null | sed -n "s/.*\"$name\": *\"\([^\"]*\)\".*/\1/p" | head -n 1; }
 is_active() { systemctl --quiet is-active "berth-$1"; }
 has_controller_data() { [ -n "$(ls -A /var/lib/private/berth-controller/)$(ls -A /var/lib/berth-controller/)" ]; }
@@ -90,7 +97,7 @@ facts() {
     printf '"hostId":%s,"controllerData":%s,' "$(text "$(field host_id $ETC/agent.json $ETC/proxy.json)")" "$(truth has_controller_data)"
     for unit in controller agent proxy; do printf '"%sFlags":%s,' $unit "$(text "$(flags_of $unit)")"; done
     printf '"active":%s,"ready":%s,' "$(those is_active controller agent proxy)" "$(those is_ready controller agent proxy)"
-    printf '"wasReady":%s,' "$(those was_ready controller agent proxy)"
+    printf '"wasReady":%s,"isCopy":%s,' "$(those was_ready controller agent proxy)" "$(truth is_copy)"
     printf '"version":%s,' "$(text "$(/usr/bin/berth-agent --version 2>/dev/null | cut -d ' ' -f 2)")"
     printf '"debVersion":%s,' "$(text "$(deb_version)")"
     printf '"package":%s}\n' "$(text "$(sed -n "s/ $(stamp)\$//p" $ETC/package 2>/dev/null)")"
@@ -350,6 +357,31 @@ forget_instance() {
     rm -rf /var/lib/berth-agent/ledger
 }
 
+# forget_original NAME: makes a copy of a host blank. Volumes stay, and the servers' data moves to the folder that it prints.
+forget_original() {
+    # The servers' own marks move away with their data, and an interrupted run must still find a copy.
+    touch $ETC/copy
+    for unit in proxy agent controller; do systemctl --quiet disable --now "berth-$unit"; done
+    docker ps --all --quiet --filter label=berth.container-instance | xargs -r docker rm --force >/dev/null
+    /usr/bin/berth-agent --remove-task-network
+    rm -f $ETC/host-seed.json $ETC/controller.env $ETC/*.was-ready
+    mkdir -p $ORIGINAL
+    kept=$(mktemp -d $ORIGINAL/XXXXXX)
+    for unit in proxy agent controller; do
+        rm -f $ETC/$unit.json
+        data=$(readlink -f /var/lib/berth-$unit)
+        mkdir "$kept/$unit"
+        # The folder itself may be a mount point.
+        [ ! -d "$data" ] || find "$data" -mindepth 1 -maxdepth 1 -exec mv -t "$kept/$unit" {} +
+        [ ! -e $ETC/$unit.env ] || flags $unit "$(flags_of $unit | sed -E 's/--(address|host-name)[ =][^ ]*|--behind-nat//g')"
+    done
+    printf '127.0.1.1 %s\n' "$1" >>/etc/hosts
+    hostnamectl set-hostname "$1" 2>/dev/null || { echo "$1" >/etc/hostname && hostname "$1"; }
+    sync
+    rm $ETC/copy
+    echo $ORIGINAL
+}
+
 # erase keep|delete all|one VOLUME...: removes Berth. `one` means that the installation goes on without this host.
 erase() {
     data=$1 extent=$2
@@ -390,7 +422,7 @@ erase() {
         /usr/share/zsh/vendor-completions/_berth /usr/share/fish/vendor_completions.d/berth.fish
     if [ "$data" = delete ]; then
         for unit in controller agent proxy; do rm -rf --one-file-system /var/lib/berth-$unit /var/lib/private/berth-$unit; done
-        rm -rf $ETC $FETCHED
+        rm -rf $ETC $FETCHED $ORIGINAL
     fi
     systemctl daemon-reload
 }

@@ -60,7 +60,7 @@ impl Environment {
     }
 
     /// Sets `flag` to `value`. Does nothing if `value` is `None`.
-    pub(super) fn set(&mut self, flag: &str, value: Option<&str>) -> Result<(), Failure> {
+    pub(crate) fn set(&mut self, flag: &str, value: Option<&str>) -> Result<(), Failure> {
         value.map_or(Ok(()), |value| self.add(&[flag.to_owned(), value.to_owned()]))
     }
 
@@ -82,7 +82,7 @@ impl Environment {
         }
     }
 
-    pub(super) fn store(&self) -> Result<(), Failure> {
+    pub(crate) fn store(&self) -> Result<(), Failure> {
         write_private(&self.path, &self.text()).or_usage(|| format!("writing {}", self.path.display()))
     }
 

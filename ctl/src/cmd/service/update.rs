@@ -9,11 +9,11 @@ use clap::{ArgGroup, Args};
 use serde_json::Value;
 
 use super::settings::Settings;
-use crate::api;
+use crate::cmd::conflict::should_repeat;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
-use crate::input;
 use crate::wait::WaitArgs;
+use crate::{api, input};
 
 /// Update a service
 #[derive(Debug, Args)]
@@ -69,6 +69,26 @@ impl Update {
         if request.priority.is_some() {
             require_support(session, "a priority").await?;
         }
+        (request.cluster, request.service) = (session.cluster(), Some(name));
+        let mut conflicts = 0;
+        let response = loop {
+            let completed = Box::pin(self.complete(session, request.clone(), lacks_hooks)).await?;
+            match session.client.call(completed).await {
+                Err(failure)
+                    if request.expected_generation.is_none() && should_repeat(&failure, &mut conflicts) => {}
+                response => break response?,
+            }
+        };
+        super::show_changed(context, session, &response, response.service.as_ref(), &self.wait).await
+    }
+
+    async fn complete(
+        &self,
+        session: &Session,
+        mut request: UpdateServiceRequest,
+        lacks_hooks: bool,
+    ) -> Result<UpdateServiceRequest, Failure> {
+        let name = request.service().to_owned();
         let lacks_deployment =
             self.settings.changes_deployment() && request.deployment_configuration.is_none();
         let lacks_network = self.settings.network.is_given() && request.network_configuration.is_none();
@@ -77,6 +97,7 @@ impl Update {
             // `UpdateService` replaces whole configurations, so start from the service's current values.
             let response = api::services(session, std::slice::from_ref(&name)).await?;
             let known = response.services.into_iter().next().unwrap_or_default();
+            request.expected_generation = request.expected_generation.or(known.generation);
             if lacks_deployment {
                 request.deployment_configuration = known.deployment_configuration;
             } else if lacks_hooks && let Some(given) = &mut request.deployment_configuration {
@@ -98,16 +119,13 @@ impl Update {
             }
         }
         self.change(&mut request);
-        request.cluster = session.cluster();
-        request.service = Some(name);
-        let response = session.client.call(request).await?;
-        super::show_changed(context, session, &response, response.service.as_ref(), &self.wait).await
+        Ok(request)
     }
 
-    fn change(&mut self, request: &mut UpdateServiceRequest) {
-        let settings = &mut self.settings;
+    fn change(&self, request: &mut UpdateServiceRequest) {
+        let settings = &self.settings;
         request.deployment_configuration = settings.deployment(request.deployment_configuration.take());
-        request.task_definition = settings.task_definition.take().or_else(|| request.task_definition.take());
+        request.task_definition = settings.task_definition.clone().or_else(|| request.task_definition.take());
         request.desired_count = settings.desired_count.or(request.desired_count);
         request.idle_seconds = settings.sleep.idle_seconds().or(request.idle_seconds);
         request.expires_in_seconds = settings.sleep.expires_in_seconds().or(request.expires_in_seconds);
@@ -120,18 +138,18 @@ impl Update {
         request.enable_execute_command = settings.enable_execute_command.or(request.enable_execute_command);
         request.availability_zone_rebalancing =
             settings.availability_zone_rebalancing.map(i32::from).or(request.availability_zone_rebalancing);
-        request.replace_volumes.append(&mut self.replace_volume);
+        request.replace_volumes.extend_from_slice(&self.replace_volume);
         if self.force_new_deployment {
             request.force_new_deployment = Some(true);
         }
         if !settings.capacity_provider.is_empty() {
-            let items = std::mem::take(&mut settings.capacity_provider);
+            let items = settings.capacity_provider.clone();
             request.capacity_provider_strategy = Some(CapacityProviderStrategyItemList { items });
             // ECS accepts a new capacity provider strategy only with a forced deployment.
             request.force_new_deployment = Some(true);
         }
         if !settings.placement_constraint.is_empty() {
-            let items = std::mem::take(&mut settings.placement_constraint);
+            let items = settings.placement_constraint.clone();
             request.placement_constraints = Some(PlacementConstraintList { items });
         }
     }

@@ -22,13 +22,19 @@ pub(super) fn hosts(
     };
     let host = |name: &String| {
         let entry = inventory.hosts.iter().find(|entry| entry.destination == *name || entry.name == *name);
-        let entry = entry.ok_or_else(|| {
+        let entry = entry.cloned().or_else(|| of_joined(name, joined)).ok_or_else(|| {
             Failure::usage(format!("`berth install` has installed no host {name} for this profile"))
                 .hint("remove other hosts with `berth host revoke`, `berth instance deregister` and `berth controller remove`")
         })?;
-        Ok(Host { facts: facts(entry, controllers, joined)?, remote: Remote::new(&entry.destination, ssh)? })
+        Ok(Host { facts: facts(&entry, controllers, joined)?, remote: Remote::new(&entry.destination, ssh)? })
     };
     named.iter().map(host).collect()
+}
+
+/// Describes a host that came by `berth join`, unless its name is ambiguous. Its address is unknown, so no controller matches.
+fn of_joined(name: &str, joined: &[Joined]) -> Option<Entry> {
+    let is_unique = joined.iter().filter(|record| record.name == name).count() == 1;
+    is_unique.then(|| Entry { destination: name.to_owned(), name: name.to_owned(), ..Entry::default() })
 }
 
 fn facts(entry: &Entry, controllers: &[Controller], joined: &[Joined]) -> Result<Facts, Failure> {
@@ -53,6 +59,22 @@ fn facts(entry: &Entry, controllers: &[Controller], joined: &[Joined]) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_joined_host_is_found_by_a_unique_name() {
+        let record =
+            |name: &str| Joined { name: name.to_owned(), host_id: format!("id-{name}"), ..Joined::default() };
+        let leader = [Controller {
+            address: "a:7400".to_owned(),
+            leader: true,
+            reachable: true,
+            ..Default::default()
+        }];
+        let (inventory, joined) = (Inventory::default(), ["c", "d", "d"].map(record));
+        let find = |name: &str| hosts(&[name.to_owned()], &inventory, &inventory.ssh, Some(&leader), &joined);
+        assert_eq!(find("c").unwrap()[0].facts.host_id, "id-c");
+        assert!(find("d").is_err() && find("e").is_err());
+    }
 
     #[test]
     fn a_host_is_lost_only_if_its_agent_and_its_controller_are() {

@@ -284,6 +284,7 @@ impl<'a> Planner<'a> {
             cluster: spec.cluster.clone(),
             status: InstanceStatus::Active,
             boot: Box::default(),
+            identity: Box::default(),
             connected: true,
             connected_at: self.now,
             capacity,

@@ -61,6 +61,10 @@ pub fn permit(view: &State, subject: Subject<'_>, now: Timestamp) -> Result<Perm
                 return Err("its agent is not connected".to_owned());
             }
             check_volumes(view, host)?;
+            // Once the tasks are stopping, the agent waits by itself, and for a shorter time.
+            if let Some(lock) = host.boot.lock().filter(|_| !host.boot.has_reached(Phase::Stopping)) {
+                return Err(lock);
+            }
             if host.boot.reboot.as_ref().is_some_and(|reboot| reboot.cause == Cause::Forced) {
                 return Ok(Permit::default());
             }
@@ -91,9 +95,9 @@ pub(crate) fn is_reliable(view: &State, task: &Task, now: Timestamp) -> bool {
     let is_warm = task.observed.started_at.is_some_and(|at| now.since(at) >= UNCHECKED_WARM_UP);
     is_working(view, task)
         && (is_warm || task.observed.health == Health::Healthy)
-        && view
-            .instance(task.instance)
-            .is_some_and(|host| host.has_agent() && !host.boot.report.is_shutting_down)
+        && view.instance(task.instance).is_some_and(|host| {
+            host.has_agent() && !host.boot.report.is_shutting_down && !host.are_tasks_withdrawn()
+        })
 }
 
 // === impl Surroundings ===
@@ -152,7 +156,7 @@ fn check_controllers(around: &Surroundings<'_>) -> Result<(), String> {
 /// A host that the operator has drained or removed is not missed.
 fn check_hosts(view: &State, host: &ContainerInstance, around: &Surroundings<'_>) -> Result<(), String> {
     let is_down = |other: &ContainerInstance| {
-        (!other.takes_tasks() || around.silent.contains(&other.id))
+        (!other.takes_tasks() || other.is_withdrawn() || around.silent.contains(&other.id))
             && other.status == InstanceStatus::Active
             && !around.installation.hosts.is_revoked(other.id)
     };

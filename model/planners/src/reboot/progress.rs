@@ -37,7 +37,7 @@ impl Progress<'_> {
                 stopping.or_else(|| self.clients(reboot).filter(|_| reboot.cause == Cause::Shutdown))
             }
             Phase::Rebooting if reboot.boot_id == host.boot.report.boot_id || !self.has_settled() => {
-                Some("it has not come back".to_owned())
+                self.lock(reboot).or_else(|| Some("it has not come back".to_owned()))
             }
             Phase::Rebooting => None,
             Phase::Starting => self.recovery(reboot),
@@ -50,6 +50,13 @@ impl Progress<'_> {
             // Something else may have failed since the slot was granted.
             None => disruption::permit(view, Subject::Host(host, self.around), self.now),
         }
+    }
+
+    /// Returns the lock that keeps a host up although it may reboot.
+    pub(super) fn lock(&self, reboot: &Reboot) -> Option<String> {
+        let report = &self.host.boot.report;
+        let is_up = self.host.has_agent() && !report.is_shutting_down && report.boot_id == reboot.boot_id;
+        self.host.boot.lock().filter(|_| is_up)
     }
 
     /// Returns whether the host is back, and has had time to set up its network.

@@ -22,7 +22,7 @@ impl Placer<'_> {
     /// none does, the check is as likely to be wrong as all hosts are, and trying is better than waiting.
     pub(super) fn avoid_faults(&mut self, service: Option<&Service>) {
         let hosts = || self.candidates.iter().map(|candidate| candidate.instance);
-        if hosts().all(|host| host.health.faults.is_empty()) {
+        if hosts().all(|host| host.health.deterrent(true).is_none()) {
             return;
         }
         let uses_network = uses_network(self.request.facts, service);

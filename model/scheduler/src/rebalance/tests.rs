@@ -308,3 +308,21 @@ proptest! {
         prop_assert!(most - least <= 1, "{:?}", by_zone);
     }
 }
+
+#[test]
+fn a_task_is_not_moved_away_from_its_host_path() {
+    let mut world = World::new(&[(1, "a")]);
+    world.create(4);
+    world.run(30);
+    let stored = world.machine.state.task_definitions.get_mut(&definition("web", 1, 10, 10).key).unwrap();
+    let mut message = stored.definition.to_owned_message();
+    let host = pb::HostVolumeProperties { source_path: Some("/srv/uploads".into()) };
+    message.volumes.push(pb::Volume { host: Some(host), ..Default::default() });
+    std::sync::Arc::make_mut(stored).definition = Wire::new(message);
+    world.machine.register(instance(2, "b", 1000, 1000));
+    assert_eq!(world.run(120).0, 0);
+    let World { machine, policy, .. } = &world;
+    let asked =
+        propose(&machine.state, &ClusterName::new(CLUSTER), Scope::Requested(None), machine.now, policy);
+    assert!(asked.moves.is_empty() && asked.skipped[0].1.contains("keep data"), "{asked:?}");
+}

@@ -1,11 +1,18 @@
 //! Relates the faults of hosts to a service: whether a better host exists, and whether a deployment must wait.
 
+use std::time::Duration;
+
 use berth_state::ecs::view::fargate;
+use berth_state::ecs::view::fault::uses_network;
+use berth_state::ecs::view::quarantine::overlap_obstacle;
 use berth_state::state::State;
+use berth_types::core::time::Timestamp;
 use berth_types::ecs::instance_health::FaultKind;
 use berth_types::ecs::service::{Deployment, Service};
+use berth_types::ecs::task::Task;
 
 use crate::eligibility::suitable_hosts;
+use crate::mobility::is_dispensable;
 
 /// The stop reason for a task that could not finish starting, because its host's container runtime hangs.
 pub(super) const HUNG_RUNTIME_REASON: &str = "The container runtime of the task's host is not responding";
@@ -14,11 +21,46 @@ pub(super) const HUNG_RUNTIME_REASON: &str = "The container runtime of the task'
 pub(super) const NETWORK_REASON: &str =
     "The task's host has a network fault, so load balancers could not reach the task";
 
+/// The stop reason for a task that is replaced on another host, because its own is withdrawn.
+pub(super) const WITHDRAWN_REASON: &str = "The task's host has a fault of its network or its disk";
+
+/// Most faults of a provider end sooner, and other replicas serve meanwhile.
+const EVACUATION_DELAY: Duration = Duration::from_mins(2);
+
+/// If a task should leave its withdrawn host, returns from when. It does not wait if nobody can reach it, and its
+/// service has no task elsewhere.
+pub(super) fn evacuation_time(
+    view: &State,
+    service: &Service,
+    task: &Task,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let health = &view.instance(task.instance)?.health;
+    let withdrawn_at = health.withdrawn_at?;
+    let is_affected = health.fault(FaultKind::Writes).is_some()
+        || uses_network(&view.task_definition(&task.definition)?.facts, Some(service));
+    // A replacement does not count, or it would call off the move that it belongs to.
+    let has_replica = view.tasks_of(&service.key).any(|other| {
+        other.created_at < withdrawn_at
+            && other.is_running()
+            && view.instance(other.instance).is_some_and(|host| host.connected && !host.are_tasks_withdrawn())
+    });
+    // A task without data keeps serving while its host's disk stalls, as a rented disk does under a large write.
+    let is_cut_off =
+        [FaultKind::Network, FaultKind::Address].into_iter().any(|kind| health.fault(kind).is_some());
+    let delay = if has_replica || !is_cut_off { EVACUATION_DELAY } else { Duration::ZERO };
+    // A host whose disk hangs cannot stop a task, so a replacement that waits for the stop would never start.
+    let can_move = task.scheduling.volumes.is_empty()
+        && is_dispensable(view, task, now)
+        && !(health.is_stuck() && overlap_obstacle(view, service, task).is_some());
+    (is_affected && can_move).then(|| withdrawn_at.plus(delay))
+}
+
 /// Returns whether a host without any fault suits the deployment's tasks.
 pub(super) fn has_sound_host(view: &State, service: &Service, deployment: &Deployment) -> bool {
     suitable_hosts(view, service, deployment)
         .iter()
-        .any(|host| host.takes_tasks() && host.health.faults.is_empty())
+        .any(|host| host.takes_tasks() && host.health.deterrent(true).is_none())
 }
 
 /// If tasks fail to start on every host that suits the deployment, returns the service event that says so.
@@ -29,7 +71,9 @@ pub(super) fn start_obstacle(view: &State, service: &Service, deployment: &Deplo
     let hosts = suitable_hosts(view, service, deployment);
     let mut first = None;
     for host in hosts {
-        let fault = host.health.fault(FaultKind::Disk).or_else(|| host.health.fault(FaultKind::Starts))?;
+        let fault = [FaultKind::Writes, FaultKind::Disk, FaultKind::Starts]
+            .iter()
+            .find_map(|kind| host.health.fault(*kind))?;
         first = first.or(Some((host.id, fault)));
     }
     let (host, fault) = first?;

@@ -8,7 +8,6 @@ use berth_planners::Policy;
 use berth_state::state::State;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::container_instance::ContainerInstance;
-use berth_types::ecs::instance_health::FaultKind;
 use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{Health, Task, TaskStatus};
 use berth_types::ecs::task_definition::Facts;
@@ -37,7 +36,7 @@ pub(super) enum Readiness {
 /// The inputs for evaluating the health of a service's tasks.
 pub(super) struct HealthEvaluator<'a> {
     view: &'a State,
-    now: Timestamp,
+    pub(super) now: Timestamp,
     policy: &'a Policy,
     /// The health check grace period: the time after a task's start during which failed health checks are ignored.
     grace: Duration,
@@ -79,7 +78,10 @@ impl<'a> HealthEvaluator<'a> {
         let is_cut_off = readiness == Readiness::Unhealthy
             && task.observed.health != Health::Unhealthy
             && self.blames_network(instance);
-        if is_cut_off {
+        // A task that gets no requests must not let a deployment stop one that does.
+        let is_idle =
+            readiness == Readiness::Healthy && self.service.is_balanced() && self.view.is_bypassed(task);
+        if is_cut_off || is_idle {
             (readiness, changes_at) = (Readiness::Warming, Some(self.now.plus(BLAME_RECHECK)));
         }
         if is_settling {
@@ -110,7 +112,7 @@ impl<'a> HealthEvaluator<'a> {
     /// them.
     fn blames_network(&self, instance: &ContainerInstance) -> bool {
         let is_suspect = |host: &ContainerInstance| {
-            host.health.fault(FaultKind::Network).is_some()
+            host.health.is_cut_off()
                 || host.health.network_recovered_at.is_some_and(|at| self.now < at.plus(NETWORK_RECOVERY))
         };
         let is_widespread = || {

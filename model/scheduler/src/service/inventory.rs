@@ -9,7 +9,6 @@ use berth_state::state::{EndedResource, State};
 use berth_types::core::id::{DeploymentId, TaskDefinitionKey, TaskId};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::container_instance::InstanceStatus;
-use berth_types::ecs::instance_health::FaultKind;
 use berth_types::ecs::interruption;
 use berth_types::ecs::service::settings::RollingUpdate;
 use berth_types::ecs::service::{Deployment, STABLE_RUN, Service};
@@ -194,11 +193,19 @@ impl<'a> Inventory<'a> {
             && matches!(verdict.readiness, Readiness::Pending | Readiness::Warming)
             && verdict.changes_at.is_none();
         self.is_any_cut_off |= verdict.is_cut_off;
-        let is_stranded = verdict.is_cut_off
-            && instance.health.fault(FaultKind::Network).is_some()
+        let now = health_evaluator.now;
+        let leaves_at = faults::evacuation_time(view, service, task, now);
+        self.changes_at = earliest(self.changes_at, leaves_at.filter(|at| *at > now));
+        let is_unreached =
+            verdict.is_cut_off && instance.health.is_cut_off() && !instance.are_tasks_withdrawn();
+        let is_stranded = (is_unreached || leaves_at.is_some_and(|at| at <= now))
             && *self.has_sound_host.get_or_insert_with(|| faults::has_sound_host(view, service, primary));
         if deployment == primary.id && (is_stuck || is_stranded) {
-            let reason = if is_stuck { faults::HUNG_RUNTIME_REASON } else { faults::NETWORK_REASON };
+            let reason = match (is_stuck, is_unreached) {
+                (true, _) => faults::HUNG_RUNTIME_REASON,
+                (false, true) => faults::NETWORK_REASON,
+                (false, false) => faults::WITHDRAWN_REASON,
+            };
             self.evacuated.insert(task.id, reason);
         }
         let is_on_draining = is_interrupted

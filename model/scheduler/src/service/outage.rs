@@ -34,6 +34,7 @@ const REPORT_WORSE_AFTER: Duration = Duration::from_secs(3600);
 
 /// The most characters of a reason, which quotes text from hosts.
 const REASON_LENGTH: usize = 1_000;
+const LAST_FAILURE: &str = " Last failure: ";
 
 /// Plans the changes to the availability of a region's services. `silent` has the connected instances that miss their
 /// heartbeats: they are never declared lost while all are silent, as the only host of an installation would be.
@@ -90,6 +91,7 @@ impl Assessment<'_> {
         if !wants_tasks(self.tasks.view, service) {
             return self.without_tasks(deployment, has_given_up);
         }
+        self.drop_forgotten_failure();
         self.with_tasks(deployment);
         if self.next.outage.is_none() && self.event.is_none() {
             self.report_degraded(deployment, has_given_up);
@@ -115,6 +117,18 @@ impl Assessment<'_> {
             self.recover();
         }
         self.close("Its desired count was set to 0.");
+    }
+
+    /// A restore makes the service forget its failures. The outage lasts until a task is healthy, but not for that reason.
+    fn drop_forgotten_failure(&mut self) {
+        let service = self.tasks.service;
+        if let Some(outage) = &mut self.next.outage
+            && service.task_sets.is_empty()
+            && service.deployments.iter().all(|it| it.trouble.last_failure.is_none())
+            && let Some(start) = outage.reason.find(LAST_FAILURE)
+        {
+            outage.reason.truncate(start);
+        }
     }
 
     fn with_tasks(&mut self, deployment: &Deployment) {
@@ -237,7 +251,7 @@ fn timer(since: &mut Option<Timestamp>, is_running: bool, now: Timestamp) -> Opt
 /// Returns a sentence with a leading space, or nothing. Log lines stay out, because it is sent to chats.
 fn last_failure(deployment: &Deployment) -> String {
     let failure = deployment.trouble.last_failure.as_ref();
-    failure.map(|it| format!(" Last failure: {}.", it.reason.trim_end_matches('.'))).unwrap_or_default()
+    failure.map(|it| format!("{LAST_FAILURE}{}.", it.reason.trim_end_matches('.'))).unwrap_or_default()
 }
 
 fn one_line(reason: &str) -> String {

@@ -17,7 +17,12 @@ use serde_json::json;
 
 use self::site::{DAY, HOUR, MINUTE, Site};
 
+mod cures;
+mod identity;
+mod reboots;
+mod releases;
 mod site;
+mod verdicts;
 mod walk;
 mod years;
 
@@ -104,7 +109,7 @@ fn a_service_that_does_not_return_with_its_host_gets_its_own_message() {
     site.crashing = "db";
     site.power(site.database_host(), true);
     site.run(HOUR);
-    site.expect(&["Failed: host", "Resolved after", "Failed: service default/db is down"]);
+    site.expect(&["Failed: host", "Failed: service default/db is down", "Resolved after"]);
 }
 
 #[test]
@@ -236,4 +241,20 @@ proptest! {
         prop_assert!(!condition.cause.contains(char::is_control));
         prop_assert!(silence(&mut site, &condition.id, HOUR) && site.listed().conditions[0].silenced_until.is_some());
     }
+}
+
+#[test]
+fn a_service_that_serves_again_is_not_called_down() {
+    let mut site = Site::new();
+    site.crashing = "db";
+    site.run(10 * MINUTE);
+    site.crashing = "";
+    let mut causes = Vec::new();
+    for _ in 0..120 {
+        site.run(Duration::from_secs(5));
+        causes.extend(site.listed().conditions.into_iter().map(|it| it.cause));
+    }
+    causes.dedup();
+    assert!(causes.iter().any(|it| it.contains("is unstable: 1 of 1")), "{causes:#?}");
+    assert_eq!(causes.last().unwrap(), "service default/db is recovering: 1 of 1 running");
 }

@@ -23,7 +23,9 @@ use serde_json::{Value as Json, json};
 use crate::tests::json::message;
 use crate::tests::world::{World, verdict, with};
 
+mod fellows;
 mod groups;
+mod host_names;
 mod hosts;
 mod replacement;
 mod room;
@@ -75,7 +77,8 @@ impl Cluster {
         validate: impl Fn(&Q, &State, &mut Admission) -> Accepted<T>,
         request: Q,
     ) -> Result<T, ApiError> {
-        let mut admission = Admission { now: self.machine.now, ..self.requests.admission() };
+        let installation = self.machine.state.clone().into();
+        let mut admission = Admission { now: self.machine.now, installation, ..self.requests.admission() };
         let (subject, command) = validate(&request, &self.machine.state, &mut admission)?;
         self.machine.apply(command).map_err(|rejection| ApiError::client(rejection.to_string()))?;
         Ok(subject)
@@ -102,6 +105,16 @@ impl Cluster {
             message(&json!({"service": name, "taskDefinition": name})),
         )
         .unwrap();
+    }
+
+    fn update(&mut self, name: &str, changes: Json) -> Result<(), ApiError> {
+        self.call(berth_validation::ecs::service::update, message(&with(&json!({"service": name}), changes)))
+            .map(drop)
+    }
+
+    fn remove(&mut self, name: &str) {
+        self.machine.must_apply(Command::DeleteService(service_key(name)));
+        self.run();
     }
 
     fn plan(&mut self) {

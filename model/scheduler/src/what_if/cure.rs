@@ -93,6 +93,7 @@ fn add_host(trial: &mut Trial, model: &ContainerInstance, size: HostSize) {
         network: None,
         health: Default::default(),
         boot: Box::default(),
+        identity: Box::default(),
         ..model.clone()
     };
     (host.capacity.cpu_units, host.capacity.memory_mib) = (size.cpu_units, size.memory_mib);

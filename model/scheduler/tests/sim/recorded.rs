@@ -9,9 +9,13 @@
 
 use std::path::{Path, PathBuf};
 
+use berth_proto::agent::v1::PeerCheck;
 use berth_state::command::{Command, Envelope};
 use berth_state::fixture::{START, cluster};
 use berth_state::state::{Installation, invariant};
+use berth_types::core::id::{Ids, InstanceId};
+use berth_types::ecs::instance_health::{FailedCheck, Verdict, Withdrawal};
+use berth_types::project::{self, Edit};
 use serde::Deserialize as _;
 use serde::de::IgnoredAny;
 
@@ -47,7 +51,34 @@ fn record_room() -> Vec<u8> {
     world.resize("shop0", 3072);
     world.pass(120);
     let first = Envelope { command: Command::CreateCluster(cluster()), issued_at: START, traceparent: None };
-    std::iter::once(first).chain(world.log).flat_map(|entry| entry.encode()).collect()
+    let issued_at = world.log.last().map_or(START, |entry| entry.issued_at);
+    let last = of_jobs().map(|command| Envelope { command, issued_at, traceparent: None });
+    std::iter::once(first).chain(world.log).chain(last).flat_map(|entry| entry.encode()).collect()
+}
+
+/// Commands that neither this simulation nor a request produces.
+fn of_jobs() -> [Command; 4] {
+    let (host, key) = (InstanceId::new(2), project::Key { cluster: cluster().name, name: "shop".to_owned() });
+    let probe =
+        PeerCheck { block: "10.80.3.0/24".to_owned(), failure: "silent".to_owned(), ..Default::default() };
+    let release = project::Release { number: 1, rollback: Some(Default::default()), ..Default::default() };
+    let edits = vec![
+        Edit::Plan(Default::default()),
+        Edit::Deployed { service: "shop0".to_owned(), hook: Ids::from_seed(1).hook() },
+        Edit::Notes(vec!["a note".to_owned()]),
+        Edit::Applied,
+        Edit::End(Default::default()),
+    ];
+    [
+        Command::SetFailedChecks(host, FailedCheck::after(&[], &[probe], false, START)),
+        Command::SetVerdicts(vec![(host, Verdict { faults: Vec::new(), withdrawal: Withdrawal::Tasks })]),
+        Command::Project(Box::new(project::Command::Begin {
+            project: key.clone(),
+            sealed_key: Vec::new(),
+            release: Box::new(release),
+        })),
+        Command::Project(Box::new(project::Command::Edit { project: key, release: 1, edits })),
+    ]
 }
 
 /// Decodes a recording, whose entries follow each other without a separator.

@@ -76,7 +76,7 @@ pub fn entry<'a>(view: &'a Installation, subject: &Subject) -> Option<Entry<'a>>
 /// Returns the subjects that are saved at the same instant as `entry`, sorted and including it. A database may keep its
 /// tables and its log on two volumes, so these are all volumes that running tasks write to together.
 pub fn group<'a>(view: &'a Installation, entry: Entry<'a>) -> Vec<Entry<'a>> {
-    let Some((region, first)) = entry.volume else { return vec![entry] };
+    let Some((region, first)) = entry.volume.filter(|_| !entry.is_held()) else { return vec![entry] };
     let (mut names, mut all, mut next) = (BTreeSet::from([&first.name]), vec![entry], 0);
     while let Some((_, volume)) = all.get(next).and_then(|entry| entry.volume) {
         let writers = crate::volume::view::users(region, volume).filter(|(_, claim)| claim.is_writable);
@@ -85,7 +85,7 @@ pub fn group<'a>(view: &'a Installation, entry: Entry<'a>) -> Vec<Entry<'a>> {
         let found = new
             .filter_map(|claim| region.volume(&first.cluster, &claim.name))
             .filter(|it| it.host == first.host);
-        let entries = found.map(|other| Entry::of_volume(view, region, other));
+        let entries = found.map(|other| Entry::of_volume(view, region, other)).filter(|it| !it.is_held());
         all.extend(entries.filter(|other| other.interval().is_some() || other.status.backup.is_pending()));
         next += 1;
     }
@@ -137,6 +137,15 @@ impl<'a> Entry<'a> {
         self.volume.is_some_and(|(_, volume)| volume.host.is_some() && volume.host == self.status.former_host)
     }
 
+    /// Whether the volume was rolled back after its newest backup. Another backup would then take the place of what may be
+    /// the last copy of the lost writes, and let retention delete it.
+    pub fn is_held(&self) -> bool {
+        let rollback = self.volume.and_then(|(_, volume)| volume.rollback);
+        rollback
+            .zip(self.status.latest.as_ref())
+            .is_some_and(|(it, newest)| !newest.is_special && newest.at <= it.noticed_at)
+    }
+
     pub fn is_due(&self, work: Work, now: Timestamp) -> bool {
         let Some(plan) = self.plan else { return false };
         let attempts = self.status.attempts(work);
@@ -149,7 +158,7 @@ impl<'a> Entry<'a> {
         }
         let Some(interval) = self.interval() else { return false };
         let (interval, first_retry, last) = match work {
-            Work::Backup if !self.has_data() || self.awaits_restore() => return false,
+            Work::Backup if !self.has_data() || self.awaits_restore() || self.is_held() => return false,
             Work::Backup => (interval, MINUTE, self.status.latest.as_ref().map(|point| point.at)),
             Work::Verify if self.status.latest.is_none() => return false,
             Work::Verify => (

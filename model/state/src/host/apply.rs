@@ -163,6 +163,7 @@ fn reseal(state: &mut Installation, value: &ResealedValue) {
         | SealedRecord::Parameter(_)
         | SealedRecord::Certificate(_)
         | SealedRecord::Stack(_)
+        | SealedRecord::Project(_)
         | SealedRecord::Balancer(_)
         | SealedRecord::LoginKey
         | SealedRecord::IngressToken
@@ -196,6 +197,13 @@ fn reseal_in_region(state: &mut State, value: &ResealedValue) {
         SealedRecord::Balancer(name) => state.elb.client_secrets_mut(name).into_iter().for_each(replace),
         SealedRecord::IngressToken => replace(&mut Arc::make_mut(&mut state.ingress.settings).sealed_token),
         SealedRecord::LoginKey => replace(&mut state.elb.sealed_login_key),
+        SealedRecord::Project(key) => {
+            state
+                .projects
+                .get_mut(key)
+                .into_iter()
+                .for_each(|project| replace(&mut Arc::make_mut(project).sealed_key));
+        }
         SealedRecord::Stack(name) => {
             let stack = state.stacks.stacks.get_mut(name);
             stack.into_iter().for_each(|stack| replace(&mut Arc::make_mut(stack).sealed_key));

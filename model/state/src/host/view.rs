@@ -224,6 +224,11 @@ fn regional_sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>>
         .chain(parameters)
         .chain(certificates)
         .chain(stacks)
+        .chain(view.projects.iter().map(|(key, project)| SealedValue {
+            record: SealedRecord::Project(key.clone()),
+            subject: key.associated_data(),
+            sealed: &project.sealed_key,
+        }))
         .chain(login_values(view))
         .chain([SealedValue {
             record: SealedRecord::IngressToken,

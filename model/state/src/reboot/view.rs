@@ -2,7 +2,7 @@
 
 use berth_proto::agent::v1::{BootReport, HostOrders};
 use berth_types::core::wire::Wire;
-use berth_types::ecs::boot::{Cause, Phase, Reboot};
+use berth_types::ecs::boot::{Cause, LOCK_LEVEL, Phase, Reboot};
 use berth_types::ecs::container_instance::ContainerInstance;
 use berth_types::ecs::limits::FAULT_MESSAGE_BYTES;
 use berth_types::reboot::Action;
@@ -11,10 +11,15 @@ use crate::command::Command;
 use crate::state::{Installation, State};
 
 /// Returns the command that stores an agent's report, unless that is stored already.
-pub fn record(host: &ContainerInstance, report: &BootReport) -> Option<Command> {
+pub fn record(host: &ContainerInstance, report: &BootReport, level: u32) -> Option<Command> {
     let bounded =
         |text: &str| text[..text.floor_char_boundary(FAULT_MESSAGE_BYTES)].replace(char::is_control, " ");
-    let report = BootReport { boot_id: bounded(&report.boot_id), error: bounded(&report.error), ..*report };
+    let report = BootReport {
+        boot_id: bounded(&report.boot_id),
+        error: bounded(&report.error),
+        blocked_by: bounded(if level < LOCK_LEVEL { "" } else { &report.blocked_by }),
+        ..*report
+    };
     (report != *host.boot.report).then(|| command(host, Action::Report(Wire::new(report))))
 }
 
@@ -26,6 +31,8 @@ pub fn orders(view: &State, host: &ContainerInstance, is_drill: bool) -> HostOrd
     HostOrders {
         released_boot_id: released.map(|reboot| reboot.boot_id.clone()).unwrap_or_default(),
         floating_ips: if is_drill { Vec::new() } else { crate::ingress::view::local_addresses(view, host) },
+        // In a drill, the stored public addresses may be those of the real installation.
+        public_ports: if is_drill { Vec::new() } else { crate::ingress::view::ports_to_check(view, host) },
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use berth_types::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
+use berth_types::ecs::task::Health;
 use berth_types::ecs::task::Task;
 
 use super::{State, TaskSet};
@@ -82,13 +83,35 @@ impl State {
         self.instance(task.instance).is_some_and(|instance| instance.connected)
     }
 
+    /// Returns whether load balancers and names lead to this task.
+    pub fn gets_requests(&self, task: &Task) -> bool {
+        task.is_running() && self.is_reachable(task) && !self.is_bypassed(task)
+    }
+
+    /// Returns whether the task's host is withdrawn, and a healthy task on another host can take its requests. The last
+    /// tasks of a deployment keep their requests, because some of those may still succeed.
+    pub fn is_bypassed(&self, task: &Task) -> bool {
+        let is_withdrawn =
+            |it: &Task| self.instance(it.instance).is_some_and(|host| host.are_tasks_withdrawn());
+        let can_take_over = |other: &Task| {
+            other.deployment() == task.deployment()
+                && other.is_running()
+                && other.standing == Some(berth_types::elbv2::TaskTargetStatus::Healthy)
+                && (other.observed.health == Health::Healthy || other.observed.health == task.observed.health)
+                && self.is_reachable(other)
+                && !is_withdrawn(other)
+        };
+        is_withdrawn(task)
+            && task.service().is_some_and(|key| self.tasks_of(&key).any(|it| can_take_over(it)))
+    }
+
     /// Returns whether a deployment waits for this task to stop. It does not wait for a task on a lost instance or a
-    /// hung container runtime.
+    /// hung container runtime or disk.
     pub fn awaits_stop(&self, task: &Task) -> bool {
         let is_stopping = task.desired == berth_types::ecs::task::DesiredStatus::Stopped;
         task.is_queued()
-            || self.instance(task.instance).is_some_and(|instance| {
-                instance.connected && !(is_stopping && instance.health.checks.is_runtime_impaired)
-            })
+            || self
+                .instance(task.instance)
+                .is_some_and(|instance| instance.connected && !(is_stopping && instance.health.is_stuck()))
     }
 }

@@ -9,8 +9,8 @@ use berth_types::ecs::command::StopTasks;
 use berth_types::ecs::task::{StopCode, Task};
 use berth_types::volume::limits::VOLUME_COPY_ATTEMPTS;
 use berth_types::volume::{
-    Action, Attachment, Command, Kind, Method, Operation, Phase, Progress, Source, Step, Volume,
-    WRITERS_LEVEL, label,
+    Action, Attachment, Command, FELLOWS_LEVEL, Kind, Method, Operation, Phase, Progress, Rollback, Source,
+    Step, Volume, WRITERS_LEVEL, label,
 };
 
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
@@ -41,6 +41,11 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             Action::Advance(_, step) => advance(context, volume, step),
             Action::Release(host) => release(context, volume, *host),
             Action::Forget => remove(context, &volume),
+            Action::Accept if volume.rollback.is_none() => {}
+            Action::Accept => {
+                report_change(context, &volume, "keeps the data that it was rolled back to");
+                put(context, Volume { rollback: None, ..volume });
+            }
             Action::Adopt { host, source, epoch } => adopt(context, volume, *host, source, *epoch),
         }
     }
@@ -53,6 +58,10 @@ pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
     let service = task.service().and_then(|key| context.state.service(&key)).cloned();
     let mut claims = view::claims(context.state, service.as_deref(), &definition.facts);
     claims.extend(task.scheduling.volumes.drain(..).map(|attachment| attachment.claim));
+    let named = service.as_deref().filter(|_| context.shared.level >= FELLOWS_LEVEL);
+    let chosen =
+        named.and_then(|it| view::host_name::choose(context.state, it, &definition.definition, &claims));
+    task.scheduling.host_name = chosen.as_deref().map(Arc::from);
     for claim in claims {
         let known = context.state.volume(&task.cluster, &claim.name).cloned();
         let mut volume = known.unwrap_or_else(|| unbound(context, &task.cluster, &claim.name, &claim.source));
@@ -63,7 +72,10 @@ pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
         }
         if context.shared.level >= WRITERS_LEVEL {
             let writer = service.as_deref().filter(|_| claim.is_writable);
-            volume.writers = Some(view::writers::admitted(context.state, &volume, writer, context.now));
+            let mut admitted =
+                view::writers::admitted(context.state, &volume, writer, context.now, context.shared.level);
+            admitted.host_names.extend(writer.map(|it| it.key.name.clone()).zip(chosen.clone()));
+            volume.writers = Some(admitted);
         }
         volume.services.extend(service.iter().map(|service| service.key.name.clone()));
         // A task without the label undoes only the choice of its own service, not that of another one with this volume.
@@ -89,6 +101,14 @@ pub(crate) fn mark_as_used(context: &mut Context<'_>, task: &Task) {
         if let Some(volume) = volume.filter(|volume| !volume.has_data && volume.epoch == attachment.epoch) {
             put(context, Volume { has_data: true, ..volume.clone() });
         }
+    }
+}
+
+/// Marks the volumes whose data was on a host's disk.
+pub(crate) fn mark_rolled_back(context: &mut Context<'_>, host: InstanceId, rollback: Rollback) {
+    for volume in Vec::from_iter(context.state.volumes().filter(|it| it.is_on_disk_of(host)).cloned()) {
+        report_change(context, &volume, "was rolled back with its host's disk");
+        put(context, Volume { rollback: Some(rollback), ..volume });
     }
 }
 
@@ -137,7 +157,7 @@ fn check(context: &Context<'_>, volume: &Volume, action: &Action) -> Result<(), 
             Err(gone("volume", name))
         }
         (Action::Forget, None) if volume.host.is_some() => Err(gone("volume", name)),
-        (Action::Begin { .. } | Action::Release(_) | Action::Forget, None) => Ok(()),
+        (Action::Begin { .. } | Action::Release(_) | Action::Forget | Action::Accept, None) => Ok(()),
     }
 }
 
@@ -193,6 +213,7 @@ fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
         Step::Rebind => {
             operation.phase = Phase::CleaningUp;
             (volume.host, volume.is_host_chosen) = (Some(operation.to), true);
+            volume.rollback.take_if(|_| operation.kind == Kind::Restore);
             volume.has_data |= !operation.checksum.is_empty();
             report_change(context, &volume, &format!("is bound to container instance {}", operation.to));
         }
@@ -236,6 +257,7 @@ fn release(context: &mut Context<'_>, mut volume: Volume, host: Option<InstanceI
     if host.is_none() && context.shared.level >= WRITERS_LEVEL {
         volume.created_at = context.now;
     }
+    volume.rollback.take_if(|_| host != volume.host);
     let volume = Volume { host, epoch: context.revision, has_data: false, is_host_chosen: true, ..volume };
     let to = host.map(|host| format!(" to container instance {host}")).unwrap_or_default();
     start_afresh(context, &volume);
@@ -243,8 +265,9 @@ fn release(context: &mut Context<'_>, mut volume: Volume, host: Option<InstanceI
     put(context, volume);
 }
 
-fn adopt(context: &mut Context<'_>, volume: Volume, host: InstanceId, source: &Source, epoch: Revision) {
+fn adopt(context: &mut Context<'_>, mut volume: Volume, host: InstanceId, source: &Source, epoch: Revision) {
     stop_users(context, &volume, format!("A newer copy of volume {} was found.", volume.name));
+    volume.rollback.take_if(|_| volume.host != Some(host));
     let volume =
         Volume { host: Some(host), source: source.clone(), epoch, has_data: true, operation: None, ..volume };
     start_afresh(context, &volume);
@@ -291,6 +314,7 @@ fn unbound(context: &Context<'_>, cluster: &ClusterName, name: &str, source: &So
         operation: None,
         backup_interval: None,
         writers: None,
+        rollback: None,
     }
 }
 

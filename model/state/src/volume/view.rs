@@ -11,6 +11,7 @@ use berth_types::volume::{Claim, Kind, Source, Volume};
 
 use crate::state::State;
 
+pub mod host_name;
 pub mod placement;
 pub mod writers;
 

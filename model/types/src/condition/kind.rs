@@ -6,6 +6,8 @@ const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
+/// In a cure, backticks enclose a whole command. It is for the operator's machine, unless "on HOST" follows.
+///
 /// Each row has the name, the section of `berth status`, and the usual delay in seconds and cure.
 macro_rules! kinds {
     ($($kind:ident: $name:literal, $section:literal, $seconds:expr, $cure:literal;)*) => {
@@ -32,7 +34,7 @@ kinds! {
     NoLeader: "no-leader", "controllers", 0,
         "start a majority of the controllers. If they are lost for good, see docs/operations.md";
     ControllerDown: "controller-down", "controllers", MINUTE,
-        "start berth-controller on its machine. If the machine is gone, run `berth uninstall --lost HOST`";
+        "run `systemctl restart berth-controller` on HOST";
     ControllerClock: "controller-clock", "controllers", 10 * MINUTE,
         "correct the machine's clock. If that clock is right, run `berth controller reset-time`";
     StateDiffers: "state-differs", "controllers", 0,
@@ -46,17 +48,23 @@ kinds! {
     ContentMissing: "content-missing", "controllers", HOUR,
         "make room on its disk. If no controller has them, push or delete them; see docs/blob-store.md";
     HostLost: "host-lost", "hosts", 30,
-        "start the machine and its berth-agent. If the machine is gone, run `berth uninstall --lost HOST`";
+        "start the machine, or run `systemctl restart berth-agent` on HOST. If the machine is gone, run `berth uninstall --lost HOST`";
     HostImpaired: "host-impaired", "hosts", 2 * MINUTE,
-        "run `berth doctor` on the host, and correct what it finds";
+        "correct the cause, and run `berth doctor HOST` to check the host";
+    HostCopied: "host-copied", "hosts", 0,
+        "turn the copy off, or run `berth install DESTINATION --new-host NAME` to make it a new host";
+    HostAddressChanged: "host-address-changed", "hosts", 0,
+        "run `berth install DESTINATION`, which updates your profile and the hosts' firewalls. This notice ends after an hour";
+    HostRolledBack: "host-rolled-back", "hosts", 0,
+        "repeat the changes that you made on the host since the snapshot. This notice ends after an hour";
     UsageUnknown: "usage-unknown", "hosts", 10 * MINUTE,
-        "correct the cause that `journalctl --unit berth-agent` shows on the host, or replace the tasks that it names";
+        "run `journalctl --unit berth-agent` on HOST, and correct the cause or replace the tasks that it names";
     HostDraining: "host-draining", "hosts", DAY,
         "run `berth instance activate INSTANCE`, or remove the host";
     HostRemoved: "host-removed", "hosts", DAY,
         "run `berth instance deregister INSTANCE --force`";
     NoHosts: "no-hosts", "hosts", DAY,
-        "add one with `berth install HOST` or `berth join`";
+        "add one with `berth install DESTINATION`, where DESTINATION is what ssh takes";
     NoSpareRoom: "no-spare-room", "hosts", HOUR,
         "add a host, reserve less, or lower the priority of other services; `berth what-if HOST` has the details";
     CapacityGroup: "capacity-group", "hosts", 10 * MINUTE,
@@ -67,6 +75,10 @@ kinds! {
         "deploy a corrected version, or run `berth service rollback SERVICE`";
     DeploymentStuck: "deployment-stuck", "services", 15 * MINUTE,
         "add a host, or lower what the service reserves or requires";
+    ReleaseFailed: "release-failed", "services", 0,
+        "deploy a corrected version, or run `berth compose -p PROJECT rollback`";
+    ReleaseStuck: "release-stuck", "services", 0,
+        "correct what it waits for, or run `berth compose -p PROJECT cancel`";
     ReplicasShareHost: "replicas-share-host", "services", HOUR,
         "run `berth service rebalance SERVICE`, which moves a task or says why it cannot";
     TaskWaiting: "task-waiting", "services", 15 * MINUTE,
@@ -78,7 +90,7 @@ kinds! {
     KeptCopy: "kept-copy", "disks", DAY,
         "delete it once you no longer need it; `berth disk` shows its size and the command";
     Certificate: "certificate", "certificates", 10 * MINUTE,
-        "correct the cause, and Berth orders it again; `berth domain list` shows the DNS records";
+        "correct the cause, and Berth orders it again";
     CertificateFile: "certificate-file", "certificates", 0,
         "replace it with a current one";
     DomainUnrouted: "domain-unrouted", "certificates", 10 * MINUTE,
@@ -90,29 +102,31 @@ kinds! {
     Backup: "backup", "backups", 5 * MINUTE,
         "correct the cause, and run `berth backup run`";
     ImageUnsaved: "image-unsaved", "backups", DAY,
-        "run `berth image push`, and deploy the name that it prints";
+        "run `berth image push IMAGE` where Docker has the image, and deploy the name that it prints";
     Ingress: "ingress", "ingress", 10 * MINUTE,
-        "correct the cause or the settings of `berth ingress set`, and run `berth ingress check`";
+        "correct the cause or the settings that `berth ingress describe` shows, and run `berth ingress check`";
     Reboot: "reboot", "reboots", DAY,
         "run `berth reboot HOST`, or correct what the reboot waits for";
     GroupSharesHost: "group-shares-host", "groups", DAY,
-        "move one member with `berth volume move`";
+        "move the volume of one member to another host; see docs/storage.md";
     VolumeWriters: "volume-writers", "volumes", DAY,
         "give each service its own volume, or declare that they share it; see docs/storage.md";
+    VolumeRolledBack: "volume-rolled-back", "volumes", 0,
+        "run `berth backup restore VOLUME` to return to the backup, or run `berth volume accept VOLUME` to keep this data";
     AccessRules: "access-rules", "access", DAY,
         "change what `berth iam enforce --dry-run` lists, and run `berth iam enforce`";
     AccessKeyExpiry: "access-key-expiry", "access", 0,
-        "replace it with a key from `berth key create`, and run `berth key delete KEY`";
+        "replace it with a key from `berth key create --role ROLE`, and run `berth key delete KEY`";
     ScheduleFailed: "schedule-failed", "automation", 0,
         "correct the cause, and run `berth schedule run NAME`";
     StackFailed: "stack-failed", "automation", HOUR,
-        "correct the cause, and update or delete the stack";
+        "correct what `berth stack events NAME` shows, and update or delete the stack";
     RuleFailing: "rule-failing", "automation", 15 * MINUTE,
-        "correct or remove the target that `berth rule describe NAME` shows";
+        "correct or remove the target that `berth rule describe NAME --bus BUS` shows";
     Alarm: "alarm", "automation", DAY,
         "correct what the alarm measures, or change or delete the alarm";
     WebhookFailing: "webhook-failing", "notifications", 15 * MINUTE,
         "correct or replace it, and run `berth notify test`";
     HeartbeatFailing: "heartbeat-failing", "notifications", 10 * MINUTE,
-        "correct the monitor, or run `berth notify heartbeat URL` again";
+        "correct the monitor, or run `berth notify heartbeat URL` with its address";
 }

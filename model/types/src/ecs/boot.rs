@@ -12,6 +12,8 @@ use crate::core::wire::Wire;
 
 /// The feature level of reboots, service groups and ingress.
 pub const LEVEL: u32 = 25;
+/// The feature level from which a report can name the holder of a lock.
+pub const LOCK_LEVEL: u32 = 30;
 
 /// How long a host that went down on purpose is waited for. Its volumes are not recovered from backups before that.
 pub const RETURN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -84,6 +86,11 @@ impl Boot {
     /// Returns whether a reboot has reached `phase`, and the host is not back yet.
     pub fn has_reached(&self, phase: Phase) -> bool {
         self.phase().is_some_and(|current| (phase..=Phase::Rebooting).contains(&current))
+    }
+
+    /// Returns what on the host must end before it reboots.
+    pub fn lock(&self) -> Option<String> {
+        Some(self.report.blocked_by.clone()).filter(|it| !it.is_empty())
     }
 
     /// Returns whether the controllers have let the host reboot.

@@ -12,7 +12,8 @@ use crate::core::wire::Wire;
 use crate::ec2::network;
 use crate::ecs::attribute::{AVAILABILITY_ZONE, Attributes};
 use crate::ecs::boot::{Boot, Phase};
-use crate::ecs::instance_health::Health;
+use crate::ecs::identity::Identity;
+use crate::ecs::instance_health::{Health, Withdrawal};
 use crate::ecs::resource::{Capacity, Requirements};
 
 /// A container instance: the ECS record of a host.
@@ -67,6 +68,8 @@ pub struct ContainerInstance {
     pub health: Health,
     #[serde(default, skip_serializing_if = "Boot::is_unknown")]
     pub boot: Box<Boot>,
+    #[serde(default, skip_serializing_if = "Identity::is_unknown")]
+    pub identity: Box<Identity>,
 }
 
 /// The options and starting point of an instance's drain.
@@ -157,6 +160,16 @@ impl ContainerInstance {
 
     /// Returns whether clients should be sent to the proxies of other hosts.
     pub fn is_withdrawn(&self) -> bool {
+        self.is_leaving() || self.health.verdict.withdrawal >= Withdrawal::Ingress
+    }
+
+    /// Returns whether requests should go to the tasks of other hosts.
+    pub fn are_tasks_withdrawn(&self) -> bool {
+        self.health.verdict.withdrawal == Withdrawal::Tasks
+    }
+
+    /// Returns whether the host is draining, or is being taken through a reboot.
+    pub fn is_leaving(&self) -> bool {
         self.status == InstanceStatus::Draining || self.boot.has_reached(Phase::Withdrawing)
     }
 

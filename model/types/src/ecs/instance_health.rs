@@ -1,4 +1,5 @@
-//! The health of a host's container runtime, proxy, network and disks, as its agent reports it.
+//! The health of a host's container runtime, proxy, network and disks, as its agent reports it, and the
+//! leader's verdict on the host ([`Verdict`]).
 //!
 //! An impaired instance gets no new tasks. Its existing tasks may still be healthy, because containers usually keep
 //! running while their runtime hangs. Faults of the network and of starts rest on weaker evidence, so placement may
@@ -10,6 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::core::time::Timestamp;
 use crate::ecs::limits::FAULT_MESSAGE_BYTES;
 
+mod verdict;
+
+pub use verdict::{FailedCheck, LEVEL, Verdict, Withdrawal};
+
 /// The stored health of an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
@@ -19,7 +24,7 @@ pub struct Health {
     pub runtime_changed_at: Option<Timestamp>,
     /// The time at which the proxy's health last changed.
     pub proxy_changed_at: Option<Timestamp>,
-    /// The host's faults: at most one of each kind, sorted by kind.
+    /// The faults that the host's own agent reports: at most one of each kind, sorted by kind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<Fault>,
     /// The time at which a fault last began or ended.
@@ -28,6 +33,17 @@ pub struct Health {
     /// The time at which a fault of the network last ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_recovered_at: Option<Timestamp>,
+    /// This host's checks of other hosts that fail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_checks: Vec<FailedCheck>,
+    /// The time at which a check of a path last began or ceased to fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paths_changed_at: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Verdict::is_well")]
+    pub verdict: Verdict,
+    /// Since when the host's tasks have been withdrawn.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withdrawn_at: Option<Timestamp>,
 }
 
 /// Something that is wrong with a host, and that would make tasks fail through no fault of their own.
@@ -48,6 +64,12 @@ pub enum FaultKind {
     Starts,
     /// A file system that tasks need is full, or nearly so. It keeps all tasks away.
     Disk,
+    /// A file system that tasks need hangs, or rejects writes. It keeps all tasks away.
+    Writes,
+    /// The host no longer has the address at which other hosts know it. It keeps tasks away like `Network`.
+    Address,
+    /// Other hosts no longer reach a public port of this host. It keeps no task away.
+    PublicPort,
 }
 
 /// The results of an agent's health checks. The default is healthy.
@@ -89,24 +111,40 @@ impl Health {
 
     /// Returns whether anything is wrong with the host.
     pub fn is_impaired(&self) -> bool {
-        self.checks != Checks::default() || !self.faults.is_empty()
+        self.checks != Checks::default() || self.all_faults().next().is_some()
     }
 
     /// Returns what prevents the instance from getting any new task, if anything.
     pub fn impairment(&self) -> Option<Impairment> {
-        self.checks.impairment().or_else(|| self.fault(FaultKind::Disk).map(|it| Impairment::Fault(it.kind)))
+        let disk = || self.fault(FaultKind::Writes).or_else(|| self.fault(FaultKind::Disk));
+        self.checks.impairment().or_else(|| disk().map(|it| Impairment::Fault(it.kind)))
+    }
+
+    /// Returns whether containers may neither start nor stop on the host.
+    pub fn is_stuck(&self) -> bool {
+        self.checks.is_runtime_impaired || self.fault(FaultKind::Writes).is_some()
+    }
+
+    /// Returns whether other hosts may be unable to reach the host's tasks.
+    pub fn is_cut_off(&self) -> bool {
+        self.all_faults().any(|fault| matches!(fault.kind, FaultKind::Network | FaultKind::Address))
+    }
+
+    /// Returns the faults that the host reports, and those that the checks between hosts show.
+    pub fn all_faults(&self) -> impl Iterator<Item = &Fault> {
+        self.faults.iter().chain(&self.verdict.faults)
     }
 
     /// Returns the host's fault of this kind, if it has one.
     pub fn fault(&self, kind: FaultKind) -> Option<&Fault> {
-        self.faults.iter().find(|fault| fault.kind == kind)
+        self.all_faults().find(|fault| fault.kind == kind)
     }
 
     /// Returns the fault that should keep a task away if another host can run it. A fault of the network counts only if
     /// the task `uses_network`.
     pub fn deterrent(&self, uses_network: bool) -> Option<FaultKind> {
-        let network = || self.fault(FaultKind::Network).filter(|_| uses_network);
-        self.fault(FaultKind::Starts).or_else(network).map(|fault| fault.kind)
+        let network = || (uses_network && self.is_cut_off()).then_some(FaultKind::Network);
+        self.fault(FaultKind::Starts).map(|fault| fault.kind).or_else(network)
     }
 
     /// Returns whether the host's faults are of the same kinds as `faults`, whatever their messages.
@@ -118,7 +156,7 @@ impl Health {
     pub fn fault_messages(&self) -> Vec<String> {
         let runtime = self.checks.is_runtime_impaired.then_some(Impairment::Runtime.message());
         let checks = runtime.into_iter().chain(self.checks.proxy.map(ProxyFault::message));
-        checks.map(str::to_owned).chain(self.faults.iter().map(|fault| fault.message.clone())).collect()
+        checks.map(str::to_owned).chain(self.all_faults().map(|fault| fault.message.clone())).collect()
     }
 }
 
@@ -152,6 +190,8 @@ impl Fault {
             (FaultKind::Network, wire::host_fault::Kind::Network),
             (FaultKind::Starts, wire::host_fault::Kind::Starts),
             (FaultKind::Disk, wire::host_fault::Kind::Disk),
+            (FaultKind::Writes, wire::host_fault::Kind::Writes),
+            (FaultKind::Address, wire::host_fault::Kind::Address),
         ];
         let reported = kinds.into_iter().filter_map(|(kind, on_wire)| {
             let fault = health.faults.iter().find(|fault| fault.kind() == on_wire)?;
@@ -170,6 +210,17 @@ impl FaultKind {
             Self::Network => "the network between hosts has a fault",
             Self::Starts => "tasks fail to start on the host",
             Self::Disk => "the host's disk is full",
+            Self::Writes => "the host's disk takes no writes",
+            Self::Address => "the host has lost its address",
+            Self::PublicPort => "a public port of the host cannot be reached",
+        }
+    }
+
+    /// Returns the lowest feature level at which a fault of this kind can be stored.
+    pub const fn level(self) -> u32 {
+        match self {
+            Self::Network | Self::Starts | Self::Disk => 19,
+            Self::Writes | Self::Address | Self::PublicPort => LEVEL,
         }
     }
 }

@@ -27,6 +27,9 @@ use rollout::{Records, TaskFailure};
 use settings::DeploymentSettings;
 use task_set::{Controller, TaskSet};
 
+/// The feature level from which several calls change a service in one log entry, which carries its generation.
+pub const TRANSACTION_LEVEL: u32 = 31;
+
 /// If a task has run for this long, its exit does not count as part of a crash loop.
 pub const STABLE_RUN: Duration = Duration::from_secs(60);
 

@@ -14,3 +14,12 @@ pub const TRUSTED_RANGES: usize = 256;
 
 /// The longest time, in seconds, that a withdrawn host may be set to wait for its last clients.
 pub const INGRESS_DRAIN_SECONDS: u32 = 3_600;
+
+/// The number of hosts that check the public ports of each host.
+pub const PORT_WITNESSES: usize = 2;
+
+/// The most public ports of a host that are checked: 80, 443 and the lowest others.
+pub const CHECKED_PORTS: usize = 8;
+
+/// The most load balancers whose ports are checked, because the ports are listed at every heartbeat of every host.
+pub const CHECKED_BALANCERS: usize = 100;

@@ -28,7 +28,8 @@ impl Judge<'_> {
                     &stack.name,
                     Resource::Stack(stack.name.clone()),
                     &format!("stack {name} is {status}. {reason}"),
-                );
+                )
+                .with("NAME", &stack.name);
             }
         }
         for alarm in region.cloudwatch.alarms.values().filter(|it| it.standing.state == AlarmState::Alarm) {
@@ -123,6 +124,7 @@ impl Judge<'_> {
                     Resource::Rule(rule.clone()),
                     &cause,
                 )
+                .with("BUS", &rule.bus)
                 .with("NAME", &rule.name);
             }
         }

@@ -20,6 +20,9 @@ const NEARLY_FULL_PERCENT: u64 = 80;
 /// The number of versions that the summary names.
 const VERSIONS_SHOWN: usize = 4;
 
+const RESTART_OR_REMOVE: &str = "run `systemctl restart berth-controller` on HOST. If the machine is gone, run \
+                                 `berth controller remove CONTROLLER`";
+
 impl Judge<'_> {
     pub(super) fn controllers(&mut self) {
         let (whole, observed) = (self.whole, self.observed);
@@ -60,8 +63,12 @@ impl Judge<'_> {
 
     fn controller(&mut self, controller: &Controller) {
         let (whole, address) = (self.whole, &controller.address);
+        let host = hosts::of_controller(whole, controller).map(|(_, host)| host);
+        let machine =
+            host.map_or_else(|| address.rsplit_once(':').unwrap_or_default().0, |host| host.host_name());
         if !controller.reachable {
-            let host = hosts::of_controller(whole, controller).map(|(_, host)| host);
+            let is_up = host.is_some_and(|host| host.has_agent());
+            let cure = if is_up { Kind::ControllerDown.cure() } else { RESTART_OR_REMOVE };
             let cover = host.and_then(|host| self.absent.get(&host.id)).cloned();
             self.warn(
                 Kind::ControllerDown,
@@ -72,7 +79,9 @@ impl Judge<'_> {
             )
             .fails_if(true)
             .covered_by(cover)
-            .with("HOST", host.filter(|host| !host.has_agent()).map_or("HOST", |host| host.host_name()));
+            .cured_by(cure)
+            .with("CONTROLLER", &controller.controller_id)
+            .with("HOST", machine);
         } else if !controller.voter {
             self.warn(
                 Kind::ControllerDown,
@@ -82,7 +91,8 @@ impl Judge<'_> {
                 &format!("controller {address} does not vote yet"),
             )
             .after(Duration::from_mins(30))
-            .cured_by("wait until it has caught up, or read its journal");
+            .cured_by("wait until it has caught up, or run `journalctl --unit berth-controller` on HOST")
+            .with("HOST", machine);
         }
         let offset = Duration::from_millis(controller.clock_offset_ms().unsigned_abs());
         if offset > CLOCK_TOLERANCE {

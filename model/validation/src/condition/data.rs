@@ -23,7 +23,8 @@ impl Judge<'_> {
         }
         for image in whole.backup_plan().map(|_| describe::local_images(whole)).unwrap_or_default() {
             let cause = format!("no registry or backup holds the image {image}");
-            self.warn(Kind::ImageUnsaved, whole, &image, Resource::Installation, &cause);
+            self.warn(Kind::ImageUnsaved, whole, &image, Resource::Installation, &cause)
+                .with("IMAGE", &image);
         }
         let oldest = view::entries(whole).filter_map(|entry| self.backup(&entry)).max();
         let summary = match oldest {
@@ -83,16 +84,18 @@ impl Judge<'_> {
         let awaits_attempt =
             word == "FAILED" && record.is_some_and(|it| it.waits_from.since(tried_at) > RECOVERY);
         let delay = if has_failed && !awaits_attempt { Kind::Backup.delay() } else { DAY };
+        let has_store = self.whole.backup_plan().is_some();
         let condition = self.warn(Kind::Backup, region, &subject, resource, &sentences.join("; "));
         condition.fails_if(has_failed).covered_by(cover).after(delay);
         match word {
-            _ if status.awaits_restore => {
-                condition.cured_by("wait, or choose a backup with `berth backup restore`")
-            }
-            "DISABLED" => condition.cured_by("run `berth backup enable URL`"),
+            _ if status.awaits_restore => condition
+                .cured_by("wait, or restore one of the backups that `berth backup list VOLUME` shows"),
+            "DISABLED" if has_store => condition.cured_by("run `berth backup enable`"),
+            "DISABLED" => condition.cured_by("run `berth backup enable URL` with the address of a store"),
             "UNVERIFIED" => condition.cured_by("check the store, and run `berth backup verify --repair`"),
             _ => condition,
-        };
+        }
+        .with("VOLUME", entry.volume.map_or("", |(_, it)| &it.name));
         age.filter(|_| word != "OFF")
     }
 
@@ -131,7 +134,9 @@ impl Judge<'_> {
             } else if volume.is_kept_copy() && age > KEPT_TOO_LONG {
                 let cause =
                     format!("volume {name} has kept the data that a restore replaced for {}", span(age));
-                self.warn(Kind::KeptCopy, region, &subject, resource, &cause);
+                self.warn(Kind::KeptCopy, region, &subject, resource, &cause)
+                    .cured_by("once you no longer need it, run `berth volume delete VOLUME`")
+                    .with("VOLUME", &volume.name);
             }
         }
     }

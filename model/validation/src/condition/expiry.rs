@@ -22,6 +22,10 @@ const URGENT: Duration = Duration::from_hours(7 * 24);
 const GRACE_PERIOD: &str =
     "Workloads from before the upgrade keep the earlier access rules until their next deployment";
 
+/// The usual cure makes an administrator's key.
+const REPLACE_USERS_KEY: &str =
+    "replace it with a key that has the same permissions, and run `berth key delete KEY`";
+
 impl Judge<'_> {
     pub(super) fn certificates(&mut self) {
         let (whole, observed, mut all, mut good) = (self.whole, self.observed, 0, 0);
@@ -107,9 +111,14 @@ impl Judge<'_> {
             .after(delay);
         if is_imported {
             condition
-                .cured_by("import a new one under its ARN with `aws acm import-certificate`, or delete it");
+                .cured_by("import a new one into ACM as ARN, or delete it")
+                .with("ARN", &acm::arn(&certificate.id, region.scope()));
         } else if !has_issuer {
             condition.cured_by("run `berth acme enable`");
+        } else if let Some(owner) = region.gateways().domains().find(|it| it.name == domain) {
+            condition
+                .cured_by("correct the cause, and Berth orders it again; `berth domain list --cluster CLUSTER` shows the DNS records")
+                .with("CLUSTER", owner.service.cluster.as_str());
         }
         false
     }
@@ -121,7 +130,7 @@ impl Judge<'_> {
             let condition =
                 self.warn(Kind::CertificateFile, self.whole, subject, Resource::Controllers, &cause);
             if name == super::INSTALLATION_CA {
-                condition.cured_by("`berth rotate` replaces it");
+                condition.cured_by("rotate the keys; `berth rotate status` shows the next step");
             }
             condition.fails_if(left.is_zero()).worse_if(left < URGENT);
         }
@@ -148,6 +157,12 @@ impl Judge<'_> {
                 let cause = format!("access key {} ({owner}) {}", key.id, ends(left));
                 self.warn(Kind::AccessKeyExpiry, whole, &key.id, Resource::Installation, &cause)
                     .worse_if(left < DAY)
+                    .cured_by(if key.user.is_some() {
+                        REPLACE_USERS_KEY
+                    } else {
+                        Kind::AccessKeyExpiry.cure()
+                    })
+                    .with("ROLE", "admin")
                     .with("KEY", &key.id);
             }
         }

@@ -8,6 +8,7 @@ use berth_proto::admin::v1::{Controller, HostReboot};
 use berth_state::state::{Installation, State};
 use berth_types::condition::{Kind, Resource, Severity};
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::instance_health::{FaultKind, Withdrawal};
 
 use super::{Judge, id};
 
@@ -45,6 +46,16 @@ pub(super) fn name(host: &ContainerInstance) -> String {
 
 fn short_id(host: &ContainerInstance) -> String {
     format!("{:.12}", host.id.to_string())
+}
+
+fn detour(host: &ContainerInstance) -> &'static str {
+    match host.health.verdict.withdrawal {
+        Withdrawal::None => "",
+        Withdrawal::Ingress => ". It is withdrawn from ingress",
+        Withdrawal::Tasks => {
+            ". It is withdrawn from ingress, and requests avoid its tasks where there are others"
+        }
+    }
 }
 
 impl Judge<'_> {
@@ -88,9 +99,10 @@ impl Judge<'_> {
         // Hosts are drained for maintenance, during which they may be off.
         let is_draining = host.status == InstanceStatus::Draining;
         let (kind, problem) = match (host.has_agent(), faults.is_empty(), is_draining) {
-            (false, _, false) => (Kind::HostLost, "is not connected".to_owned()),
+            (false, true, false) => (Kind::HostLost, "is not connected".to_owned()),
+            (false, false, false) => (Kind::HostLost, format!("is not connected. Before that: {faults}")),
             (false, _, true) => (Kind::HostDraining, "is draining and not connected".to_owned()),
-            (true, false, _) => (Kind::HostImpaired, format!("is impaired: {faults}")),
+            (true, false, _) => (Kind::HostImpaired, format!("is impaired: {faults}{}", detour(host))),
             (true, true, true) => (Kind::HostDraining, "is draining".to_owned()),
             (true, true, false) => return,
         };
@@ -98,13 +110,33 @@ impl Judge<'_> {
         let is_full = kind == Kind::HostImpaired
             && self.found.conditions.iter().any(|it| it.id == disk && it.severity == Severity::Failed);
         let cover = self.absent.get(&host.id).cloned().or_else(|| is_full.then_some(disk));
+        let is_out_of_order =
+            [FaultKind::Writes, FaultKind::Address].iter().any(|it| host.health.fault(*it).is_some());
+        let fails_clients =
+            kind == Kind::HostImpaired && (is_out_of_order || !host.health.verdict.faults.is_empty());
         self.warn(kind, region, &subject, resource(host), &format!("{name} {problem}"))
+            .after(if fails_clients { Kind::HostLost.delay() } else { kind.delay() })
+            .worse_if(fails_clients)
             .fails_if(!is_draining && !is_rebooting)
             .covered_by(cover)
             .with("INSTANCE", &short_id(host))
             .with("HOST", host.host_name());
+        // A host with the shared key has no credential of its own to revoke.
+        if kind == Kind::HostLost
+            && self.whole.hosts.owner(host.id).is_none()
+            && let Some(condition) = self.found.conditions.last_mut()
+        {
+            const CURE: &str = "start the machine and its berth-agent. If the machine is gone, run \
+                                `berth instance deregister INSTANCE --force`";
+            condition.cured_by(CURE).with("INSTANCE", &short_id(host));
+        }
         if kind == Kind::HostLost {
             self.found.unknown.insert(id(Kind::HostImpaired, region, &subject));
+        } else if fails_clients {
+            // A host that returns in this state has not recovered.
+            self.found.unknown.insert(id(Kind::HostLost, region, &subject));
+        }
+        if kind == Kind::HostLost || is_out_of_order {
             self.absent.entry(host.id).or_insert_with(|| id(kind, region, &subject));
         }
     }
@@ -119,7 +151,8 @@ impl Judge<'_> {
             Some(count) => {
                 let name = name(host);
                 let cause = format!("{name} cannot measure {count} of its containers for alarms and scaling");
-                self.warn(Kind::UsageUnknown, region, &subject(host), resource(host), &cause);
+                self.warn(Kind::UsageUnknown, region, &subject(host), resource(host), &cause)
+                    .with("HOST", host.host_name());
             }
         }
     }
@@ -159,7 +192,11 @@ impl Judge<'_> {
             "FAILED" => condition
                 .fails_if(true)
                 .after(Duration::ZERO)
-                .cured_by("repair the host, and run `berth reboot cancel`"),
+                .cured_by(
+                    "correct the cause, and run `berth reboot HOST` again, or run `berth reboot cancel`",
+                )
+                .with("HOST", name),
+            "QUEUED" => condition.cured_by("correct what it waits for, or run `berth reboot cancel`"),
             "SHUT_DOWN" => condition.cured_by("start the machine").covered_by(Some(id(
                 Kind::HostLost,
                 region,

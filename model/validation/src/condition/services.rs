@@ -6,11 +6,12 @@ use berth_state::ecs::view::room;
 use berth_state::ecs::view::task_count::{self, TaskCounts};
 use berth_state::state::State;
 use berth_types::condition::{Kind, Resource, kind_of};
+use berth_types::ecs::container_instance::ContainerInstance;
 use berth_types::ecs::placement::rejection::PlacementFailure;
 use berth_types::ecs::service::{Rollout, Service, ServiceStatus};
 use berth_types::ecs::task::DesiredStatus;
 
-use super::{Judge, id};
+use super::{Judge, hosts, id};
 
 /// The outage planner has already waited. This lets the services of one silent host share a message.
 const OUTAGE_DELAY: Duration = Duration::from_secs(5);
@@ -52,13 +53,21 @@ impl Judge<'_> {
         let has_failed_rollout = primary.is_some_and(|it| it.rollout == Rollout::Failed);
         let of_deployment =
             if has_failed_rollout { Kind::DeploymentFailed } else { Kind::DeploymentStuck }.delay();
+        let stranded_on = withdrawn_host(region, service);
         let (kind, has_failed, delay, problem) = match running {
+            1.. if is_down && availability.healthy_since.is_some() => {
+                (unhealthy, true, OUTAGE_DELAY, "is recovering")
+            }
+            1.. if is_down && availability.unhealthy_since.is_none() && pending == 0 => {
+                (unhealthy, true, OUTAGE_DELAY, "is unstable")
+            }
             _ if is_down => (unhealthy, true, OUTAGE_DELAY, "is down"),
             0 if desired > 0 && service.spec.idle_seconds() > 0 && lost == 0 => {
                 (unhealthy, false, START_DELAY, "is waking")
             }
             0 if desired > 0 => (unhealthy, true, START_DELAY, "is down"),
             _ if running.saturating_add(pending) < desired => (unhealthy, true, usual, "lacks tasks"),
+            _ if stranded_on.is_some() => (unhealthy, true, usual, "runs only on an impaired host"),
             _ if is_degraded => (unhealthy, false, usual, "is degraded, because some tasks keep failing"),
             _ if running < desired => (unhealthy, false, START_DELAY, "is starting tasks"),
             _ if service.refused.is_some() && !service.steady => {
@@ -81,7 +90,9 @@ impl Judge<'_> {
             reason(service).map(|it| format!(". {it}")).unwrap_or_default(),
         );
         let cause = format!("service {name} {problem}: {running} of {desired} running{lost}{reason}");
-        let cover = self.absent_host_of(region, service);
+        let cover = self
+            .absent_host_of(region, service)
+            .or_else(|| stranded_on.map(|host| id(Kind::HostImpaired, region, &hosts::subject(host))));
         let condition = self.warn(kind, region, &subject, Resource::Service(service.key.clone()), &cause);
         condition
             .fails_if(has_failed)
@@ -140,7 +151,19 @@ impl Judge<'_> {
     }
 }
 
+/// If all running tasks of a service are on withdrawn hosts, returns one of those.
+fn withdrawn_host<'a>(region: &'a State, service: &Service) -> Option<&'a ContainerInstance> {
+    let mut found = None;
+    for task in region.tasks_of(&service.key).filter(|task| task.is_running() && region.is_reachable(task)) {
+        found = Some(region.instance(task.instance).filter(|host| host.are_tasks_withdrawn())?.as_ref());
+    }
+    found
+}
+
 fn reason(service: &Service) -> Option<String> {
+    if service.availability.healthy_since.is_some() {
+        return None;
+    }
     if let Some(outage) = &service.availability.outage {
         // An outage keeps its first reason, which may no longer be what holds the service down.
         let failure = service.primary().and_then(|it| it.trouble.last_failure.as_ref());

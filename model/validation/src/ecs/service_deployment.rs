@@ -184,7 +184,7 @@ pub fn roll_back(
         return Err(ApiError::client(message));
     };
     crate::volume::replacement::check(service, definition, &[], view)?;
-    crate::volume::writers::check(service, service.settings.at_most_one, definition, view)?;
+    crate::volume::writers::check_definition(service, definition, view)?;
     if let Some(image) = berth_state::ecr::view::deleted_image(revision, view) {
         return Err(ApiError::client(format!("The image {image} of the revision no longer exists.")));
     }

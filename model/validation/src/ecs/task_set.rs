@@ -36,7 +36,7 @@ pub fn create(
     load_balancer::check(&request.load_balancers, definition, view)?;
     registry::check(&request.service_registries, definition, view)?;
     crate::volume::replacement::check(service, definition, &[], view)?;
-    crate::volume::writers::check(service, service.settings.at_most_one, definition, view)?;
+    crate::volume::writers::check_definition(service, definition, view)?;
     let launch = Launch {
         launch_type: request.launch_type,
         strategy: &request.capacity_provider_strategy,

@@ -187,6 +187,7 @@ fn new_volume<'a>(
             operation: None,
             backup_interval: None,
             writers: None,
+            rollback: None,
         };
         (volume, claim.clone(), facts)
     }))

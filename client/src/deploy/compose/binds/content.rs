@@ -7,7 +7,7 @@ use berth_proto::ecs::v1::DockerArchive;
 
 use super::super::Scope;
 use super::{Bind, Binds, Kind};
-use crate::deploy::seed::Seed;
+use crate::deploy::manifest::Seed;
 use crate::deploy::tarball::Tree;
 
 pub(super) struct Content {

@@ -18,7 +18,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
         "build" => {}
         "missing" => mapping.docker.set_pull_policy(ecs::DockerPullPolicy::Missing),
         "never" => mapping.docker.set_pull_policy(ecs::DockerPullPolicy::Never),
-        policy if crate::deploy::pull::follows_tag(policy) => {}
+        policy if crate::deploy::compose::follows_tag(policy) => {}
         other => mapping.unsupported(&format!("pull_policy: {other}"), "use always, build, missing or never"),
     }
 }

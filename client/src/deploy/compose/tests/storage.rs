@@ -119,29 +119,24 @@ fn the_data_folder_of_a_project_that_is_down_is_neither_taken_nor_left_behind_un
 }
 
 #[test]
-fn a_single_writer_gets_a_host_name_unless_that_alone_would_restart_it() {
+fn a_host_name_of_version_0_5_stays_in_the_task_definition() {
     let host_name = |settings: &str, target: &Target| {
         let mut manifest = apply_from("/ann", &format!("services: {{my_db: {{{settings}}}}}"), target);
-        host_name::add(&mut manifest, &target.storage);
+        host_name::keep(&mut manifest, &target.storage);
         let options = manifest.definitions[0].container_definitions[0].docker_options.clone();
-        (options.and_then(|it| it.names?.hostname), manifest)
+        options.and_then(|it| it.names?.hostname)
     };
+    let named = running(&first("services: {my_db: {image: db, hostname: my-db-1}}"));
     for (settings, expected) in [
         ("image: db", Some("my-db-1")),
         ("image: db, hostname: own", Some("own")),
         ("image: a, volumes: ['./data:/data'], scale: 2", None),
         ("image: db, network_mode: host", None),
         ("image: db, uts: host", None),
-        ("image: a", None),
     ] {
-        let (name, manifest) = host_name(settings, &Target::new("shop"));
-        assert_eq!(name.as_deref(), expected, "{settings}");
-        assert_eq!(host_name(settings, &running(&manifest)).0, name, "{settings}");
+        assert_eq!(host_name(settings, &named).as_deref(), expected, "{settings}");
     }
-    let mut unnamed = running(&first("services: {my_db: {image: db}}"));
-    assert_eq!(host_name("image: db", &unnamed).0, None);
-    unnamed.storage.replicated = unnamed.storage.running.clone();
-    assert_eq!(host_name("image: db", &unnamed).0.as_deref(), Some("my-db-1"));
+    assert_eq!(host_name("image: db", &running(&first("services: {my_db: {image: db}}"))), None);
 }
 
 #[test]

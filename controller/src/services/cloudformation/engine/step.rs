@@ -13,6 +13,7 @@ use berth_types::cloudformation::{
 use berth_types::core::error::ApiError;
 
 use super::super::data_key::DataKey;
+use super::super::fellows::Fellows;
 use super::super::stack_client::StackClient;
 use super::super::{secrets, truncate_reason};
 use super::plan::{Planner, is_rollback};
@@ -142,7 +143,13 @@ impl Call {
         let resource = &*self.resource;
         let kind = type_of(&resource.type_name)
             .ok_or_else(|| Failure::new("The resource type is not supported."))?;
-        let account = StackClient::new(self.client.clone(), self.caller.clone()?);
+        let fellows = self.blueprint.clone().map(|blueprint| Fellows {
+            stack: Arc::clone(&self.stack),
+            blueprint,
+            region: self.scope.region.clone(),
+            logical_id: resource.logical_id.clone(),
+        });
+        let account = StackClient::new(self.client.clone(), self.caller.clone()?).declaring(fellows);
         let is_written = matches!(work.stage, Stage::Create | Stage::Configure);
         let properties = self.properties(&account, &resource.properties, is_written, work).await?;
         let old = match resource.before.as_ref().filter(|_| work.stage == Stage::Configure) {

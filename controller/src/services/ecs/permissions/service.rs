@@ -139,6 +139,7 @@ fn opens_service(request: &pb::UpdateServiceRequest) -> bool {
         || request.service_registries.is_some()
         || request.service_connect_configuration.is_some()
         || request.volume_configurations.is_some()
+        || request.fellow_writers.is_some()
         || !request.replace_volumes.is_empty()
 }
 

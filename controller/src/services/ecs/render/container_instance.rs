@@ -137,7 +137,7 @@ fn health(instance: &ContainerInstance) -> pb::ContainerInstanceHealthStatus {
     // ECS has no check types for the network, starts or disks. All three are part of running containers.
     let hang = health.checks.is_runtime_impaired.then_some(Impairment::Runtime.message());
     let faults: Vec<&str> =
-        hang.into_iter().chain(health.faults.iter().map(|it| it.message.as_str())).collect();
+        hang.into_iter().chain(health.all_faults().map(|it| it.message.as_str())).collect();
     let faults = faults.join("; ");
     let runtime = (!faults.is_empty()).then_some(faults.as_str());
     let runtime_changed_at = health.runtime_changed_at.max(health.faults_changed_at);

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use berth_client::stack::copilot::{delete_job, schedule_name};
+use berth_client::stack::{Data, Stacks, deployed_template, output, tag};
+use berth_proto::admin::v1::{CancelReleaseRequest, ListReleasesRequest};
 use berth_proto::cloudformation::v1::Stack;
 use berth_proto::ecr::v1 as ecr;
 use berth_proto::ecs::v1 as ecs;
 
 use super::template::{APPLICATION_TAG, ENVIRONMENT_TAG, SERVICE_TAG, containers};
-use super::{Workspace, delete_job, image_name};
+use super::{Workspace, image_name};
 use crate::cmd::apply::change::{Kind, Resource, Step};
-use crate::cmd::apply::stack::{Data, Stacks, deployed_template, output, tag};
 use crate::cmd::apply::{Apply, deployed, show};
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
@@ -58,6 +60,7 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
     if options.dry_run {
         return Ok(Exit::Success);
     }
+    cancel_releases(&session, cluster.clone(), format!("copilot/{application}")).await?;
     for job in workloads.iter().filter(|stack| output(stack, "SecurityGroups").is_some()) {
         delete_job(&session, job).await?;
         stop_tasks(&session.in_cluster(&cluster), job.stack_name()).await?;
@@ -73,6 +76,19 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
         deployed::find(&session, request).await?;
     }
     Ok(Exit::Success)
+}
+
+/// An unfinished release would create its stacks again. Older controllers have none.
+async fn cancel_releases(session: &Session, cluster: String, project: String) -> Result<(), Failure> {
+    let request = ListReleasesRequest { cluster: cluster.clone(), project: project.clone() };
+    let releases = match session.client.call(request).await {
+        Err(failure) if deployed::is_unavailable(&failure) => return Ok(()),
+        listed => listed?.releases,
+    };
+    if releases.iter().any(|it| it.finished_at.is_none()) {
+        session.client.call(CancelReleaseRequest { cluster, project, release: 0 }).await?;
+    }
+    Ok(())
 }
 
 /// Returns the names of the images that were built for these stacks.
@@ -106,7 +122,7 @@ async fn is_needed(
     };
     let is_own = |user: &ecr::ImageUser| {
         user.cluster() == cluster
-            || own.iter().any(|stack| super::schedule_name(stack) == crate::names::short(user.schedule()))
+            || own.iter().any(|stack| schedule_name(stack) == crate::names::short(user.schedule()))
     };
     Ok(Some(
         images

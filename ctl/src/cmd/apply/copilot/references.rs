@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use berth_client::stack::DesiredStack;
 use berth_proto::acm::v1::{CertificateSummary, DescribeCertificateRequest, ListCertificatesRequest};
 use berth_proto::admin::v1::{DescribeAccessModeRequest, DescribeSecurityGroupsRequest, WhoAmIRequest};
 use berth_proto::ec2::v1::{DescribeSubnetsRequest, DescribeVpcsRequest};
@@ -17,7 +18,6 @@ use serde_json::Value;
 use super::template::ADDONS_STACK;
 use super::{Manifests, StacksByName};
 use crate::client::Operation;
-use crate::cmd::apply::stack::DesiredStack;
 use crate::context::Session;
 use crate::failure::Failure;
 

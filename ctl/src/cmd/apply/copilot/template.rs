@@ -27,16 +27,12 @@ mod task;
 
 pub(crate) use addons::ADDONS_STACK;
 pub(crate) use balancer::PRIORITY_RANGE_SIZE;
+pub(crate) use berth_proto::convention::{APPLICATION_TAG, ENVIRONMENT_TAG, SERVICE_TAG};
 pub(crate) use environment::{Environment, Scheme, environment};
 pub(crate) use extensions::Extensions;
 pub(crate) use job::Job;
 use node::{Node, Report};
 pub(crate) use patches::patches;
-
-/// The tags with which Copilot marks its stacks.
-pub(crate) const APPLICATION_TAG: &str = "copilot-application";
-pub(crate) const ENVIRONMENT_TAG: &str = "copilot-environment";
-pub(crate) const SERVICE_TAG: &str = "copilot-service";
 
 /// The maximum length of an application, environment or workload name. A stack's name must fit all three.
 const NAME_LENGTH: usize = 40;

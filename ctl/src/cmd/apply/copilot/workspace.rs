@@ -81,7 +81,7 @@ impl Workspace {
     }
 
     /// Returns the directory that paths in manifests are relative to.
-    fn root(&self) -> &Path {
+    pub(super) fn root(&self) -> &Path {
         self.dir.parent().unwrap_or(&self.dir)
     }
 

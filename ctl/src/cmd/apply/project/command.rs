@@ -161,6 +161,7 @@ impl Run {
             context.output.line(short(task.task_arn()))?;
             return Ok(Exit::Success);
         }
+        crate::interrupt::hand_over();
         let terminated = termination_signal()?;
         let exit = tokio::select! {
             // Not cancel-safe, which is fine: neither future is resumed afterwards.

@@ -11,7 +11,7 @@ use super::super::compose::entries;
 use super::super::compose::load::text;
 use super::super::condition::Waiter;
 use super::super::deployed::{self, OWNER, tag};
-use super::super::{execute, storage};
+use super::super::{stopped, storage};
 use super::Files;
 use super::lifecycle::Stop;
 use super::members::{Members, stop_task};
@@ -36,7 +36,7 @@ pub(super) struct Down {
 
 impl Down {
     pub(super) async fn run(mut self, context: &Context, files: &Files) -> Result<(), Failure> {
-        let mut members = Members::find(context, files, &self.stop.services).await?;
+        let mut members = Members::find(context, files, &self.stop.services).await?.at_rest(context).await?;
         // As in Compose, a name without a file means everything that the project has.
         self.remove_orphans |=
             !self.stop.services.is_empty() || (files.project_name.is_some() && files.file.is_empty());
@@ -84,7 +84,9 @@ impl Down {
             for name in &names {
                 tasks.extend(service_tasks::list(session, name, true).await?);
             }
-            execute::remove(context, session, &members.prefix, &names).await?;
+            for name in &names {
+                Box::pin(stopped::remove(context, session, name)).await?;
+            }
             members.until_stopped(context, tasks, deadline).await?;
             deleted.extend(
                 group.iter().filter(|it| it.lost_count() == 0).filter_map(|it| it.service_name.clone()),

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::super::compose::{entries, image_volumes};
 use super::super::condition::Waiter;
+use super::super::deployed::is_daemon;
 use super::super::manifest::Condition;
-use super::super::service::is_daemon;
 use super::super::{deployed, stopped};
 use super::members::{Members, stop_task};
 use super::{Files, WaitLimit};
@@ -52,7 +52,7 @@ impl Stop {
     }
 
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
-        let members = Members::find(context, files, &self.services).await?;
+        let members = Members::find(context, files, &self.services).await?.at_rest(context).await?;
         let deadline = self.begin(context, &members).await?;
         if let Err(absent) = members.require_deployed() {
             context.output.note(&absent.message);

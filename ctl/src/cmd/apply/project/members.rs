@@ -1,5 +1,6 @@
 //! Finds the deployed services and the one-off tasks of a project, by their tags.
 
+use berth_proto::admin::v1::CancelReleaseRequest;
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -75,6 +76,30 @@ impl Members {
             own.into_iter().partition(|one| one.status() == "ACTIVE");
         let draining = draining.into_iter().filter_map(|one| one.service_name).collect();
         Ok(Self { session: session.for_waits(), project, prefix, services, draining, named })
+    }
+
+    /// Cancels the open releases of a project that is about to stop as a whole, because they would start services again.
+    pub(super) async fn at_rest(self, context: &Context) -> Result<Self, Failure> {
+        if !self.named.is_empty() {
+            return Ok(self);
+        }
+        let request = CancelReleaseRequest {
+            cluster: self.session.cluster.clone(),
+            project: self.prefix.clone(),
+            release: 0,
+        };
+        // Older controllers, and projects that an older CLI has deployed, have no releases.
+        if self
+            .session
+            .client
+            .call(request)
+            .await
+            .is_ok_and(|it| it.releases.iter().any(|release| !release.applied))
+        {
+            context.output.note("Cancelled the release in progress.");
+            return Self::of(context, self.project, &[]).await;
+        }
+        Ok(self)
     }
 
     /// Fails if none of the services is deployed.

@@ -7,7 +7,7 @@ use clap::Args;
 use super::super::compose::load::{Project, text};
 use super::super::selection::{Selection, check_defined};
 use super::super::volume::VolumeArgs;
-use super::super::{Apply, build, compose, deployed, invalid, pull, show};
+use super::super::{Apply, build, compose, invalid, pull, show, target};
 use super::command::Run;
 use super::lifecycle::Stop;
 use super::logs::Logs;
@@ -42,6 +42,9 @@ pub(super) struct Up {
     /// Show what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Wait, and return to the last good release if this one fails or exceeds --wait-timeout
+    #[arg(long)]
+    rollback_on_failure: bool,
     /// Show no progress of pulls, which is the default
     #[arg(long = "quiet-pull")]
     _quiet_pull: bool,
@@ -140,12 +143,13 @@ impl Up {
             prune: self.remove_orphans,
             no_build: self.no_build,
             dry_run: self.dry_run,
+            rollback_on_failure: self.rollback_on_failure,
             volumes: self.volumes,
             wait: WaitArgs { wait: self.wait, timeout: self.limit.wait_timeout },
             ..files.apply(&[])
         };
         Box::pin(apply.deploy(context, project.clone(), apply.plain_name(Some(&project.model)))).await?;
-        if self.detach || self.wait || self.dry_run {
+        if self.detach || self.wait || self.dry_run || self.rollback_on_failure {
             return Ok(());
         }
         context.output.note("Following the logs. Ctrl-C leaves the services running.");
@@ -213,7 +217,7 @@ impl Build {
         }
         let session = context.connect()?;
         let mut target =
-            deployed::target(&session, &project, &files.apply(&[]).plain_name(Some(&project.model))).await?;
+            target::read(&session, &project, &files.apply(&[]).plain_name(Some(&project.model))).await?;
         target.may_build = true;
         let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
         selection.narrow(&mut wanted);

@@ -186,6 +186,7 @@ fn names_faults_of_docker_the_clock_and_the_disk() {
         (|it| it.docker = Ran::Missing, "docker", Status::Failed, "install -y docker.io"),
         (down, "docker", Status::Failed, "no socket"),
         (|it| it.docker = info("20.10.24", true), "docker", Status::Warning, "23 or later"),
+        (|it| it.docker = info("20.10.24", true), "docker", Status::Warning, "deletes the volumes"),
         (|it| it.docker = info("28.5.2", false), "live-restore", Status::Warning, "reload docker"),
         (|it| it.rules.nat = Some(String::new()), "docker-rules", Status::Failed, "restart docker"),
         (|it| it.controllers[1].offset_ms = Some(-90_000), "clock", Status::Failed, "behind"),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use berth_state::command::Command;
 use berth_types::core::id::{InstanceId, TaskId};
-use berth_types::ecs::instance_health::{Fault, FaultKind};
+use berth_types::ecs::instance_health::{Fault, FaultKind, Verdict, Withdrawal};
 use berth_types::ecs::task::{DesiredStatus, Stop, StopCode, TaskStatus};
 use berth_types::elbv2::{TaskTargetStatus, TaskTargetStatusUpdate};
 
@@ -14,6 +14,12 @@ impl World {
     fn set_fault(&mut self, instance: InstanceId, kind: Option<FaultKind>) {
         let faults = kind.map(|kind| Fault::new(kind, "apply the cure")).into_iter().collect();
         self.machine.must_apply(Command::SetInstanceFaults(instance, faults));
+    }
+
+    fn withdraw(&mut self, instance: InstanceId) {
+        let faults = vec![Fault::new(FaultKind::Network, "apply the cure")];
+        let verdict = Verdict { faults, withdrawal: Withdrawal::Tasks };
+        self.machine.must_apply(Command::SetVerdicts(vec![(instance, verdict)]));
     }
 
     fn set_fault_everywhere(&mut self, kind: Option<FaultKind>) {
@@ -148,4 +154,64 @@ fn a_task_that_the_network_cuts_off_stays_if_no_host_is_better() {
     assert_eq!(world.task(task).desired, DesiredStatus::Running);
     world.serve_without(task, 120);
     assert!(world.stop_reason_of(task).starts_with("Task failed ELB health checks"));
+}
+
+#[test]
+fn a_replica_on_a_withdrawn_host_loses_its_requests_at_once_and_moves_late() {
+    let mut world = World::exposed();
+    let (task, host, tasks) =
+        (world.wanted()[0].id, world.wanted()[0].instance, world.machine.state.tasks().count());
+    world.withdraw(host);
+    assert!(world.wanted().iter().all(|it| world.machine.state.gets_requests(it) == (it.instance != host)));
+    world.serve_without(task, 110);
+    assert_eq!(
+        (world.machine.state.tasks().count(), world.task(task).desired),
+        (tasks, DesiredStatus::Running)
+    );
+    world.serve_without(task, 30);
+    assert!(world.stop_reason_of(task).contains("host has a fault"), "{}", world.stop_reason_of(task));
+    assert!(world.wanted().iter().all(|it| it.instance != host));
+}
+
+#[test]
+fn the_only_task_keeps_its_requests_until_another_host_has_taken_over() {
+    let mut world = World::exposed();
+    world.scale(1);
+    world.serve(60);
+    let (task, host) = (world.wanted()[0].id, world.wanted()[0].instance);
+    world.withdraw(host);
+    world.settle();
+    assert_eq!(world.wanted().len(), 2);
+    assert!(world.machine.state.gets_requests(world.task(task)));
+    world.serve(20);
+    assert!(matches!(world.wanted().as_slice(), [only] if only.instance != host));
+}
+
+#[test]
+fn a_disk_that_stalls_for_a_minute_replaces_no_single_task() {
+    let mut world = World::new(1);
+    world.run_until_idle();
+    let host = world.wanted()[0].instance;
+    world.set_fault(host, Some(FaultKind::Writes));
+    let verdict = Verdict { faults: Vec::new(), withdrawal: Withdrawal::Tasks };
+    world.machine.must_apply(Command::SetVerdicts(vec![(host, verdict)]));
+    for tasks in [1, 2] {
+        world.wait(Duration::from_secs(61));
+        world.settle();
+        assert_eq!(world.wanted().len(), tasks);
+    }
+}
+
+#[test]
+fn a_withdrawn_host_keeps_its_tasks_while_the_other_hosts_are_full() {
+    let mut world = World::exposed();
+    world.scale(1_000);
+    world.serve_without(TaskId::new(0), 20);
+    let (total, own) = (world.wanted().len(), world.wanted_on(1));
+    assert!(total < 1_000 && own > 0, "{own} of {total}");
+    world.scale(total.try_into().unwrap());
+    world.withdraw(InstanceId::new(1));
+    world.wait(Duration::from_mins(3));
+    world.serve_without(TaskId::new(0), 20);
+    assert_eq!((world.wanted().len(), world.wanted_on(1)), (total, own));
 }

@@ -10,7 +10,7 @@ use berth_types::core::id::TaskId;
 use berth_types::core::wire::Wire;
 use berth_types::ecs::service::ServiceAction::{self, Degraded, Down, OutageClosed, Recovered};
 use berth_types::ecs::service::availability::OutageCause;
-use berth_types::ecs::task::{Health, Stop, StopCode, TaskStatus};
+use berth_types::ecs::task::{Health, Stop, StopCode, TaskStatus, host_fault};
 
 use super::super::outage;
 use super::World;
@@ -205,4 +205,15 @@ fn a_slow_start_has_five_minutes_and_deletion_closes_the_outage() {
     watch.world.machine.must_apply(Command::DeleteService(service_key("web")));
     watch.pass(10);
     watch.expect(None, &[Down, OutageClosed]);
+}
+
+#[test]
+fn unclean_restarts_of_the_host_are_no_outage_of_a_service_that_returns() {
+    let mut watch = Watch::on_failure(1, 2);
+    watch.world.machine.must_apply(Command::RaiseLevel(berth_state::level::SUPPORTED));
+    for _ in 0..4 {
+        watch.world.end_with(watch.newest(), StopCode::EssentialContainerExited, host_fault::HOST_RESTARTED);
+        watch.pass(120);
+    }
+    watch.expect(None, &[]);
 }

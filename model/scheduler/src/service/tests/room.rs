@@ -145,3 +145,23 @@ fn a_hosts_return_ends_the_backoff() {
     world.settle();
     assert_eq!(world.wanted().len(), 1);
 }
+
+#[test]
+fn storing_what_a_service_lacks_ends_its_backoff() {
+    let mut world = World::on_one_host();
+    world.machine.must_apply(Command::RaiseLevel(berth_state::level::SUPPORTED));
+    world.machine.end(world.wanted()[0].id);
+    for _ in 0..5 {
+        world.wait(Duration::from_secs(30));
+        world.settle();
+        let reason =
+            "ResourceInitializationError: unable to pull secrets or registry auth: no secret db-password";
+        world.end_with(world.wanted()[0].id, StopCode::TaskFailedToStart, reason);
+    }
+    for (name, tasks) in [("unrelated", 0), ("db-password", 1)] {
+        let secret = serde_json::json!({"name": name, "seen": 0, "suffix": "a"});
+        world.machine.must_apply(Command::ChangeSecret(serde_json::from_value(secret).unwrap()));
+        world.settle();
+        assert_eq!(world.wanted().len(), tasks, "{name}");
+    }
+}

@@ -44,6 +44,7 @@ fn give_volume(world: &mut World, machine: &Machine) {
         operation: None,
         backup_interval: None,
         writers: None,
+        rollback: None,
     };
     world.cluster.state.volumes.insert((cluster, volume.name.clone()), Arc::new(volume));
 }

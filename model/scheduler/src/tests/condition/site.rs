@@ -293,6 +293,7 @@ impl Site {
     /// Does what the leader's job does, and delivers the messages.
     pub(super) fn check(&mut self, was_interrupted: bool) {
         let found = assess(&self.state, &self.observed, &|_, _| true, self.now);
+        found.conditions.iter().for_each(super::cures::assert_is_filled_in);
         self.commit(plan(
             &self.state,
             Check { conditions: &found.conditions, unknown: &found.unknown, was_interrupted },

@@ -79,6 +79,8 @@ fn steps(kind: Kind) -> (Step, Step) {
         Kind::DeploymentStuck => {
             (|it| it.deploy("web", json!({"memory": 2_000})), |it| it.deploy("web", json!({})))
         }
+        Kind::ReleaseFailed => (super::releases::fail, |it| it.deploy("web", json!({}))),
+        Kind::ReleaseStuck => (super::releases::stall, super::releases::cancel),
         Kind::NoSpareRoom => (
             |it| drop(it.observed.indispensable.insert(InstanceId::new(1), "web would stay down".into())),
             |it| it.observed.indispensable.clear(),
@@ -91,6 +93,13 @@ fn steps(kind: Kind) -> (Step, Step) {
             |it| it.update("pair", json!({"desiredCount": 3, "placementStrategy": {}})),
         ),
         Kind::TaskWaiting => (queue_task, stop_queued_task),
+        Kind::HostCopied => (super::identity::boot_copy, super::identity::forget),
+        Kind::HostAddressChanged => (super::identity::change_address, super::identity::forget),
+        Kind::HostRolledBack => (|it| super::identity::roll_back(it, spare(it).id), super::identity::forget),
+        Kind::VolumeRolledBack => (
+            |it| super::identity::roll_back(it, InstanceId::new(it.database_host())),
+            super::identity::accept,
+        ),
         Kind::UsageUnknown => (
             |it| it.observed.samples.values_mut().next().unwrap().unmeasured_containers = 2,
             |it| it.observed.samples.values_mut().next().unwrap().unmeasured_containers = 0,

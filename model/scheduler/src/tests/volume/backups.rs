@@ -317,7 +317,11 @@ fn a_recovery_waits_for_a_host_that_has_announced_its_shutdown() {
     cluster.report("");
     let host = cluster.only("db").instance;
     let report = berth_proto::agent::v1::BootReport { is_shutting_down: true, ..Default::default() };
-    let command = berth_state::reboot::view::record(cluster.machine.state.instance(host).unwrap(), &report);
+    let command = berth_state::reboot::view::record(
+        cluster.machine.state.instance(host).unwrap(),
+        &report,
+        berth_state::level::SUPPORTED,
+    );
     cluster.machine.must_apply(command.unwrap());
     cluster.connect(host, false);
     assert!(!cluster.recovers_after(MINUTE * 14));

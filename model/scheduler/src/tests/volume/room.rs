@@ -12,15 +12,27 @@ fn hosts_of_greedy(cluster: &mut Cluster) -> Vec<InstanceId> {
     cluster.live("greedy").iter().map(|task| task.instance).collect()
 }
 
+/// Runs the outage planner, and returns why the database is down.
+fn outage(cluster: &mut Cluster) -> String {
+    let machine = &mut cluster.machine;
+    let plan =
+        crate::service::outage::plan(&machine.state, &Default::default(), machine.now, &Default::default());
+    plan.commands.into_iter().for_each(|command| drop(machine.must_apply(command)));
+    let outage = machine.state.service(&service_key("db")).and_then(|it| it.availability.outage.clone());
+    outage.map(|it| it.reason).unwrap_or_default()
+}
+
 #[test]
 fn a_restore_keeps_the_room_and_ends_the_backoff() {
     let mut cluster = Cluster::with_database();
     for _ in 0..6 {
         cluster.wait(Duration::from_secs(30));
         cluster.machine.end(cluster.only("db").id);
+        outage(&mut cluster);
     }
     cluster.plan();
     assert!(cluster.live("db").is_empty());
+    assert!(outage(&mut cluster).contains("Last failure"));
     cluster
         .call(validate::restore, pb::RestoreVolumeRequest { name: "rows".into(), ..Default::default() })
         .unwrap();
@@ -30,6 +42,7 @@ fn a_restore_keeps_the_room_and_ends_the_backoff() {
     assert_eq!(cluster.live("db").len(), 1);
     let service = cluster.machine.state.service(&service_key("db")).unwrap();
     assert_eq!(service.deployments[0].trouble.last_failure, None);
+    assert!(!outage(&mut cluster).contains("Last failure"));
 }
 
 #[test]

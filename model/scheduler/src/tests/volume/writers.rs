@@ -59,7 +59,7 @@ impl Cluster {
         self.register(&declaring).unwrap();
     }
 
-    fn undeclared(&self) -> Vec<String> {
+    pub(super) fn undeclared(&self) -> Vec<String> {
         berth_state::volume::view::writers::undeclared(&self.machine.state, self.volume())
             .iter()
             .map(ToString::to_string)
@@ -68,7 +68,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_second_writer_needs_the_same_file_or_a_label_and_no_at_most_one() {
+fn a_second_writer_needs_a_name_or_a_label_and_no_at_most_one() {
     for (first, second, project, label, is_accepted) in [
         (false, false, "shop", "", true),
         (false, false, "preview", "", false),
@@ -80,7 +80,9 @@ fn a_second_writer_needs_the_same_file_or_a_label_and_no_at_most_one() {
         for is_update in [false, true] {
             let mut cluster = Cluster::new();
             cluster.create("db", &[("rows", true)], with(&of_project("shop"), at_most_one(first))).unwrap();
-            let settings = with(&of_project(project), at_most_one(second));
+            let fellows =
+                json!({"fellowWriters": {"items": Vec::from_iter((project == "shop").then_some("db"))}});
+            let settings = with(&with(&of_project(project), fellows), at_most_one(second));
             let got = if is_update {
                 cluster.create("other", &[], settings).unwrap();
                 cluster.declare("other", label);

@@ -85,6 +85,14 @@ impl Usage {
                 collector.add(definition, |_| None, || user.clone());
             }
         }
+        for (key, project) in region.projects.iter().filter(|_| repository.rollback_deployments() > 0) {
+            for release in project.restorable() {
+                for (name, definition) in &release.definitions {
+                    let pinned = |container: &str| release.images.get(name)?.get(container)?.parse().ok();
+                    collector.add(definition, pinned, || ImageUser::Rollback(key.service(name)));
+                }
+            }
+        }
         for task in region.tasks().filter(|task| !task.is_stopped()) {
             collector.task(task);
         }

@@ -73,6 +73,12 @@ pub(crate) fn delete(context: &mut Context<'_>, name: &ClusterName) -> Reply {
     cluster.status = ClusterStatus::Inactive;
     context.ended(EndedResource::Cluster(name.clone()));
     super::gateway::detach_cluster(context, name);
+    // The next cluster of this name may belong to another team, which must not get the secrets in these releases.
+    let ended =
+        context.state.projects.iter().filter(|(key, it)| key.cluster == *name && it.open().next().is_none());
+    for key in Vec::from_iter(ended.map(|(key, _)| key.clone())) {
+        context.state.projects.remove(&key);
+    }
     put(context, cluster, "deleted");
     APPLIED
 }

@@ -9,7 +9,7 @@ use berth_types::core::time::Timestamp;
 use berth_types::ecs::attribute::Attributes;
 use berth_types::ecs::command::SetInstanceStatus;
 use berth_types::ecs::container_instance::{ContainerInstance, Drain, InstanceStatus};
-use berth_types::ecs::instance_health::{Checks, Fault, FaultKind};
+use berth_types::ecs::instance_health::{Checks, FailedCheck, Fault, Verdict};
 use berth_types::ecs::limits::{ATTRIBUTES_PER_INSTANCE, FAULT_MESSAGE_BYTES};
 use berth_types::ecs::resource::Requirements;
 use berth_types::ecs::task::{Stop, StopCode};
@@ -244,9 +244,9 @@ pub(crate) fn set_faults(context: &mut Context<'_>, id: InstanceId, faults: &[Fa
         return UNCHANGED;
     }
     let is_reworded = instance.health.has_kinds_of(faults);
-    let was_cut_off = instance.health.fault(FaultKind::Network).is_some();
+    let was_cut_off = instance.health.is_cut_off();
     instance.health.faults = faults.to_vec();
-    if was_cut_off && instance.health.fault(FaultKind::Network).is_none() {
+    if was_cut_off && !instance.health.is_cut_off() {
         instance.health.network_recovered_at = Some(now);
     }
     instance.version += 1;
@@ -259,6 +259,48 @@ pub(crate) fn set_faults(context: &mut Context<'_>, id: InstanceId, faults: &[Fa
     let instance = instance.clone();
     announce_health(context, &instance);
     APPLIED
+}
+
+pub(crate) fn set_failed_checks(context: &mut Context<'_>, id: InstanceId, checks: &[FailedCheck]) -> Reply {
+    let now = context.now;
+    let health = &mut find(context, id)?.health;
+    if health.failed_checks == checks {
+        return UNCHANGED;
+    }
+    let path = |check: &FailedCheck| check.port.is_none().then_some(check.peer);
+    if health.failed_checks.iter().filter_map(path).ne(checks.iter().filter_map(path)) {
+        health.paths_changed_at = Some(now);
+    }
+    health.failed_checks = checks.to_vec();
+    APPLIED
+}
+
+pub(crate) fn set_verdicts(context: &mut Context<'_>, verdicts: &[(InstanceId, Verdict)]) -> Reply {
+    let (now, mut reply) = (context.now, UNCHANGED);
+    for (id, verdict) in verdicts {
+        let Some(instance) = find(context, *id).ok().filter(|it| it.health.verdict != *verdict) else {
+            continue;
+        };
+        let was_cut_off = instance.health.is_cut_off();
+        let before = std::mem::replace(&mut instance.health.verdict, verdict.clone());
+        if was_cut_off && !instance.health.is_cut_off() {
+            instance.health.network_recovered_at = Some(now);
+        }
+        let withdrawn_at = instance.health.withdrawn_at.unwrap_or(now);
+        instance.health.withdrawn_at = instance.are_tasks_withdrawn().then_some(withdrawn_at);
+        instance.version += 1;
+        if before.faults.iter().map(|it| it.kind).eq(verdict.faults.iter().map(|it| it.kind)) {
+            let cluster = instance.cluster.clone();
+            context.instance_changed(*id, cluster, false);
+            context.wake_services_on(*id);
+        } else {
+            instance.health.faults_changed_at = Some(now);
+            let instance = instance.clone();
+            announce_health(context, &instance);
+        }
+        reply = APPLIED;
+    }
+    reply
 }
 
 fn announce_health(context: &mut Context<'_>, instance: &ContainerInstance) {

@@ -252,6 +252,13 @@ pub(crate) fn current<'a>(
     }
 }
 
+/// Rejects a transaction if the service has changed since it began. `seen` is 0 if there was no active service.
+pub(crate) fn require(context: &Context<'_>, key: &ServiceKey, seen: Generation) -> Reply {
+    let active = context.state.service(key).filter(|it| it.status == ServiceStatus::Active);
+    let current = active.map_or(0, |it| it.generation);
+    if current == seen { UNCHANGED } else { Err(Rejection::Stale { seen, current }) }
+}
+
 /// Rejects a planner's command if the service's generation has changed since the plan was made.
 pub(super) fn check_current(
     context: &mut Context<'_>,

@@ -6,6 +6,7 @@ use berth_types::core::error::ApiError;
 use berth_types::core::tag::{TAGS_PER_RESOURCE, Tag, parse_stored, render};
 use berth_types::core::wire::Wire;
 use berth_types::ecs::command::{AccountSetting, Taggable, Tagging};
+use berth_types::ecs::service::TRANSACTION_LEVEL;
 
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
@@ -25,7 +26,10 @@ pub(crate) fn tag(context: &mut Context<'_>, tagging: &Tagging) -> Reply {
             let service = state.services.get_mut(key).ok_or_else(|| gone("service", key))?;
             let mut spec = service.spec.to_owned_message();
             spec.tags = render(&merged(&parse_stored(&spec.tags), tagging)?);
-            Arc::make_mut(service).spec = Wire::new(spec);
+            let service = Arc::make_mut(service);
+            service.spec = Wire::new(spec);
+            // An update that was validated earlier would bring back the old tags.
+            service.generation += u64::from(context.shared.level >= TRANSACTION_LEVEL);
             Some(Change::Service(key.clone()))
         }
         Taggable::TaskDefinition(key) => {

@@ -106,21 +106,22 @@ pub fn obstacle(view: &State, service: &Service, staying: &Staying) -> Option<Ob
     let with_memory = free.iter().filter(|(memory, _)| *memory >= needs.memory_mib);
     let (needed, most, unit, settings) = match with_memory.map(|(_, cpu)| *cpu).max() {
         Some(cpu) if cpu >= needs.cpu_units => return None,
-        Some(cpu) => (needs.cpu_units, cpu, "CPU units", "`berth up --cpu`, or `cpus` in Compose"),
+        Some(cpu) => (needs.cpu_units, cpu, "CPU units", "`--cpu` of berth up, or `cpus` in Compose"),
         None => (
             needs.memory_mib,
             free.iter().max()?.0,
             "MiB of memory",
-            "`berth up --memory`, or `mem_reservation` in Compose",
+            "`--memory` of berth up, or `mem_reservation` in Compose",
         ),
     };
     let is_replacing = service.deployments.len() > 1
         && without_own.iter().any(|(memory, cpu)| *memory >= needs.memory_mib && *cpu >= needs.cpu_units);
     let beside = if is_replacing { " while the old tasks run" } else { "" };
     let stop_first = if is_replacing && service.settings.shifting.is_none() {
-        ", accept a pause with `berth service update --minimum-healthy-percent 0`"
+        let name = &service.key.name;
+        format!(", accept a pause with `berth service update {name} --minimum-healthy-percent 0`")
     } else {
-        ""
+        String::new()
     };
     Some(Obstacle {
         cause: format!("A new task needs {needed} {unit}, and no host has more than {most} free{beside}"),

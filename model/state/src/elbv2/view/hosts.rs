@@ -28,6 +28,7 @@ pub(super) struct Identity<'a> {
     is_connected: bool,
     is_registered: bool,
     is_withdrawn: bool,
+    are_tasks_withdrawn: bool,
 }
 
 // === impl Identity ===
@@ -41,6 +42,7 @@ impl<'a> Identity<'a> {
             zone: instance.zone(),
             is_connected: instance.connected,
             is_withdrawn: instance.is_withdrawn(),
+            are_tasks_withdrawn: instance.are_tasks_withdrawn(),
             is_registered: instance.status != InstanceStatus::Inactive,
         }
     }
@@ -70,7 +72,7 @@ impl Hosts {
     }
 
     /// Returns the instance with this host name. A machine that has been replaced may have left one that is lost.
-    pub(super) fn named<'a>(&self, view: &'a State, name: &str) -> Option<&'a ContainerInstance> {
+    pub fn named<'a>(&self, view: &'a State, name: &str) -> Option<&'a ContainerInstance> {
         let named = self.by_name.get(name)?.iter().filter_map(|id| view.instance(*id));
         named.max_by_key(|instance| instance.connected).map(AsRef::as_ref)
     }

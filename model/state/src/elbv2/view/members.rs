@@ -169,7 +169,7 @@ impl Members {
             view.service(key).filter(|service| service.is_balanced() || service.has_connect_ports());
         let Some(service) = service else { return };
         let mut groups: BTreeMap<String, Vec<_>> = BTreeMap::new();
-        for task in view.tasks_of(key).filter(|task| task.is_running() && view.is_reachable(task)) {
+        for task in view.tasks_of(key).filter(|task| view.gets_requests(task)) {
             for (arn, address) in target_endpoints(view, service, task) {
                 groups.entry(arn).or_default().push((address, task.id));
             }

@@ -167,7 +167,8 @@ fn targets<'a>(view: &'a State, service: &'a Service) -> Vec<&'a Task> {
         let is_live = service
             .traffic_split()
             .is_none_or(|it| (task.deployment() == Some(it.next)) == (it.share == ALL));
-        (view.is_reachable(task), is_ready, task.desired == DesiredStatus::Running, is_live)
+        let is_reached = view.is_reachable(task) && !view.is_bypassed(task);
+        (is_reached, is_ready, task.desired == DesiredStatus::Running, is_live)
     };
     let tasks = view.tasks_of(&service.key).map(AsRef::as_ref);
     let mut tasks: Vec<&Task> = tasks

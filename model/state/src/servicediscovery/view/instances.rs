@@ -102,7 +102,7 @@ pub(super) fn of_services<'a>(
 /// Returns the tasks behind a Service Connect endpoint, which clients reach through proxies.
 fn endpoint_instances<'a>(view: &'a State, endpoint: &connect::Endpoint<'a>) -> Vec<DiscoveredInstance<'a>> {
     let service = endpoint.service;
-    let there = view.tasks_of(&service.key).filter(|task| is_running_and_reachable(view, task));
+    let there = view.tasks_of(&service.key).filter(|task| view.gets_requests(task));
     let found = |task: &'a std::sync::Arc<Task>| {
         let places = connect::task_targets(view, service, task);
         let (_, place) = places.into_iter().find(|(group, _)| *group == endpoint.group())?;
@@ -110,10 +110,6 @@ fn endpoint_instances<'a>(view: &'a State, endpoint: &connect::Endpoint<'a>) -> 
         Some(of_task(view, (service, task), *place.ip(), Some(place.port())))
     };
     there.filter_map(found).collect()
-}
-
-fn is_running_and_reachable(view: &State, task: &Task) -> bool {
-    task.is_running() && view.is_reachable(task)
 }
 
 /// Returns when an instance last joined or left the Cloud Map service, judging by the records that are still in the
@@ -157,8 +153,7 @@ fn tasks<'a>(
     service: &'a Service,
 ) -> impl Iterator<Item = (&'a CloudMapService, DiscoveredInstance<'a>)> {
     let is_active = service.status == ServiceStatus::Active;
-    let there =
-        view.tasks_of(&service.key).filter(move |task| is_active && is_running_and_reachable(view, task));
+    let there = view.tasks_of(&service.key).filter(move |task| is_active && view.gets_requests(task));
     there.flat_map(move |task| {
         let found = move |registry: &'a ecs::ServiceRegistry| {
             let name = view.discovery().registry(registry.registry_arn(), view.scope())?;

@@ -49,6 +49,9 @@ pub struct Scheduling {
     /// The failures after which the task went back into the queue, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_starts: Vec<FailedStart>,
+    /// The lasting host name of a volume's writer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_name: Option<Arc<str>>,
 }
 
 /// A host's failure to start a queued task. The task never returns to that host, whose agent knows it as stopped.

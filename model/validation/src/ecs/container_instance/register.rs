@@ -156,6 +156,7 @@ fn registration(
         agent_ended_at: None,
         health: Default::default(),
         boot: Default::default(),
+        identity: Box::default(),
     };
     Ok((id, Command::RegisterInstance(Box::new(instance))))
 }

@@ -6,6 +6,7 @@ use berth_proto::ecs::v1 as pb;
 use berth_state::command::Command;
 use berth_state::ecs::view::{fargate, name};
 use berth_state::state::{Installation, State};
+use berth_state::volume::view::writers::Writer;
 use berth_types::core::enums;
 use berth_types::core::error::{ApiError, Exception};
 use berth_types::core::id::{ClusterName, Ids, ServiceKey, ServiceName, TaskDefinitionKey};
@@ -23,6 +24,7 @@ use super::{connect, daemon, deployment, load_balancer, rebalancing, registry, s
 use crate::draft::Draft;
 use crate::ecs::gateway::{login, route};
 use crate::ecs::launch::{self, Launch, ResolvedLaunch};
+use crate::volume::writers;
 use crate::{Accepted, Admission};
 
 /// The maximum length of a client token. Source: ECS API, `CreateService.clientToken`.
@@ -87,10 +89,9 @@ pub fn create(
     )?;
     strategy::check(&service.spec, &service.settings, view)?;
     let service = rebalancing::with_default(request.availability_zone_rebalancing, service)?;
+    let service = with_fellow_writers(request, service, view, admission)?;
     check_existing(view, &service)?;
-    if let Some(definition) = definition {
-        crate::volume::writers::check(&service, service.settings.at_most_one, definition, view)?;
-    }
+    writers::check(Writer::deployed(view, &service), view)?;
     check_quota(view, &key.cluster)?;
     let command = connect::atomic_command(connected.names, Command::CreateService(Box::new(service)));
     super::lifetime::finish(
@@ -99,6 +100,26 @@ pub fn create(
         (draft, command),
         admission,
     )
+}
+
+fn with_fellow_writers(
+    request: &pb::CreateServiceRequest,
+    service: Service,
+    view: &State,
+    admission: &Admission,
+) -> Result<Service, ApiError> {
+    let mut spec = service.spec.to_owned_message();
+    if request.fellow_writers.is_some() {
+        writers::declare(request.fellow_writers.as_ref(), &mut spec)?;
+    } else if let Some(existing) = view.service(&service.key).filter(|it| it.status == ServiceStatus::Active)
+    {
+        // A repeated request must equal the first, whatever was assumed then.
+        spec.fellow_writers.clone_from(&existing.spec.fellow_writers);
+        spec.assumed_writers.clone_from(&existing.spec.assumed_writers);
+    } else {
+        spec = writers::assume(Writer::deployed(view, &service), view, admission).unwrap_or(spec);
+    }
+    Ok(Service { spec: Wire::new(spec), ..service })
 }
 
 /// Returns the service's launch type. A DAEMON service runs on the hosts of all capacity providers. So if the cluster's

@@ -7,8 +7,9 @@ use berth_proto::ecs::v1 as pb;
 use berth_state::command::Command;
 use berth_state::ecs::view::{fargate, name};
 use berth_state::state::State;
+use berth_state::volume::view::writers::Writer;
 use berth_types::core::enums;
-use berth_types::core::error::ApiError;
+use berth_types::core::error::{ApiError, Exception};
 use berth_types::core::id::ServiceKey;
 use berth_types::core::wire::Wire;
 use berth_types::ecs::capacity_provider::is_custom;
@@ -28,6 +29,7 @@ use crate::draft::Draft;
 use crate::ecs::capacity_provider::strategy::with_defaults;
 use crate::ecs::gateway::{login, route};
 use crate::ecs::launch::{self, Launch};
+use crate::volume::writers;
 use crate::{Accepted, Admission};
 
 /// Validates UpdateService. A deployment starts if `forceNewDeployment` or `platformVersion` is set, or if the task
@@ -39,6 +41,10 @@ pub fn update(
     admission: &mut Admission,
 ) -> Accepted<ServiceKey> {
     let service = super::find(request.cluster.as_deref(), request.service.as_deref(), view)?;
+    if request.expected_generation.is_some_and(|seen| u64::try_from(seen) != Ok(service.generation)) {
+        let message = format!("Service {} has changed since it was read. Try again.", service.key.name);
+        return Err(ApiError::new(Exception::Conflict, message));
+    }
     if service.uses_codedeploy() {
         reject_deployment_fields(request, "CODE_DEPLOY", "Use AWS CodeDeploy to trigger a new deployment.")?;
     }
@@ -110,7 +116,11 @@ pub(crate) fn deploy(
         registry::check(&spec.service_registries, definition, view)?;
         crate::volume::replacement::check(service, definition, &request.replace_volumes, view)?;
         let at_most_one = parsed.as_ref().map_or(&service.settings, |it| &it.settings).at_most_one;
-        crate::volume::writers::check(service, at_most_one, definition, view)?;
+        if request.fellow_writers.is_none() {
+            let writer = Writer { service, spec: &spec, definition: own, at_most_one };
+            spec = writers::assume(writer, view, admission).unwrap_or(spec);
+        }
+        writers::check(Writer { service, spec: &spec, definition: own, at_most_one }, view)?;
     }
     if starts || parsed.is_some() {
         let settings = parsed.as_ref().map_or(&service.settings, |parsed| &parsed.settings);
@@ -227,6 +237,7 @@ fn spec(
 ) -> Result<pb::Service, ApiError> {
     let mut spec = service.spec.to_owned_message();
     crate::ecs::priority::update_tags(request, &mut spec.tags)?;
+    writers::declare(request.fellow_writers.as_ref(), &mut spec)?;
     if let Some(list) = &request.placement_constraints {
         spec.placement_constraints.clone_from(&list.items);
     }

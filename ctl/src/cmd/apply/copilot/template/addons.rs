@@ -1,13 +1,12 @@
 //! Copilot's addons: templates that are merged into one nested stack, whose outputs reach the workload's tasks.
 
+pub(crate) use berth_proto::convention::ADDONS_STACK;
 use berth_stack::template::parse_document;
 use serde_json::{Map, Value, json};
 
 use super::{Target, attribute};
 use crate::cmd::apply::compose::load::{entries, items};
 
-/// The logical id of the nested stack.
-pub(crate) const ADDONS_STACK: &str = "AddonsStack";
 const MERGED_SECTIONS: [&str; 6] =
     ["Conditions", "Mappings", "Metadata", "Outputs", "Parameters", "Resources"];
 

@@ -21,7 +21,7 @@ pub fn table(view: &State) -> wire::Table {
     let mut targets: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut zones: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
     for service in view.services().filter(|service| service.is_balanced() || service.has_connect_ports()) {
-        let serving = view.tasks_of(&service.key).filter(|task| task.is_running() && view.is_reachable(task));
+        let serving = view.tasks_of(&service.key).filter(|task| view.gets_requests(task));
         for task in serving {
             let zone = view.instance(task.instance).map(|host| host.zone()).unwrap_or_default();
             for place in target_endpoints(view, service, task) {

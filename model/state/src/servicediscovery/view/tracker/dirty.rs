@@ -159,8 +159,9 @@ impl DirtySet {
     fn add_instances(&mut self, old: &Inputs, view: &State) -> bool {
         let mut has_hosts = false;
         for (id, before, now) in changes(&old.instances, &view.instances) {
-            let reach =
-                |host: &Arc<ContainerInstance>| (host.connected, host.address, host.network, host.status);
+            let reach = |host: &Arc<ContainerInstance>| {
+                (host.connected, host.address, host.network, host.status, host.are_tasks_withdrawn())
+            };
             let is_moved = before.map(reach) != now.map(reach);
             if is_moved {
                 self.services.extend(view.tasks_on(*id).filter_map(|task| task.service()));

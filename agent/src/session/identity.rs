@@ -1,0 +1,197 @@
+//! The counter on this host's disk, by which the controllers recognise a copy or an older disk (ADR 102).
+//!
+//! It rises only in a session, so that an older disk cannot catch up unseen, and is reported only once it is synced. Nothing
+//! here waits for a write: while the disk is read-only or hangs, the counter stands still.
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use berth_process::boot::{self, COPY_MARKER};
+use berth_process::clock::Clock;
+use berth_proto::agent::v1::{IdentityCheck, IdentityClaim};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::secret_file;
+
+const FILE: &str = "counter.json";
+/// How often the counter rises, with and without tasks that have volumes. Each rise is an entry in the controllers' log.
+const PERIOD_WITH_VOLUMES: Duration = Duration::from_secs(60);
+const PERIOD: Duration = Duration::from_hours(1);
+
+/// What this machine knows about its own identity.
+pub struct Identity {
+    /// `None` on a simulated instance, which makes no claim.
+    dir: Option<PathBuf>,
+    boot_id: String,
+    clock: Clock,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` if the file cannot be read.
+    stored: Option<Counter>,
+    /// Whether this process has synced `stored`.
+    is_synced: bool,
+    is_writing: bool,
+    /// When the last write began. `None` if another is due.
+    raised_at: Option<Instant>,
+    is_copy: bool,
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Counter {
+    value: u64,
+    written_at_ms: i64,
+}
+
+/// What one session has received and sent.
+#[derive(Default)]
+pub(super) struct Exchange {
+    pub(super) check: Option<IdentityCheck>,
+    pub(super) sent: IdentityClaim,
+    /// The generation of the manifest at the last heartbeat, and whether it had volumes.
+    manifest: (u64, bool),
+}
+
+// === impl Identity ===
+
+impl Identity {
+    pub(crate) fn open(dir: Option<&Path>, clock: Clock) -> Self {
+        let stored = dir.and_then(|dir| match fs::read(dir.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Some(Counter::default()),
+            read => serde_json::from_slice(&read.ok()?).ok(),
+        });
+        let is_copy = dir.is_some_and(|dir| dir.join(COPY_MARKER).exists());
+        let state = Arc::new(Mutex::new(State { stored, is_copy, ..State::default() }));
+        Self {
+            boot_id: dir.map(|_| boot::id()).unwrap_or_default(),
+            dir: dir.map(Path::to_owned),
+            clock,
+            state,
+        }
+    }
+
+    /// Returns the claim for a `Hello`.
+    pub(super) fn claim(&self, challenge: u64, address: Option<Ipv4Addr>) -> Option<IdentityClaim> {
+        let state = self.state.lock();
+        (!self.boot_id.is_empty()).then(|| IdentityClaim {
+            boot_id: self.boot_id.clone(),
+            counter: state.stored.map(|it| it.value),
+            written_at_ms: state.stored.map_or(0, |it| it.written_at_ms),
+            challenge,
+            address: address.map(|it| it.to_string()).unwrap_or_default(),
+            is_copy: state.is_copy,
+        })
+    }
+
+    /// Remembers that this machine is a copy, so that it does not take the host's place while the original reboots.
+    pub(super) fn mark_as_copy(&self) {
+        let was_known = std::mem::replace(&mut self.state.lock().is_copy, true);
+        let Some(dir) = self.dir.clone().filter(|_| !was_known) else { return };
+        tracing::warn!(
+            "this machine is a copy of a running host, and runs nothing; `berth status` has the cure"
+        );
+        in_background(move || drop(write(&dir, COPY_MARKER, b"")));
+    }
+
+    /// Makes the next heartbeat raise the counter, so that a rollback to before now is noticed.
+    pub(super) fn raise_soon(&self) {
+        self.state.lock().raised_at = None;
+    }
+
+    /// Raises the counter if that is due, and returns a claim if the session has yet to send it. `manifest` is the current
+    /// generation, and whether it has volumes.
+    pub(super) fn on_heartbeat(
+        &self,
+        exchange: &mut Exchange,
+        manifest: (u64, bool),
+    ) -> Option<IdentityClaim> {
+        let (check, dir) = (exchange.check?, self.dir.as_ref()?);
+        let before = std::mem::replace(&mut exchange.manifest, manifest);
+        let mut state = self.state.lock();
+        let period = if manifest.1 { PERIOD_WITH_VOLUMES } else { PERIOD };
+        state
+            .raised_at
+            .take_if(|at| at.elapsed() >= period || (before != manifest && (before.1 || manifest.1)));
+        if state.raised_at.is_none() && !state.is_writing {
+            let value = state.stored.map_or(0, |it| it.value).max(check.counter_floor).saturating_add(1);
+            let next = Counter { value, written_at_ms: self.clock.unix_ms() };
+            let (dir, shared) = (dir.clone(), self.state.clone());
+            state.raised_at = Some(Instant::now());
+            state.is_writing = in_background(move || {
+                let written = write(&dir, FILE, &serde_json::to_vec(&next).unwrap_or_default());
+                let mut state = shared.lock();
+                state.is_writing = false;
+                if written.is_ok() {
+                    (state.stored, state.is_synced) = (Some(next), true);
+                }
+            });
+        }
+        let counter = state.stored.filter(|_| state.is_synced).map(|it| it.value);
+        Some(IdentityClaim { counter, challenge: check.challenge, ..Default::default() })
+            .filter(|it| *it != exchange.sent)
+    }
+}
+
+/// Returns whether the work has started. A thread of the runtime that hangs in the kernel would delay the agent's exit.
+fn in_background(work: impl FnOnce() + Send + 'static) -> bool {
+    std::thread::Builder::new().spawn(work).is_ok()
+}
+
+fn write(dir: &Path, file: &str, bytes: &[u8]) -> io::Result<()> {
+    let written = secret_file::write(&dir.join(file), bytes).and_then(|()| fs::File::open(dir)?.sync_all());
+    written.inspect_err(|error| tracing::info!(%error, file, "cannot store this machine's identity"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn session(counter_floor: u64) -> Exchange {
+        Exchange {
+            check: Some(IdentityCheck { counter_floor, challenge: 7, is_copy: false }),
+            ..Exchange::default()
+        }
+    }
+
+    /// Returns the counter that is reported once the write of a heartbeat has ended.
+    fn reported(identity: &Identity, exchange: &mut Exchange, manifest: (u64, bool)) -> Option<u64> {
+        identity.on_heartbeat(exchange, manifest);
+        while identity.state.lock().is_writing {
+            std::thread::yield_now();
+        }
+        identity.on_heartbeat(exchange, manifest)?.counter
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_counter_rises_only_in_a_session_and_is_on_disk_when_it_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Identity::open(Some(dir.path()), Clock::system());
+        let (identity, mut exchange) = (open(), session(40));
+        assert_eq!(reported(&identity, &mut Exchange::default(), (1, true)), None);
+        assert_eq!(open().claim(0, None).unwrap().counter, Some(0));
+        for (manifest, seconds, counter) in
+            [((1, false), 0, 41), ((2, false), 60, 41), ((3, true), 0, 42), ((3, true), 60, 43)]
+        {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            assert_eq!(reported(&identity, &mut exchange, manifest), Some(counter));
+            assert_eq!(open().claim(0, None).unwrap().counter, Some(counter));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_disk_that_fails_reports_no_counter_but_answers_challenges() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join(FILE)).unwrap();
+        let (identity, mut exchange) = (Identity::open(Some(dir.path()), Clock::system()), session(0));
+        assert_eq!(reported(&identity, &mut exchange, (1, true)), None);
+        assert_eq!(identity.claim(0, None).unwrap().counter, None);
+        assert_eq!(identity.on_heartbeat(&mut exchange, (1, true)).unwrap().challenge, 7);
+    }
+}

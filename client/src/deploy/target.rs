@@ -1,0 +1,70 @@
+//! Reads what the conversion of a Compose project needs to know about its cluster.
+
+use std::collections::BTreeSet;
+
+use berth_proto::ecs::v1 as ecs;
+
+use super::compose::load::Project;
+use super::compose::{self, Target};
+use super::deployed::{OWNER, PROJECT, SETTINGS, is_unavailable, of_project, storage, tag, volumes};
+use crate::context::Session;
+use crate::failure::Failure;
+use crate::names::short;
+
+/// The attribute of container instances that support `awsvpc` networking. Source: ECS agent, `task-eni`.
+const TASK_NETWORK: &str = "ecs.capability.task-eni";
+
+/// Fetches the cluster details that are needed to map a Compose project. `former_name` is the project's name under
+/// earlier releases.
+pub async fn read(session: &Session, project: &Project, former_name: &str) -> Result<Target, Failure> {
+    let mut target =
+        Target { cluster: short(&session.cluster).to_owned(), ..Target::new(&project.given_name) };
+    let names = |prefix: &str| -> Vec<String> {
+        compose::entries(&project.model["services"])
+            .map(|(key, _)| compose::service_name(prefix, key))
+            .collect()
+    };
+    let mut all =
+        of_project(session, &[&target.prefix, &project.name, former_name], names(&target.prefix)).await?;
+    if !all.iter().any(|one| tag(&one.tags, OWNER) == Some(&target.prefix)) {
+        let former = BTreeSet::from_iter(names(former_name));
+        let is_same_project = |one: &&ecs::Service| {
+            let is_old = tag(&one.tags, SETTINGS).is_none() && tag(&one.tags, OWNER) == Some(former_name);
+            tag(&one.tags, PROJECT) == Some(&project.name) || (is_old && former.contains(one.service_name()))
+        };
+        if let Some(owner) = all.iter().find(is_same_project).and_then(|one| tag(&one.tags, OWNER)) {
+            owner.clone_into(&mut target.prefix);
+            all = of_project(session, &[&target.prefix], names(&target.prefix)).await?;
+        }
+    }
+    target.namespace = super::namespace::choose(session, &target.prefix, &all).await?;
+    let mut families = BTreeSet::from_iter(names(&target.prefix));
+    let own = all.iter().filter(|one| tag(&one.tags, OWNER) == Some(&target.prefix));
+    families.extend(own.map(|one| one.service_name().to_owned()));
+    target.storage = storage(session, &all, families, &target.prefix).await?;
+    target.storage.volumes = volumes(session).await?;
+    target.storage.lacks_host_access =
+        match session.client.call(berth_proto::admin::v1::WhoAmIRequest {}).await {
+            Err(failure) if is_unavailable(&failure) => false,
+            caller => caller?.policies.iter().any(|arn| {
+                arn.split_once(":aws:policy/berth/").is_some_and(|(_, preset)| !preset.ends_with("Viewer"))
+            }),
+        };
+    target.bare_volumes = target.storage.definitions.values().flat_map(compose::bare_volumes).collect();
+    let is_capable = has_instance(session, Some(format!("attribute:{TASK_NETWORK} exists"))).await?;
+    let has_networks = all
+        .iter()
+        .any(|one| one.network_configuration.is_some() && tag(&one.tags, OWNER) == Some(&target.prefix));
+    target.has_task_network = has_networks || is_capable || !has_instance(session, None).await?;
+    Ok(target)
+}
+
+async fn has_instance(session: &Session, filter: Option<String>) -> Result<bool, Failure> {
+    let request = ecs::ListContainerInstancesRequest {
+        cluster: session.cluster(),
+        filter,
+        max_results: Some(1),
+        ..Default::default()
+    };
+    Ok(!session.client.call(request).await?.container_instance_arns.is_empty())
+}

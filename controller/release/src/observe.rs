@@ -1,0 +1,119 @@
+//! Reads all that a plan depends on. The number of calls follows the size of the project.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_client::deploy::deployed::{self, OWNER, tag};
+use berth_client::deploy::scaling::CurrentScaling;
+use berth_client::deploy::storage::Storage;
+use berth_client::deploy::{Kind, archive, namespace, ports};
+use berth_client::{Failure, Session};
+use berth_proto::admin::v1 as pb;
+use berth_proto::ecs::v1 as ecs;
+
+use crate::desired::{Desired, Requested as _};
+use crate::{domain, network, secret};
+
+/// The part of the cluster that a project names or owns.
+#[derive(Default)]
+pub(crate) struct Observed {
+    /// What each secret needs. The stored values are not kept.
+    pub secrets: Vec<Kind>,
+    /// The stored size of each archive.
+    pub archives: BTreeMap<String, usize>,
+    pub has_namespace: bool,
+    pub networks: BTreeMap<String, pb::SecurityGroup>,
+    /// The active services.
+    pub services: BTreeMap<String, ecs::Service>,
+    pub surroundings: BTreeMap<String, Surroundings>,
+    /// By ARN, or by family for the newest active revision.
+    pub definitions: BTreeMap<String, (ecs::TaskDefinition, Vec<ecs::Tag>)>,
+    pub storage: Storage,
+}
+
+/// What belongs to an existing service.
+#[derive(Default)]
+pub(crate) struct Surroundings {
+    pub ports: pb::DescribeExposedPortsResponse,
+    pub domains: domain::FromFile,
+    pub scaling: CurrentScaling,
+}
+
+pub(crate) async fn read(
+    session: &Session,
+    desired: &Desired,
+    is_resumed: bool,
+) -> Result<Observed, Failure> {
+    let (content, mut observed) = (&desired.content, Observed::default());
+    let running = deployed::of_project(session, &[&desired.name], desired.service_names()).await?;
+    observed.services = running.iter().map(|it| (it.service_name().to_owned(), it.clone())).collect();
+    for one in &content.secrets {
+        observed.secrets.push(secret::compare(session, &one.name, &one.value).await?);
+    }
+    for name in desired.archives().into_keys() {
+        observed
+            .archives
+            .extend(archive::stored_bytes(session, name).await?.map(|size| (name.to_owned(), size)));
+    }
+    observed.has_namespace =
+        !content.namespace.is_empty() && namespace::find(session, &content.namespace).await?.is_some();
+    // Another cluster may have taken the namespace since the client chose it.
+    if observed.has_namespace && running.is_empty() && !is_resumed && desired.compose_project().is_some() {
+        Box::pin(namespace::confirm(session, &desired.name, &content.namespace)).await?;
+    }
+    for one in &content.networks {
+        observed.networks.extend(network::find(session, one).await?.map(|group| (one.group.clone(), group)));
+    }
+    for one in &content.task_definitions {
+        observed
+            .definitions
+            .extend(deployed::newest(session, one.family()).await?.map(|it| (one.family().to_owned(), it)));
+    }
+    for wanted in &content.services {
+        Box::pin(read_service(session, desired, wanted, &mut observed)).await?;
+    }
+    let own = running.iter().filter(|it| tag(&it.tags, OWNER) == Some(&desired.name));
+    let mut names: BTreeSet<String> = own.map(|it| it.service_name().to_owned()).collect();
+    if desired.compose_project().is_some() {
+        names.extend(desired.service_names());
+    }
+    observed.storage = deployed::storage(session, &running, names, &desired.name).await?;
+    if observed.storage.definitions.values().any(|it| !it.volumes.is_empty()) {
+        observed.storage.volumes = deployed::volumes(session).await?;
+    }
+    observed.storage.replaced.extend(desired.options.replace_volumes.iter().cloned());
+    Ok(observed)
+}
+
+async fn read_service(
+    session: &Session,
+    desired: &Desired,
+    wanted: &pb::ProjectService,
+    observed: &mut Observed,
+) -> Result<(), Failure> {
+    let (name, reference) = (wanted.name(), wanted.request().task_definition());
+    if desired.content.task_definitions.iter().all(|it| it.family() != reference) {
+        match deployed::definition(session, reference).await {
+            Ok(found) => drop(observed.definitions.insert(reference.to_owned(), found)),
+            // The release may be about to register this revision.
+            Err(failure) if failure.is("ClientException") => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    if desired.is_one_off(wanted) {
+        return Ok(());
+    }
+    let known = observed.services.get(name);
+    let ports = ports::describe(session, name, &wanted.ports, known).await?;
+    let Some(known) = known else { return Ok(()) };
+    if let Some(arn) = &known.task_definition {
+        let running = match observed.definitions.get(reference) {
+            Some(newest) if newest.0.task_definition_arn() == arn => newest.clone(),
+            _ => deployed::definition(session, arn).await?,
+        };
+        observed.definitions.insert(arn.clone(), running);
+    }
+    let domains = domain::from_file(session, wanted).await?;
+    let scaling = CurrentScaling::load(session, name).await?;
+    observed.surroundings.insert(name.to_owned(), Surroundings { ports, domains, scaling });
+    Ok(())
+}

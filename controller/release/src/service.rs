@@ -1,0 +1,260 @@
+//! Pure functions that compare a running service with its file, and compute the update that makes it match.
+//!
+//! An optional setting that the file never had is left alone. A setting that was removed from the file returns to its
+//! default.
+
+use berth_proto::convention::primary;
+use berth_proto::ecs::v1 as ecs;
+use serde_json::{Value, json};
+
+use crate::desired::{Desired, Requested as _};
+use berth_client::Failure;
+use berth_client::deploy::deployed::{CHECKSUM, OWNER, PROJECT, SETTINGS, new_tag, tag};
+use berth_client::deploy::deployed::{has_failed, is_daemon};
+use berth_client::deploy::manifest::checksum;
+use berth_client::json::{from_value, to_value};
+use berth_client::placement::PRIORITY_TAG;
+use berth_proto::admin::v1::ProjectService;
+
+/// The list fields of a service for which an absent value means an empty list.
+const LISTS: [&str; 4] = ["loadBalancers", "serviceRegistries", "placementConstraints", "placementStrategy"];
+/// The fields of `CreateService` that `UpdateService` does not accept.
+const CREATE_ONLY: [&str; 6] =
+    ["tags", "clientToken", "launchType", "schedulingStrategy", "role", "deploymentController"];
+/// The fields that are not compared directly, because `DescribeServices` returns them in a different form.
+const NOT_COMPARED: [&str; 4] = ["volumeConfigurations", "taskDefinition", "desiredCount", "platformVersion"];
+
+/// Returns the optional service settings, each with its name in the settings tag, its JSON pointer in a request, and
+/// its default.
+fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 18] {
+    let (minimum, maximum) = if is_daemon { (0, 100) } else { (100, 200) };
+    [
+        ("minimum", "/deploymentConfiguration/minimumHealthyPercent", json!(minimum)),
+        ("maximum", "/deploymentConfiguration/maximumPercent", json!(maximum)),
+        (
+            "breaker",
+            "/deploymentConfiguration/deploymentCircuitBreaker",
+            json!({"enable": false, "rollback": false}),
+        ),
+        ("alarms", "/deploymentConfiguration/alarms", json!({"enable": false, "rollback": false})),
+        ("strategy", "/deploymentConfiguration/strategy", json!("ROLLING")),
+        ("at-most-one", "/deploymentConfiguration/atMostOne", json!(false)),
+        ("rolling-update", "/deploymentConfiguration/rollingUpdate", json!({})),
+        ("hooks", "/deploymentConfiguration/lifecycleHooks", json!([])),
+        ("grace", "/healthCheckGracePeriodSeconds", json!(0)),
+        ("exec", "/enableExecuteCommand", json!(false)),
+        ("managed-tags", "/enableECSManagedTags", json!(false)),
+        ("propagate", "/propagateTags", json!("NONE")),
+        ("connect", "/serviceConnectConfiguration", json!({"enabled": false})),
+        ("network", "/networkConfiguration", json!({})),
+        ("idle", "/idleSeconds", json!(0)),
+        ("expires", "/expiresInSeconds", json!(0)),
+        ("restart", "/restartPolicy", json!({})),
+        ("gateways", "/gatewayConnectors", json!([])),
+    ]
+}
+
+/// Returns the tags that record on a service which settings were applied.
+pub(crate) fn tags(desired: &Desired, desired_service: &ProjectService) -> Vec<ecs::Tag> {
+    let given = updatable_settings(desired_service.request());
+    let set = defaults(false).into_iter().filter(|(_, path, _)| given.pointer(path).is_some());
+    let login = given.pointer("/gatewayConnectors/0/login").map(|_| "login");
+    let priority = has_priority(desired_service.request()).then_some("priority");
+    let settings: Vec<&str> = set
+        .map(|(name, ..)| name)
+        .chain(desired_service.scaling.map(|_| "scaling"))
+        .chain(login)
+        .chain(priority)
+        .collect();
+    let mut tags = desired_service.request().tags.clone();
+    tags.extend([
+        new_tag(OWNER, &desired.name),
+        new_tag(CHECKSUM, &settings_checksum(desired_service)),
+        new_tag(SETTINGS, &settings.join(" ")),
+    ]);
+    tags.extend(desired.compose_project().map(|name| new_tag(PROJECT, name)));
+    tags
+}
+
+/// Returns whether the manifest file contained `setting` when it was last applied to the service.
+pub(crate) fn had_setting(known: &ecs::Service, setting: &str) -> bool {
+    tag(&known.tags, SETTINGS).is_some_and(|all| all.split(' ').any(|one| one == setting))
+}
+
+pub(crate) fn check_updatable(
+    desired: &Desired,
+    desired_service: &ProjectService,
+    known: &ecs::Service,
+) -> Result<(), Failure> {
+    let (name, owner) = (known.service_name(), tag(&known.tags, OWNER));
+    let project =
+        tag(&known.tags, PROJECT).filter(|it| desired.compose_project().is_some_and(|own| own != *it));
+    if owner != Some(&desired.name) || project.is_some() {
+        let hint = project.or(owner).map_or_else(
+            || "delete it, or rename the service in the file".to_owned(),
+            |owner| format!("it belongs to {owner}: use `--name {owner}` if that is this project"),
+        );
+        return Err(Failure::rejected(format!(
+            "service {name} already exists and does not belong to this project"
+        ))
+        .hint(hint));
+    }
+    if is_daemon(known)
+        != (desired_service.request().scheduling_strategy() == ecs::SchedulingStrategy::Daemon)
+    {
+        return Err(Failure::rejected(format!(
+            "the scheduling strategy of service {name} cannot be changed"
+        ))
+        .hint(format!("run `berth service delete {name} --force`, then apply again")));
+    }
+    Ok(())
+}
+
+/// Returns whether a service is up to date, given that it already runs the right task definition. `attached` holds the
+/// target groups of the service's published ports.
+pub(crate) fn matches(
+    desired_service: &ProjectService,
+    attached: Vec<ecs::LoadBalancer>,
+    known: &ecs::Service,
+    is_scaled: bool,
+) -> bool {
+    let mut request = desired_service.request().clone();
+    request.load_balancers.extend(attached);
+    if let Some(connect) = &mut request.service_connect_configuration {
+        connect.namespace = None;
+    }
+    let service_connect_configuration =
+        primary(known).and_then(|one| one.service_connect_configuration.clone());
+    let running = to_value(&ecs::Service { service_connect_configuration, ..known.clone() });
+    let is_met = |(key, value): (&String, &Value)| {
+        NOT_COMPARED.contains(&key.as_str()) || running.get(key).is_none_or(|has| contains(has, value))
+    };
+    let has_count = request
+        .desired_count
+        .is_none_or(|count| count == known.desired_count() + completed(desired_service, known));
+    tag(&known.tags, CHECKSUM) == Some(&settings_checksum(desired_service))
+        && request.tags.iter().all(|one| tag(&known.tags, one.key()) == Some(one.value()))
+        && request.restart_policy.filter(|policy| policy.only_on_failure()) == known.restart_policy
+        && (has_count || is_scaled || is_daemon(known) || known.sleeping())
+        && request.idle_seconds.is_none_or(|seconds| seconds == known.idle_seconds())
+        && request.priority.is_none_or(|priority| priority == known.priority())
+        && (has_priority(&request) || !had_setting(known, "priority"))
+        && !has_failed(known)
+        && updatable_settings(&request).as_object().into_iter().flatten().all(is_met)
+}
+
+/// Returns whether a request changes the service's capacity provider strategy. ECS accepts that only with a new
+/// deployment.
+pub(crate) fn changes_capacity(request: &ecs::CreateServiceRequest, known: &ecs::Service) -> bool {
+    let plain = |items: &[ecs::CapacityProviderStrategyItem]| -> Vec<_> {
+        items.iter().map(|item| (item.capacity_provider.clone(), item.weight(), item.base())).collect()
+    };
+    let wanted = plain(&request.capacity_provider_strategy);
+    !wanted.is_empty() && wanted != plain(&known.capacity_provider_strategy)
+}
+
+/// Builds the `UpdateService` request that gives a running service the settings of `request`.
+pub(crate) fn update(
+    request: &ecs::CreateServiceRequest,
+    known: &ecs::Service,
+) -> Result<ecs::UpdateServiceRequest, Failure> {
+    let mut document = updatable_settings(request);
+    document["service"] = json!(known.service_name());
+    for (name, path, default) in defaults(is_daemon(known)) {
+        if had_setting(known, name) && document.pointer(path).is_none() {
+            *path.split('/').skip(1).fold(&mut document, |parent, key| &mut parent[key]) = default;
+        }
+    }
+    if let Some(connector) = document.pointer_mut("/gatewayConnectors/0")
+        && had_setting(known, "login")
+        && connector["login"].is_null()
+    {
+        connector["login"] = json!({"enabled": false});
+    }
+    // Traffic shifting needs a load balancer or a Service Connect port. Fall back to rolling deployments once the
+    // service has neither.
+    let has_names = request.service_connect_configuration.as_ref().is_some_and(|it| !it.services.is_empty());
+    if request.load_balancers.is_empty()
+        && !known.load_balancers.is_empty()
+        && !has_names
+        && document["deploymentConfiguration"]["strategy"].is_null()
+    {
+        document["deploymentConfiguration"]["strategy"] = json!("ROLLING");
+    }
+    from_value(&document).map_err(|errors| Failure::usage(errors.to_string()))
+}
+
+fn settings_checksum(desired_service: &ProjectService) -> String {
+    checksum(&format!(
+        "{} {}",
+        updatable_settings(desired_service.request()),
+        desired_service.scaling.is_some()
+    ))
+}
+
+/// Returns the updatable settings of a request, as JSON.
+fn updatable_settings(request: &ecs::CreateServiceRequest) -> Value {
+    let mut document = to_value(request);
+    if let Some(members) = document.as_object_mut() {
+        members.retain(|key, value| {
+            let is_given =
+                value.as_array().is_none_or(|list| !list.is_empty()) || LISTS.contains(&key.as_str());
+            is_given && key != "serviceName" && !CREATE_ONLY.contains(&key.as_str())
+        });
+    }
+    document
+}
+
+/// Returns whether `running` has every value in `wanted`. Extra fields, such as defaults that the controller fills in,
+/// are ignored.
+fn contains(running: &Value, wanted: &Value) -> bool {
+    match (running, wanted) {
+        (_, Value::Object(wanted)) => wanted.iter().all(|(key, value)| contains(&running[key], value)),
+        (Value::Array(running), Value::Array(wanted)) => {
+            running.len() == wanted.len() && running.iter().zip(wanted).all(|(has, one)| contains(has, one))
+        }
+        _ => running == wanted,
+    }
+}
+
+fn completed(desired_service: &ProjectService, known: &ecs::Service) -> i32 {
+    primary(known).filter(|_| desired_service.one_shot).map_or(0, ecs::Deployment::completed_count)
+}
+
+pub(crate) fn has_priority(request: &ecs::CreateServiceRequest) -> bool {
+    request.priority.is_some() || tag(&request.tags, PRIORITY_TAG).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn applied() -> (ProjectService, ecs::Service) {
+        let settings = json!({"desiredCount": 2, "deploymentConfiguration": {"maximumPercent": 150}});
+        let wanted = ProjectService { request: from_value(&settings).ok(), ..ProjectService::default() };
+        let known =
+            ecs::Service { tags: tags(&Desired::default(), &wanted), ..from_value(&settings).unwrap() };
+        (wanted, known)
+    }
+
+    #[test]
+    fn manual_changes_count_as_drift_for_settings_in_the_file() {
+        let matches_after = |change: fn(&mut ecs::Service), is_scaled| {
+            let (wanted, mut known) = applied();
+            change(&mut known);
+            matches(&wanted, Vec::new(), &known, is_scaled)
+        };
+        assert!(matches_after(|it| it.enable_execute_command = Some(true), false));
+        assert!(matches_after(|it| it.desired_count = Some(7), true));
+        assert!(!matches_after(|it| it.desired_count = Some(0), false));
+        assert!(!matches_after(|it| it.deployment_configuration = Some(Default::default()), false));
+        assert!(!matches_after(|it| it.placement_constraints.push(Default::default()), false));
+    }
+
+    #[test]
+    fn a_removed_setting_returns_to_its_default() {
+        let update = update(&ecs::CreateServiceRequest::default(), &applied().1).unwrap();
+        assert_eq!(update.deployment_configuration.unwrap().maximum_percent, Some(200));
+        assert_eq!(update.enable_execute_command, None);
+    }
+}

@@ -1,0 +1,51 @@
+//! Converts a release to its API form.
+
+use berth_proto::admin::v1 as pb;
+use berth_proto::ecs::v1 as ecs;
+use berth_state::state::State;
+use berth_types::project::{Deployed, Key, Release};
+
+pub(super) fn release(key: &Key, release: &Release, view: &State) -> pb::Release {
+    let service = |(name, goal): &(String, i32)| pb::ReleaseService {
+        name: name.clone(),
+        goal: *goal,
+        deployment: release.deployed.get(name).map(|it| deployment(it, view)),
+        task_definition: release
+            .definitions
+            .get(name)
+            .map(|it| view.scope().task_definition(it))
+            .unwrap_or_default(),
+    };
+    let ending = release.ending.as_ref();
+    pb::Release {
+        cluster: key.cluster.to_string(),
+        project: key.name.clone(),
+        number: release.number,
+        generation: release.generation.try_into().unwrap_or(i64::MAX),
+        status: ending.map_or("IN_PROGRESS", |it| it.status.name()).to_owned(),
+        reason: ending.map_or(&release.waiting, |it| &it.reason).clone(),
+        hint: ending.map(|it| it.hint.clone()).unwrap_or_default(),
+        exit_code: ending.map_or(0, |it| it.exit_code.into()),
+        applied: release.is_applied,
+        created_by: release.created_by.clone(),
+        created_at: Some(release.created_at.to_message()),
+        finished_at: ending.map(|it| it.at.to_message()),
+        commit: release.commit.clone(),
+        rollback_to: release.rollback.as_ref().map_or(0, |it| it.to),
+        successor: ending.and_then(|it| it.successor).unwrap_or(0),
+        version: release.version,
+        differences: release.differences.clone(),
+        notes: release.notes.clone(),
+        services: release.services.iter().map(service).collect(),
+        rollback_on_failure: release.rolls_back_on_failure,
+    }
+}
+
+pub(super) fn deployment(deployed: &Deployed, view: &State) -> ecs::Deployment {
+    ecs::Deployment {
+        id: Some(deployed.id.to_string()),
+        created_at: Some(deployed.created_at.to_message()),
+        task_definition: Some(view.scope().task_definition(&deployed.task_definition)),
+        ..Default::default()
+    }
+}

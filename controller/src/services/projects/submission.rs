@@ -1,0 +1,267 @@
+//! From a desired state to a stored release: plan it, rehearse it, and record it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use berth_client::deploy::Step;
+use berth_client::failure::to_status;
+use berth_proto::admin::v1 as pb;
+use berth_release::{Desired, Plan, Run, rehearsal};
+use berth_types::project::limits::LONGEST_TIME;
+use berth_types::project::{self, Ending, Key, Project, Release, Status as ReleaseStatus};
+use tonic::Status;
+
+use super::access::{Access, invalid};
+use super::journal::Recorder;
+use super::record::Opened;
+use super::{render, rollback};
+use crate::api::client::Caller;
+use crate::api::error::Error;
+
+/// Source: ECS API, `clientToken`.
+const TOKEN_LENGTH: usize = 64;
+
+pub(super) struct Submission {
+    pub(super) access: Access,
+    pub(super) desired: Desired,
+    pub(super) token: String,
+    /// The release that a rollback restores.
+    pub(super) restored: Option<Arc<Release>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Plan,
+    DryRun,
+    Deploy,
+}
+
+impl Mode {
+    pub(super) fn of(plan_only: bool, dry_run: bool) -> Self {
+        match (plan_only, dry_run) {
+            (true, _) => Self::Plan,
+            (false, true) => Self::DryRun,
+            (false, false) => Self::Deploy,
+        }
+    }
+}
+
+// === impl Submission ===
+
+impl Submission {
+    pub(super) async fn of_rollback(
+        access: Access,
+        request: &pb::RollBackProjectRequest,
+    ) -> Result<Self, Status> {
+        let (view, token) = (access.view().await?, request.client_token().to_owned());
+        let (key, project, named) = access.release(&view, &request.project, request.release)?;
+        if request.release != 0 && !named.is_applied {
+            return Err(invalid(format!(
+                "Release {} has not made all its changes, so it cannot be restored.",
+                named.number
+            )));
+        }
+        let opened = Opened::new(key, &view, &access.calls.shared).map_err(Error::from)?;
+        let is_repeated = repeated(project, &token).is_some();
+        for target in if request.release != 0 || is_repeated { vec![named] } else { project.good() } {
+            access.release(&view, &key.name, target.number)?;
+            let mut desired = rollback::desired(&opened, target, &BTreeSet::new()).map_err(Error::from)?;
+            desired.options.timeout_seconds = request.timeout_seconds;
+            desired.options.replace_volumes.clone_from(&request.replace_volumes);
+            // After a success, the user wants another version, and not a release that has only restarted this one.
+            let must_differ = target.number != named.number && named.has(ReleaseStatus::Succeeded);
+            if must_differ && desired.content.express.is_some() && target.definitions == named.definitions {
+                continue;
+            }
+            if !must_differ || !access.calls.plan(&desired, true).await.map_err(to_status)?.is_empty() {
+                return Ok(Self { restored: Some(Arc::clone(target)), access, desired, token });
+            }
+        }
+        Err(invalid(format!(
+            "Project {} has no earlier good release. `berth service rollback` rolls back one service.",
+            key.name
+        )))
+    }
+
+    pub(super) async fn run(mut self, mode: Mode) -> Result<pb::DeployProjectResponse, Status> {
+        let view = self.access.view().await?;
+        self.check()?;
+        let key = Key { cluster: self.access.calls.cluster.clone(), name: self.desired.name.clone() };
+        if let Some(first) =
+            view.projects.get(&key).and_then(|it| repeated(it, &self.token)).filter(|_| mode == Mode::Deploy)
+        {
+            self.access.release(&view, &key.name, first.number)?;
+            return Ok(pb::DeployProjectResponse {
+                release: Some(render::release(&key, first, &view)),
+                ..Default::default()
+            });
+        }
+        let (_, session) = self.access.calls.connect();
+        let has_begun = view.projects.get(&key).is_some_and(|it| it.open().next().is_some());
+        let plan = self.access.calls.plan(&self.desired, has_begun).await.map_err(to_status)?;
+        let steps = plan.steps.iter().map(Step::to_message).collect();
+        let mut response =
+            pb::DeployProjectResponse { steps, notes: plan.notes.clone(), ..Default::default() };
+        if mode == Mode::Plan {
+            return Ok(response);
+        }
+        berth_release::complete(&session, &mut self.desired).await.map_err(to_status)?;
+        let opened = Opened::new(&key, &view, &self.access.calls.shared).map_err(Error::from)?;
+        let draft =
+            opened.draft(&self.desired, &plan.untouched, self.restored.as_deref()).map_err(Error::from)?;
+        let mut permission = self.access.require_change(&draft);
+        // A stack's own operation checks its template, and rolls back.
+        if !plan.is_empty() && self.desired.content.stacks.is_none() {
+            match Box::pin(self.rehearse(&key, &plan, mode, &mut response)).await {
+                // The policy may allow only the creation of services, or depend on their settings.
+                Ok(true) => permission = Ok(()),
+                Ok(false) => {}
+                Err(denial)
+                    if mode == Mode::DryRun
+                        && permission.is_err()
+                        && denial.code() == tonic::Code::PermissionDenied =>
+                {
+                    response
+                        .warnings
+                        .push(format!("the controllers did not check all changes: {}", denial.message()));
+                }
+                Err(status) => return Err(status),
+            }
+        }
+        if mode == Mode::Deploy {
+            let changes_nothing = plan.due().iter().all(|it| *it == self.desired.options.one_off_service);
+            response.release =
+                Some(if changes_nothing && (permission.is_err() || self.is_known(&opened.project, &draft)) {
+                    Box::pin(self.run_at_once(&opened, plan, draft)).await?
+                } else {
+                    permission?;
+                    Box::pin(self.store(&key, &plan)).await?
+                });
+        }
+        Ok(response)
+    }
+
+    fn check(&self) -> Result<(), Status> {
+        let options = &self.desired.options;
+        let problem = if self.access.calls.shared.parts.consensus.view().level() < project::LEVEL {
+            "Projects need every controller to be newer than 0.5.0. Finish the upgrade with `berth upgrade`, or deploy with the older CLI.".to_owned()
+        } else if !u64::try_from(options.timeout_seconds).is_ok_and(|it| it <= LONGEST_TIME.as_secs()) {
+            format!("timeoutSeconds must be between 0 and {}.", LONGEST_TIME.as_secs())
+        } else if self.token.len() > TOKEN_LENGTH {
+            format!("clientToken may have up to {TOKEN_LENGTH} characters.")
+        } else if options.rollback_on_failure && self.desired.content.stacks.is_some() {
+            "rollbackOnFailure is not supported for stacks, each of which rolls back by itself.".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(invalid(problem))
+    }
+
+    /// Returns whether the caller has changed a service of the copy.
+    async fn rehearse(
+        &self,
+        key: &Key,
+        plan: &Plan,
+        mode: Mode,
+        response: &mut pb::DeployProjectResponse,
+    ) -> Result<bool, Status> {
+        let calls = self.access.calls.on_new_copy().await?;
+        let ((context, session), journal) = (calls.connect(), Recorder::new(calls.clone(), key, None));
+        let run = Run { context: &context, session: &session, journal: &journal };
+        response.quota_excess =
+            rehearsal::run(&run, &self.desired, plan).await.map_err(to_status)?.unwrap_or_default();
+        if mode == Mode::DryRun {
+            response.warnings.extend(
+                calls.take_notes().iter().filter_map(|it| it.strip_prefix("warning: ")).map(str::to_owned),
+            );
+            response.warnings.extend(rehearsal::warnings(&session, &self.desired, plan).await);
+        }
+        Ok(journal.unstored.lock().has_changed_service)
+    }
+
+    /// Returns whether a submission that changes no service would add nothing to the history.
+    fn is_known(&self, project: &Project, draft: &Release) -> bool {
+        let is_current = |newest: &Arc<Release>| {
+            (newest.ending.is_none() || newest.has(ReleaseStatus::Succeeded))
+                && newest.version == draft.version
+        };
+        let is_aside = draft.members().next().is_none() || !self.desired.options.one_off_service.is_empty();
+        (is_aside && self.restored.is_none()) || project.releases.last().is_some_and(is_current)
+    }
+
+    /// Makes the changes that need no waiting, such as a later expiry, without a release.
+    async fn run_at_once(
+        &self,
+        opened: &Opened<'_>,
+        plan: Plan,
+        draft: Release,
+    ) -> Result<pb::Release, Status> {
+        let calls = &self.access.calls;
+        let ((context, session), journal) =
+            (calls.connect(), Recorder::new(calls.clone(), &opened.key, None));
+        berth_release::execute(
+            &Run { context: &context, session: &session, journal: &journal },
+            &self.desired,
+            plan,
+        )
+        .await
+        .map_err(to_status)?;
+        let is_same = |it: &&Arc<Release>| {
+            it.version == draft.version
+                && self.desired.options.one_off_service.is_empty()
+                && self.access.may_read(it)
+        };
+        let ended = Release {
+            is_applied: true,
+            ending: Some(Ending { at: draft.created_at, ..Ending::default() }),
+            ..Release::default()
+        };
+        let mut shown = match opened.project.releases.last().filter(is_same) {
+            Some(newest) if newest.ending.is_none() || newest.has(ReleaseStatus::Succeeded) => {
+                Release::clone(newest)
+            }
+            _ => ended,
+        };
+        if shown.is_applied {
+            let definitions = std::mem::take(&mut journal.unstored.lock().definitions);
+            shown = Release {
+                services: draft.services,
+                definitions,
+                deployed: draft.deployed,
+                notes: calls.take_notes(),
+                ..shown
+            };
+        }
+        Ok(render::release(&opened.key, &shown, opened.view))
+    }
+
+    async fn store(&self, key: &Key, plan: &Plan) -> Result<pb::Release, Status> {
+        let calls = &self.access.calls;
+        // Each lost attempt means that another release was stored, and their number is limited.
+        loop {
+            let view = self.access.view().await?;
+            let opened = Opened::new(key, &view, &calls.shared).map_err(Error::from)?;
+            if let Some(first) = repeated(&opened.project, &self.token) {
+                return Ok(render::release(key, first, &view));
+            }
+            let earlier = opened.project.open().find(|it| !it.is_applied || it.rolls_back_on_failure);
+            let release = Release {
+                generation: 1,
+                client_token: self.token.clone(),
+                created_by: self.access.arn(&view),
+                actor: Caller::new(calls.principal.clone(), None).stored(calls.shared.now()),
+                waiting: earlier.map(|it| format!("waiting for release {}", it.number)).unwrap_or_default(),
+                ..opened
+                    .draft(&self.desired, &plan.untouched, self.restored.as_deref())
+                    .map_err(Error::from)?
+            };
+            if calls.commit(opened.begin(release.clone())).await?.is_some() {
+                return Ok(render::release(key, &release, &view));
+            }
+        }
+    }
+}
+
+fn repeated<'a>(project: &'a Project, token: &str) -> Option<&'a Arc<Release>> {
+    project.releases.iter().find(|it| !token.is_empty() && it.client_token == token)
+}

@@ -1,0 +1,135 @@
+//! Turns all evidence on the hosts of a region into one verdict for each (ADR 101).
+//!
+//! * A path is broken if both of its ends say so. One end is given up: the one with more broken paths, or else the one
+//!   whose loss costs less.
+//! * A public port is closed if every host that checks it says so.
+//! * A check that has never passed withdraws nothing.
+//! * No further host is withdrawn while most hosts of its cluster look ill, and the last one never is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use berth_state::command::Command;
+use berth_state::ingress::view::checks_ports;
+use berth_state::state::State;
+use berth_types::core::id::{ClusterName, InstanceId};
+use berth_types::core::time::Timestamp;
+use berth_types::ec2::network::Block;
+use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::instance_health::{FailedCheck, Fault, FaultKind, Verdict, Withdrawal};
+use berth_types::ingress::limits::PORT_WITNESSES;
+
+use self::paths::Paths;
+use crate::Plan;
+
+mod paths;
+
+/// The hosts' reports of one fault arrive within this time, and so do their reports of its end.
+const REPORTS_ARRIVE_WITHIN: Duration = Duration::from_secs(3);
+
+/// Keeps a command far below the size of a log entry. The next plan has the other verdicts.
+const VERDICTS_PER_COMMAND: usize = 200;
+
+/// Returns whether there is anything to judge.
+pub fn has_evidence(view: &State) -> bool {
+    let mut all = view.instances().map(|host| &host.health);
+    all.any(|it| it.is_impaired() || !it.failed_checks.is_empty() || !it.verdict.is_well())
+}
+
+/// `silent` has the hosts that miss their heartbeats, and have not been declared lost yet. A lost host keeps its
+/// last verdict.
+pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp) -> Plan {
+    let evidence = Evidence { view, silent, now };
+    let (paths, mut closed_ports) = (Paths::judge(&evidence), evidence.closed_ports());
+    let mut clusters: BTreeMap<&ClusterName, Vec<(&ContainerInstance, Verdict)>> = BTreeMap::new();
+    for host in view.instances().filter(|host| host.connected) {
+        let verdict = with_own_faults(host, paths.verdict(host.id), closed_ports.remove(&host.id));
+        clusters.entry(&host.cluster).or_default().push((host, verdict));
+    }
+    clusters.values_mut().for_each(|hosts| limit_withdrawals(hosts));
+    let changed = clusters.into_values().flatten().filter(|(host, new)| host.health.verdict != *new);
+    let (mut plan, mut verdicts) = (Plan::default(), Vec::new());
+    for (host, verdict) in changed.take(VERDICTS_PER_COMMAND) {
+        plan.notes.push(format!("the verdict on host {} is {verdict:?}", host.host_name()));
+        verdicts.push((host.id, verdict));
+    }
+    plan.commands.extend((!verdicts.is_empty()).then_some(Command::SetVerdicts(verdicts)));
+    plan
+}
+
+struct Evidence<'a> {
+    view: &'a State,
+    silent: &'a BTreeMap<InstanceId, Duration>,
+    now: Timestamp,
+}
+
+// === impl Evidence ===
+
+impl Evidence<'_> {
+    /// Returns whether failed checks of a host can mean anything else than that it is down, or has just been.
+    fn is_up(&self, host: &ContainerInstance) -> bool {
+        host.has_agent()
+            && !self.silent.contains_key(&host.id)
+            && !host.boot.report.is_shutting_down
+            && self.has_passed(REPORTS_ARRIVE_WITHIN, host.connected_at)
+    }
+
+    /// A time far ahead was recorded by a wrong clock, and must not delay a verdict.
+    fn has_passed(&self, period: Duration, since: Timestamp) -> bool {
+        self.now.since(since).max(since.since(self.now)) >= period
+    }
+
+    fn closed_ports(&self) -> BTreeMap<InstanceId, Fault> {
+        let ring = || self.view.instances().filter(|host| checks_ports(host));
+        let witnesses = ring().count().saturating_sub(1).min(PORT_WITNESSES);
+        let mut reports: BTreeMap<Block, Vec<&FailedCheck>> = BTreeMap::new();
+        for check in ring().flat_map(|host| &host.health.failed_checks) {
+            if check.port.is_some() && self.has_passed(REPORTS_ARRIVE_WITHIN, check.since) {
+                reports.entry(check.peer).or_default().push(check);
+            }
+        }
+        let judged = ring().filter(|it| self.is_up(it) || it.health.fault(FaultKind::PublicPort).is_some());
+        let fault = |host: &ContainerInstance| {
+            let checks = reports.get(&host.network?.block)?;
+            let is_agreed = |port| checks.iter().filter(|other| other.port == port).count() >= witnesses;
+            let closed = checks.iter().find(|check| is_agreed(check.port))?;
+            Some((host.id, Fault::new(FaultKind::PublicPort, &closed.message)))
+        };
+        judged.filter_map(|host| fault(host)).collect()
+    }
+}
+
+/// Adds what a host reports about itself. A fault that explains a failed check takes that check's place.
+fn with_own_faults(host: &ContainerInstance, mut verdict: Verdict, closed_port: Option<Fault>) -> Verdict {
+    let kinds = BTreeSet::from_iter(host.health.faults.iter().map(|fault| fault.kind));
+    if kinds.contains(&FaultKind::Address) {
+        return Verdict { faults: Vec::new(), withdrawal: Withdrawal::Tasks };
+    }
+    if kinds.contains(&FaultKind::Writes) {
+        verdict.withdrawal = Withdrawal::Tasks;
+    }
+    if host.health.checks.proxy.is_some() || closed_port.is_some() {
+        verdict.withdrawal = verdict.withdrawal.max(Withdrawal::Ingress);
+    }
+    verdict.faults.extend(closed_port.filter(|_| host.health.checks.proxy.is_none()));
+    verdict
+}
+
+/// `hosts` are the connected hosts of one cluster. Each step of withdrawal is limited by itself, so that a port that is
+/// closed on all hosts does not keep requests on a host with a hung disk.
+fn limit_withdrawals(hosts: &mut [(&ContainerInstance, Verdict)]) {
+    for step in [Withdrawal::Tasks, Withdrawal::Ingress] {
+        if 2 * hosts.iter().filter(|(_, verdict)| verdict.withdrawal >= step).count() > hosts.len() {
+            for (host, verdict) in hosts.iter_mut().filter(|(_, verdict)| verdict.withdrawal == step) {
+                verdict.withdrawal = step.min(host.health.verdict.withdrawal);
+            }
+        }
+    }
+    // The hosts with the mildest faults return first.
+    for step in [Withdrawal::Ingress, Withdrawal::Tasks] {
+        if hosts.iter().all(|(host, verdict)| host.is_leaving() || verdict.withdrawal != Withdrawal::None) {
+            let mildest = hosts.iter_mut().filter(|(_, verdict)| verdict.withdrawal == step);
+            mildest.for_each(|(_, verdict)| verdict.withdrawal = Withdrawal::None);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The conditions of hosts that were copied, rolled back or given another address.
+
+use std::time::Duration;
+
+use berth_state::backup::view::Entry;
+use berth_state::state::State;
+use berth_types::condition::{Kind, Resource};
+use berth_types::core::time::Timestamp;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::identity::RefusedCopy;
+
+use super::hosts::{name, resource, subject};
+use super::{Judge, id};
+
+/// How long a change is listed that Berth has dealt with by itself.
+const NEWS: Duration = Duration::from_hours(1);
+
+/// The command with which a refused machine asks again. It is refused again if the other one still runs.
+const TAKE_OVER: &str = "run `berth host take-over` on the machine at ADDRESS";
+
+impl Judge<'_> {
+    pub(super) fn identities(&mut self, region: &State) {
+        let now = self.now;
+        for host in region.instances().filter(|host| host.status != InstanceStatus::Inactive) {
+            for copy in host.identity.copies.values().filter(|copy| copy.is_running(now)) {
+                self.copy(region, host, copy);
+            }
+            let former = host.identity.former_address.filter(|(_, at)| now.since(*at) < NEWS);
+            if let Some(((from, _), to)) = former.zip(host.identity.address) {
+                let cause = format!(
+                    "{} has changed its address from {from} to {to}, which Berth now uses",
+                    name(host)
+                );
+                self.warn(
+                    Kind::HostAddressChanged,
+                    region,
+                    &format!("{}/{to}", subject(host)),
+                    resource(host),
+                    &cause,
+                )
+                .with("DESTINATION", &format!("root@{to}"));
+            }
+            // Otherwise the conditions of its volumes say so.
+            if host.identity.rolled_back_at.is_some_and(|at| now.since(at) < NEWS)
+                && !region.volumes().any(|it| it.is_on_disk_of(host.id))
+            {
+                let cause = format!("the disk of {} was rolled back to a snapshot", name(host));
+                self.warn(Kind::HostRolledBack, region, &subject(host), resource(host), &cause);
+            }
+        }
+    }
+
+    fn copy(&mut self, region: &State, host: &ContainerInstance, copy: &RefusedCopy) {
+        let is_new_host =
+            |other: &ContainerInstance| other.address == copy.address && other.registered_at > copy.seen_at;
+        if region.instances().any(|other| is_new_host(other)) {
+            return;
+        }
+        let text =
+            |address: Option<_>| address.as_ref().map_or_else(|| "unknown".to_owned(), ToString::to_string);
+        let (address, own, name) = (text(copy.address), text(host.address), name(host));
+        let cause = if copy.has_replaced_disk {
+            format!("{name} runs at {own} from an older snapshot, so its original at {address} is refused")
+        } else {
+            format!(
+                "the machine at {address} is a copy of {name} at {own}, so it is refused and runs nothing"
+            )
+        };
+        let condition = self.warn(
+            Kind::HostCopied,
+            region,
+            &format!("{}/{address}", subject(host)),
+            resource(host),
+            &cause,
+        );
+        if copy.has_replaced_disk {
+            condition.cured_by(&format!("to return to the original's data, turn {own} off, and {TAKE_OVER}. Otherwise turn the original off"));
+        } else if !host.connected {
+            condition.cured_by(&format!("start the original. If it is gone for good, {TAKE_OVER}"));
+        }
+        condition
+            .with("DESTINATION", &format!("root@{address}"))
+            .with("ADDRESS", &address)
+            .with("NAME", &format!("host-{}", address.replace('.', "-")));
+    }
+
+    pub(super) fn rollbacks(&mut self, region: &State) {
+        for (volume, rollback) in region.volumes().filter_map(|it| Some((it, it.rollback?))) {
+            let subject = format!("{}/{}", volume.cluster, volume.name);
+            let entry = Entry::of_volume(self.whole, region, volume);
+            let backup_at = entry.status.latest.as_ref().filter(|_| entry.is_held()).map(|point| point.at);
+            let is_newer = backup_at > Some(rollback.written_at);
+            let mut cause =
+                format!("volume {} was rolled back with its host's disk", self.qualified(region, &subject));
+            if rollback.written_at > Timestamp::default() {
+                cause += &format!(" to about {}", to_the_second(rollback.written_at));
+            }
+            cause += &backup_at.map_or_else(
+                || ", and no backup has the writes that it has lost".to_owned(),
+                |at| {
+                    let age = if is_newer { "older" } else { "still newer" };
+                    format!(
+                        ", and is {age} than its backup from {}. Its backups are paused",
+                        to_the_second(at)
+                    )
+                },
+            );
+            let paused = id(Kind::Backup, region, &subject);
+            for condition in
+                self.found.conditions.iter_mut().filter(|it| it.id == paused && backup_at.is_some())
+            {
+                condition.covered_by(Some(id(Kind::VolumeRolledBack, region, &subject)));
+            }
+            let resource = Resource::Volume(volume.cluster.clone(), volume.name.clone());
+            let condition = self.warn(Kind::VolumeRolledBack, region, &subject, resource, &cause);
+            if !is_newer {
+                condition.cured_by("run `berth volume accept VOLUME` to keep this data");
+            }
+            condition.fails_if(true).with("VOLUME", &volume.name);
+        }
+    }
+}
+
+fn to_the_second(at: Timestamp) -> String {
+    Timestamp::from_unix_ms(at.unix_ms() / 1_000 * 1_000).to_message().to_string()
+}

@@ -1,0 +1,90 @@
+//! Writes the cache on another thread, so that the proxy keeps following the routing table while its disk hangs.
+
+use std::collections::VecDeque;
+use std::fs::{OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+/// How long an update waits for its write. Later updates do not wait while that write is overdue.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Writer(Arc<(Mutex<Queue>, Condvar)>);
+
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) path: PathBuf,
+    pub(super) bytes: Vec<u8>,
+    /// `None` appends to the file. Otherwise the file is replaced, and this other one is removed.
+    pub(super) outdates: Option<PathBuf>,
+}
+
+/// It is bounded like the file, because a replacement empties it.
+#[derive(Debug, Default)]
+struct Queue {
+    jobs: VecDeque<Job>,
+    has_thread: bool,
+    /// Whether the file lacks an update, so that nothing may be appended to it.
+    has_gap: bool,
+}
+
+// === impl Writer ===
+
+impl Writer {
+    /// Returns false if the file has to be replaced.
+    pub(super) fn write(&self, job: Job) -> bool {
+        let (mut queue, ended) = (self.0.0.lock(), &self.0.1);
+        if job.outdates.is_some() {
+            queue.jobs.clear();
+        }
+        queue.jobs.push_back(job);
+        if !queue.has_thread {
+            let writer = self.clone();
+            queue.has_thread = std::thread::Builder::new().spawn(move || writer.run()).is_ok();
+            ended.wait_while_for(&mut queue, |queue| queue.has_thread, PATIENCE);
+        }
+        !queue.has_gap
+    }
+
+    fn run(&self) {
+        let (mut queue, ended) = (self.0.0.lock(), &self.0.1);
+        while let Some(job) = queue.jobs.pop_front() {
+            if job.outdates.is_some() || !queue.has_gap {
+                queue.has_gap = MutexGuard::unlocked(&mut queue, || job.run()).is_err();
+            }
+        }
+        queue.has_thread = false;
+        ended.notify_all();
+    }
+}
+
+// === impl Job ===
+
+impl Job {
+    fn run(&self) -> io::Result<()> {
+        let Some(outdated) = &self.outdates else {
+            return OpenOptions::new().append(true).open(&self.path)?.write_all(&self.bytes);
+        };
+        let (path, beside) = (&self.path, self.path.with_file_name("table.tmp"));
+        let replace = || {
+            // The file contains the private keys of certificates.
+            let mut file =
+                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
+            file.set_permissions(Permissions::from_mode(0o600))?;
+            file.write_all(&self.bytes)?;
+            std::fs::rename(&beside, path)?;
+            match std::fs::remove_file(outdated) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                _ => Ok(()),
+            }
+        };
+        replace().inspect_err(
+            |error| tracing::warn!(%error, path = %path.display(), "cannot cache the configuration"),
+        )
+    }
+}
