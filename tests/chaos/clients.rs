@@ -56,6 +56,7 @@ pub(crate) struct Counts {
     /// The number of acknowledged parameter writes in the durability check, per controller.
     pub(crate) durable: [usize; HOSTS],
     pub(crate) orders: usize,
+    pub(crate) failed_orders: usize,
     pub(crate) histories: usize,
     /// The number of operations in the checked histories, by outcome.
     pub(crate) outcomes: BTreeMap<&'static str, usize>,
@@ -235,6 +236,8 @@ impl Clients {
                 let mut records = self.records();
                 records.orders.insert(id);
                 records.counts.orders += 1;
+            } else {
+                self.records().counts.failed_orders += 1;
             }
         }
     }

@@ -38,6 +38,9 @@ use crate::violation::{Alarm, Check};
 pub(crate) const IMAGES: [&str; 3] = [POSTGRES, REDIS, SHOP];
 pub(crate) const SERVICES: [&str; 4] = ["shop-db", "shop-queue", "shop-web", "shop-worker"];
 pub(crate) const VOLUME: &str = "shop_data";
+pub(crate) const TASK_NETWORK: &str = "100.64.0.0/10";
+/// The index of a further machine, on which copies of hosts start.
+pub(crate) const SPARE: usize = HOSTS;
 pub(crate) const RPC_PORT: u16 = 7400;
 /// The ports on which the servers serve `/readyz`.
 pub(crate) const OPS_PORTS: [(Program, u16); 3] =
@@ -91,6 +94,11 @@ struct Server {
 
 pub(crate) fn host_name(host: usize) -> String {
     format!("host-{}", host + 1)
+}
+
+/// Runs a shell script in which `$0` is the mount point of a disk.
+pub(crate) fn on_disk(point: &Path, script: &str) -> Result<()> {
+    output(Command::new("sh").args(["-ec", script]).arg(point)).map(drop)
 }
 
 // === impl Cluster ===

@@ -16,6 +16,8 @@ use crate::cluster::{Cluster, OPS_PORTS, RPC_PORT, host_name};
 use crate::kernel::{self, Container};
 use crate::schedule::{Cut, Disk, Fault, HOSTS, Kind, Program};
 
+mod half_alive;
+
 const EFFECT_DEADLINE: Duration = Duration::from_secs(60);
 /// How far in the future a token is dated in order to read a controller's clock. The controller rejects the token and
 /// reports how early it is, which reveals the controller's time.
@@ -29,6 +31,7 @@ pub(crate) struct ActiveFault {
     /// The fault's index among the faults of its round.
     position: usize,
     container: Option<Container>,
+    held: half_alive::Held,
 }
 
 pub(crate) async fn inject(
@@ -38,7 +41,14 @@ pub(crate) async fn inject(
     position: usize,
 ) -> Result<ActiveFault> {
     let description = format!("{:?} on {}", fault.kind, host_name(host));
-    let mut active = ActiveFault { kind: fault.kind, host, description, position, container: None };
+    let mut active = ActiveFault {
+        kind: fault.kind,
+        host,
+        description,
+        position,
+        container: None,
+        held: half_alive::Held::default(),
+    };
     match fault.kind {
         Kind::ClockForward | Kind::ClockBack => {
             step_clock(cluster, host, fault.clock_step_s()).await?;
@@ -56,6 +66,7 @@ pub(crate) async fn inject(
                 format!("{:?} {} on {}", fault.kind, container.name(), host_name(container.host));
             active.container = Some(container);
         }
+        Kind::HalfAlive(part) => active.held = half_alive::inject(cluster, host, part).await?,
         Kind::Kill(program) => kill(cluster, host, program).await?,
         Kind::Freeze(program) => {
             let pid = cluster.pid(host, program).context("the program is not running")?;
@@ -103,6 +114,10 @@ impl ActiveFault {
             Kind::FullDisk(disk) => {
                 fs::remove_dir_all(cluster.disk(host, disk).join("ballast"))?;
                 cluster.full_disks.remove(&(host, disk));
+            }
+            Kind::HalfAlive(part) => {
+                drop(self.held);
+                half_alive::heal(cluster, host, part).await?;
             }
             Kind::KillContainer => {}
             Kind::FreezeContainer => {

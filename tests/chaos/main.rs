@@ -34,8 +34,9 @@ use crate::run::Options;
 use crate::violation::Violation;
 
 const USAGE: &str =
-    "usage: berth-chaos [--minutes N] [--seed N] [--round N] [--hold SECONDS] [--plant NAME|all]
+    "usage: berth-chaos [--minutes N] [--seed N] [--round N] [--every N] [--hold SECONDS] [--plant NAME|all]
   --round  the round of the schedule to start with
+  --every  play only every Nth round; `--round 3 --every 3` plays those with half-alive hosts
   --hold   how long the cluster keeps running after a failure";
 
 #[tokio::main(worker_threads = 1)]
@@ -65,7 +66,7 @@ async fn start() -> Result<ExitCode> {
 fn parse(mut arguments: impl Iterator<Item = String>) -> Result<(Options, Vec<PlantedBug>)> {
     let seed = Entropy::system().below(1_000_000);
     let mut options =
-        Options { seed, length: Duration::from_secs(600), first_round: 1, hold: Duration::ZERO };
+        Options { seed, length: Duration::from_secs(600), first_round: 1, every: 1, hold: Duration::ZERO };
     let mut plants = Vec::new();
     while let Some(flag) = arguments.next() {
         let value = arguments.next().context(USAGE)?;
@@ -74,6 +75,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<(Options, Vec<Pl
             "--minutes" => options.length = Duration::from_secs(60 * number()?),
             "--seed" => options.seed = number()?,
             "--round" => options.first_round = number()?,
+            "--every" => options.every = usize::try_from(number()?)?.max(1),
             "--hold" => options.hold = Duration::from_secs(number()?),
             "--plant" => {
                 plants =

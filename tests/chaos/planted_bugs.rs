@@ -24,7 +24,13 @@ use crate::violation::{Check, Violation};
 const LEAKS: [&str; 9] =
     ["task:", "container:", "volume:", "link:", "address:", "route:", "rule:", "cgroup:", "reservation:"];
 
-pub(crate) const PLANTED_BUGS: [PlantedBug; 11] = [
+pub(crate) const PLANTED_BUGS: [PlantedBug; 12] = [
+    PlantedBug {
+        name: "false-calm",
+        bug: Bug::FalseCalm,
+        check: Check::FalseCalm,
+        evidence: &["3 of 3 connected"],
+    },
     PlantedBug { name: "lost-write", bug: Bug::LostWrite, check: Check::Writes, evidence: &[] },
     PlantedBug { name: "lost-row", bug: Bug::LostRow, check: Check::Rows, evidence: &[] },
     PlantedBug {
@@ -98,6 +104,7 @@ enum Bug {
     NoRecovery,
     Intruder,
     Crash,
+    FalseCalm,
 }
 
 // === impl PlantedBug ===
@@ -179,6 +186,17 @@ impl PlantedBug {
                 (0..HOSTS)
                     .try_for_each(|host| script(host, &replace, &format!("docker tag original {REDIS}")))?;
                 named(cluster, "queue")?.pids().into_iter().for_each(|pid| signal(pid, "KILL"));
+            }
+            Bug::FalseCalm => {
+                // The port is closed to clients and open to the other hosts, as if their checks always passed.
+                let hosts =
+                    Vec::from_iter((0..HOSTS).map(|host| cluster.hosts.address(host).to_string())).join(",");
+                let close = format!(
+                    "nft 'table ip calm {{ chain closed {{ type filter hook input priority 0; \
+                     ip daddr {} ip saddr != {{ {hosts} }} tcp dport 8000 drop; }}; }}'",
+                    cluster.virtual_ip()
+                );
+                script(roles.virtual_ip, &close, "nft delete table ip calm")?;
             }
             Bug::Crash => signal(cluster.pid(0, Program::Proxy).context("the proxy is not running")?, "KILL"),
         }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::changes;
 use crate::checks::exclusive::{GRACE, Watcher};
 use crate::checks::recovery::{self, Roles};
-use crate::checks::{disruption, durability, leaks, monitoring};
+use crate::checks::{calm, disruption, durability, leaks, monitoring};
 use crate::clients::Clients;
 use crate::cluster::{Cluster, VOLUME};
 use crate::faults::{self, ActiveFault};
@@ -38,6 +38,7 @@ pub(crate) struct Options {
     pub(crate) seed: u64,
     pub(crate) length: Duration,
     pub(crate) first_round: u64,
+    pub(crate) every: usize,
     pub(crate) hold: Duration,
 }
 
@@ -77,7 +78,7 @@ async fn play(cluster: &mut Cluster, options: Options, plants: &[PlantedBug]) ->
     }
     let start = Instant::now();
     let rounds = schedule::rounds(options.seed).skip_while(|round| round.number < options.first_round);
-    for round in rounds.take_while(|_| start.elapsed() < options.length) {
+    for round in rounds.step_by(options.every).take_while(|_| start.elapsed() < options.length) {
         roles = run.round(&round, roles).await?;
         ensure!(tasks.try_join_next().is_none(), "a client has panicked");
     }
@@ -114,7 +115,8 @@ impl Run<'_> {
             print_line(&format!("planting {}", plant.name));
             let undo = plant.cause(self.cluster, &self.clients, roles).await.context("plant the bug")?;
             self.planted = Some(plant.check);
-            let round = Round { number: 0, change: None, faults: Vec::new(), hold: 2 * GRACE };
+            let hold = if plant.check == Check::FalseCalm { schedule::LONG_HOLD } else { 2 * GRACE };
+            let round = Round { number: 0, change: None, faults: Vec::new(), hold };
             let checked = self.round(&round, roles).await.and_then(|_| self.verify_backups());
             let error = checked.err().context("no check caught the planted bug")?;
             self.planted = None;
@@ -200,7 +202,7 @@ impl Run<'_> {
             request.spawn(changes::request(self.cluster, change, round.number));
         }
         let active = self.inject(round, roles).await?;
-        self.cluster.hold(round.hold).await?;
+        calm::watch(self.cluster, &self.clients, &active, round.hold).await?;
         for fault in active.into_iter().rev() {
             fault.heal(self.cluster).await?;
         }

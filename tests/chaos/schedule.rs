@@ -60,6 +60,20 @@ const KINDS: [Kind; 23] = [
     Kind::PowerCut,
 ];
 
+/// Every third round has one of these faults, alone and for long enough that Berth must have named it.
+const PARTS: [Part; 9] = [
+    Part::Path,
+    Part::TaskNetwork,
+    Part::LargePackets,
+    Part::PublicPort,
+    Part::HungDisk,
+    Part::ReadOnlyDisk,
+    Part::NewAddress,
+    Part::Copy,
+    Part::Rollback,
+];
+pub(crate) const LONG_HOLD: Duration = Duration::from_secs(60);
+
 /// One round of a chaos run: a change is requested, one or two faults are injected, and after `hold` they are healed.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Round {
@@ -104,6 +118,24 @@ pub(crate) enum Kind {
     Freeze(Program),
     KillAllControllers,
     PowerCut,
+    HalfAlive(Part),
+}
+
+/// What fails on a host whose processes run, and reach the controllers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Part {
+    /// The task network to one other host.
+    Path,
+    TaskNetwork,
+    LargePackets,
+    PublicPort,
+    HungDisk,
+    ReadOnlyDisk,
+    NewAddress,
+    /// Another machine starts Berth from a copy of the host's data directories.
+    Copy,
+    /// Those directories are rolled back. The volumes are not, because no acknowledged order may be lost.
+    Rollback,
 }
 
 /// The traffic that a network partition drops. Clients still reach the host, unless it is isolated.
@@ -148,8 +180,21 @@ pub(crate) enum Target {
 /// Returns an endless sequence of rounds of faults and operator changes, determined by `seed`.
 pub(crate) fn rounds(seed: u64) -> impl Iterator<Item = Round> {
     let random = Entropy::seeded(seed);
-    let (mut kinds, mut changes) = (Vec::new(), Vec::new());
+    let (mut kinds, mut changes, mut parts) = (Vec::new(), Vec::new(), Vec::new());
     (1..).map(move |number| {
+        if number % 3 == 0 {
+            let part = draw(&random, &mut parts, &PARTS);
+            // A closed port ends for clients when the virtual IP has moved, so a change would fail orders without a condition.
+            // A rollback pauses backups.
+            let change = (![Part::PublicPort, Part::Rollback].contains(&part))
+                .then(|| draw(&random, &mut changes, &CHANGES));
+            return Round {
+                number,
+                change,
+                faults: vec![fault(&random, Kind::HalfAlive(part))],
+                hold: LONG_HOLD,
+            };
+        }
         let count = pick(&random, &[1, 2, 2, 2]);
         let mut faults: Vec<Fault> =
             (0..count).map(|_| fault(&random, draw(&random, &mut kinds, &KINDS))).collect();
@@ -191,9 +236,11 @@ fn fault(random: &Entropy, kind: Kind) -> Fault {
         | Kind::FullDisk(Disk::Engine)
         | Kind::KillContainer
         | Kind::FreezeContainer => Target::Database,
+        Kind::HalfAlive(_) => Target::Database,
         _ => Target::Leader,
     };
     let target = pick(random, &[likely, likely, Target::Leader, Target::VirtualIp, Target::Database, any]);
+    let target = if kind == Kind::HalfAlive(Part::PublicPort) { Target::VirtualIp } else { target };
     Fault { kind, target, delay: Duration::from_millis(random.below(5_000)), choice: index(random, 1_000) }
 }
 
@@ -213,9 +260,9 @@ mod tests {
     #[test]
     fn every_fault_and_change_occurs_early_and_faults_overlap_in_order() {
         for seed in 0..50 {
-            let early: Vec<Round> = rounds(seed).take(KINDS.len()).collect();
+            let early: Vec<Round> = rounds(seed).take(KINDS.len() * 3 / 2).collect();
             let kinds = early.iter().flat_map(|round| &round.faults).map(|fault| fault.kind);
-            assert_eq!(kinds.collect::<BTreeSet<_>>().len(), KINDS.len(), "seed {seed}");
+            assert_eq!(kinds.collect::<BTreeSet<_>>().len(), KINDS.len() + PARTS.len(), "seed {seed}");
             assert!(CHANGES.iter().all(|change| early.iter().any(|round| round.change == Some(*change))));
             assert!(early.iter().any(|round| round.faults.len() == 2));
             assert!(early.iter().all(|round| round.faults.is_sorted_by_key(|fault| fault.kind)));

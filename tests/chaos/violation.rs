@@ -20,6 +20,7 @@ pub(crate) enum Check {
     Backups,
     Monitoring,
     Disruption,
+    FalseCalm,
 }
 
 #[derive(Clone, Debug)]

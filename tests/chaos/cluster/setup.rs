@@ -17,14 +17,20 @@ use berth_tests::harness::hosts::{HostOptions, Hosts, copy_images};
 use berth_tests::harness::slot::Slot;
 use berth_tests::harness::{cgroups, wait};
 
-use super::{Cluster, IMAGES, OPS_PORTS, RPC_PORT, Server, host_name, mount_point};
+use super::{
+    Cluster, IMAGES, OPS_PORTS, RPC_PORT, SPARE, Server, TASK_NETWORK, host_name, mount_point, on_disk,
+};
 use crate::checks::disruption::{GROUP, REBOOT_MARK};
 use crate::kernel::Kernel;
 use crate::schedule::{Disk, HOSTS, Program};
 use crate::violation::Alarm;
 
 const COMPOSE_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples/shop/compose.yaml");
-const DISK_SIZES: [(Disk, &str); 2] = [(Disk::Berth, "512m"), (Disk::Engine, "768m")];
+/// The scripts that make the disks. The engine's is ext4, because tmpfs can neither hang nor turn read-only.
+const DISKS: [(Disk, &str); 2] = [
+    (Disk::Berth, "mount -t tmpfs -o size=512m disk $0"),
+    (Disk::Engine, "mkfs.ext4 -q -m 0 -N 100000 -e remount-ro $0.ext4 1G; mount -o loop $0.ext4 $0"),
+];
 const START_DEADLINE: Duration = Duration::from_secs(180);
 
 /// A shell script that sets a server's niceness, and also that of its session: each server has its own session, as
@@ -34,8 +40,7 @@ const LAUNCHER: &str =
 
 /// Flags for the controllers. Frequent snapshots force a controller that was down to install a snapshot. The short
 /// retention keeps stopped tasks from piling up for a week.
-const CONTROLLER_FLAGS: &str =
-    "--snapshot-entries 300 --stopped-task-retention 5m --task-network 100.64.0.0/10";
+const CONTROLLER_FLAGS: &str = "--snapshot-entries 300 --stopped-task-retention 5m";
 const AGENT_FLAGS: &str =
     "--cpu-units 4096 --memory-mib 4096 --image-pull-behavior prefer-cached --container-cleanup-wait 5s";
 
@@ -47,17 +52,13 @@ impl Cluster {
         let slot = Slot::take_for(limit)?;
         let dirs: Vec<PathBuf> = (0..HOSTS).map(|host| slot.dir().join(host_name(host))).collect();
         for dir in &dirs {
-            for (disk, size) in DISK_SIZES {
+            for (disk, script) in DISKS {
                 let point = mount_point(dir, disk);
                 fs::create_dir_all(&point).with_context(|| format!("create {}", point.display()))?;
-                output(
-                    Command::new("mount")
-                        .args(["-t", "tmpfs", "-o", &format!("size={size}"), "disk"])
-                        .arg(point),
-                )?;
+                on_disk(&point, script)?;
             }
         }
-        let hosts = Hosts::start(&slot, &[true; HOSTS], HostOptions::default()).await?;
+        let hosts = Hosts::start(&slot, &[true; SPARE + 1], HostOptions::default()).await?;
         let addresses: Vec<String> =
             (0..HOSTS).map(|host| format!("{}:{RPC_PORT}", hosts.address(host))).collect();
         let home = slot.dir().join("identity");
@@ -120,6 +121,24 @@ impl Cluster {
         self.apply("services: {}")
     }
 
+    /// Starts Berth on the spare machine, from a copy of a host's data directories. It runs until the result is dropped.
+    pub(crate) fn start_copy(&self, original: usize) -> Result<Vec<Daemon>> {
+        let data = self.disk(original, Disk::Berth);
+        on_disk(
+            &self.disk(SPARE, Disk::Berth),
+            &format!("rm -rf $0; cp -a {} $0 || [ -d $0/agent ]", data.display()),
+        )?;
+        self.set_clock(SPARE, 0)?;
+        let place = self.hosts.namespaces(SPARE)?;
+        output(place.command().args(["mount", "-t", "tmpfs", "tmpfs", "/dev/shm"]))?;
+        let start = |(program, port): (Program, u16)| {
+            let mut daemon = self.daemon(SPARE, program, port)?;
+            daemon.spawn(&place).map(|()| daemon)
+        };
+        // These proxies share one key, by which a copy cannot be told from a new proxy.
+        OPS_PORTS.into_iter().filter(|(program, _)| *program != Program::Proxy).map(start).collect()
+    }
+
     pub(crate) fn backup_store(&self) -> PathBuf {
         self.slot.dir().join("backups")
     }
@@ -179,10 +198,13 @@ impl Cluster {
                     format!("--join {}", self.controller_address(0))
                 };
                 let (address, pool) = (self.controller_address(host), self.virtual_ip());
-                format!("{CONTROLLER_FLAGS} {entry} --listen {address} --traffic-addresses {pool}")
+                let network = format!("--task-network {TASK_NETWORK} --traffic-addresses {pool}");
+                format!("{CONTROLLER_FLAGS} {entry} --listen {address} {network}")
             }
             Program::Agent => {
                 let (engine, parent) = (self.hosts.engine(host), cgroups::slot_parent(self.slot.number()));
+                // The copy has the instance id of its original, and must not find the cgroups of that one.
+                let parent = if host == SPARE { format!("{parent}/copy") } else { parent };
                 let docker = format!("--docker-host {} --docker-cgroup-parent {parent}", engine.address());
                 let client = format!("{client} --reboot-command :>{REBOOT_MARK}");
                 format!("{AGENT_FLAGS} {client} {docker} --zone zone-{0} --attribute host={0}", host + 1)
