@@ -47,7 +47,8 @@ export function Deploy({ service }) {
   // Until it is edited, it follows the service. Otherwise it would undo a change that was made while the page was open.
   const definition = typed ?? short(service.taskDefinition);
   const request = { ...of(service), taskDefinition: definition, forceNewDeployment: true };
-  return html`<${Action} name="Deploy" to=${service.serviceName} act=${() => call('ecs.v1.Services/UpdateService', request)} closed=${() => setDefinition()}
+  return html`<${Action} name="Deploy" to=${service.serviceName} closed=${() => setDefinition()}
+    act=${() => call('ecs.v1.Services/UpdateService', { ...request, taskDefinition: typed })}
     needs=${['ecs.v1.Services/UpdateService', of(service)]}
     commands=${[berth(request.cluster, 'service', 'update', service.serviceName, '--task-definition', definition, '--force-new-deployment'),
       aws('ecs', 'UpdateService', request)]}>

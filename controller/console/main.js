@@ -23,6 +23,7 @@ import { Balancers } from './balancers.js';
 import { Cluster, Clusters } from './clusters.js';
 import { NewService } from './launch.js';
 import { Controllers, Events } from './others.js';
+import { Releases } from './releases.js';
 import { Volume, Volumes } from './volumes.js';
 import { NewStack } from './changes.js';
 import { Schedule, Schedules } from './schedules.js';
@@ -81,6 +82,7 @@ const BELOW = {
   service: [Service, 'services'],
   'new-service': [NewService, 'services', 'Create a service'],
   'new-stack': [NewStack, 'stacks', 'Change a stack'],
+  releases: [Releases, ''],
   stack: [Stack, 'stacks'],
   schedule: [Schedule, 'schedules'],
   cluster: [Cluster, 'clusters'],

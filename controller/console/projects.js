@@ -34,6 +34,16 @@ function projects(services) {
 }
 
 /**
+ * The project whose releases may deploy a service. Other stacks than Copilot's have none.
+ * @type {(service: Resource) => string | undefined}
+ */
+function releasedAs(service) {
+  const tag = key => service.tags?.find(one => one.key === key)?.value;
+  if (tag('copilot-application')) return `copilot/${tag('copilot-application')}`;
+  return projectOf(service) ? tag('berth:manifest') : `service/${service.serviceName}`;
+}
+
+/**
  * Trouble decides what is shown, but not where: a row that moves loses the focus, and its open dialog.
  * @type {<T>(list: T[], field: string) => T[]}
  */
@@ -65,6 +75,7 @@ export const ServiceActions = ({ service }) => html`<span class="actions"><a hre
 /** @type {(props: { project: Project, volumes?: Resource[], domains: Resource[], showsCluster: boolean }) => unknown} */
 function Card({ project: { name, kind, cluster, services }, volumes, domains, showsCluster }) {
   const names = services.map(service => service.serviceName);
+  const released = releasedAs(services[0]);
   const own = domains.filter(domain => domain.cluster === cluster && names.includes(domain.service));
   // The audit trail records reads of listeners, so routes are loaded after changes and are not polled.
   const routes = useData(() => routesOf(services, own),
@@ -79,6 +90,7 @@ function Card({ project: { name, kind, cluster, services }, volumes, domains, sh
     <${Facts} of=${{
       'Traffic, last hour': fault ? html`<span class="quiet" title=${fault.message}>unknown</span>` : traffic ? html`<${Traffic} of=${traffic} />` : '…',
       Backups: html`<${Backups} volumes=${volumes?.filter(volume => volume.services?.some(user => names.includes(user)))} />`,
+      History: released && html`<a href=${to('releases', cluster, released)} aria-label=${`Releases of ${name}`}>Releases</a>`,
     }} />
     <ul>${sortedBy(some(services, SERVICES), 'serviceName').map(service => html`<li key=${service.serviceArn}>
       <a href=${to('service', cluster, service.serviceName)}>${service.serviceName}</a><${Status} of=${stateOf(service)} />

@@ -131,7 +131,7 @@ const BAD = /FAIL|ROLLBACK|UNHEALTHY|ALARM|IMPAIRED|^down$|OVERDUE|UNVERIFIED|EX
 export function Status({ of, title }) {
   if (!of) return null;
   const [kind, sign] = GOOD.test(of) ? ['good', '●'] : BAD.test(of) ? ['bad', '▲'] : ['busy', '◐'];
-  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING|CANCELLED|DISABLED|DELETE_COMPLETE|DELETE_SKIPPED|DELETED|OVERLAP|REPLACED|OBSOLETE|UNCHECKED|QUARANTINED|sleeping)$/.test(of);
+  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING|CANCELLED|SUPERSEDED|DISABLED|DELETE_COMPLETE|DELETE_SKIPPED|DELETED|OVERLAP|REPLACED|OBSOLETE|UNCHECKED|QUARANTINED|sleeping)$/.test(of);
   return html`<span class=${`status ${isOver ? 'over' : kind}`} title=${title}>
     <i aria-hidden="true">${isOver ? '○' : sign}</i> ${of.replaceAll('_', ' ').toLowerCase()}</span>`;
 }

@@ -68,6 +68,7 @@ const FILES: &[(&str, &[u8])] = &files![
     "projects.js",
     "provision.js",
     "register.js",
+    "releases.js",
     "routes.js",
     "rules.js",
     "run.js",

@@ -1,4 +1,4 @@
-"""A Compose project on the start page, and edits of its variables, secrets and domains: applications.py LINK AXE
+"""A Compose project on the start page, edits of its variables, secrets and domains, and its releases: applications.py LINK AXE
 
 It prints each `berth` or `curl` command that it needs as a line of JSON, and reads the result from its input."""
 
@@ -123,6 +123,33 @@ def domain(person: Person) -> None:
     person.retry("the domain no longer responds", lambda: not get(*request))
 
 
+def releases(person: Person) -> None:
+    table = "table[aria-label=Releases]"
+    person.click("Berth")
+    person.click("Releases of shop")
+    see_in(person, table, r"Actions 1 .* \d+ (s|min) ")
+
+    # No host has this much memory, so the release waits until it is cancelled.
+    web = {"name": "web", "image": "berth-app:1", "memory": 900_000, "environment": [{"name": "REVISION", "value": "hidden-3"}]}
+    manifest = {
+        "taskDefinitions": [{"family": "shop-extra", "containerDefinitions": [web]}],
+        "services": [{"serviceName": "shop-extra", "taskDefinition": "shop-extra", "desiredCount": 1}],
+    }
+    call(person, "admin.v1.Projects/DeployProject", {"project": "shop", "manifest": json.dumps(manifest), "options": {"commit": "<b>c0ffee</b>"}})
+    see_in(person, table, "2 ◐ in progress .*<b>c0ffee</b> .*shop-extra")
+    assert "hidden-" not in person.script("document.body.innerHTML")
+    person.click("Cancel release 2")
+    person.click("Cancel release")
+    see_in(person, table, "2 ○ cancelled")
+    person.check("the releases")
+
+    person.click("Roll back to release 1")
+    see_in(person, "dialog", "update service shop-web")
+    person.click("Roll back")
+    see_in(person, table, "3, back to 1")
+    person.retry("the first variables are back", lambda: container(person)["environment"].get("REVISION") == "first")
+
+
 def main() -> None:
     with Person(sys.argv[2]) as person:
         person.open(sys.argv[1])
@@ -130,6 +157,7 @@ def main() -> None:
         overview(person)
         edit(person)
         domain(person)
+        releases(person)
 
 
 if __name__ == "__main__":

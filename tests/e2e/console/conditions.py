@@ -79,7 +79,7 @@ def walk(*plants):
     for name in names:
         until(f"{name} is everywhere", lambda name=name: all(places(name)))
     for (step, _), name in zip(steps, names, strict=True):
-        cure = listed(name)["cure"]
+        cure = re.search(rf"Cure: (.*) \({re.escape(name)}, for", berth("status -o wide"))[1]
         try:
             step.send(re.findall("`berth ([^`]*)`", cure))
         except StopIteration:
@@ -89,7 +89,11 @@ def walk(*plants):
 
 
 def define(family, image="app", memory=16):
-    api("ecs.v1.TaskDefinitions/RegisterTaskDefinition", family=family, containerDefinitions=[{"name": "app", "image": image, "memory": memory}])
+    api(
+        "ecs.v1.TaskDefinitions/RegisterTaskDefinition",
+        family=family,
+        containerDefinitions=[{"name": "app", "image": image, "memory": memory}],
+    )
 
 
 def serve(name, flags=""):
@@ -116,6 +120,12 @@ def failing_backup():
     berth(again)
 
 
+def disabled_backups():
+    berth("backup disable")
+    [enable] = yield "backup"
+    berth(enable)
+
+
 def controller():
     run("kill", "2")
     yield "controller-down:"
@@ -124,9 +134,9 @@ def controller():
 
 def lost_host():
     run("kill", "agent")
-    yield "host-lost:"
+    [remove] = yield "host-lost:"
     # A simulated agent cannot return as the same host, so this machine is gone.
-    berth(f"instance deregister {listed('host-lost')['resource']} --force")
+    berth(remove)
 
 
 def draining_host():
@@ -139,8 +149,9 @@ def outage():
     serve("web", "--minimum-healthy-percent 0 --maximum-percent 100")
     define("web", "sim/start-fail")
     berth("service update web -t web")
-    *_, rollback = yield "service-unhealthy:default/web"
-    berth(rollback)
+    events, logs, rollback = yield "service-unhealthy:default/web"
+    for command in events, logs, rollback:
+        berth(command)
 
 
 def failed_deployment():
@@ -163,8 +174,9 @@ def stuck_deployment():
 
 def waiting_task():
     define("batch", memory=10**6)
-    berth("task run batch --queue")
-    [explain] = yield "task-waiting:default"
+    berth("cluster create staging")
+    berth("task run batch --queue --cluster staging")
+    [explain] = yield "task-waiting:staging"
     berth(explain)
     berth(explain.replace("explain", "stop"))
 
@@ -183,15 +195,19 @@ def ca_file():
 
 def full_state():
     names = [f"filler-{number}" for number in range(40)]
-    made = [it for it in names if "ARN" in call(person, "secretsmanager.v1.Secrets/CreateSecret", {"Name": it, "SecretString": "x" * 60_000})]
-    yield "state-size"
+    made = [
+        it for it in names if "ARN" in call(person, "secretsmanager.v1.Secrets/CreateSecret", {"Name": it, "SecretString": "x" * 60_000})
+    ]
+    [prune] = yield "state-size"
+    berth(prune)
     for name in made:
         api("secretsmanager.v1.Secrets/DeleteSecret", SecretId=name, ForceDeleteWithoutRecovery=True)
 
 
 def ingress():
     api("admin.v1.Ingress/UpdateIngress", program={"name": "own"})
-    yield "ingress"
+    describe, _ = yield "ingress"
+    assert "own" in berth(describe)
     berth("ingress remove")
 
 
@@ -208,17 +224,20 @@ def schedule():
 def stack():
     template = {"Resources": {"Web": {"Type": "AWS::ECS::Service", "Properties": {"TaskDefinition": "none"}}}}
     api("cloudformation.v1.Stacks/CreateStack", StackName="web", TemplateBody=json.dumps(template))
-    yield "stack-failed:web"
+    [events] = yield "stack-failed:web"
+    assert "CREATE_FAILED" in berth(events)
     api("cloudformation.v1.Stacks/DeleteStack", StackName="web")
 
 
 def rule():
-    api("events.v1.EventBridge/PutRule", Name="orders", EventPattern='{"source": ["shop"]}')
-    api("events.v1.EventBridge/PutTargets", Rule="orders", Targets=[{"Id": "1", "Arn": "arn:aws:sns:us-east-1:000000000000:none"}])
-    api("events.v1.EventBridge/PutEvents", Entries=[{"Source": "shop", "DetailType": "order", "Detail": "{}"}])
-    [describe] = yield "rule-failing:default/orders"
+    bus = {"EventBusName": "shop"}
+    api("events.v1.EventBridge/CreateEventBus", Name="shop")
+    api("events.v1.EventBridge/PutRule", Name="orders", EventPattern='{"source": ["shop"]}', **bus)
+    api("events.v1.EventBridge/PutTargets", Rule="orders", Targets=[{"Id": "1", "Arn": "arn:aws:sns:us-east-1:000000000000:none"}], **bus)
+    api("events.v1.EventBridge/PutEvents", Entries=[{"Source": "shop", "DetailType": "order", "Detail": "{}", **bus}])
+    [describe] = yield "rule-failing:shop/orders"
     berth(describe)
-    api("events.v1.EventBridge/RemoveTargets", Rule="orders", Ids=["1"])
+    api("events.v1.EventBridge/RemoveTargets", Rule="orders", Ids=["1"], **bus)
 
 
 def alarm():
@@ -264,7 +283,7 @@ with Person(sys.argv[2]) as person, tempfile.TemporaryDirectory() as name:
         (no_backups, draining_host, kept_copy, webhook),
         (failing_backup, lost_host, heartbeat, ingress),
         (outage, failed_deployment, stuck_deployment, waiting_task),
-        (schedule, stack, rule, alarm),
+        (schedule, stack, rule, alarm, disabled_backups),
         (ca_file, full_state),
         (controller,),
     ):

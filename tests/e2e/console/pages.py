@@ -59,7 +59,7 @@ def secret(person: Person) -> None:
 def every_page(person: Person) -> None:
     visit(person, "#/service/default/shop-web")
     places = person.script("[...document.querySelectorAll('nav a, .way a, main table a')].map(link => link.hash)")
-    for place in dict.fromkeys([*places, "#/new-service", "#/new-stack", "#/definition/shop-web", "#/volume/default/shop_data"]):
+    for place in dict.fromkeys([*places, "#/new-service", "#/new-stack", "#/definition/shop-web", "#/volume/default/shop_data", "#/releases/default/shop"]):
         visit(person, place)
         for width, scheme in itertools.product((PHONE, LAPTOP), ("dark", "light")):
             layout(person, width, scheme)
