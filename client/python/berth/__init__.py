@@ -2,6 +2,7 @@
 
 from berth._channel import Channel, connect
 from berth._credentials import Settings, access_key
+from berth._release import watch_release
 from berth._watch import watch
 
-__all__ = ["Channel", "Settings", "access_key", "connect", "watch"]
+__all__ = ["Channel", "Settings", "access_key", "connect", "watch", "watch_release"]

@@ -1,4 +1,4 @@
-"""Builds the three gRPC examples in WORK, from a wheel, a module folder and a dependency by path."""
+"""Builds the gRPC examples in WORK, from a wheel, a module folder and a dependency by path."""
 
 import os
 import shutil
@@ -15,7 +15,7 @@ def run(*words, folder=".", **variables):
 
 
 shutil.copytree(SOURCE / "deploy/examples/grpc", WORK, dirs_exist_ok=True)
-for example in ("python/create_service.py", "go/main.go", "rust/src/main.rs"):
+for example in ("python/create_service.py", "python/project.py", "go/main.go", "go/project/main.go", "rust/src/main.rs"):
     assert len((WORK / example).read_text().splitlines()) < 60, example
 run(SOURCE / "deploy/clients.sh", WORK)
 
@@ -23,12 +23,13 @@ run(sys.executable, "-m", "venv", "venv")
 run("venv/bin/pip", "install", f"{next(WORK.glob('*.whl'))}[types]")
 mypy = run(SOURCE / "deploy/venv.sh", "python-linters", "tests/lint/requirements.txt") + "/bin/mypy"
 (WORK / "wrong.py").write_text("from berth.ecs.v1.service_pb2 import Service\nService(desired_count='two')  # type: ignore[arg-type]\n")
-subprocess.run([mypy, "--strict", "--python-executable", "venv/bin/python", "python/create_service.py", "wrong.py"], cwd=WORK, check=True)
+subprocess.run([mypy, "--strict", "--python-executable", "venv/bin/python", "python", "wrong.py"], cwd=WORK, check=True)
 
 shutil.unpack_archive(next(WORK.glob("berth-go-*")), WORK / "go")
 run("go", "build", "-mod=mod", "-o", "example", ".", folder="go")
-run("go", "vet", ".", "berth", folder="go")
-assert not run("gofmt", "-l", SOURCE / "client/go", "go/main.go")
+run("go", "build", "-o", "project/example", "./project", folder="go")
+run("go", "vet", "./...", "berth", folder="go")
+assert not run("gofmt", "-l", SOURCE / "client/go", "go/main.go", "go/project")
 
 manifest = WORK / "rust/Cargo.toml"
 manifest.write_text(manifest.read_text().replace("../../../..", str(SOURCE)))
