@@ -27,6 +27,7 @@ mod peers;
 mod placement;
 mod proxy;
 mod registry;
+mod release;
 mod scale;
 mod stacks;
 mod wake;
@@ -40,7 +41,8 @@ use berth_tests::harness::{require_docker, require_hosts, require_registry};
 use gauge::Gauge;
 
 /// The benchmarks that can compare two builds.
-const COMPARABLE: [&str; 8] = ["placement", "scale", "writes", "watch", "proxy", "counts", "backup", "peers"];
+const COMPARABLE: [&str; 9] =
+    ["changed-variable", "placement", "scale", "writes", "watch", "proxy", "counts", "backup", "peers"];
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -121,6 +123,9 @@ async fn main() -> Result<()> {
     }
     if is_wanted("database") && require_hosts() {
         Box::pin(backup::measure_database()).await;
+    }
+    if is_wanted("changed-variable") {
+        release::measure(gauge).await;
     }
     if is_wanted("image-change") {
         image_change::measure(gauge).await;
