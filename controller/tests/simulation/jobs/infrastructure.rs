@@ -1,5 +1,5 @@
-//! Tests panics and hangs in the jobs that need more setup than API calls: ACME, machine drivers, volumes, key
-//! rotation, remote write and the blob bucket.
+//! Tests panics and hangs in the jobs that need more setup than API calls: ACME, machine drivers, volumes,
+//! releases, key rotation, remote write and the blob bucket.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::world::{HOME, SECOND_REGION, Setup, World, simulate, until};
 pub(super) const FAULTY_DRIVER: &str = "faulty";
 
 /// The background jobs that the test gives two resources each: one with an injected fault, and one without.
-const KEYED_JOBS: [&str; 5] = ["acme-certificate", "machine", "machine-driver", "volume", "volume-cleanup"];
+const KEYED_JOBS: [&str; 6] =
+    ["acme-certificate", "machine", "machine-driver", "release", "volume", "volume-cleanup"];
 
 /// The reconcilers. Their planners are pure functions, and `process::reconcile` tests how a failing one is quarantined.
 const PLANNERS: [&str; 22] = [
@@ -173,6 +174,13 @@ async fn create_work(world: &World, api: &Api, region: &str, host: u8) {
         Ok(api.call("volume.DeleteVolume", json!({"name": "deleted"})).await?)
     })
     .await;
+    let definition =
+        json!({"family": "idle", "container_definitions": [{"name": "main", "image": "web", "memory": 16}]});
+    let service = json!({"request": {"service_name": "idle", "task_definition": "idle", "desired_count": 0}});
+    let content = json!({"compose_project": "shop", "task_definitions": [definition], "services": [service]});
+    let release = json!({"project": "shop", "content": content, "options": {}});
+    until("the release is accepted", async || Ok(api.call("admin.DeployProject", release.clone()).await?))
+        .await;
 }
 
 // === impl Cloud ===
