@@ -2,7 +2,7 @@
 //!
 //! * A path is broken if both of its ends say so. One end is given up: the one with more broken paths, or else the one
 //!   whose loss costs less.
-//! * A public port is closed if every host that checks it says so.
+//! * A public port is closed if every host that checks it says so. Two hosts that only accuse each other both stay.
 //! * A check that has never passed withdraws nothing.
 //! * No further host is withdrawn while most hosts of its cluster look ill, and the last one never is.
 
@@ -79,7 +79,7 @@ impl Evidence<'_> {
         self.now.since(since).max(since.since(self.now)) >= period
     }
 
-    fn closed_ports(&self) -> BTreeMap<InstanceId, Fault> {
+    fn closed_ports(&self) -> BTreeMap<InstanceId, (Fault, Withdrawal)> {
         let ring = || self.view.instances().filter(|host| checks_ports(host));
         let witnesses = ring().count().saturating_sub(1).min(PORT_WITNESSES);
         let mut reports: BTreeMap<Block, Vec<&FailedCheck>> = BTreeMap::new();
@@ -93,14 +93,21 @@ impl Evidence<'_> {
             let checks = reports.get(&host.network?.block)?;
             let is_agreed = |port| checks.iter().filter(|other| other.port == port).count() >= witnesses;
             let closed = checks.iter().find(|check| is_agreed(check.port))?;
-            Some((host.id, Fault::new(FaultKind::PublicPort, &closed.message)))
+            // A dead public link fails the checks in both directions, and no third host can say whose it is.
+            let is_mutual = witnesses == 1 && host.health.failed_checks.iter().any(|it| it.port.is_some());
+            let withdrawal = if is_mutual { Withdrawal::None } else { Withdrawal::Ingress };
+            Some((host.id, (Fault::new(FaultKind::PublicPort, &closed.message), withdrawal)))
         };
         judged.filter_map(|host| fault(host)).collect()
     }
 }
 
 /// Adds what a host reports about itself. A fault that explains a failed check takes that check's place.
-fn with_own_faults(host: &ContainerInstance, mut verdict: Verdict, closed_port: Option<Fault>) -> Verdict {
+fn with_own_faults(
+    host: &ContainerInstance,
+    mut verdict: Verdict,
+    closed_port: Option<(Fault, Withdrawal)>,
+) -> Verdict {
     let kinds = BTreeSet::from_iter(host.health.faults.iter().map(|fault| fault.kind));
     if kinds.contains(&FaultKind::Address) {
         return Verdict { faults: Vec::new(), withdrawal: Withdrawal::Tasks };
@@ -108,10 +115,12 @@ fn with_own_faults(host: &ContainerInstance, mut verdict: Verdict, closed_port: 
     if kinds.contains(&FaultKind::Writes) {
         verdict.withdrawal = Withdrawal::Tasks;
     }
-    if host.health.checks.proxy.is_some() || closed_port.is_some() {
+    if host.health.checks.proxy.is_some() {
         verdict.withdrawal = verdict.withdrawal.max(Withdrawal::Ingress);
+    } else if let Some((fault, withdrawal)) = closed_port {
+        verdict.withdrawal = verdict.withdrawal.max(withdrawal);
+        verdict.faults.push(fault);
     }
-    verdict.faults.extend(closed_port.filter(|_| host.health.checks.proxy.is_none()));
     verdict
 }
 

@@ -36,6 +36,8 @@ struct Broken<'a> {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
     is_usable: bool,
+    /// Without it, no client reaches any task. A host with a volume still gets the requests for its last tasks.
+    is_only_ingress: bool,
     has_volume_in_use: bool,
     has_volume: bool,
     /// Keeps the choice from following the number of tasks.
@@ -128,6 +130,7 @@ fn cost(view: &State, host: &ContainerInstance, with_volumes: &BTreeSet<Instance
     let has_replica = |key| view.tasks_of(key).any(|it| it.instance != host.id && view.gets_requests(it));
     Cost {
         is_usable: [FaultKind::Writes, FaultKind::Address].iter().all(|it| host.health.fault(*it).is_none()),
+        is_only_ingress: view.ingress.chosen == [host.id],
         has_volume_in_use: tasks().any(|task| !task.scheduling.volumes.is_empty()),
         has_volume: with_volumes.contains(&host.id),
         is_in_service: !host.is_withdrawn() && blamed(host).is_none(),

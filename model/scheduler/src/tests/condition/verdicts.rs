@@ -127,6 +127,30 @@ fn a_closed_public_port_withdraws_only_the_proxy() {
 }
 
 #[test]
+fn two_hosts_that_find_each_others_port_closed_both_stay() {
+    let (mut site, database, second, third) = networked();
+    site.power(third, false);
+    site.probe(database, second, 443, "closed", true);
+    assert!(site.withdrawn_within(2).is_empty());
+    site.probe(second, database, 443, "closed", true);
+    assert!(site.withdrawn_within(30).is_empty());
+    assert!(site.host_number(second).health.fault(FaultKind::PublicPort).is_some());
+    site.probe(second, database, 443, "", true);
+    assert_eq!(site.withdrawn_within(5), [second]);
+}
+
+#[test]
+fn a_broken_path_does_not_cost_the_only_host_that_clients_reach() {
+    for side in 0..2 {
+        let (mut site, database, edge, worker) = networked();
+        let other = [database, worker][side];
+        site.state.ingress.chosen = vec![InstanceId::new(edge)];
+        site.path(edge, other, "blocked", true);
+        assert_eq!(site.withdrawn_within(30), [other]);
+    }
+}
+
+#[test]
 fn nothing_changes_while_most_hosts_look_ill_and_the_last_host_returns() {
     let (mut site, database, second, third) = networked();
     site.disk(second, true);
