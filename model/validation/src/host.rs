@@ -149,7 +149,7 @@ pub fn renew(
     (id, component): (&str, Component),
     key: &[u8],
     is_signed_by: impl Fn(&[u8]) -> bool,
-    (view, due_before): (&Installation, Timestamp),
+    (view, now, renewal): (&Installation, Timestamp, std::time::Duration),
 ) -> Result<Option<Command>, ApiError> {
     check_key(key)?;
     let known = active(id, view)?.key(component).ok_or_else(|| denied("This host has no proxy key."))?;
@@ -159,8 +159,18 @@ pub fn renew(
     if !is_signed_by(&known.current) {
         return Err(denied("Only the host's current key can renew itself."));
     }
-    if known.renewed_at > due_before {
+    if known.renewed_at > now.minus(renewal) {
         return Err(ApiError::invalid("The host's key is not due for renewal."));
+    }
+    // The proxy of a copy has this key too, and by renewing it would lock the original's out.
+    let instance =
+        active(id, view)?.instance.and_then(|id| view.every_region().find_map(|it| it.instance(id)));
+    if component == Component::Proxy
+        && instance.is_some_and(|it| it.identity.copies.values().any(|copy| copy.is_running(now)))
+    {
+        return Err(ApiError::invalid(
+            "The key of the host's proxy is not renewed while a copy of the host runs.",
+        ));
     }
     let (replaces, key) = (known.current.clone(), key.to_vec());
     Ok(Some(command(host::Command::Renew { host: id.to_owned(), component, replaces, key })))

@@ -76,7 +76,7 @@ impl HostCredentials for Handlers {
             view = shared.installation().await?;
             let bearer = token::bearer(request.metadata()).unwrap_or_default();
             let is_signed_by = |key: &[u8]| token::verify_host(bearer, key, now.unix_ms()).is_ok();
-            let renew = validate::renew(host, new_key, is_signed_by, (&view, now.minus(renewal)));
+            let renew = validate::renew(host, new_key, is_signed_by, (&view, now, renewal));
             if let Some(renew) = renew.map_err(Error::from)? {
                 view = shared.commit(renew).await?;
             }

@@ -86,7 +86,12 @@ fn an_instance_has_one_owner_and_a_host_one_instance() {
 fn only_the_current_key_renews_and_the_previous_one_expires() {
     let (mut world, now) = joined(&["host-1"]);
     let attempt = |world: &World, signer: u8, new: u8, due_before| {
-        renew(("host-1", Component::Agent), &[new; 32], |key| key == [signer; 32], (&world.state, due_before))
+        renew(
+            ("host-1", Component::Agent),
+            &[new; 32],
+            |key| key == [signer; 32],
+            (&world.state, due_before, std::time::Duration::ZERO),
+        )
     };
     assert!(attempt(&world, 1, 2, now.minus(TOKEN_TTL)).is_err(), "not due");
     let later = now.plus(TOKEN_TTL);
