@@ -2,7 +2,7 @@
 //! a hung disk cannot be ended.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -54,6 +54,10 @@ impl Writes {
             "the disk of {path} {problem}. To fix it, see the kernel's log and the provider's status, repair the disk, and \
              reboot the host"
         ))
+    }
+
+    pub(super) fn is_broken(&self, folder: &Path) -> bool {
+        self.0.get(folder).is_some_and(|it| it.problem.is_some())
     }
 }
 
