@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use berth_state::ecs::view::quarantine;
 use berth_types::core::id::TaskId;
 use berth_types::ecs::service::NewEvent;
 use berth_types::ecs::task::Task;
@@ -109,8 +110,14 @@ impl<'a> Planner<'a, '_> {
 
     /// Returns the tasks that are to be replaced, in scale-in order.
     fn outgoing<'i>(&mut self, inventory: &'i Inventory<'a>) -> Vec<&'i LiveTask<'a>> {
-        let is_outgoing =
-            |it: &&LiveTask<'_>| it.disposition != Disposition::Current && it.readiness != Readiness::Pending;
+        let (view, service) = (self.view, self.service);
+        // A quarantine gives up rather than stop a task that the service needs, whatever the service's minimum.
+        let is_outgoing = |it: &&LiveTask<'_>| {
+            it.disposition != Disposition::Current
+                && it.readiness != Readiness::Pending
+                && !(it.disposition == Disposition::Draining
+                    && quarantine::is_replaced(view, service, it.task))
+        };
         let by_id: BTreeMap<TaskId, _> =
             inventory.live.iter().filter(is_outgoing).map(|it| (it.task.id, it)).collect();
         let mut order = Vec::new();

@@ -150,6 +150,24 @@ fn a_replacement_that_never_starts_ends_the_attempt() {
 }
 
 #[test]
+fn a_task_does_not_stop_first_for_a_replacement_that_has_no_other_room() {
+    let mut world = World::with(1, percent(0, 200));
+    world.deploy(|it| *it = definition("web", 2, 1000, 1000));
+    let (mut world, id) = begin(world);
+    let own = world.task(id).instance;
+    for other in (1..=6).filter(|number| berth_types::core::id::InstanceId::new(*number) != own) {
+        world.set_connected(other, false);
+    }
+    respond(&mut world);
+    for _ in 0..3 {
+        world.settle();
+        world.simulate_agents();
+    }
+    assert_eq!(status(&world, id), Some(Status::Replacing));
+    assert!(world.stopping().is_empty());
+}
+
+#[test]
 fn bounds_that_change_during_a_replacement_do_not_stop_the_task() {
     let (mut world, id) = begin(World::new(1));
     respond(&mut world);
