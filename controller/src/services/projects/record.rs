@@ -92,7 +92,9 @@ impl<'a> Opened<'a> {
         };
         let (newest, number) =
             (self.project.releases.last().map(AsRef::as_ref), self.project.newest_number() + 1);
-        let base = restored.or_else(|| self.project.restorable().next_back().map(AsRef::as_ref));
+        // Stacks are not rehearsed, so the templates of an open release may be some that its caller cannot deploy.
+        let is_authorised = |it: &&std::sync::Arc<Release>| it.is_applied || it.stacks.is_empty();
+        let base = restored.or_else(|| self.project.restorable().rfind(is_authorised).map(AsRef::as_ref));
         let (before, mut whole) = (content_of(newest)?, content_of(base)?);
         if restored.is_none() || whole.express.is_some() {
             whole = content::whole(desired, &whole, untouched);
