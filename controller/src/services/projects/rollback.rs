@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_release::Desired;
 use berth_release::content::{self, Past};
-use berth_state::project::view::{active, moved_images, touched_volumes, written_volumes};
+use berth_state::project::view::{active, moved_images, touched_volumes, writes_to, written_volumes};
 use berth_types::core::error::ApiError;
-use berth_types::project::{Release, Rollback};
+use berth_types::project::{Deployed, Release, Rollback};
 
 use super::record::Opened;
 
@@ -52,6 +52,15 @@ pub(super) fn automatic(opened: &Opened<'_>, failed: &Release) -> Result<Release
             return Err(held_reason(&held));
         }
         let own = opened.content(failed).map_err(|error| error.to_string())?;
+        let previous = own.express.as_ref().and_then(|it| it.previous.as_ref()?.task_definition_arn.clone());
+        let is_changed_since = |(name, deployed): (&String, &Deployed)| {
+            active(view, &opened.key, name).map(|it| &it.task_definition).is_some_and(|now| {
+                *now != deployed.task_definition && Some(view.scope().task_definition(now)) != previous
+            })
+        };
+        if failed.deployed.iter().any(is_changed_since) {
+            return Err("the service has been changed since, and a rollback would undo that".to_owned());
+        }
         desired.content = content::undo(own).unwrap_or(desired.content);
     }
     // What no release has changed since keeps what other calls have made of it.
@@ -61,7 +70,13 @@ pub(super) fn automatic(opened: &Opened<'_>, failed: &Release) -> Result<Release
         .iter()
         .filter(|name| later().all(|plan| !plan.due.contains(**name)))
         .map(|name| (*name).clone());
-    content::leave_alone(&mut desired, &unchanged.chain(held.clone()).collect());
+    // A writer that was renamed, and whose record is gone, must not return beside its successor.
+    let former = target
+        .definitions
+        .iter()
+        .filter(|(_, it)| writes_to(view, it, &touched))
+        .map(|(name, _)| name.clone());
+    content::leave_alone(&mut desired, &unchanged.chain(former).chain(held.clone()).collect());
     Ok(Release {
         actor: failed.actor.clone(),
         created_by: failed.created_by.clone(),

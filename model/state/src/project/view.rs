@@ -92,3 +92,9 @@ pub fn written_volumes(view: &State, service: &Service, definition: &TaskDefinit
         view.task_definition(definition).into_iter().flat_map(|it| claims(view, Some(service), &it.facts));
     all.filter(|it| it.is_writable).map(|it| it.name).collect()
 }
+
+/// Returns whether a task definition writes to one of `volumes`, also if its service no longer exists.
+pub fn writes_to(view: &State, definition: &TaskDefinitionKey, volumes: &BTreeSet<String>) -> bool {
+    let mut all = view.task_definition(definition).into_iter().flat_map(|it| claims(view, None, &it.facts));
+    all.any(|it| it.is_writable && volumes.contains(&it.name))
+}
