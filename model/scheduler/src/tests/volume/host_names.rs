@@ -60,6 +60,24 @@ fn the_upgrade_restarts_nothing_and_a_project_gets_the_name_of_version_0_5() {
 }
 
 #[test]
+fn a_writer_that_is_renamed_right_after_the_upgrade_keeps_its_name() {
+    let mut cluster = Cluster::at_level(volume::FELLOWS_LEVEL - 1);
+    let create = |cluster: &mut Cluster, service: &str, container| {
+        let mut wanted = definition(service, &[("rows", true)]);
+        wanted["containerDefinitions"][0] = with(&wanted["containerDefinitions"][0], container);
+        cluster.register(&wanted).unwrap();
+        let settings = with(&of_project("shop"), json!({"taskDefinition": format!("{service}:1")}));
+        cluster.create(service, &[], settings).unwrap();
+    };
+    create(&mut cluster, "shop-mq", json!({"name": "mq", "hostname": "mq-1"}));
+    cluster.run();
+    cluster.machine.must_apply(Command::RaiseLevel(volume::FELLOWS_LEVEL));
+    cluster.remove("shop-mq");
+    create(&mut cluster, "shop-broker", json!({"name": "broker"}));
+    assert_eq!(cluster.host_names("shop-broker"), ["mq-1"]);
+}
+
+#[test]
 fn readers_and_tasks_with_another_name_get_none() {
     let mut cluster = Cluster::with_database();
     let [mut reader, mut on_host, mut named] = [(); 3].map(|()| definition("db", &[("rows", true)]));

@@ -2,6 +2,7 @@
 //! name, and would start empty with each new task.
 
 use berth_proto::ecs::v1 as pb;
+use berth_types::core::id::{ServiceKey, ServiceName};
 use berth_types::ecs::service::Service;
 use berth_types::volume::{Claim, Volume};
 
@@ -55,7 +56,16 @@ pub(crate) fn choose(
 
 /// Returns the one name that the volume's earlier writers had, if all of them have left. A renamed service keeps it.
 fn inherited(view: &State, volume: &Volume) -> Option<String> {
-    let names = &volume.writers.as_ref()?.host_names;
+    // A writer that has had no new task since version 0.5.0 has its name only in its task definition.
+    let unrecorded = |name: &ServiceName| {
+        let service = view.service(&ServiceKey { cluster: volume.cluster.clone(), name: name.clone() })?;
+        let definition = &view.task_definition(&service.task_definition)?.definition;
+        let own =
+            given(definition).filter(|it| is_in_project(service) && *it == first(service, definition))?;
+        Some((name.clone(), own.to_owned()))
+    };
+    let recorded = volume.writers.as_ref().map(|it| it.host_names.clone()).filter(|it| !it.is_empty());
+    let names = recorded.unwrap_or_else(|| volume.services.iter().filter_map(unrecorded).collect());
     let name = names.values().next()?;
     let have_left = view::mounting_services(view, volume).all(|(it, _)| !names.contains_key(&it.key.name));
     (have_left && names.values().all(|other| other == name)).then(|| name.clone())
