@@ -105,6 +105,25 @@ fn a_newer_release_supersedes_one_that_it_covers_and_otherwise_waits() {
 }
 
 #[test]
+fn a_release_of_one_service_does_not_hide_that_the_others_were_not_deployed() {
+    scenario(1, async |world| {
+        let shop = deployed(&world).await;
+        shop.submit(version(["v2"; 3], json!({}))).await;
+        sleep(MOMENT).await;
+        let mut partial = version(["v3"; 3], json!({}));
+        for list in ["services", "task_definitions"] {
+            partial["content"][list] = json!([partial["content"][list][0]]);
+        }
+        shop.submit(partial).await;
+        shop.expect(&["SUPERSEDED", "SUCCEEDED"], ["v3", "v1", "v1"]).await;
+        assert!(shop.conditions().await.contains("has not deployed shop-web, shop-worker"));
+        shop.submit(version(["v3"; 3], json!({}))).await;
+        shop.expect(&["SUCCEEDED"], ["v3"; 3]).await;
+        assert!(!shop.conditions().await.contains("release-failed"));
+    });
+}
+
+#[test]
 fn a_release_has_the_permissions_of_its_caller_and_stops_with_its_key() {
     scenario(1, async |world| {
         let shop = deployed(&world).await;

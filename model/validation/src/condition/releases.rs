@@ -1,11 +1,12 @@
 //! The conditions of projects whose newest release has failed, or does not end.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_state::project::view::active;
 use berth_state::state::State;
 use berth_types::condition::{Kind, Resource};
-use berth_types::project::{Ending, Key, Release, Status};
+use berth_types::project::{Ending, Key, Project, Release, Status};
 
 use super::Judge;
 
@@ -17,7 +18,8 @@ const ROLLBACK_NOTICE: Duration = Duration::from_hours(1);
 impl Judge<'_> {
     pub(super) fn releases(&mut self, region: &State) {
         for (key, project) in &region.projects {
-            let Some(release) = project.open().next().or_else(|| project.releases.last()) else { continue };
+            let newest = || stranded(project).or_else(|| project.releases.last());
+            let Some(release) = project.open().next().or_else(newest) else { continue };
             let failed = release.rollback.as_ref().and_then(|it| project.release(it.after_failure_of?));
             // Some services have the new version, and others never got it.
             let is_split =
@@ -61,6 +63,20 @@ impl Judge<'_> {
             condition.fails_if(is_split).with("PROJECT", &key.name);
         }
     }
+}
+
+/// Returns a superseded release whose remaining services were left out by all later ones, if those have succeeded.
+fn stranded(project: &Project) -> Option<&Arc<Release>> {
+    let newest = project.releases.last().filter(|it| it.has(Status::Succeeded))?;
+    project.releases.iter().rfind(|release| {
+        let later =
+            || project.releases.iter().filter(|it| it.number > release.number).flat_map(|it| it.members());
+        let is_left_out =
+            |name: &&str| newest.definitions.contains_key(*name) && later().all(|it| it != name);
+        release.has(Status::Superseded)
+            && !release.deployed.is_empty()
+            && release.pending().iter().any(is_left_out)
+    })
 }
 
 /// Returns one of the project's resources, or `None` if the user has deleted them.
