@@ -86,7 +86,8 @@ impl Usage {
             }
         }
         for (key, project) in region.projects.iter().filter(|_| repository.rollback_deployments() > 0) {
-            for release in project.restorable() {
+            let recent = project.restorable().rev().take(repository.rollback_deployments() + 1);
+            for release in recent.chain(project.good().first().copied()) {
                 for (name, definition) in &release.definitions {
                     let pinned = |container: &str| release.images.get(name)?.get(container)?.parse().ok();
                     collector.add(definition, pinned, || ImageUser::Rollback(key.service(name)));
