@@ -10,6 +10,8 @@ use crate::elb::v2::{LoadBalancer, LoadBalancerAddress};
 pub const MAIN: &str = "Main";
 /// The tag that gives a resource to a cluster, so that a key which is limited to the cluster may change it.
 pub const CLUSTER_TAG: &str = "berth:cluster";
+/// The Docker label that, with the value `true`, runs the HEALTHCHECK of a container's image if it has no other check.
+pub const IMAGE_HEALTH_LABEL: &str = "berth.image-health-check";
 /// The tags with which Copilot marks its stacks.
 pub const APPLICATION_TAG: &str = "copilot-application";
 pub const ENVIRONMENT_TAG: &str = "copilot-environment";

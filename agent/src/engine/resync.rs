@@ -136,9 +136,6 @@ impl EventLoop {
     }
 
     fn has_health_check(&self, id: &str, at: usize) -> bool {
-        let definition = self.tasks.get(id).map(|task| &task.desired().definition);
-        definition
-            .and_then(|definition| definition.containers.get(at))
-            .is_some_and(|one| one.health_check.is_some())
+        self.tasks.get(id).is_some_and(|task| task.may_be_checked(at))
     }
 }

@@ -2,6 +2,7 @@
 
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::image_health;
 use berth_types::ecs::task::step::{Health, Stage};
 
 use super::{Container, Task};
@@ -31,7 +32,10 @@ impl Task {
                 .zip(&self.containers)
                 .map(|(definition, container)| container_report(definition, container))
                 .collect(),
-            health_status: Some(self.health().into()),
+            health_status: Some(
+                self.health(|it, _| it.health_check.is_some()).unwrap_or(ecs::HealthStatus::Unknown).into(),
+            ),
+            image_health_status: self.health(runs_image_check).map(Into::into),
             pull_started_at: time(self.times.pull_started),
             pull_stopped_at: time(self.times.pull_stopped),
             started_at: time(self.times.started),
@@ -67,13 +71,16 @@ impl Task {
         }
     }
 
-    /// Returns the task's health as ECS does: the worst status of its essential containers that have a health check, in
-    /// the order unhealthy, unknown, healthy.
-    fn health(&self) -> ecs::HealthStatus {
+    /// Combines health as ECS does: the worst status of the essential containers that are checked, in the order unhealthy,
+    /// unknown, healthy. Returns `None` if none is checked.
+    fn health(
+        &self,
+        is_checked: fn(&ecs::ContainerDefinition, &Container) -> bool,
+    ) -> Option<ecs::HealthStatus> {
         let definition = &self.desired().definition;
         let checked = definition.containers.iter().zip(&definition.order).zip(&self.containers);
         let states = checked
-            .filter(|((container, order), _)| order.essential && container.health_check.is_some())
+            .filter(|((definition, order), container)| order.essential && is_checked(definition, container))
             .map(|(_, container)| container.observed.health);
         let mut worst = None;
         for state in states {
@@ -83,7 +90,7 @@ impl Task {
                 (_, Health::Healthy) => Health::Healthy,
             });
         }
-        status(worst.unwrap_or_default())
+        worst.map(status)
     }
 }
 
@@ -98,6 +105,12 @@ pub fn timestamp(unix_ms: i64) -> prost_types::Timestamp {
 #[must_use]
 pub fn unix_ms(timestamp: &prost_types::Timestamp) -> i64 {
     timestamp.seconds.saturating_mul(1_000).saturating_add(i64::from(timestamp.nanos) / 1_000_000)
+}
+
+/// A result also shows that there is a check, because Docker cannot describe every image.
+fn runs_image_check(definition: &ecs::ContainerDefinition, container: &Container) -> bool {
+    image_health::is_inherited(definition)
+        && (container.image.has_health_check || container.observed.health != Health::Unknown)
 }
 
 fn container_report(definition: &ecs::ContainerDefinition, container: &Container) -> wire::ContainerReport {

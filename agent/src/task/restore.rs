@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::image_health;
 use berth_types::ecs::task::step::Stage;
 
 use super::container::Exit;
@@ -45,7 +46,7 @@ impl Task {
                     .iter()
                     .filter(of_name)
                     .max_by_key(|found| (found.started_at_ms, found.finished_at_ms));
-                let is_checked = task.desired.definition.containers[at].health_check.is_some();
+                let is_checked = task.may_be_checked(at);
                 task.update(at, |container| container.adopt(found, is_checked, now_ms));
             }
             task.is_admitted = task.containers.iter().any(|container| container.runtime_id.is_some());
@@ -54,6 +55,13 @@ impl Task {
         // Report again, because the last report may not have reached a controller.
         task.is_dirty = report.is_some() || task.is_admitted;
         task
+    }
+
+    /// Returns whether the container at index `at` has a health check, or would run that of its image.
+    #[must_use]
+    pub fn may_be_checked(&self, at: usize) -> bool {
+        let container = self.desired.definition.containers.get(at);
+        container.is_some_and(|it| it.health_check.is_some() || image_health::is_inherited(it))
     }
 
     /// Forces a new report with a version greater than `version`.
@@ -90,7 +98,10 @@ impl Task {
         }
         for reported in &report.containers {
             if let Some(at) = self.desired.definition.position(&reported.name) {
-                self.update(at, |container| container.restore_from_report(reported));
+                self.update(at, |container| {
+                    container.restore_from_report(reported);
+                    container.image.has_health_check = report.image_health_status.is_some();
+                });
             }
         }
     }

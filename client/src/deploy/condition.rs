@@ -25,6 +25,10 @@ use crate::wait::service::{OBSTRUCTED_FOR, until_deployed};
 const SETTLED_MS: i64 = 20_000;
 /// Without a health check, a task that has run this long is healthy. The scheduler uses the same time.
 const HEALTHY_MS: i64 = 5_000;
+/// The longest wait for an image's HEALTHCHECK that the service has never passed. With Docker's defaults, it fails after 90 s.
+const UNPROVEN_CHECK_MS: i64 = 100_000;
+/// A wait for such a check ends this long before the deadline, because it must not fail a deployment.
+const UNPROVEN_CHECK_MARGIN: Duration = Duration::from_secs(10);
 /// The number of failures per desired task after which a wait gives up, unless the restart policy has its own limit.
 const ATTEMPTS: usize = 5;
 
@@ -146,10 +150,21 @@ impl<'a> Waiter<'a> {
             let arns = api::task_arns(&self.session, filter, false).await?;
             let tasks = api::tasks(&self.session, &arns).await?.tasks;
             seen.extend(arns);
-            let status =
-                Status { deployment, tasks: &tasks, has_health_check, now_ms: self.context.now_unix_ms() };
+            let image_check = match service.passed_image_health_check() {
+                true => ImageCheck::Binding,
+                false if self.remaining() > UNPROVEN_CHECK_MARGIN => ImageCheck::Awaited,
+                false => ImageCheck::Ignored,
+            };
+            let now_ms = self.context.now_unix_ms();
+            let status = Status { deployment, tasks: &tasks, has_health_check, image_check, now_ms };
             if let Some(outcome) = status.evaluate(condition).map_err(failed)? {
                 progress.done(&format!("{name} {outcome}"));
+                if condition == Condition::Healthy && status.has_image_health(ecs::HealthStatus::Unhealthy) {
+                    self.context.reporter.warn(&format!(
+                        "{name} fails its image's HEALTHCHECK. That is ignored, because no version of {name} has passed \
+                         it. If the check does not apply, set `healthcheck: {{disable: true}}`"
+                    ));
+                }
                 return Ok(());
             }
             let is_limited = service.restart_policy.is_some_and(|policy| policy.max_attempts.is_some());
@@ -213,12 +228,27 @@ struct Status<'a> {
     deployment: &'a ecs::Deployment,
     tasks: &'a [ecs::Task],
     has_health_check: bool,
+    image_check: ImageCheck,
     now_ms: i64,
+}
+
+/// How much the HEALTHCHECK counts that a service inherits from its image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ImageCheck {
+    /// The service has passed it before.
+    Binding,
+    /// A wait includes the first result, and accepts any.
+    Awaited,
+    Ignored,
 }
 
 // === impl Status ===
 
 impl Status<'_> {
+    fn has_image_health(&self, health: ecs::HealthStatus) -> bool {
+        self.tasks.iter().any(|task| task.image_health_status() == health)
+    }
+
     /// Evaluates a `depends_on` condition. Returns a description of how it was met, or `None` if it is not met yet. If
     /// it can never be met, returns an error with the reason.
     fn evaluate(&self, condition: Condition) -> Result<Option<&'static str>, &str> {
@@ -254,7 +284,20 @@ impl Status<'_> {
             Condition::Healthy if self.has_health_check => {
                 Ok(all(&|task| task.health_status() == ecs::HealthStatus::Healthy).then_some("is healthy"))
             }
-            Condition::Healthy => Ok(have_run(HEALTHY_MS).then_some("is running")),
+            Condition::Healthy => {
+                let is_pending = self.has_image_health(ecs::HealthStatus::Unknown);
+                match self.image_check {
+                    ImageCheck::Binding if self.has_image_health(ecs::HealthStatus::Unhealthy) => Err(
+                        "it is unhealthy: its image's HEALTHCHECK fails, which the service has passed before",
+                    ),
+                    ImageCheck::Binding if is_pending => Ok(None),
+                    ImageCheck::Awaited if is_pending && !have_run(UNPROVEN_CHECK_MS) => Ok(None),
+                    _ if all(&|task| task.image_health_status() == ecs::HealthStatus::Healthy) => {
+                        Ok(Some("is healthy"))
+                    }
+                    _ => Ok(have_run(HEALTHY_MS).then_some("is running")),
+                }
+            }
             Condition::Completed | Condition::Stable => Ok(None),
             Condition::Settled => {
                 Ok(have_run(SETTLED_MS).then_some("is still running; not waiting for it to exit"))
@@ -266,6 +309,34 @@ impl Status<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_images_check_fails_a_wait_only_if_the_service_has_passed_it() {
+        use ImageCheck::{Awaited, Binding, Ignored};
+        use ecs::HealthStatus::{Healthy, Unhealthy, Unknown};
+        let deployment = ecs::Deployment { desired_count: Some(1), ..Default::default() };
+        for (image_check, health, now_ms, expected) in [
+            (Binding, Some(Unhealthy), 9_000, None),
+            (Binding, Some(Unknown), 900_000, Some(false)),
+            (Binding, Some(Healthy), 1_000, Some(true)),
+            (Binding, None, 9_000, Some(true)),
+            (Awaited, Some(Unhealthy), 9_000, Some(true)),
+            (Awaited, Some(Unknown), 9_000, Some(false)),
+            (Awaited, Some(Unknown), 900_000, Some(true)),
+            (Ignored, Some(Unknown), 9_000, Some(true)),
+        ] {
+            let tasks = &[ecs::Task {
+                last_status: Some("RUNNING".to_owned()),
+                started_at: Some(Default::default()),
+                image_health_status: health.map(Into::into),
+                ..Default::default()
+            }];
+            let status =
+                Status { deployment: &deployment, tasks, has_health_check: false, image_check, now_ms };
+            let result = status.evaluate(Condition::Healthy).ok().map(|it| it.is_some());
+            assert_eq!(result, expected, "{image_check:?} {health:?} {now_ms}");
+        }
+    }
 
     #[test]
     fn a_running_task_is_not_yet_healthy_or_complete() {
@@ -283,8 +354,9 @@ mod tests {
                 health_status: Some(health.into()),
                 ..Default::default()
             };
+            let (tasks, image_check) = (&[task], ImageCheck::Awaited);
             let status =
-                Status { deployment: &deployment, tasks: &[task], has_health_check: true, now_ms: 0 };
+                Status { deployment: &deployment, tasks, has_health_check: true, image_check, now_ms: 0 };
             assert_eq!(
                 status.evaluate(condition).ok().map(|it| it.is_some()),
                 expected,

@@ -36,7 +36,12 @@ pub fn new_tag(key: &str, value: &str) -> ecs::Tag {
 }
 
 pub fn definition_checksum(definition: &ecs::RegisterTaskDefinitionRequest) -> String {
-    checksum(&crate::json::to_value(definition).to_string())
+    // The CLI of 0.5.0 does not set this label, and a change of the CLI must not restart a service.
+    let mut definition = definition.clone();
+    for container in &mut definition.container_definitions {
+        container.docker_labels.remove(berth_proto::convention::IMAGE_HEALTH_LABEL);
+    }
+    checksum(&crate::json::to_value(&definition).to_string())
 }
 
 /// Returns whether a service needs a new deployment to run its tasks, even if nothing else changes.

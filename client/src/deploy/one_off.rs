@@ -71,6 +71,7 @@ impl OneOff {
     fn adjust(&self, container: &mut ecs::ContainerDefinition) {
         container.port_mappings.clear();
         container.health_check = None;
+        container.docker_labels.remove(berth_proto::convention::IMAGE_HEALTH_LABEL);
         // The output is read from the container's log, which the service may have turned off.
         container.log_configuration = None;
         container.user = self.user.clone().or_else(|| container.user.take());

@@ -129,6 +129,9 @@ fn described(container: &Container) -> BTreeMap<String, String> {
         ("port".to_owned(), container.container_port().to_string()),
         ("command".to_owned(), format!("{:?}", container.command)),
     ]);
+    if container.image_health_check == Some(false) {
+        all.insert("imageHealthCheck".to_owned(), "off".to_owned());
+    }
     all.extend(
         container.environment.iter().map(|it| (format!("variable {}", it.name()), it.value().to_owned())),
     );
@@ -242,7 +245,11 @@ async fn configure(
 }
 
 fn merged(given: Container, before: Container) -> Container {
+    // A service from before this setting is not restarted for it, and gets it with its next image.
+    let has_new_image = given.image.is_some() && given.image != before.image;
     Container {
+        image_health_check: (given.image_health_check.or(before.image_health_check))
+            .or_else(|| has_new_image.then_some(true)),
         image: given.image.or(before.image),
         container_port: given.container_port.or(before.container_port),
         aws_logs_configuration: given.aws_logs_configuration.or(before.aws_logs_configuration),

@@ -7,6 +7,7 @@ use berth_client::deploy::deployed::{CHECKSUM, OWNER, definition_checksum, tag};
 use berth_client::deploy::storage::{self, Mounted};
 use berth_client::deploy::{Kind, Resource, Step, pull, stopped};
 use berth_proto::admin::v1::ProjectService;
+use berth_proto::convention::IMAGE_HEALTH_LABEL;
 use berth_proto::ecs::v1 as ecs;
 
 use crate::desired::{Desired, Requested as _};
@@ -84,6 +85,10 @@ pub(crate) fn written(mounts: &[Mounted<'_>]) -> BTreeSet<String> {
     mounts.iter().filter(|it| it.is_writable).filter_map(|it| it.name).map(str::to_owned).collect()
 }
 
+fn runs_image_check(containers: &[ecs::ContainerDefinition]) -> bool {
+    containers.iter().any(|it| it.docker_labels.get(IMAGE_HEALTH_LABEL).is_some_and(|value| value == "true"))
+}
+
 // === impl Plan ===
 
 impl Plan {
@@ -136,7 +141,13 @@ impl Plan {
             user.and_then(|it| observed.definitions.get(observed.services.get(it.name())?.task_definition()));
         let sum = definition_checksum(wanted);
         for (definition, tags) in running.into_iter().chain([newest]) {
-            if tag(tags, CHECKSUM) == Some(&sum) && definition.status() == ecs::TaskDefinitionStatus::Active {
+            // The checksum ignores the image's health check: turning it on waits for the next change, but turning it off cannot.
+            let keeps_check = !runs_image_check(&definition.container_definitions)
+                || runs_image_check(&wanted.container_definitions);
+            if tag(tags, CHECKSUM) == Some(&sum)
+                && definition.status() == ecs::TaskDefinitionStatus::Active
+                && keeps_check
+            {
                 self.definitions.insert(wanted.family().to_owned(), definition.clone());
                 return Kind::Unchanged;
             }

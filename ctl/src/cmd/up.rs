@@ -85,6 +85,9 @@ pub(crate) struct Up {
     /// Health check path, which must return 200 [default: the current value, or /]
     #[arg(long, value_name = "PATH")]
     health_check: Option<String>,
+    /// Whether a new version must pass the HEALTHCHECK of its image, if an earlier one has [default: the current value, or true]
+    #[arg(long, value_name = "BOOL")]
+    image_health_check: Option<bool>,
     /// How long the application may take to start: failed health checks are ignored until then [default: the current value, or 120]
     #[arg(long, visible_alias = "grace-period", value_name = "SECONDS", value_parser = clap::value_parser!(i32).range(0..))]
     health_check_grace_period: Option<i32>,
@@ -224,6 +227,7 @@ impl Up {
                 container_port: self.port.map(i32::from),
                 environment: self.environment.clone(),
                 command: self.command.clone(),
+                image_health_check: self.image_health_check,
                 ..Default::default()
             }),
             health_check_grace_period_seconds: self.health_check_grace_period,

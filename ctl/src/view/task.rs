@@ -31,7 +31,7 @@ pub(crate) fn table(tasks: &[Task], now_unix_ms: i64) -> Table {
             service_of_group(task.group()).unwrap_or_default().into(),
             short(task.task_definition_arn()).into(),
             status(task),
-            health(task.health_status()),
+            health(health_of(task)),
             short_id(instance_arn(task)).into(),
             task.availability_zone().into(),
             ports(task).into(),
@@ -64,6 +64,14 @@ fn status(task: &Task) -> Cell {
         Some(code) if status == "STOPPED" => Cell::with_tone(format!("STOPPED ({code})"), Tone::Bad),
         _ if is_lost(task) => Cell::with_tone(format!("{status} (lost)"), Tone::Bad),
         _ => Cell::status(status),
+    }
+}
+
+/// Returns the result of the task's own health checks, or else that of its image's.
+pub(crate) fn health_of(task: &Task) -> HealthStatus {
+    match (task.health_status(), task.image_health_status) {
+        (HealthStatus::Unknown, Some(_)) => task.image_health_status(),
+        (own, _) => own,
     }
 }
 
@@ -107,7 +115,7 @@ pub(crate) fn details(task: &Task, now_unix_ms: i64) -> Details {
         .field("Task definition", short(task.task_definition_arn()))
         .field("Status", format!("{}, desired {}", task.last_status(), task.desired_status()))
         .field("Lost", lost(task))
-        .field("Health", task.health_status().aws_name())
+        .field("Health", health_of(task).aws_name())
         .field("Stopped reason", task.stopped_reason())
         .field("Stop code", stop_code)
         .field("Container instance", short(instance_arn(task)))

@@ -25,7 +25,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 31;
+pub const SUPPORTED: u32 = 32;
 
 // === impl Installation ===
 

@@ -13,6 +13,7 @@ pub mod environment_file;
 pub mod gateway;
 pub mod host_port;
 pub mod identity;
+pub mod image_health;
 pub mod instance_health;
 pub mod interruption;
 pub mod isolation;

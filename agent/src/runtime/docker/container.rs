@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use berth_proto::AwsName;
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::image_health;
 use bollard::models::{
     ContainerCreateBody, DeviceMapping, DeviceRequest, HealthConfig, HostConfig, HostConfigLogConfig,
     Mount as BindMount, MountType, ResourcesUlimits,
@@ -39,7 +40,8 @@ pub(super) fn body(
         entrypoint: non_empty(&container.entry_point),
         working_dir: container.working_directory.clone(),
         labels: Some(labels(container_spec, published)),
-        healthcheck: Some(health_check(container.health_check.as_ref())),
+        healthcheck: (!image_health::is_inherited(container))
+            .then(|| health_check(container.health_check.as_ref())),
         stop_timeout: i64::try_from(container_spec.stop_timeout.as_secs()).ok(),
         tty: container.pseudo_terminal,
         open_stdin: container.interactive,
@@ -151,7 +153,7 @@ fn ipc_mode(container_spec: &ContainerSpec) -> Option<String> {
     }
 }
 
-/// Converts the task definition's health check. As in ECS, the image's own health check is never used.
+/// Converts the task definition's health check. As in ECS, a container without one does not run its image's.
 fn health_check(check: Option<&ecs::HealthCheck>) -> HealthConfig {
     let Some(check) = check.filter(|check| !check.command.is_empty()) else {
         return HealthConfig { test: Some(vec!["NONE".to_owned()]), ..Default::default() };

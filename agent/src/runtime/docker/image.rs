@@ -26,6 +26,7 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
         Err(error) if is_status(&error, 404) => return Ok(None),
         Err(error) => return Err(to_runtime_error(error)),
     };
+    let has_health_check = has_health_check(&found);
     let digests = found.repo_digests.unwrap_or_default();
     let repository = repository(reference);
     // A digest of another repository, as after `docker tag`, cannot be pulled under this name.
@@ -39,7 +40,13 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
         id: found.id.unwrap_or_default(),
         digest: builtin.or_else(|| digest.map(|(_, digest)| digest.to_owned())).unwrap_or_default(),
         is_builtin: !recorded.is_empty(),
+        has_health_check,
     }))
+}
+
+pub(super) fn has_health_check(image: &ImageInspect) -> bool {
+    let kind = image.config.as_ref().and_then(|config| config.healthcheck.as_ref()?.test.as_ref()?.first());
+    kind.is_some_and(|kind| kind != "NONE")
 }
 
 /// With the containerd image store, a pull skips a layer that the host has in another compression. The image runs, but

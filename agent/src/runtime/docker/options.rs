@@ -42,9 +42,8 @@ pub(super) async fn check_image(client: &Client, container_spec: &ContainerSpec)
     }
     let image = container_spec.definition.image();
     let found = super::image::inspect(client, image).await.map_err(to_runtime_error)?;
-    let test = found.config.and_then(|config| config.healthcheck?.test).unwrap_or_default();
     // An image that Docker cannot describe may still have one.
-    if found.root_fs.is_some() && test.first().is_none_or(|kind| kind == "NONE") {
+    if found.root_fs.is_some() && !super::image::has_health_check(&found) {
         return Err(Error::Rejected(format!(
             "the image {image} has no HEALTHCHECK; set a health check command"
         )));

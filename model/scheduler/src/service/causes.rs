@@ -7,6 +7,7 @@ use berth_state::elbv2::view::admission;
 use berth_state::elbv2::view::target::target_endpoints;
 use berth_state::state::State;
 use berth_types::core::id::TaskId;
+use berth_types::ecs::image_health;
 use berth_types::ecs::service::{NewEvent, Service};
 use berth_types::ecs::task::{Health, Task};
 
@@ -55,13 +56,15 @@ pub(super) fn unhealthy_events(view: &State, service: &Service, tasks: &[TaskId]
     tasks.iter().filter_map(event).take(EVENTS_PER_ROUND).chain(blocked).collect()
 }
 
-/// Describes the load balancer's check that keeps a task of the newest deployment from becoming healthy.
+/// Describes the check of a load balancer or an image that keeps a task of the newest deployment from becoming healthy.
 pub fn failing_check(view: &State, service: &Service) -> Option<String> {
     let newest = service.primary().filter(|_| !service.steady)?.id;
     let mut tasks =
         view.tasks_of(&service.key).filter(|task| task.is_running() && task.deployment() == Some(newest));
-    let (port, error) = tasks.find_map(|task| failed_check(view, service, task)?.detail)?;
-    Some(format!("the health check of port {port} fails: {error}"))
+    tasks.find_map(|task| match failed_check(view, service, task).and_then(|check| check.detail) {
+        Some((port, error)) => Some(format!("the health check of port {port} fails: {error}")),
+        None => image_health::has_failed(service, task).then(|| "the image's HEALTHCHECK fails".to_owned()),
+    })
 }
 
 /// Returns an event that names the security groups which keep a task's load balancer out.

@@ -49,6 +49,9 @@ pub(super) fn timed_out(service: &Service) -> NewEvent {
 
 /// The reason given when the circuit breaker fails a deployment. Source: ECS, `rolloutStateReason`.
 pub(super) const BREAKER: &str = "ECS deployment circuit breaker: tasks failed to start.";
+/// The reason given when the circuit breaker fails a deployment for the health check of its image.
+pub(super) const IMAGE_HEALTH_CHECK: &str =
+    "ECS deployment circuit breaker: a task fails its image's HEALTHCHECK.";
 
 /// Returns the reason given when a firing alarm fails a deployment.
 pub(super) fn alarm(name: &str) -> String {

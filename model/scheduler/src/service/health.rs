@@ -8,6 +8,7 @@ use berth_planners::Policy;
 use berth_state::state::State;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::image_health;
 use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{Health, Task, TaskStatus};
 use berth_types::ecs::task_definition::Facts;
@@ -75,6 +76,9 @@ impl<'a> HealthEvaluator<'a> {
         let settles_at = instance.connected_at.plus(self.policy.healthy_after);
         let is_settling = task.created_at < instance.connected_at && self.now < settles_at;
         let (mut readiness, mut changes_at) = self.readiness(task, facts);
+        if readiness == Readiness::Healthy && image_health::is_awaited(self.service, task) {
+            readiness = Readiness::Warming;
+        }
         let is_cut_off = readiness == Readiness::Unhealthy
             && task.observed.health != Health::Unhealthy
             && self.blames_network(instance);

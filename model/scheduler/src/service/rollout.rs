@@ -10,6 +10,7 @@ use berth_state::ecs::view::fargate;
 use berth_state::ecs::view::launch::{LaunchSettings, is_in_pool};
 use berth_types::core::id::{DeploymentId, TaskId};
 use berth_types::ecs::command::{AdvanceService, RolloutStep};
+use berth_types::ecs::image_health;
 use berth_types::ecs::resource::{Requirements, fits};
 use berth_types::ecs::service::rollout::{
     Rollback, ServiceDeployment, ServiceDeploymentStatus, ServiceRevision, Stage, StopKind,
@@ -136,6 +137,10 @@ impl Planner<'_, '_> {
             let threshold = breaker.threshold.of(self.service.desired_count);
             if record.failures >= threshold || (record.failures > 0 && self.fits_nowhere(inventory)) {
                 return self.fail_deployment(events::BREAKER, breaker.rollback);
+            }
+            // Docker has already retried the check, and no task is replaced for it, so one failure decides.
+            if inventory.current().any(|task| image_health::has_failed(self.service, task)) {
+                return self.fail_deployment(events::IMAGE_HEALTH_CHECK, breaker.rollback);
             }
             if breaker.reset_on_healthy_task && record.failures > 0 && has_recovered(inventory, &record, self)
             {

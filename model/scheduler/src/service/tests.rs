@@ -23,6 +23,7 @@ mod daemon;
 mod events;
 mod faults;
 mod grace;
+mod image_health;
 mod impaired;
 mod lifecycle;
 mod lost;

@@ -165,6 +165,9 @@ pub struct Observed {
     /// The task's own IP address, if it has one.
     #[serde(default)]
     pub address: Option<Ipv4Addr>,
+    /// The result of the HEALTHCHECK that the task inherits from its image, if one runs. Unlike `health`, it stops no task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_health: Option<Health>,
 }
 
 /// The state of a container as the agent reported it.
@@ -417,6 +420,7 @@ impl Default for Observed {
             stopped_at: None,
             stop: None,
             address: None,
+            image_health: None,
         }
     }
 }

@@ -46,6 +46,7 @@ pub fn observed(report: &agent::TaskReport) -> Result<TaskReport, MalformedRepor
         stopped_at: time(report.stopped_at.as_ref()),
         stop: stop(report).map_err(malformed)?,
         address: address(report).map_err(malformed)?,
+        image_health: report.image_health_status.map(|it| health(Some(it))).transpose().map_err(malformed)?,
     };
     Ok(TaskReport { task, observed })
 }

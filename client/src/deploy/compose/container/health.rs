@@ -3,6 +3,7 @@
 //! The ECS fields always get the nearest values that ECS allows. If those are not exact, `dockerOptions` holds the
 //! exact values.
 
+use berth_proto::convention::IMAGE_HEALTH_LABEL;
 use berth_proto::ecs::v1 as ecs;
 
 use super::load::{self, text};
@@ -25,6 +26,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
         return;
     }
     if check.is_null() && !is_awaited {
+        mapping.container.docker_labels.insert(IMAGE_HEALTH_LABEL.to_owned(), "true".to_owned());
         return;
     }
     let command = strings(&check["test"]);

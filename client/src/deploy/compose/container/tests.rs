@@ -82,6 +82,9 @@ fn keys_map_to_ecs_fields_where_possible() {
         let mut expected =
             json!({"name": "web", "image": "web", "essential": true, "memoryReservation": 128});
         entries(&members).for_each(|(name, value)| expected[name] = value.clone());
+        if !keys.contains("healthcheck") {
+            expected["dockerLabels"]["berth.image-health-check"] = json!("true");
+        }
         let expected = json!({"family": "shop-web", "containerDefinitions": [expected]});
         let (mapped, report) = map_with(keys, "", b"{ }");
         assert_eq!(Some(mapped.definition), crate::json::from_value(&expected).ok(), "{keys}");

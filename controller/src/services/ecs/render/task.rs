@@ -37,6 +37,7 @@ pub(crate) fn task(task: &Task, view: &State, shown: Tags) -> pb::Task {
         desired_status: Some(task.shown_desired().as_str().to_owned()),
         last_status: Some(task.shown_status().as_str().to_owned()),
         health_status: Some(health(task.observed.health).into()),
+        image_health_status: task.observed.image_health.map(|it| health(it).into()),
         enable_execute_command: Some(spec.enable_execute_command.unwrap_or(false)),
         group: Some(task.group.to_string()),
         launch_type: Some(spec.launch_type.unwrap_or(pb::LaunchType::Ec2 as i32)),

@@ -136,7 +136,7 @@ fn row(context: &Context, members: &Members, name: &str, task: &ecs::Task) -> Ro
         service: members.key(name).to_owned(),
         image: container.map_or("", ecs::Container::image).to_owned(),
         state,
-        health: match (state, task.health_status()) {
+        health: match (state, crate::view::task::health_of(task)) {
             ("running", ecs::HealthStatus::Healthy) => "healthy",
             ("running", ecs::HealthStatus::Unhealthy) => "unhealthy",
             _ => "",

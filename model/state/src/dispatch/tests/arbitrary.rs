@@ -2,6 +2,7 @@
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use berth_types::core::id::{
     ClusterName, DeploymentId, Generation, InstanceId, ServiceKey, TaskDefinitionKey, TaskId,
@@ -425,12 +426,8 @@ fn report(state: &State, now: Timestamp, seeded_rng: &mut SeededRng) -> Command 
 }
 
 fn observed(now: Timestamp, seeded_rng: &mut SeededRng) -> Observed {
-    let time = |seeded_rng: &mut SeededRng| {
-        seeded_rng.percent(50).then(|| {
-            Timestamp::from_unix_ms(now.unix_ms() - 60_000)
-                .plus(std::time::Duration::from_millis(seeded_rng.below(120_000)))
-        })
-    };
+    let near = |ms| Timestamp::from_unix_ms(now.unix_ms() - 60_000).plus(Duration::from_millis(ms));
+    let time = |seeded_rng: &mut SeededRng| seeded_rng.percent(50).then(|| near(seeded_rng.below(120_000)));
     let stop = Stop { code: StopCode::EssentialContainerExited, reason: "it did".into(), at: now };
     Observed {
         report_version: seeded_rng.below(40),
@@ -445,6 +442,7 @@ fn observed(now: Timestamp, seeded_rng: &mut SeededRng) -> Observed {
         stopped_at: time(seeded_rng),
         stop: seeded_rng.percent(50).then_some(stop),
         address: seeded_rng.percent(20).then(|| address(seeded_rng)),
+        image_health: None,
     }
 }
 

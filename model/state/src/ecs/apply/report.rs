@@ -9,12 +9,14 @@ use berth_types::core::id::InstanceId;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::command::TaskReport;
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::image_health;
 use berth_types::ecs::quota::Usage;
 use berth_types::ecs::room::LEVEL;
-use berth_types::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
+use berth_types::ecs::task::{DesiredStatus, Health, Observed, Stop, StopCode, Task, TaskStatus};
 
 use super::{queue, restart, rollout, room};
 use crate::apply::{Context, UNCHANGED, gone};
+use crate::change::Change;
 use crate::command::{Outcome, Reply};
 use crate::state::EndedResource;
 
@@ -56,6 +58,7 @@ fn observe(
     }
     let mut task = (*known).clone();
     task.observed = merged(&known, &report.observed, context.now);
+    task.observed.image_health.take_if(|_| context.shared.level < image_health::LEVEL);
     if queue::retry(context, &known, &task.observed) {
         return true;
     }
@@ -85,6 +88,7 @@ fn observe(
     }
     restart::record_exit(context, &known, &task);
     record_transition(context, &known, &task);
+    record_image_health(context, &task);
     rollout::record_phases(context, &known, &task);
     crate::volume::apply::mark_as_used(context, &task);
     rollout::pin_images(context, &task, definition.as_deref());
@@ -159,6 +163,18 @@ pub(super) fn update_task_counts(instance: &mut ContainerInstance, before: TaskS
     let ((running_before, pending_before), (running_after, pending_after)) = (counts(before), counts(after));
     instance.running_count = instance.running_count + running_after - running_before;
     instance.pending_count = instance.pending_count + pending_after - pending_before;
+}
+
+fn record_image_health(context: &mut Context<'_>, task: &Task) {
+    let Some(key) = task.service().filter(|_| task.observed.image_health == Some(Health::Healthy)) else {
+        return;
+    };
+    if context.state.service(&key).is_some_and(|service| !service.records.has_passed_image_check)
+        && let Ok(service) = context.service_mut(&key)
+    {
+        service.records.has_passed_image_check = true;
+        context.changed(Change::Service(key));
+    }
 }
 
 fn record_transition(context: &mut Context<'_>, before: &Task, after: &Task) {

@@ -9,6 +9,7 @@ use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 use berth_types::core::id::ServiceKey;
 use berth_types::ec2::security_group::SecurityGroup;
+use berth_types::ecs::image_health;
 use berth_types::ecs::service::endpoints::network_aliases;
 use berth_types::ecs::service::shifting::ALL;
 use berth_types::ecs::service::{Service, ServiceStatus};
@@ -162,6 +163,7 @@ fn targets<'a>(view: &'a State, service: &'a Service) -> Vec<&'a Task> {
         let is_checked = view.task_definition(&task.definition).is_some_and(|it| it.facts.has_health_check());
         let is_ready = task.observed.last_status == TaskStatus::Running
             && (!is_checked || task.observed.health == Health::Healthy)
+            && !image_health::is_awaited(service, task)
             && task.standing == Some(TaskTargetStatus::Healthy);
         // Network aliases switch to a new service revision only after all other traffic has shifted to that revision.
         let is_live = service

@@ -19,6 +19,8 @@ use crate::core::limits::SERVICE_DEPLOYMENTS;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 
+mod status;
+
 /// A service's history of revisions and service deployments, including the current ones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Records {
@@ -28,6 +30,9 @@ pub struct Records {
     /// The most recent [`SERVICE_DEPLOYMENTS`] service deployments, oldest first. Only the last one can be in progress.
     #[serde(default)]
     pub deployments: Vector<Arc<ServiceDeployment>>,
+    /// Whether any task of the service has passed its image's HEALTHCHECK.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_passed_image_check: bool,
 }
 
 /// A snapshot of what a service should run. Only its image digests and target groups are filled in later, as they
@@ -433,55 +438,6 @@ impl ServiceDeployment {
         for run in self.hooks.iter_mut().filter(|run| !run.status.is_terminal()) {
             run.status = HookStatus::Failed;
             "The service deployment ended.".clone_into(&mut run.reason);
-        }
-    }
-}
-
-// === impl ServiceDeploymentStatus ===
-
-impl ServiceDeploymentStatus {
-    /// Returns whether this is a terminal status.
-    pub const fn is_terminal(self) -> bool {
-        match self {
-            Self::Pending
-            | Self::InProgress
-            | Self::StopRequested
-            | Self::RollbackRequested
-            | Self::RollbackInProgress => false,
-            Self::Stopped | Self::Successful | Self::RollbackSuccessful | Self::RollbackFailed => true,
-        }
-    }
-}
-
-// === impl Stage ===
-
-impl Stage {
-    /// Returns the stage as the ECS API spells it.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::ReconcileService => "RECONCILE_SERVICE",
-            Self::PreScaleUp => "PRE_SCALE_UP",
-            Self::ScaleUp => "SCALE_UP",
-            Self::PostScaleUp => "POST_SCALE_UP",
-            Self::TestTrafficShift => "TEST_TRAFFIC_SHIFT",
-            Self::PostTestTrafficShift => "POST_TEST_TRAFFIC_SHIFT",
-            Self::PreProductionTrafficShift => "PRE_PRODUCTION_TRAFFIC_SHIFT",
-            Self::ProductionTrafficShift => "PRODUCTION_TRAFFIC_SHIFT",
-            Self::PostProductionTrafficShift => "POST_PRODUCTION_TRAFFIC_SHIFT",
-            Self::BakeTime => "BAKE_TIME",
-            Self::CleanUp => "CLEAN_UP",
-        }
-    }
-}
-
-// === impl HookStatus ===
-
-impl HookStatus {
-    /// Returns whether this is a terminal status.
-    pub const fn is_terminal(self) -> bool {
-        match self {
-            Self::AwaitingAction | Self::InProgress => false,
-            Self::Succeeded | Self::Failed | Self::TimedOut => true,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use berth_proto::AwsName as _;
+use berth_proto::convention::IMAGE_HEALTH_LABEL;
 use berth_proto::ecs::v1 as pb;
 use berth_state::command::Command;
 use berth_state::ecs::view::name;
@@ -219,7 +220,10 @@ fn main(
         ("awslogs-create-group", "true".to_owned()),
     ];
     let credentials = container.repository_credentials.and_then(|given| given.credentials_parameter);
-    let label = (!has_role && !container.secrets.is_empty()).then_some(NO_EXECUTION_ROLE);
+    let labels = [
+        (!has_role && !container.secrets.is_empty()).then_some(NO_EXECUTION_ROLE),
+        container.image_health_check.map(|runs| (IMAGE_HEALTH_LABEL, if runs { "true" } else { "false" })),
+    ];
     pb::ContainerDefinition {
         name: Some(CONTAINER.to_owned()),
         image: container.image,
@@ -233,7 +237,11 @@ fn main(
         command: container.command,
         environment: container.environment,
         secrets: container.secrets,
-        docker_labels: label.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        docker_labels: labels
+            .into_iter()
+            .flatten()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect(),
         repository_credentials: credentials
             .map(|arn| pb::RepositoryCredentials { credentials_parameter: Some(arn) }),
         log_configuration: is_kept.then(|| pb::LogConfiguration {
@@ -270,6 +278,7 @@ fn described(main: &pb::ContainerDefinition) -> pb::ExpressGatewayContainer {
         command: main.command.clone(),
         environment: main.environment.clone(),
         secrets: main.secrets.clone(),
+        image_health_check: main.docker_labels.get(IMAGE_HEALTH_LABEL).map(|value| value == "true"),
     }
 }
 

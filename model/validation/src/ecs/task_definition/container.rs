@@ -167,6 +167,7 @@ pub(super) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), ApiE
     match labels.keys().find(|label| {
         label.starts_with(RESERVED_LABEL_PREFIX)
             && *label != NO_EXECUTION_ROLE.0
+            && *label != berth_proto::convention::IMAGE_HEALTH_LABEL
             && *label != berth_types::ecs::service_group::LABEL
             && !berth_types::ecs::host_port::is_label(label)
             && !crate::volume::definition::is_label(label)
