@@ -38,6 +38,7 @@ use crate::pause::PauseContainers;
 mod aliases;
 mod attach;
 mod dial;
+mod docker_resolver;
 mod filter;
 mod firewall;
 mod firewalld;

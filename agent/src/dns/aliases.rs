@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use berth_proto::agent::v1 as wire;
+use berth_types::ec2::network::host_name;
 
 /// The aliases of a region, indexed by client.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,39 +27,79 @@ impl Aliases {
         Self { networks: networks.to_vec(), clients }
     }
 
-    /// Returns the addresses of a name, which may include the client's search domain. A task's own name resolves to its
-    /// own address, so that the task can bind to it.
+    /// Returns the addresses of a name, which may end in the name of a network and in the client's search domain.
     pub(super) fn resolve(&self, name: &str, client: Ipv4Addr) -> Option<BTreeSet<Ipv4Addr>> {
-        let networks = self.clients.get(&client)?.iter().filter_map(|index| self.networks.get(*index));
         let (own, mut found) = (client.to_string(), BTreeSet::new());
-        for network in networks {
-            let short = network
-                .members
-                .get(&own)
-                .and_then(|domain| name.strip_suffix(domain.as_str())?.strip_suffix('.'));
-            let matches = |alias: &String| alias == name || Some(alias.as_str()) == short;
-            // As in Swarm, `tasks.NAME` lists the replicas.
-            let listed = short.unwrap_or(name).strip_prefix("tasks.");
-            for service in network
-                .services
-                .iter()
-                .filter(|it| it.names.iter().any(|alias| Some(alias.as_str()) == listed))
-            {
-                found.extend(service.tasks.iter().filter_map(|address| address.parse::<Ipv4Addr>().ok()));
-            }
-            for service in &network.services {
-                let addresses = match replica(service, short.unwrap_or(name)) {
-                    Some(address) => std::slice::from_ref(address),
-                    None if !service.names.iter().any(matches) => continue,
-                    None if service.is_round_robin => &service.targets,
-                    None if service.tasks.contains(&own) => std::slice::from_ref(&own),
-                    None => std::slice::from_ref(&service.address),
-                };
-                found.extend(addresses.iter().filter_map(|address| address.parse::<Ipv4Addr>().ok()));
+        for network in self.networks_of(client) {
+            let searched = network.members.get(&own).and_then(|domain| without(name, domain));
+            let short = without(searched.unwrap_or(name), &docker_name(network));
+            for name in [Some(name), searched, short].into_iter().flatten() {
+                found.extend(addresses(network, name, &own).filter_map(|it| it.parse::<Ipv4Addr>().ok()));
+                found.extend(named_after(name).filter(|it| network.members.contains_key(&it.to_string())));
             }
         }
         Some(found).filter(|found| !found.is_empty())
     }
+
+    /// Returns `HOST.NETWORK` for a task, or `SERVICE.NETWORK` for a virtual IP address. Both resolve back to the address,
+    /// which programs such as Hadoop check.
+    pub(super) fn reverse(&self, address: Ipv4Addr, client: Ipv4Addr) -> Option<String> {
+        let text = address.to_string();
+        self.networks_of(client).find_map(|network| {
+            let services = || network.services.iter();
+            let name = if network.members.contains_key(&text) {
+                services()
+                    .find_map(|it| it.host_names.get(&text).cloned())
+                    .unwrap_or_else(|| host_name(address))
+            } else {
+                services().find(|it| it.address == text)?.names.iter().min_by_key(|name| name.len())?.clone()
+            };
+            Some(format!("{name}.{}", docker_name(network)))
+        })
+    }
+
+    fn networks_of(&self, client: Ipv4Addr) -> impl Iterator<Item = &wire::AliasNetwork> {
+        self.clients.get(&client).into_iter().flatten().filter_map(|index| self.networks.get(*index))
+    }
+}
+
+/// Returns the addresses that a name without a domain has in a network. A task's own service resolves to the task's
+/// address `own`, so that the task can bind to it.
+fn addresses<'a>(
+    network: &'a wire::AliasNetwork,
+    name: &'a str,
+    own: &'a String,
+) -> impl Iterator<Item = &'a String> {
+    network.services.iter().flat_map(move |service| {
+        let is_alias = |name: &str| service.names.iter().any(|alias| alias == name);
+        let of_host =
+            || service.host_names.iter().find(|(_, host)| *host == name).map(|(address, _)| address);
+        // As in Swarm, `tasks.NAME` lists the replicas.
+        if name.strip_prefix("tasks.").is_some_and(is_alias) {
+            return service.tasks.as_slice();
+        }
+        match replica(service, name) {
+            Some(address) => std::slice::from_ref(address),
+            None if !is_alias(name) => of_host().map_or(&[][..], std::slice::from_ref),
+            None if service.is_round_robin => &service.targets,
+            None if service.tasks.contains(own) => std::slice::from_ref(own),
+            None => std::slice::from_ref(&service.address),
+        }
+    })
+}
+
+fn without<'a>(name: &'a str, domain: &str) -> Option<&'a str> {
+    name.strip_suffix(domain)?.strip_suffix('.')
+}
+
+/// Returns the name that Docker would give a network, such as `shop_default`. Its group is `compose/CLUSTER/NAME`.
+fn docker_name(network: &wire::AliasNetwork) -> String {
+    network.group_name.rsplit('/').next().unwrap_or_default().to_ascii_lowercase()
+}
+
+/// Returns the address in a task's default host name.
+fn named_after(name: &str) -> Option<Ipv4Addr> {
+    name.strip_prefix("ip-")?.replace('-', ".").parse().ok().filter(|address| host_name(*address) == name)
 }
 
 /// Returns the address of the replica that Compose calls `PROJECT-SERVICE-NUMBER`. The aliases have `SERVICE` and the
@@ -89,6 +130,7 @@ mod tests {
                 tasks: replicas.clone(),
                 replicas,
                 is_round_robin,
+                ..Default::default()
             };
             let members = [("100.64.1.2".to_owned(), "shop".to_owned())].into();
             let aliases = Aliases::new(&[wire::AliasNetwork {
@@ -114,6 +156,37 @@ mod tests {
             assert_eq!(resolve(name, false), expected, "{name}");
         }
         assert_eq!(resolve("api", true), [3, 7]);
+    }
+
+    #[test]
+    fn host_names_and_reverse_names_work_only_within_a_network() {
+        let address = |text: &str| text.parse::<Ipv4Addr>().unwrap();
+        let aliases = Aliases::new(&[wire::AliasNetwork {
+            group_name: "compose/default/Shop_default".to_owned(),
+            members: [1, 2, 3].map(|task| (format!("100.64.1.{task}"), "shop".to_owned())).into(),
+            services: vec![wire::AliasedService {
+                names: vec!["db".to_owned(), "shop-db-1".to_owned()],
+                address: "169.254.176.1".to_owned(),
+                tasks: vec!["100.64.1.1".to_owned()],
+                host_names: [("100.64.1.1".to_owned(), "db-1".to_owned())].into(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }]);
+        let (client, stranger) = (address("100.64.1.2"), address("100.64.9.9"));
+        for (name, own) in [("db", "169.254.176.1"), ("db-1", "100.64.1.1"), ("ip-100-64-1-3", "100.64.1.3")]
+        {
+            for suffix in ["", ".shop", ".shop_default", ".shop_default.shop"] {
+                assert_eq!(aliases.resolve(&format!("{name}{suffix}"), client), Some([address(own)].into()));
+                assert_eq!(aliases.resolve(&format!("{name}{suffix}"), stranger), None);
+            }
+            assert_eq!(aliases.reverse(address(own), client), Some(format!("{name}.shop_default")));
+            assert_eq!(aliases.reverse(address(own), stranger), None);
+        }
+        for name in ["ip-100-64-9-9", "ip-100.64.1.3", "db.blog_default"] {
+            assert_eq!(aliases.resolve(name, client), None, "{name}");
+        }
+        assert_eq!(aliases.reverse(stranger, client), None);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError}
 use domain::base::name::{Name, ToName as _};
 use domain::base::rdata::UnknownRecordData;
 use domain::base::{Message, MessageBuilder, Rtype, Serial, StaticCompressor, Ttl};
-use domain::rdata::{A, Aaaa, AllRecordData, Cname, Soa, Srv};
+use domain::rdata::{A, Aaaa, AllRecordData, Cname, Ptr, Soa, Srv};
 
 use super::hosted_zones::ZoneLookup;
 use super::table::{Entry, Instance, Lookup, Table, Zone};
@@ -96,7 +96,7 @@ pub(super) fn respond(
     }
 }
 
-/// Returns the response if the query is for a network alias that this client can see.
+/// Returns the response if the query is for a name or an address in one of the client's networks.
 pub(super) fn for_client(
     question: &[u8],
     table: &Table,
@@ -108,13 +108,20 @@ pub(super) fn for_client(
     let requested =
         message.sole_question().ok().filter(|requested| is_query && requested.qclass() == Class::IN)?;
     let name = requested.qname().to_string().trim_end_matches('.').to_ascii_lowercase();
+    let ttl = Ttl::from_secs(STANDALONE_ZONE.ttl_s);
+    if let Some(reversed) = name.strip_suffix(".in-addr.arpa").filter(|_| requested.qtype() == Rtype::PTR) {
+        let address = Ipv4Addr::from_bits(reversed.parse::<Ipv4Addr>().ok()?.to_bits().swap_bytes());
+        let target = table.aliases.reverse(address, client)?.parse::<Name<Vec<u8>>>().ok()?;
+        let mut builder = begin(&message, Rcode::NOERROR).ok()?;
+        builder.push((requested.qname(), ttl, Ptr::new(target))).ok()?;
+        return Some(finish(&message, builder.additional()));
+    }
     let addresses = table.aliases.resolve(&name, client)?;
     if requested.qtype() != Rtype::A {
         return negative_response(&message, Rcode::NOERROR, (&name, STANDALONE_ZONE)).ok();
     }
     let mut builder = begin(&message, Rcode::NOERROR).ok()?;
     builder.set_push_limit(limit.unwrap_or_else(|| datagram_bytes(&message)).saturating_sub(OPT_BYTES));
-    let ttl = Ttl::from_secs(STANDALONE_ZONE.ttl_s);
     let is_cut =
         addresses.into_iter().any(|address| builder.push((requested.qname(), ttl, A::new(address))).is_err());
     builder.header_mut().set_tc(is_cut);

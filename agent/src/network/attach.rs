@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::firewall::Recheck;
 use super::fleet::Fleet;
-use super::{Network, link};
+use super::{Network, docker_resolver, link};
 use crate::limits::ADDRESS_TIMEOUT;
 use crate::manifest::DesiredTask;
 
@@ -46,9 +46,15 @@ impl Network {
             tokio::join!(Box::pin(self.pauses.ensure_running(task, Some(address))), Box::pin(write_rules))
                 .0?;
         if !is_attached() {
-            holder.pid.ok_or("its network namespace is not on this host")?;
+            let pid = holder.pid.ok_or("its network namespace is not on this host")?;
             let set_up = self.reconcile_for(&link::name(&task.id)).await;
             set_up.map_err(|error| format!("{}: {error}", crate::health::SETUP_FAILED))?;
+            // Only a task that has names to resolve pays for this, and most of those work without it.
+            if !task.search_domain.is_empty()
+                && let Err(error) = docker_resolver::redirect(pid).await
+            {
+                tracing::warn!(task = task.id, error, "nothing will answer at 127.0.0.11 in a task");
+            }
             if let Some(member) = self.state.lock().members.get_mut(&task.id) {
                 member.is_attached = true;
             }

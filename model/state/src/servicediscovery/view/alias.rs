@@ -73,6 +73,7 @@ pub(super) fn entries<'a>(
         replicas: replicas.into_iter().map(|task| address(task).unwrap_or_default()).collect(),
         address: cloud_map_service.endpoint.map(|address| address.to_string()).unwrap_or_default(),
         targets: targets(view, service).into_iter().filter_map(address).collect(),
+        host_names: view.tasks_of(&service.key).filter_map(|task| host_name(task)).collect(),
         tasks: tasks.filter_map(|task| address(task)).collect(),
     };
     let in_group = |aliases: &ecs::NetworkAliases| {
@@ -150,6 +151,11 @@ fn add_members(view: &State, networks: &mut BTreeMap<String, wire::AliasNetwork>
             network.members.extend(address(task).map(|address| (address, domain.clone())));
         }
     }
+}
+
+fn host_name(task: &Task) -> Option<(String, String)> {
+    let name = task.scheduling.host_name.as_deref().filter(|_| !task.is_stopped())?;
+    Some((address(task)?, canonical(name)))
 }
 
 fn address(task: &Task) -> Option<String> {
