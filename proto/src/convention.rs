@@ -22,6 +22,21 @@ pub const ADDONS_STACK: &str = "AddonsStack";
 pub const GRACE_PERIOD_SECONDS: i32 = 120;
 /// The default time limit of a release command.
 pub const RELEASE_MINUTES: i32 = 30;
+
+/// Returns the host of the registry that an image is pulled from.
+pub fn registry_of(image: &str) -> &str {
+    match image.split_once('/') {
+        Some(("index.docker.io" | "registry-1.docker.io", _)) | None => "docker.io",
+        Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,
+        Some(_) => "docker.io",
+    }
+}
+
+/// Returns the name of the secret that holds a cluster's login for a registry. No service name has `@`, so the secrets of
+/// `berth config` cannot collide with it.
+pub fn login_secret(cluster: &str, registry: &str) -> String {
+    format!("{cluster}/@registry/{}", registry.to_ascii_lowercase().replace(':', "_"))
+}
 const RELEASE_MARKER: &str = "BERTH_RELEASE";
 
 /// A service's release command, which must succeed before a deployment starts any task.

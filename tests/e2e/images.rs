@@ -228,6 +228,55 @@ async fn an_image_of_a_private_registry_is_pulled_with_the_credentials_of_its_de
     fleet.finish().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn one_login_serves_a_host_that_joins_later() {
+    let Some(program) = require_registry().filter(|_| require_docker()) else { return };
+    let registry = Registry::start_private(&program).await.unwrap();
+    registry.push(&Engine::local(), "berth-app:1", "app:of-cluster").unwrap();
+    // The hosts share one engine, so each must ask the registry although another has pulled the image.
+    let builder = Fleet::builder().controllers(1).agents(1).spare_agents(1);
+    let mut fleet = builder.agent_flag("--image-pull-behavior always").start().await;
+    let ((username, password), image) = (Registry::login(), registry.reference("app:of-cluster"));
+    register_private(&fleet, "app", &image, None).await;
+
+    let reason = outcome_on(&fleet, 0).await.unwrap_err();
+    let command = Vec::from_iter(reason.split('`').nth_back(1).unwrap().split(' ').skip(1));
+    assert_eq!(command, ["image", "login", image.split('/').next().unwrap(), "--cluster", "default"]);
+    let flags = ["--username", username, "--password-stdin"];
+    let mistyped = fleet.berth_piped(&[&command[..], &flags].concat(), b"guessed").await.unwrap();
+    assert!(mistyped.status.success(), "{mistyped:?}");
+    assert!(outcome_on(&fleet, 0).await.unwrap_err().contains("berth image login"));
+
+    // As printed, the command takes the login of the local Docker.
+    let docker_config = tempfile::tempdir().unwrap();
+    let config = docker_config.path().to_str().unwrap();
+    let login = ["--config", config, "login", "--username", username, "--password", password, command[2]];
+    Engine::local().docker(&login).unwrap();
+    let done = fleet.berth_command(&command).unwrap().env("DOCKER_CONFIG", config).output().await.unwrap();
+    assert!(done.status.success(), "{done:?}");
+    fleet.join(1).await;
+    assert_eq!(outcome_on(&fleet, 1).await, Ok(()));
+    assert_eq!(fleet.files_with(password), Vec::<std::path::PathBuf>::new(), "a password is on a disk");
+
+    fleet.berth(&["image", "logout", command[2]]).await.unwrap();
+    assert!(outcome_on(&fleet, 1).await.is_err());
+    fleet.finish().await;
+}
+
+/// Starts a task of the family `app`, and returns the reason if it does not run.
+async fn outcome_on(fleet: &Fleet, agent: usize) -> Result<(), String> {
+    let arn = fleet.start_task_on("app", agent).await.map_err(|error| error.to_string())?;
+    until("the task runs or fails", SOON, async || {
+        let task = fleet.api().task(&arn).await?;
+        match task.last_status() {
+            "RUNNING" => Ok(Ok(())),
+            "STOPPED" => Ok(Err(task.stopped_reason().to_owned())),
+            other => anyhow::bail!("it is {other}"),
+        }
+    })
+    .await
+}
+
 async fn register_private(fleet: &Fleet, family: &str, image: &str, secret: Option<&str>) {
     let credentials = secret.map(|name| ecs::RepositoryCredentials {
         credentials_parameter: Some(format!("arn:aws:secretsmanager:us-east-1:000000000000:secret:{name}")),

@@ -256,10 +256,15 @@ impl Operator {
             Action::Pull => {
                 let name = definition.repository_credentials.is_some().then(|| definition.name().to_owned());
                 let policy = definition.docker_options.as_ref().map(|options| options.pull_policy());
-                let own = crate::runtime::image_name::own_repository(definition.image(), &task.desired().arn)
-                    .map(str::to_owned);
-                let pull = subject.pull(definition.image().to_owned(), name, policy.unwrap_or_default());
-                pull.map(|outcome| with_missing_repository(outcome, own)).boxed()
+                let (image, desired) = (definition.image().to_owned(), task.desired().clone());
+                let pull = subject.pull(image.clone(), name, policy.unwrap_or_default());
+                let explained = move |mut outcome| {
+                    if let Outcome::Failed { reason, .. } = &mut outcome {
+                        hooks::image::explain(reason, &image, &desired);
+                    }
+                    outcome
+                };
+                pull.map(explained).boxed()
             }
             Action::Create => {
                 let surroundings = hooks::HostContext {
@@ -477,13 +482,4 @@ fn span_of(action: Action, task: &str, container: &str) -> tracing::Span {
         Action::Start => tracing::info_span!("start container", task, container),
         Action::Stop | Action::Discard => tracing::info_span!("stop container", task, container),
     }
-}
-
-/// Names the missing built-in repository in a failed pull. The engine knows only that it could not reach AWS.
-fn with_missing_repository(mut outcome: Outcome, repository: Option<String>) -> Outcome {
-    if let (Outcome::Failed { reason, .. }, Some(name)) = (&mut outcome, repository) {
-        let cause = format!(": the repository {name} does not exist in the built-in registry: ");
-        *reason = reason.replacen(": ", &cause, 1);
-    }
-    outcome
 }

@@ -7,6 +7,7 @@ use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::controller_message::Message;
 use berth_state::ecr::view::resolve;
 use berth_state::ecs::view::fargate;
+use berth_state::secretsmanager::view::registry_login;
 use berth_state::servicediscovery::view::{connect, instances};
 use berth_state::state::State;
 use berth_types::core::id::{Generation, InstanceId, TaskId};
@@ -160,6 +161,15 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
                 container.image =
                     digest.map(|digest| pinned(container.image(), digest)).or_else(|| container.image.take());
             }
+        }
+        // The agent then asks for credentials before it pulls, as it does for a container that has its own.
+        for container in
+            message.container_definitions.iter_mut().filter(|it| it.repository_credentials.is_none())
+        {
+            let login = registry_login(state, task.cluster.as_str(), container.image());
+            container.repository_credentials = login.map(|name| {
+                berth_proto::ecs::v1::RepositoryCredentials { credentials_parameter: Some(name.to_owned()) }
+            });
         }
         message
     });

@@ -12,11 +12,12 @@ use crate::image::{self, Mode, Repository, Source};
 use crate::{api, view};
 
 mod delete;
+mod login;
 
 /// The maximum page size of ECR's list operations.
 const PAGE: Option<i32> = Some(1000);
 
-/// Manage images in the cluster's registry
+/// Manage images in the cluster's registry, and logins for other registries
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Pushing needs no `docker login` and no change to Docker's configuration. See docs/images.md.
@@ -25,7 +26,8 @@ Examples:
   berth image push web:1
   berth up web --image $(berth image push web:dev shop/web:2)
   berth image list shop/web
-  berth image delete shop/web:1")]
+  berth image delete shop/web:1
+  berth image login ghcr.io --username shop --password-stdin <token")]
 pub(crate) enum Image {
     /// Push a local image and print its URI; a missing repository is created
     Push {
@@ -49,6 +51,10 @@ pub(crate) enum Image {
     /// Delete tags, images or repositories
     #[command(visible_alias = "rm")]
     Delete(delete::Delete),
+    /// Let all hosts of the cluster pull from a private registry
+    Login(login::Login),
+    /// Remove the cluster's login for a private registry
+    Logout(login::Registry),
 }
 
 // === impl Image ===
@@ -59,6 +65,8 @@ impl Image {
             Self::Push { local, name, archive } => push(context, &local, name, archive).await?,
             Self::List { repositories } => list(context, repositories).await?,
             Self::Delete(delete) => delete.run(context).await?,
+            Self::Login(login) => Box::pin(login.run(context)).await?,
+            Self::Logout(registry) => Box::pin(registry.log_out(context)).await?,
         }
         Ok(Exit::Success)
     }

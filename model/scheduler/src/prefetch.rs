@@ -8,6 +8,7 @@ use std::sync::Arc;
 use berth_state::ecs::view::fargate;
 use berth_state::ecs::view::fit::{Conditions, Images};
 use berth_state::ecs::view::launch::{LaunchSettings, is_in_pool};
+use berth_state::secretsmanager::view::registry_login;
 use berth_state::state::State;
 use berth_types::core::id::InstanceId;
 use berth_types::ecs::container_instance::InstanceStatus;
@@ -35,7 +36,7 @@ pub struct Prefetch {
 /// fleet, hosts that already run the service are preferred. While a volume moves, only its new host prefetches.
 pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     if let Some(operation) = volume_move(view, service) {
-        let images = images(view.task_definition(&service.task_definition)?);
+        let images = images(view, service, view.task_definition(&service.task_definition)?);
         return Some(Prefetch { images, instances: vec![operation.to] });
     }
     let primary = service.primary().filter(|primary| primary.rollout == Rollout::InProgress)?;
@@ -66,7 +67,7 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     let mut seen = placed;
     let instances =
         running.chain(everywhere).filter(|id| seen.insert(*id) && may_run(id)).take(most).collect();
-    Some(Prefetch { images: images(definition), instances })
+    Some(Prefetch { images: images(view, service, definition), instances })
 }
 
 /// Returns the operation that is taking one of the service's volumes to another host.
@@ -77,11 +78,12 @@ pub fn volume_move<'a>(view: &'a State, service: &Service) -> Option<&'a volume:
 }
 
 /// Returns the distinct image references of the task definition that can be prefetched.
-fn images(definition: &TaskDefinition) -> Vec<String> {
+fn images(view: &State, service: &Service, definition: &TaskDefinition) -> Vec<String> {
     let mut images: Vec<String> = Vec::new();
     for container in &definition.definition.container_definitions {
         let policy = container.docker_options.as_ref().map(|options| options.pull_policy());
         if container.repository_credentials.is_none()
+            && registry_login(view, service.key.cluster.as_str(), container.image()).is_none()
             && policy != Some(berth_proto::ecs::v1::DockerPullPolicy::Never)
             && !images.iter().any(|known| known == container.image())
         {

@@ -93,7 +93,7 @@ pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBi
 
 impl Launcher {
     /// Pulls the image `reference`. `with_credentials` is the container's name if its definition has
-    /// `repositoryCredentials`.
+    /// `repositoryCredentials`, which the controllers also set for a login of the cluster.
     pub(super) async fn pull(
         self,
         reference: String,

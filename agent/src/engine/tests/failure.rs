@@ -8,7 +8,11 @@ use super::host::{Host, after, container, task};
 #[tokio::test(start_paused = true)]
 async fn launch_failures_are_reported_with_ecs_error_messages() {
     let rows = [
-        ("sim/pull-fail", "CannotPullContainerError: pull access denied for sim/pull-fail"),
+        (
+            "sim/pull-fail",
+            "CannotPullContainerError: pull access denied for sim/pull-fail. If the image is private, run \
+             `berth image login docker.io --cluster default`",
+        ),
         ("sim/create-fail", "CannotCreateContainerError: scripted failure"),
         ("sim/start-fail", "CannotStartContainerError: scripted failure"),
     ];

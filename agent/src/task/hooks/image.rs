@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::ledger::{Ledger, PulledImage};
 use crate::limits;
+use crate::manifest::DesiredTask;
 use crate::pull::{Registry, Workload};
 use crate::runtime::progress::{Progress, PullProgress};
 use crate::runtime::{Error, Image, Runtime, image_name};
@@ -377,6 +378,22 @@ impl Images {
 fn log_failure(reference: &str, recorded: Result<(), crate::ledger::Error>) {
     if let Err(error) = recorded {
         tracing::warn!(image = reference, error = %berth_process::telemetry::chain(&error), "cannot record an image");
+    }
+}
+
+/// Adds to the reason of a failed pull what the engine cannot know: a missing built-in repository, or how to log in.
+pub fn explain(reason: &mut String, image: &str, task: &DesiredTask) {
+    const REFUSALS: [&str; 5] =
+        ["denied", "unauthorized", "forbidden", "authorization failed", "no basic auth"];
+    let lower = reason.to_ascii_lowercase();
+    if let Some(name) = image_name::own_repository(image, &task.arn) {
+        let cause = format!(": the repository {name} does not exist in the built-in registry: ");
+        *reason = reason.replacen(": ", &cause, 1);
+    } else if reason.starts_with("CannotPull") && REFUSALS.iter().any(|words| lower.contains(words)) {
+        let (registry, cluster) = (berth_proto::convention::registry_of(image), &task.cluster);
+        reason.push_str(&format!(
+            ". If the image is private, run `berth image login {registry} --cluster {cluster}`"
+        ));
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use berth_proto::agent::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
+use berth_state::secretsmanager::view::registry_login;
 use berth_state::state::{RegionView, View};
 use berth_types::ecs::environment_file;
 use berth_types::ecs::task::Task;
@@ -150,9 +151,18 @@ impl Shared {
         container: &ecs::ContainerDefinition,
         reference_resolver: &ReferenceResolver<'_>,
     ) -> Result<Option<pb::RegistryCredentials>, Status> {
-        let Some(credentials) = &container.repository_credentials else { return Ok(None) };
-        let named = credentials.credentials_parameter();
-        let document = self.open(reference_resolver.credentials(named))?;
+        let ReferenceResolver { home, task, .. } = reference_resolver;
+        let (named, value) = match &container.repository_credentials {
+            Some(own) => {
+                (own.credentials_parameter(), reference_resolver.credentials(own.credentials_parameter()))
+            }
+            // The cluster's login serves all its tasks, whatever their roles, as a login on each host would.
+            None => match registry_login(home, task.cluster.as_str(), container.image()) {
+                Some(name) => (name, reference::resolve_credentials(name, home)),
+                None => return Ok(None),
+            },
+        };
+        let document = self.open(value)?;
         let document: serde_json::Value = serde_json::from_str(&document).unwrap_or_default();
         let member = |name: &str| document[name].as_str().map(str::to_owned);
         match (member("username"), member("password")) {
