@@ -28,6 +28,7 @@ mod ports;
 mod release;
 mod routing;
 mod sleep;
+mod traefik;
 mod update_config;
 mod volumes;
 
@@ -160,6 +161,7 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
         ports::map(scope, mode, &manifest.services);
     domain::map(scope, &mut container, &mut wanted, &manifest.services);
     routing::map(scope, &mut container, &mut wanted);
+    traefik::note(scope);
     host_ports::map(scope, &mut container, &mut wanted);
     definition.volumes.extend(volumes::mount(scope, binds, &mut container));
     extension::service(scope, &mut container, &mut wanted.request);

@@ -306,3 +306,22 @@ services:
         assert!(errors.len() == 1 && errors[0].contains(expected), "{errors:?}");
     }
 }
+
+#[test]
+fn labels_for_traefik_get_a_note_with_the_settings_that_replace_them() {
+    let notes =
+        |labels: &str| mapped(&format!("services: {{app: {{image: a, labels: {labels}}}}}")).notes.join("\n");
+    let port = "traefik.http.services.app.loadbalancer.server.port: 3000";
+    for (rule, expected) in [
+        ("Host(`a.test`) || Host(`b.test`)", "`x-berth: {domain: [a.test, b.test]}` and `expose: [3000]`"),
+        (
+            "Host(`a.test`) && PathPrefix(`/api`)",
+            "{paths: {/api: app:3000}}` to the service with `x-berth: {domain: [a.test]}",
+        ),
+        ("Host(`", "publish its port"),
+    ] {
+        let found = notes(&format!("{{traefik.http.routers.app.rule: '{rule}', {port}}}"));
+        assert!(found.contains(expected), "{found}");
+    }
+    assert!(!notes(&format!("{{traefik.enable: false, {port}}}")).contains("Traefik"));
+}
