@@ -243,19 +243,15 @@ impl Deployment {
         if self.dry_run || changed(Resource::Files).next().is_some() {
             let checked =
                 submit::send(session, DeployProjectRequest { dry_run: true, ..request.clone() }).await?;
-            if self.dry_run && !checked.quota_excess.is_empty() {
-                return Err(Failure::rejected(checked.quota_excess)
-                    .hint("reserve less, or ask an administrator to raise the quota"));
-            } else if self.dry_run {
+            if self.dry_run {
+                warn_of_quota(context, &checked.quota_excess);
                 checked.warnings.iter().for_each(|text| context.reporter.warn(text));
                 return Ok(None);
             }
             Box::pin(archive::put(session, wanted)).await?;
         }
         let started = submit::send(session, request).await?;
-        if !started.quota_excess.is_empty() {
-            context.reporter.warn(&format!("{}, so some tasks will wait", started.quota_excess));
-        }
+        warn_of_quota(context, &started.quota_excess);
         Box::pin(self.follow(context, session, wanted, started.release.unwrap_or_default())).await
     }
 
@@ -321,6 +317,12 @@ impl Deployment {
             }
         }
         Ok(None)
+    }
+}
+
+fn warn_of_quota(context: &Context, excess: &str) {
+    if !excess.is_empty() {
+        context.reporter.warn(&format!("{excess}, so some tasks will wait"));
     }
 }
 

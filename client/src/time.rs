@@ -89,12 +89,19 @@ pub fn seconds(text: &str) -> Result<i32, String> {
     }
 }
 
-/// Like [`seconds`], for the time until a deletion. A small number without a unit is more likely meant as days or hours.
+/// Like [`seconds`], for the time until a deletion.
 pub fn lifetime(text: &str) -> Result<i32, String> {
-    if text.parse().is_ok_and(|number: u32| (1..BARE_SECONDS).contains(&number)) {
-        return Err(format!("`{text}` needs a unit, such as {text}d, {text}h or {text}s"));
-    }
     seconds(text)
+}
+
+/// Warns of a lifetime that is a small number without a unit, which is more likely meant as days or hours.
+pub fn lifetime_warning(text: &str) -> Option<String> {
+    let is_small = text.parse().is_ok_and(|number: u32| (1..BARE_SECONDS).contains(&number));
+    is_small.then(|| {
+        format!(
+            "an expiry of `{text}` has no unit, and means {text} seconds; write {text}d, {text}h or {text}s"
+        )
+    })
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 
 use clap::Args;
 
-use crate::time::{lifetime, seconds};
+use crate::context::Context;
+use crate::time::{lifetime, lifetime_warning, seconds};
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct SleepArgs {
@@ -10,8 +11,8 @@ pub(crate) struct SleepArgs {
     #[arg(long, value_parser = seconds, value_name = "TIME")]
     idle: Option<i32>,
     /// Delete the service this long from now, and keep its volumes; or `off`
-    #[arg(long, value_parser = lifetime, value_name = "TIME")]
-    expires: Option<i32>,
+    #[arg(long, value_parser = expiry, value_name = "TIME")]
+    expires: Option<(i32, Option<String>)>,
 }
 
 // === impl SleepArgs ===
@@ -21,7 +22,17 @@ impl SleepArgs {
         self.idle
     }
 
-    pub(super) const fn expires_in_seconds(&self) -> Option<i32> {
-        self.expires
+    pub(super) fn expires_in_seconds(&self) -> Option<i32> {
+        self.expires.as_ref().map(|(seconds, _)| *seconds)
     }
+
+    pub(super) fn warn(&self, context: &Context) {
+        if let Some((_, Some(warning))) = &self.expires {
+            context.reporter.warn(warning);
+        }
+    }
+}
+
+fn expiry(text: &str) -> Result<(i32, Option<String>), String> {
+    Ok((lifetime(text)?, lifetime_warning(text)))
 }

@@ -126,6 +126,7 @@ pub(crate) struct Up {
 impl Up {
     pub(crate) async fn run(mut self, context: &Context) -> Result<Exit, Failure> {
         let build = self.build()?;
+        self.sleep.warn(context);
         let changes = self.settings.read(&self.set, &self.unset)?;
         // The client would refuse these too, but only after the build.
         let credentials = context.credentials();

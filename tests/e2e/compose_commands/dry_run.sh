@@ -33,7 +33,7 @@ says 0 'did not check all changes.*not authorized' as "$(key viewer default)" co
 ok as "$deployer" compose up --dry-run 2>notes
 ! grep 'did not check' notes || fail 'the dry run was abandoned'
 ok berth cluster quota default --tasks 1
-says 1 'would need 2 tasks, and its quota is 1' as "$deployer" compose up --dry-run
+says 0 'would need 2 tasks, and its quota is 1' as "$deployer" compose up --dry-run
 prints '' everything
 
 says 5 'shop-web cannot start.*quota of 1 tasks' as "$deployer" compose up --detach

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{Scope, entries, text};
 use crate::time::span_ms;
-use crate::time::{lifetime, seconds};
+use crate::time::{lifetime, lifetime_warning, seconds};
 
 const KEY: &str = "x-berth";
 const PROJECT_KEYS: [&str; 3] = ["expires", "placement_strategy", "priority"];
@@ -18,6 +18,9 @@ pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {
         scope.note(format!("`{KEY}.{key}` has no effect at the top level"));
     }
     let expiry = duration(scope, "expires", lifetime)?;
+    if let Some(warning) = lifetime_warning(&text(&settings["expires"])) {
+        scope.note(warning);
+    }
     scope
         .note(format!("it expires, and its services are deleted, in {}", span_ms(i64::from(expiry) * 1_000)));
     Some(expiry)

@@ -274,9 +274,8 @@ services:
     assert!(mapped(yaml).notes.join("\n").contains("are deleted, in 60m"));
     let notes = mapped(&yaml.replace("expires", "expire")).notes.join("\n");
     assert!(notes.contains("`x-berth.expire` has no effect") && notes.contains("call it by name"), "{notes}");
-    for (from, to, expected) in
-        [("''", "1m", "web depends on it"), ("1h", "soon", "not a duration"), ("1h", "7", "needs a unit")]
-    {
+    assert!(mapped(&yaml.replace("1h", "7")).notes.join("\n").contains("has no unit, and means 7 seconds"));
+    for (from, to, expected) in [("''", "1m", "web depends on it"), ("1h", "soon", "not a duration")] {
         let errors = read_for(&yaml.replace(from, to), &Target::new("shop")).unwrap_err();
         assert!(errors[0].contains(expected), "{errors:?}");
     }

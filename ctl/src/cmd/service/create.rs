@@ -57,6 +57,7 @@ pub(crate) struct Create {
 impl Create {
     pub(super) async fn run(mut self, context: &Context, session: &Session) -> Result<(), Failure> {
         let (is_connected, moves_traffic) = (self.connect.is_some(), self.settings.moves_traffic());
+        self.settings.sleep.warn(context);
         let request = self.request(session)?;
         let Self { wait, expose, .. } = self;
         // The request file may name a cluster other than the session's.

@@ -54,6 +54,7 @@ pub(crate) struct Update {
 
 impl Update {
     pub(super) async fn run(mut self, context: &Context, session: &Session) -> Result<(), Failure> {
+        self.settings.sleep.warn(context);
         let (mut request, lacks_hooks): (UpdateServiceRequest, _) = match self.settings.file.take() {
             Some(file) => {
                 let document = input::read_document(&file)?;
