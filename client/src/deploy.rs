@@ -199,6 +199,9 @@ impl Deployment {
         }
         host_name::keep(&mut wanted, &target.storage);
         Box::pin(expose::add(&session, &mut wanted, &target.storage)).await?;
+        if self.selection.is_stopped {
+            wanted.services.iter_mut().try_for_each(stopped::from_the_start)?;
+        }
         Box::pin(self.apply(context, &session, &wanted, images, Some(&project.dir), review)).await
     }
 

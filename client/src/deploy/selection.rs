@@ -29,6 +29,9 @@ pub struct Selection {
     /// Whether to wait until the tasks have started.
     #[cfg_attr(feature = "clap", arg(skip))]
     pub is_awaited: bool,
+    /// Whether to deploy them as stopped services, which `berth compose start` starts.
+    #[cfg_attr(feature = "clap", arg(skip))]
+    pub is_stopped: bool,
 }
 
 /// Fails unless the project has this service.

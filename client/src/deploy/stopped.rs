@@ -25,6 +25,24 @@ pub fn former_count(service: &ecs::Service) -> Option<i32> {
     tag(&service.tags, STOPPED).filter(|_| !is_daemon(service))?.split(' ').next()?.parse().ok()
 }
 
+/// Makes a new service begin as a stopped one.
+pub(super) fn from_the_start(service: &mut super::manifest::DesiredService) -> Result<(), Failure> {
+    let request = &mut service.request;
+    let has_hooks =
+        request.deployment_configuration.as_ref().is_some_and(|it| !it.lifecycle_hooks.is_empty());
+    let Some(count) = request.desired_count.replace(0).filter(|_| !has_hooks && service.scaling.is_none())
+    else {
+        let name = request.service_name();
+        return Err(Failure::usage(format!(
+            "{name} is global or has a release command, so creating it would start it"
+        ))
+        .hint("use `berth compose up`"));
+    };
+    request.tags.push(new_tag(STOPPED, &count.to_string()));
+    service.depends_on.clear();
+    Ok(())
+}
+
 pub async fn stop(session: &Session, service: &ecs::Service) -> Result<(), Failure> {
     let count = service.desired_count().max(i32::from(service.sleeping()));
     let scaling = CurrentScaling::load(session, service.service_name()).await?;

@@ -64,14 +64,13 @@ struct LogPrinter<'a> {
 
 impl Logs {
     /// Returns the command that shows the logs of a project's services.
-    pub(crate) fn of_services(
-        names: &[String],
+    pub(crate) fn of(
+        targets: Vec<String>,
         follow: bool,
         start: Start,
         timestamps: bool,
         prefix: Prefix,
     ) -> Self {
-        let targets = names.iter().map(|name| format!("service/{name}")).collect();
         let Start { tail, since } = start;
         Self { targets, follow, tail, since, container: None, timestamps, prefix: Some(prefix) }
     }

@@ -22,14 +22,15 @@ mod members;
 mod ps;
 mod releases;
 mod up;
+mod wait;
 
 const COUNTERPARTS: &str = "for top, use `exec SERVICE ps`; for stats, `berth top`; for events, `berth events`; for images, \
-    `config --images`; for push, `build`; for scale, `up --scale`; for wait, `run`";
+    `config --images`; for push, `build`; for scale, `up --scale`";
 
 /// Run Docker Compose's commands on a project
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Services have the names that the file gives them. With -p, only up, run, pull, build and config need the file. See docs/compose-commands.md.
+Services have the names that the file gives them. With -p, only up, create, run, pull, build and config need the file. See docs/compose-commands.md.
 
 Examples:
   berth compose up -d
@@ -68,6 +69,10 @@ struct Files {
 enum Verb {
     /// Build and deploy the services
     Up(up::Up),
+    /// Build and deploy the services that do not exist yet, without starting them
+    Create(up::Create),
+    /// Wait until the tasks of services have exited, and exit with their code
+    Wait(wait::Wait),
     /// Delete the services, their load balancers and their networks; volumes stay
     Down(down::Down),
     /// List the releases, or show what one has changed
@@ -116,7 +121,7 @@ enum Verb {
     },
     /// Print Berth's version
     Version(inspect::Version),
-    #[command(hide = true, aliases = ["stats", "events", "images", "push", "scale", "wait"])]
+    #[command(hide = true, aliases = ["stats", "events", "images", "push", "scale"])]
     Top {
         #[arg(allow_hyphen_values = true)]
         _words: Vec<String>,
@@ -134,11 +139,25 @@ struct WaitLimit {
 
 impl Compose {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        // Scripts for Docker Compose mean something else by `--profile`.
+        Box::pin(self.run_verb(context)).await.map_err(|failure| {
+            let Some(name) = failure.message.strip_prefix("there is no profile ") else { return failure };
+            let hint = format!(
+                "for a Compose profile, use `--compose-profile {}`. `--profile` selects Berth's connection",
+                name.trim_matches('`')
+            );
+            failure.hint(hint)
+        })
+    }
+
+    async fn run_verb(self, context: &Context) -> Result<Exit, Failure> {
         let files = &self.files;
         match self.verb {
             Verb::Exec(exec) => return Box::pin(exec.run(context, files)).await,
             Verb::Run(run) => return Box::pin(run.run(context, files)).await,
             Verb::Up(up) => return Box::pin(up.run(context, files)).await,
+            Verb::Wait(wait) => return Box::pin(wait.run(context, files)).await,
+            Verb::Create(create) => Box::pin(create.run(context, files)).await,
             Verb::Down(down) => Box::pin(down.run(context, files)).await,
             Verb::History(history) => Box::pin(history.run(context, files)).await,
             Verb::Rollback(rollback) => Box::pin(rollback.run(context, files)).await,

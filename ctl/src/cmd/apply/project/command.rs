@@ -7,6 +7,7 @@ use berth_proto::agent::v1::ExtendedCommand;
 use berth_proto::ecs::v1 as ecs;
 use clap::{ArgAction, Args};
 
+use super::super::compose::load::Project;
 use super::super::one_off::OneOff;
 use super::members::{Members, stop_task};
 use super::{Files, WaitLimit};
@@ -67,10 +68,17 @@ pub(super) struct Cp {
     index: Option<usize>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 struct CommandLine {
-    #[command(flatten)]
-    settings: Settings,
+    /// Run as this user [default: the container's]
+    #[arg(short, long, value_name = "USER[:GROUP]")]
+    user: Option<String>,
+    /// The working directory [default: the container's]
+    #[arg(short, long, value_name = "PATH")]
+    workdir: Option<String>,
+    /// Environment variable as NAME=VALUE, or NAME to use the value of the shell or the env file, if there is one
+    #[arg(short, long = "env", value_name = "NAME=VALUE")]
+    environment: Vec<String>,
     /// Allocate no pseudo-terminal [default: only if input and output are terminals]
     #[arg(short = 'T', long, alias = "no-TTY")]
     no_tty: bool,
@@ -96,6 +104,22 @@ impl CommandLine {
             service,
             command.iter().skip(usize::from(command.first().is_some_and(|it| it == "--"))).cloned().collect(),
         )
+    }
+
+    fn environment(&self, project: &Project) -> Result<Vec<ecs::KeyValuePair>, Failure> {
+        let complete = |text: &String| match text.contains('=') {
+            true => Some(text.clone()),
+            false => {
+                let value = project
+                    .variables
+                    .get(text)
+                    .map(ToOwned::to_owned)
+                    .or_else(|| std::env::var(text).ok())?;
+                Some(format!("{text}={value}"))
+            }
+        };
+        let pairs = self.environment.iter().filter_map(complete);
+        pairs.map(|text| crate::syntax::environment(&text).map_err(Failure::usage)).collect()
     }
 
     fn streams(&self) -> Streams {
@@ -124,7 +148,9 @@ impl Exec {
         let task = service_tasks::running(&members.session, service, self.index).await?;
         // Earlier releases deployed services without exec. The controller checks that the caller may bypass that.
         let container = ContainerArgs { container: None, force: !task.enable_execute_command() };
-        let command = self.line.settings.clone().command(arguments);
+        let (user, workdir) = (self.line.user.clone(), self.line.workdir.clone());
+        let command = Settings { user, workdir, environment: self.line.environment(&members.project)? }
+            .command(arguments);
         self.line.streams().connect(&members.session, task.task_arn().to_owned(), &container, command).await
     }
 }
@@ -134,13 +160,7 @@ impl Exec {
 impl Run {
     /// Runs a service's own command, without input.
     pub(super) fn once(key: String, no_deps: bool, no_build: bool, limit: WaitLimit) -> Self {
-        let line = CommandLine {
-            settings: Settings::default(),
-            no_tty: true,
-            _tty: false,
-            interactive: false,
-            words: vec![key],
-        };
+        let line = CommandLine { no_tty: true, words: vec![key], ..CommandLine::default() };
         Self { detach: false, no_deps, entrypoint: None, _rm: true, _build: false, no_build, limit, line }
     }
 
@@ -196,17 +216,18 @@ impl Run {
         apply.one_off = Some(OneOff {
             key: keys.concat(),
             entry_point,
-            user: self.line.settings.user.clone(),
-            workdir: self.line.settings.workdir.clone(),
+            user: self.line.user.clone(),
+            workdir: self.line.workdir.clone(),
             tty: streams.tty,
             has_input: streams.has_input,
         });
-        let former_name = apply.plain_name(Some(&project.model));
+        let (former_name, environment) =
+            (apply.plain_name(Some(&project.model)), self.line.environment(&project)?);
         let request = Box::pin(apply.deploy(context, project, former_name)).await?;
         let mut request = request.expect("the plan always has the selected one-off service");
         for container in request.overrides.iter_mut().flat_map(|it| &mut it.container_overrides) {
             container.command.clone_from(&command);
-            container.environment.clone_from(&self.line.settings.environment);
+            container.environment.clone_from(&environment);
         }
         Ok(request)
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use berth_proto::ecs::v1 as ecs;
 use clap::Args;
 
 use super::Files;
@@ -9,7 +10,9 @@ use super::members::Members;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::logs::{Prefix, Start};
+use crate::names::short;
 use crate::output::{ColorChoice, Output};
+use crate::service_tasks;
 use crate::time::parse_duration;
 
 /// The number of earlier lines of each container that `up` shows. An unchanged service may have run for months.
@@ -20,6 +23,9 @@ pub(super) struct Logs {
     /// The services [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
+    /// Only this one of the service's tasks, counted from 1
+    #[arg(long, value_name = "N")]
+    index: Option<usize>,
     /// Stream new log lines
     #[arg(short, long)]
     follow: bool,
@@ -51,22 +57,33 @@ impl Logs {
     }
 
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
-        self.show(context, &Members::find(context, files, &self.services).await?).await
+        let members = Members::find(context, files, &self.services).await?;
+        let Some(index) = self.index else { return self.show(context, &members).await };
+        if self.services.len() != 1 {
+            return Err(Failure::usage("--index needs one service"));
+        }
+        let service = members.require_deployed()?.service_name();
+        self.show_task(context, &service_tasks::running(&members.session, service, index).await?).await
+    }
+
+    pub(super) async fn show_task(&self, context: &Context, task: &ecs::Task) -> Result<(), Failure> {
+        self.print(context, vec![short(task.task_arn()).to_owned()], Prefix::Container).await
     }
 
     pub(super) async fn show(&self, context: &Context, members: &Members) -> Result<(), Failure> {
-        let names: Vec<String> = members.services.iter().filter_map(|it| it.service_name.clone()).collect();
-        let prefix = match (self.no_log_prefix, members.services.iter().any(|it| it.desired_count() > 1)) {
-            (true, _) => Prefix::None,
-            (false, true) => Prefix::Task,
-            (false, false) => Prefix::Container,
-        };
+        let targets = members.services.iter().map(|it| format!("service/{}", it.service_name())).collect();
+        let has_replicas = members.services.iter().any(|it| it.desired_count() > 1);
+        self.print(context, targets, if has_replicas { Prefix::Task } else { Prefix::Container }).await
+    }
+
+    async fn print(&self, context: &Context, targets: Vec<String>, prefix: Prefix) -> Result<(), Failure> {
+        let prefix = if self.no_log_prefix { Prefix::None } else { prefix };
         let plain = self.no_color.then(|| Context {
             output: Output::new(context.output.format, ColorChoice::Never, context.output.is_quiet()),
             ..context.clone()
         });
         let start = Start { tail: self.tail.0, since: self.since };
-        let logs = crate::cmd::logs::Logs::of_services(&names, self.follow, start, self.timestamps, prefix);
+        let logs = crate::cmd::logs::Logs::of(targets, self.follow, start, self.timestamps, prefix);
         Box::pin(logs.run(plain.as_ref().unwrap_or(context))).await.map(drop)
     }
 }

@@ -1,4 +1,4 @@
-//! `berth compose up`, `pull` and `build`.
+//! `berth compose up`, `create`, `pull` and `build`.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +12,11 @@ use super::command::Run;
 use super::lifecycle::Stop;
 use super::logs::Logs;
 use super::members::Members;
-use super::{Files, WaitLimit};
+use super::{Files, WaitLimit, wait};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::image::Mode;
-use crate::wait::WaitArgs;
+use crate::wait::{POLL, WaitArgs};
 
 #[derive(Debug, Args)]
 pub(super) struct Up {
@@ -51,11 +51,24 @@ pub(super) struct Up {
     /// Run this service once, then stop the others, and exit with its code
     #[arg(long, conflicts_with_all = ["detach", "dry_run"], value_name = "SERVICE")]
     exit_code_from: Option<String>,
-    /// Implied by --exit-code-from
-    #[arg(long = "abort-on-container-exit", requires = "exit_code_from")]
-    _abort: bool,
+    /// Replace the tasks, stop all services when one of them exits, and exit with its code
+    #[arg(long, conflicts_with_all = ["detach", "dry_run"])]
+    abort_on_container_exit: bool,
     #[command(flatten)]
     volumes: VolumeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Create {
+    /// The services, and those that they depend on [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Build the images, which is the default
+    #[arg(long = "build", conflicts_with = "no_build")]
+    _build: bool,
+    /// Deploy the `image` of services that also have `build`
+    #[arg(long)]
+    no_build: bool,
 }
 
 #[derive(Debug, Args)]
@@ -90,6 +103,9 @@ impl Up {
     pub(super) async fn run(mut self, context: &Context, files: &Files) -> Result<Exit, Failure> {
         let Some(key) = self.exit_code_from.take() else {
             let project = files.load(&self.selection.services)?;
+            if self.abort_on_container_exit {
+                return Box::pin(self.until_first_exit(context, files, project)).await;
+            }
             return self.deploy(context, files, project).await.map(|()| Exit::Success);
         };
         let project = files.load(&[&self.selection.services[..], std::slice::from_ref(&key)].concat())?;
@@ -112,26 +128,55 @@ impl Up {
         exit
     }
 
+    async fn until_first_exit(
+        mut self,
+        context: &Context,
+        files: &Files,
+        project: Project,
+    ) -> Result<Exit, Failure> {
+        let (keys, limit) =
+            (with_dependencies(&project, &self.selection.services, self.selection.no_deps), self.limit);
+        let before = Members::of(context, project.clone(), &keys).await?;
+        let known =
+            wait::ended(&before, &BTreeSet::new()).await?.into_iter().filter_map(|it| it.task_arn).collect();
+        // Otherwise a job that has completed in an earlier run would not run again.
+        (self.selection.force_recreate, self.detach) = (true, true);
+        // A job that fails also fails the deployment, and its exit code says more.
+        let mut failure = match self.deploy(context, files, project.clone()).await {
+            Err(failure) if failure.exit != Exit::WaitFailed => return Err(failure),
+            result => result.err(),
+        };
+        let members = Members::of(context, project, &keys).await?;
+        let task = loop {
+            match (wait::ended(&members, &known).await?.into_iter().next(), failure.take()) {
+                (Some(task), _) => break task,
+                (None, Some(failure)) => return Err(failure),
+                (None, None) => tokio::time::sleep(POLL).await,
+            }
+        };
+        if let Err(failure) = Box::pin(Logs::default().show_task(context, &task)).await {
+            context.output.note(&format!("The output is not available: {failure}"));
+        }
+        Box::pin(Stop::of(keys, limit).run(context, files)).await?;
+        wait::report(context, &task)
+    }
+
     /// Returns the selected services and all their dependencies, without `key`.
     fn services_beside(&self, project: &Project, key: &str) -> Result<Vec<String>, Failure> {
-        let (services, named, mut found) =
-            (&project.model["services"], &self.selection.services, BTreeSet::new());
-        let all = compose::entries(services).map(|(name, _)| name).filter(|_| named.is_empty());
-        let mut left: Vec<&str> = named.iter().map(String::as_str).chain(all).chain([key]).collect();
-        while let Some(name) = left.pop() {
-            let needs = &services[name]["depends_on"];
-            if needs.get(key).is_some() {
-                return Err(Failure::usage(format!(
-                    "--exit-code-from runs {key} last, but {name} depends on it"
-                )));
-            }
-            if found.insert(name) && !self.selection.no_deps {
-                left.extend(
-                    compose::entries(needs).map(|(name, _)| name).filter(|name| services.get(name).is_some()),
-                );
-            }
+        let mut named = self.selection.services.clone();
+        if !named.is_empty() {
+            named.push(key.to_owned());
         }
-        Ok(found.into_iter().filter(|name| *name != key).map(str::to_owned).collect())
+        let mut found = with_dependencies(project, &named, self.selection.no_deps);
+        if let Some(name) =
+            found.iter().find(|name| project.model["services"][name]["depends_on"].get(key).is_some())
+        {
+            return Err(Failure::usage(format!(
+                "--exit-code-from runs {key} last, but {name} depends on it"
+            )));
+        }
+        found.retain(|name| name != key);
+        Ok(found)
     }
 
     async fn deploy(self, context: &Context, files: &Files, project: Project) -> Result<(), Failure> {
@@ -155,6 +200,40 @@ impl Up {
         context.output.note("Following the logs. Ctrl-C leaves the services running.");
         let members = Members::of(context, project, &apply.selection.services).await?;
         Logs::following().show(context, &members).await
+    }
+}
+
+/// Returns the `named` services, or all if none is named, with those that they depend on.
+fn with_dependencies(project: &Project, named: &[String], no_deps: bool) -> Vec<String> {
+    let (services, mut found) = (&project.model["services"], BTreeSet::new());
+    let all = compose::entries(services).map(|(name, _)| name).filter(|_| named.is_empty());
+    let mut left: Vec<&str> = named.iter().map(String::as_str).chain(all).collect();
+    while let Some(name) = left.pop() {
+        if found.insert(name) && !no_deps {
+            let needs = compose::entries(&services[name]["depends_on"]).map(|(name, _)| name);
+            left.extend(needs.filter(|name| services.get(name).is_some()));
+        }
+    }
+    found.into_iter().map(str::to_owned).collect()
+}
+
+// === impl Create ===
+
+impl Create {
+    /// Compose would also stop and recreate a service that has changed, which is an outage.
+    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
+        let project = files.load(&self.services)?;
+        let mut services = with_dependencies(&project, &self.services, false);
+        let members = Members::of(context, project.clone(), &services).await?;
+        services.retain(|key| members.services.iter().all(|it| members.key(it.service_name()) != key));
+        if services.is_empty() {
+            context.output.note("The services exist. `up` applies changes to them.");
+            return Ok(());
+        }
+        let selection = Selection { services, no_deps: true, is_stopped: true, ..Selection::default() };
+        let apply = Apply { selection, no_build: self.no_build, ..files.apply(&[]) };
+        let former_name = apply.plain_name(Some(&project.model));
+        Box::pin(apply.deploy(context, project, former_name)).await.map(drop)
     }
 }
 
