@@ -102,6 +102,42 @@ async fn a_service_stays_on_its_own_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_version_must_pass_the_health_check_of_its_image() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
+    run_script(&fleet, "image_health.sh", &[fleet.engine(0).address()]).await;
+    drop(proxy);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_container_sees_what_it_sees_under_docker_compose() {
+    let Some(compose) = require_docker_compose().filter(|_| require_hosts() && require_shell_image()) else {
+        return;
+    };
+    if !require_software(&[NGINX]) {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().limit(LIMIT).start().await;
+    fleet.load_images(&[NGINX]).unwrap();
+    run_script(&fleet, "surroundings.sh", &[fleet.engine(0).address(), &compose.to_string_lossy()]).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_create_wait_and_abort_as_with_docker_compose() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    run_script(&fleet, "scripts.sh", &[]).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_script_has_the_same_results_under_docker_compose_and_on_three_machines() {
     let Some((disk, compose)) = require_system(System::Debian13).zip(require_docker_compose()) else {
         return;
