@@ -230,9 +230,9 @@ const EIP: Spec = Spec {
 const NAT_GATEWAY: Spec = Spec {
     name: "AWS::EC2::NatGateway",
     mutable: "Tags",
-    immutable: "AllocationId ConnectivityType PrivateIpAddress SubnetId",
-    no_effect: "MaxDrainDurationSeconds SecondaryAllocationIds SecondaryPrivateIpAddressCount SecondaryPrivateIpAddresses",
-    required: "SubnetId",
+    immutable: "AllocationId AvailabilityMode ConnectivityType PrivateIpAddress SubnetId VpcId",
+    no_effect: "AvailabilityZoneAddresses MaxDrainDurationSeconds SecondaryAllocationIds SecondaryPrivateIpAddressCount \
+        SecondaryPrivateIpAddresses",
     find: Find::ByToken(Read::At(Call("DescribeNatGateways", by_token), "natGatewaySet/0")),
     create: Some(Read::At(
         Call("CreateNatGateway", |r| r.except("Tags", tagged(r, "natgateway"))),

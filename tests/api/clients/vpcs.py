@@ -127,6 +127,28 @@ assert only(elb.create_target_group(Name="web", Protocol="HTTP", Port=80, VpcId=
 refused("DependencyViolation", ec2.delete_subnet, SubnetId=third)
 elb.delete_load_balancer(LoadBalancerArn=balancer["LoadBalancerArn"])
 
+# Options without effect are read back.
+spare = [ec2.allocate_address(Domain="vpc")["AllocationId"] for _ in range(2)]
+REGIONAL = {"VpcId": vpc, "AvailabilityMode": "regional"}
+for options, expected, allocations in [
+    (REGIONAL, {**REGIONAL, "AutoProvisionZones": "enabled"}, []),
+    ({**REGIONAL, "AvailabilityZoneAddresses": [{"AvailabilityZone": "us-east-1a", "AllocationIds": spare}]}, {"AutoProvisionZones": "disabled"}, spare),
+    ({"SubnetId": public, "AllocationId": spare[0], "SecondaryAllocationIds": spare[1:]}, {"AvailabilityMode": "zonal"}, spare),
+    ({"SubnetId": public, "ConnectivityType": "private", "SecondaryPrivateIpAddressCount": 2}, {"ConnectivityType": "private"}, [None] * 3),
+]:
+    made = ec2.create_nat_gateway(**options)["NatGateway"]["NatGatewayId"]
+    found = only(ec2.describe_nat_gateways(NatGatewayIds=[made]))
+    assert expected.items() <= found.items(), found
+    assert [it.get("AllocationId") for it in found["NatGatewayAddresses"]] == allocations, found
+    if allocations == spare:
+        refused("InvalidIPAddress.InUse", ec2.release_address, AllocationId=spare[1])
+    ec2.delete_nat_gateway(NatGatewayId=made)
+for allocation in spare:
+    ec2.release_address(AllocationId=allocation)
+refused("InvalidParameterValue", ec2.create_nat_gateway, SubnetId=public, **REGIONAL)
+ec2.modify_vpc_endpoint(VpcEndpointId=endpoint, IpAddressType="dualstack")
+assert only(ec2.describe_vpc_endpoints(VpcEndpointIds=[endpoint]))["IpAddressType"] == "dualstack"
+
 # Deletion, with the codes that tell a client that something is gone.
 ec2.delete_nat_gateway(NatGatewayId=nat)
 assert only(ec2.describe_route_tables(RouteTableIds=[table]))["Routes"][2]["State"] == "blackhole"

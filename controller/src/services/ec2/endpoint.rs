@@ -110,7 +110,7 @@ fn endpoint(endpoint: &Resource<Endpoint>, catalog: &Catalog<'_>) -> pb::VpcEndp
         route_table_ids: spec.tables.iter().filter(|id| catalog.find(id).is_some()).cloned().collect(),
         subnet_ids: spec.subnets.iter().cloned().collect(),
         groups: spec.groups.iter().map(|id| group_identifier(id, view)).collect(),
-        ip_address_type: text("ipv4"),
+        ip_address_type: text(endpoint.spec.ip_address_type.as_deref().unwrap_or("ipv4")),
         private_dns_enabled: Some(spec.private_dns),
         dns_options: Some(pb::EndpointDnsOptions {
             dns_record_ip_type: text(&spec.dns_record_type),

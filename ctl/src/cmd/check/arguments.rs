@@ -117,8 +117,9 @@ mod tests {
                 json!({"initial_lifecycle_hook": [{}]}),
                 "initial_lifecycle_hook is not supported.",
             ),
-            ("aws_nat_gateway", json!({"availability_mode": "regional"}), "availability_mode must be zonal."),
-            ("aws_nat_gateway", json!({"availability_mode": "zonal", "vpc_id": "vpc-1"}), ""),
+            ("aws_eip", json!({"public_ipv4_pool": "pool-1"}), "public_ipv4_pool must be amazon."),
+            ("aws_eip", json!({"public_ipv4_pool": "amazon"}), ""),
+            ("aws_nat_gateway", json!({"availability_mode": "regional", "vpc_id": "vpc-1"}), ""),
             (
                 "aws_route_table",
                 json!({"route": [{"transit_gateway_id": "t"}]}),

@@ -15,6 +15,8 @@ pub const VPCS: usize = 500;
 pub const VPC_RESOURCES: usize = 5_000;
 /// The maximum number of elastic IP addresses in a region; more are rejected. They come from one /24.
 pub const ADDRESSES: usize = 250;
+/// The maximum number of secondary or zonal addresses of a NAT gateway; more are rejected.
+pub const NAT_ADDRESSES: usize = 96;
 /// The maximum number of CIDR blocks of a VPC in each address family; more are rejected. Source: VPC quotas.
 pub const CIDRS_PER_VPC: usize = 5;
 /// The maximum number of routes in a route table; more are rejected.

@@ -23,6 +23,8 @@ pub use kind::{Kind, Spec};
 
 /// The feature level that VPCs require.
 pub const LEVEL: u32 = 16;
+/// The feature level of regional NAT gateways, their further addresses, and endpoints with IPv6.
+const OPTIONS_LEVEL: u32 = 32;
 const PREFIX_LIST_LEVEL: u32 = 27;
 
 /// A block of IPv4 addresses.
@@ -200,14 +202,27 @@ pub struct EgressOnlyGateway {
 /// A NAT gateway. Its only effect is to make a default route active. The hosts do the address translation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NatGateway {
-    /// The VPC of the gateway's subnet.
     pub vpc_id: String,
+    /// Empty for a regional gateway.
     pub subnet_id: String,
     /// The allocation id of the gateway's elastic IP address. `None` for a private gateway.
     pub allocation_id: Option<String>,
     /// The private IP address. It is stored for API compatibility, and has no effect.
     pub private_ip: Option<Ipv4Addr>,
     pub created_at: Timestamp,
+    /// The secondary addresses, or those of a regional gateway's zones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub further_addresses: Vec<NatAddress>,
+}
+
+/// An address of a NAT gateway, which has no effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NatAddress {
+    pub allocation_id: Option<String>,
+    pub private_ip: Option<Ipv4Addr>,
+    /// The zone's name or id, as the request gave it.
+    pub zone: Option<String>,
+    pub zone_id: Option<String>,
 }
 
 /// An elastic IP address. It exists only in the API and is never used in traffic.
@@ -232,6 +247,9 @@ pub struct Endpoint {
     pub private_dns: bool,
     pub dns_record_type: String,
     pub inbound_resolver_only: Option<bool>,
+    /// `dualstack` or `ipv6`. `None` stands for `ipv4`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip_address_type: Option<String>,
     pub created_at: Timestamp,
 }
 
@@ -305,10 +323,30 @@ impl Command {
                 || Subnet::of(spec).is_some_and(|subnet| !subnet.ipv6.is_empty())
                 || EgressOnlyGateway::of(spec).is_some()
         };
+        let has_options = |Resource { spec, .. }: &Resource| {
+            NatGateway::of(spec).is_some_and(|it| it.is_regional() || !it.further_addresses.is_empty())
+                || Endpoint::of(spec).is_some_and(|it| it.ip_address_type.is_some())
+        };
+        if self.put.iter().any(has_options) {
+            return OPTIONS_LEVEL;
+        }
         if self.put.iter().any(|resource| PrefixList::of(&resource.spec).is_some()) {
             return PREFIX_LIST_LEVEL;
         }
         if self.put.iter().any(has_ipv6) { super::ipv6::LEVEL } else { LEVEL }
+    }
+}
+
+// === impl NatGateway ===
+
+impl NatGateway {
+    pub fn is_regional(&self) -> bool {
+        self.subnet_id.is_empty()
+    }
+
+    /// Returns the ids of all its elastic IP addresses.
+    pub fn allocation_ids(&self) -> impl Iterator<Item = &String> {
+        self.allocation_id.iter().chain(self.further_addresses.iter().flat_map(|it| &it.allocation_id))
     }
 }
 

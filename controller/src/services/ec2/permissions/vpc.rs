@@ -166,8 +166,14 @@ fn gateways(operations: &mut Operations) {
     });
     declare!(operations, CreateNatGatewayRequest, |request, needs| {
         new::<NatGateway>(&request.tag_specifications, needs);
-        on::<Subnet>(request.subnet_id(), needs);
-        request.allocation_id.iter().for_each(|id| on::<Address>(id, needs));
+        if request.availability_mode() == "regional" {
+            on::<Vpc>(request.vpc_id(), needs);
+        } else {
+            on::<Subnet>(request.subnet_id(), needs);
+        }
+        let of_zones = request.availability_zone_addresses.iter().flat_map(|zone| &zone.allocation_ids);
+        let ids = request.allocation_id.iter().chain(&request.secondary_allocation_ids).chain(of_zones);
+        ids.for_each(|id| on::<Address>(id, needs));
     });
     declare!(operations, DeleteNatGatewayRequest, |request, needs| {
         on::<NatGateway>(request.nat_gateway_id(), needs);

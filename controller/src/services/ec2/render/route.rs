@@ -6,8 +6,8 @@ use berth_proto::ec2::v1 as pb;
 use berth_state::ec2::view::vpc::{Catalog, is_active};
 use berth_state::state::State;
 use berth_types::ec2::vpc::{
-    Address, Cidr, EgressOnlyGateway, Endpoint, InternetGateway, IpRange, NatGateway, Resource, Route,
-    RouteTable, Subnet, Vpc,
+    Address, Cidr, EgressOnlyGateway, Endpoint, InternetGateway, IpRange, NatAddress, NatGateway, Resource,
+    Route, RouteTable, Subnet, Vpc,
 };
 use berth_validation::ec2::vpc::endpoint::prefix_list_id;
 use berth_validation::ec2::vpc::gateway::{association_id, nat_gateway_using};
@@ -94,24 +94,47 @@ pub(crate) fn egress_only_gateway(gateway: &Resource<EgressOnlyGateway>) -> pb::
 
 pub(crate) fn nat_gateway(gateway: &Resource<NatGateway>, view: &State) -> pb::NatGateway {
     let spec = &gateway.spec;
-    let public = spec.allocation_id.as_deref().and_then(|id| view.vpcs().get::<Address>(id));
+    let (allocation_id, private_ip) = (spec.allocation_id.clone(), spec.private_ip);
+    let primary =
+        (!spec.is_regional()).then(|| NatAddress { allocation_id, private_ip, ..NatAddress::default() });
+    let address = |(at, address): (usize, &NatAddress)| {
+        let public = address.allocation_id.as_deref().and_then(|id| view.vpcs().get::<Address>(id));
+        pb::NatGatewayAddress {
+            allocation_id: address.allocation_id.clone(),
+            association_id: public.map(|_| association_id(&gateway.id)),
+            network_interface_id: None,
+            private_ip: address.private_ip.map(|ip| ip.to_string()),
+            public_ip: public.map(|public| public.ip.to_string()),
+            is_primary: primary.as_ref().map(|_| at == 0),
+            status: text("succeeded"),
+            availability_zone: address.zone.clone(),
+            availability_zone_id: address.zone_id.clone(),
+        }
+    };
+    // On AWS, a regional gateway without addresses of its own gets them automatically.
+    let automatic = spec
+        .is_regional()
+        .then(|| if spec.further_addresses.is_empty() { "enabled" } else { "disabled" }.to_owned());
     pb::NatGateway {
         nat_gateway_id: text(&gateway.id),
         vpc_id: text(&spec.vpc_id),
-        subnet_id: text(&spec.subnet_id),
+        subnet_id: text(&spec.subnet_id).filter(|_| !spec.is_regional()),
         state: text("available"),
-        connectivity_type: text(if spec.allocation_id.is_some() { "public" } else { "private" }),
-        availability_mode: text("zonal"),
+        connectivity_type: text(if spec.allocation_id.is_some() || spec.is_regional() {
+            "public"
+        } else {
+            "private"
+        }),
+        availability_mode: text(if spec.is_regional() { "regional" } else { "zonal" }),
+        auto_scaling_ips: automatic.clone(),
+        auto_provision_zones: automatic,
         create_time: Some(spec.created_at.to_message()),
-        nat_gateway_addresses: vec![pb::NatGatewayAddress {
-            allocation_id: spec.allocation_id.clone(),
-            association_id: public.map(|_| association_id(&gateway.id)),
-            network_interface_id: None,
-            private_ip: spec.private_ip.map(|ip| ip.to_string()),
-            public_ip: public.map(|address| address.ip.to_string()),
-            is_primary: Some(true),
-            status: text("succeeded"),
-        }],
+        nat_gateway_addresses: primary
+            .iter()
+            .chain(&spec.further_addresses)
+            .enumerate()
+            .map(address)
+            .collect(),
         tags: tags(&gateway.tags),
     }
 }

@@ -109,7 +109,10 @@ impl Spec {
             Self::RouteTable(RouteTable { vpc_id, .. }) | Self::Acl(Acl { vpc_id, .. }) => vec![vpc_id],
             Self::EgressOnlyGateway(gateway) => vec![&gateway.vpc_id],
             Self::InternetGateway(gateway) => gateway.vpc_id.iter().collect(),
-            Self::NatGateway(gateway) => gateway.allocation_id.iter().chain([&gateway.subnet_id]).collect(),
+            Self::NatGateway(gateway) => {
+                let place = if gateway.is_regional() { &gateway.vpc_id } else { &gateway.subnet_id };
+                gateway.allocation_ids().chain([place]).collect()
+            }
             Self::Address(_) | Self::KeyPair(_) | Self::PrefixList(_) => Vec::new(),
             // An endpoint's route tables are not listed: as on AWS, they can be deleted while the endpoint uses them.
             Self::Endpoint(endpoint) => endpoint.subnets.iter().chain([&endpoint.vpc_id]).collect(),
@@ -145,7 +148,7 @@ impl Resource {
                     one.vpc_id.is_some() && one.vpc_id == other.vpc_id
                 }
                 (Spec::NatGateway(one), Spec::NatGateway(other)) => {
-                    one.allocation_id.is_some() && one.allocation_id == other.allocation_id
+                    one.allocation_ids().any(|id| other.allocation_ids().any(|it| it == id))
                 }
                 (Spec::Address(one), Spec::Address(other)) => one == other,
                 (Spec::KeyPair(one), Spec::KeyPair(other)) => one.name == other.name,

@@ -70,6 +70,7 @@ pub fn create(
         private_dns: !is_gateway,
         dns_record_type: if is_gateway { "service-defined" } else { "ipv4" }.to_owned(),
         inbound_resolver_only: None,
+        ip_address_type: None,
         created_at: admission.now,
     };
     let settings = pb::ModifyVpcEndpointRequest {
@@ -79,6 +80,7 @@ pub fn create(
         add_security_group_ids: request.security_group_ids.clone(),
         private_dns_enabled: request.private_dns_enabled,
         dns_options: request.dns_options.clone(),
+        ip_address_type: request.ip_address_type.clone(),
         ..Default::default()
     };
     change(&mut spec, &settings, catalog)?;
@@ -116,6 +118,10 @@ fn change(
     request: &pb::ModifyVpcEndpointRequest,
     catalog: &Catalog<'_>,
 ) -> Result<(), ApiError> {
+    if !request.ip_address_type().is_empty() {
+        let kind = one_of("IpAddressType", request.ip_address_type(), &["ipv4", "dualstack", "ipv6"])?;
+        spec.ip_address_type = (kind != "ipv4").then(|| kind.to_owned());
+    }
     spec.tables.retain(|id| !request.remove_route_table_ids.contains(id));
     spec.subnets.retain(|id| !request.remove_subnet_ids.contains(id));
     spec.groups.retain(|id| !request.remove_security_group_ids.contains(id));

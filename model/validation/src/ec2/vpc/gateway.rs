@@ -5,8 +5,8 @@ use core::net::Ipv4Addr;
 use berth_proto::ec2::v1 as pb;
 use berth_state::ec2::view::vpc::Catalog;
 use berth_types::core::error::{ApiError, Ec2Error};
-use berth_types::ec2::limits::ADDRESSES;
-use berth_types::ec2::vpc::{Address, InternetGateway, NatGateway, Resource, Subnet, Vpc};
+use berth_types::ec2::limits::{ADDRESSES, NAT_ADDRESSES};
+use berth_types::ec2::vpc::{Address, InternetGateway, NatAddress, NatGateway, Resource, Subnet, Vpc};
 
 use super::{add, check_not_default, error, find_by_client_token, limit, new, one_of, put, remove, required};
 use crate::{Admission, MaybeAccepted};
@@ -81,33 +81,97 @@ pub fn create_nat(
     catalog: &Catalog<'_>,
     admission: &mut Admission,
 ) -> MaybeAccepted<Resource<NatGateway>> {
-    let subnet = catalog.get::<Subnet>(required("SubnetId", request.subnet_id())?)?;
-    let allocation_id = match one_of("ConnectivityType", request.connectivity_type(), &["public", "private"])?
-    {
-        "public" => Some(catalog.get::<Address>(required("AllocationId", request.allocation_id())?)?.id),
-        _ if request.allocation_id().is_empty() => None,
-        _ => return Err(ApiError::invalid("A private NAT gateway cannot have an AllocationId.")),
+    let is_public =
+        one_of("ConnectivityType", request.connectivity_type(), &["public", "private"])? == "public";
+    let spec = match one_of("AvailabilityMode", request.availability_mode(), &["zonal", "regional"])? {
+        "zonal" => zonal_nat(request, is_public, catalog, admission)?,
+        _ if is_public => regional_nat(request, catalog, admission)?,
+        _ => return Err(ApiError::invalid("A regional NAT gateway cannot be private.")),
     };
-    let is_same = |it: &NatGateway| it.subnet_id == subnet.id && it.allocation_id == allocation_id;
+    if spec.further_addresses.len() > NAT_ADDRESSES {
+        return Err(limit("addresses of a NAT gateway", NAT_ADDRESSES));
+    }
+    let is_same = |it: &NatGateway| NatGateway { created_at: spec.created_at, ..it.clone() } == spec;
     if let Some(gateway) = find_by_client_token(request.client_token(), catalog, is_same)? {
         return Ok((gateway, None));
     }
-    if let Some(user) = allocation_id.as_deref().and_then(|id| nat_gateway_using(id, catalog)) {
-        let text = format!("The elastic IP address is already associated with {user}.");
-        return Err(error(Ec2Error::AlreadyAssociated, text));
+    for id in spec.allocation_ids() {
+        if !is_public {
+            return Err(ApiError::invalid("A private NAT gateway cannot have an AllocationId."));
+        }
+        if let Some(user) = nat_gateway_using(&catalog.get::<Address>(id)?.id, catalog) {
+            let text = format!("The elastic IP address is already associated with {user}.");
+            return Err(error(Ec2Error::AlreadyAssociated, text));
+        }
     }
-    let private_ip = match request.private_ip_address() {
+    add(new(spec, &request.tag_specifications, catalog, admission)?, request.client_token(), catalog)
+}
+
+fn zonal_nat(
+    request: &pb::CreateNatGatewayRequest,
+    is_public: bool,
+    catalog: &Catalog<'_>,
+    admission: &Admission,
+) -> Result<NatGateway, ApiError> {
+    let subnet = catalog.get::<Subnet>(required("SubnetId", request.subnet_id())?)?;
+    if is_public {
+        required("AllocationId", request.allocation_id())?;
+    }
+    if !request.availability_zone_addresses.is_empty() {
+        return Err(ApiError::invalid("Only a regional NAT gateway can have AvailabilityZoneAddresses."));
+    }
+    let private_ip = |given: Option<&String>, number: usize| match given.filter(|text| !text.is_empty()) {
         // AWS reserves the first four addresses of a subnet.
-        "" => subnet.spec.cidr.and_then(|cidr| cidr.addresses().nth(4)),
-        text => {
+        None => Ok(subnet.spec.cidr.and_then(|cidr| cidr.addresses().nth(4 + number))),
+        Some(text) => {
             let is_inside = |ip: &Ipv4Addr| subnet.spec.cidr.is_none_or(|cidr| cidr.contains(*ip));
             let outside = || ApiError::invalid(format!("'{text:.64}' is not an address of {}.", subnet.id));
-            Some(text.parse().ok().filter(is_inside).ok_or_else(outside)?)
+            text.parse().ok().filter(is_inside).map(Some).ok_or_else(outside)
         }
     };
-    let (vpc_id, subnet_id) = (subnet.spec.vpc_id, subnet.id);
-    let spec = NatGateway { vpc_id, subnet_id, allocation_id, private_ip, created_at: admission.now };
-    add(new(spec, &request.tag_specifications, catalog, admission)?, request.client_token(), catalog)
+    let (allocations, ips) = (&request.secondary_allocation_ids, &request.secondary_private_ip_addresses);
+    let count = usize::try_from(request.secondary_private_ip_address_count()).unwrap_or(0);
+    let secondary = |at: usize| {
+        let (allocation_id, private_ip) = (allocations.get(at).cloned(), private_ip(ips.get(at), at + 1)?);
+        Ok(NatAddress { allocation_id, private_ip, ..NatAddress::default() })
+    };
+    // One more than the limit is enough for the caller to reject the request.
+    let count = count.max(allocations.len()).max(ips.len()).min(NAT_ADDRESSES + 1);
+    Ok(NatGateway {
+        vpc_id: subnet.spec.vpc_id.clone(),
+        subnet_id: subnet.id.clone(),
+        allocation_id: request.allocation_id.clone().filter(|id| !id.is_empty()),
+        private_ip: private_ip(request.private_ip_address.as_ref(), 0)?,
+        created_at: admission.now,
+        further_addresses: (0..count).map(secondary).collect::<Result<_, ApiError>>()?,
+    })
+}
+
+fn regional_nat(
+    request: &pb::CreateNatGatewayRequest,
+    catalog: &Catalog<'_>,
+    admission: &Admission,
+) -> Result<NatGateway, ApiError> {
+    if !request.subnet_id().is_empty() || !request.allocation_id().is_empty() {
+        let text = "A regional NAT gateway has a VpcId and AvailabilityZoneAddresses, and no SubnetId or AllocationId.";
+        return Err(ApiError::invalid(text));
+    }
+    let addresses = request.availability_zone_addresses.iter().flat_map(|zone| {
+        zone.allocation_ids.iter().map(|id| NatAddress {
+            allocation_id: Some(id.clone()),
+            private_ip: None,
+            zone: zone.availability_zone.as_ref().map(|name| format!("{name:.64}")),
+            zone_id: zone.availability_zone_id.as_ref().map(|id| format!("{id:.64}")),
+        })
+    });
+    Ok(NatGateway {
+        vpc_id: catalog.get::<Vpc>(required("VpcId", request.vpc_id())?)?.id,
+        subnet_id: String::new(),
+        allocation_id: None,
+        private_ip: None,
+        created_at: admission.now,
+        further_addresses: addresses.take(NAT_ADDRESSES + 1).collect(),
+    })
 }
 
 /// Validates `DeleteNatGateway`, and returns the gateway's id.
@@ -182,7 +246,7 @@ pub fn association_id(nat_gateway_id: &str) -> String {
 /// Returns the id of the NAT gateway that uses an elastic IP address.
 pub fn nat_gateway_using<'a>(allocation_id: &str, catalog: &Catalog<'a>) -> Option<&'a str> {
     let mut gateways = catalog.view.vpcs().all::<NatGateway>();
-    gateways.find(|(_, it)| it.allocation_id.as_deref() == Some(allocation_id)).map(|(id, _)| id)
+    gateways.find(|(_, it)| it.allocation_ids().any(|id| id == allocation_id)).map(|(id, _)| id)
 }
 
 /// Looks up an elastic IP address by its public IP.
