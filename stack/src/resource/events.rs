@@ -57,7 +57,8 @@ const EVENT_BUS: Spec = Spec {
     name: "AWS::Events::EventBus",
     naming: named("Name", 256),
     mutable: "Description Tags",
-    no_effect: "LogConfig",
+    no_effect: "KmsKeyIdentifier LogConfig",
+    check: |r| super::hardening::key_rejection(r, "KmsKeyIdentifier"),
     required: "Name",
     find: Find::ByName(Read::At(Call("DescribeEventBus", by_name), "Arn")),
     create: Some(Read::At(
@@ -75,6 +76,8 @@ const CONNECTION: Spec = Spec {
     name: "AWS::Events::Connection",
     naming: named("Name", 64),
     mutable: "AuthParameters AuthorizationType Description",
+    no_effect: "KmsKeyIdentifier",
+    check: |r| super::hardening::key_rejection(r, "KmsKeyIdentifier"),
     find: Find::ByName(Read::At(Call("DescribeConnection", by_name), "")),
     create: Some(Read::With(|r| {
         Box::pin(async move {

@@ -11,7 +11,7 @@ use super::step::Step;
 pub(super) const TYPES: &[Spec] = &[KEY, ALIAS];
 
 /// The properties that the API stores without effect.
-const PROPERTIES: [&str; 9] = [
+const PROPERTIES: [&str; 10] = [
     "Configuration/ExecuteCommandConfiguration/KmsKeyId",
     "Configuration/ExecuteCommandConfiguration/LogConfiguration/CloudWatchEncryptionEnabled",
     "Configuration/ManagedStorageConfiguration/FargateEphemeralStorageKmsKeyId",
@@ -19,6 +19,7 @@ const PROPERTIES: [&str; 9] = [
     "EncryptionConfiguration/EncryptionType",
     "KmsKeyArn",
     "KmsMasterKeyId",
+    "ServiceConnectConfiguration/Services/0/Tls/KmsKey",
     "VolumeConfigurations/0/ManagedEBSVolume/Encrypted",
     "VolumeConfigurations/0/ManagedEBSVolume/KmsKeyId",
 ];
@@ -39,6 +40,11 @@ const ALIAS: Spec =
 pub(super) fn rejection(r: Step<'_>, problem: &str) -> Option<String> {
     let cure = "After `berth stack hardening ignore`, it is accepted without effect.";
     (!r.context.api.ignores_hardening()).then(|| format!("{problem} {cure}"))
+}
+
+/// Returns the problem with a KMS key in a property that has no effect, unless the installation ignores hardening.
+pub(super) fn key_rejection(r: Step<'_>, property: &str) -> Option<String> {
+    rejection(r, &format!("The property {property} is not supported.")).filter(|_| !is_blank(&r[property]))
 }
 
 /// Returns the names of a resource's properties that ask for encryption with KMS.

@@ -16,7 +16,8 @@ const LOG_GROUP: Spec = Spec {
     name: "AWS::Logs::LogGroup",
     naming: named("LogGroupName", 512),
     mutable: "DeletionProtectionEnabled RetentionInDays Tags",
-    no_effect: "FieldIndexPolicies LogGroupClass",
+    no_effect: "FieldIndexPolicies KmsKeyId LogGroupClass",
+    check: |r| super::hardening::key_rejection(r, "KmsKeyId"),
     find: Find::ByName(Read::Select(
         Call("DescribeLogGroups", |r| json!({"logGroupNamePrefix": r.name()})),
         |r, all| find(&all["logGroups"], "logGroupName", &r.name()),

@@ -9,6 +9,7 @@ from stack import cfn, create, delete, events, invalid, template
 kms, rds, ecr = client("kms"), client("rds"), client("ecr")
 ARN = {"Fn::GetAtt": "Key.Arn"}
 EXEC = {"KmsKeyId": ARN, "Logging": "OVERRIDE", "LogConfiguration": {"CloudWatchLogGroupName": "exec", "CloudWatchEncryptionEnabled": True}}
+API_KEY = {"ApiKeyAuthParameters": {"ApiKeyName": "key", "ApiKeyValue": "value"}}
 RESOURCES = {
     "Key": ("KMS::Key", {"EnableKeyRotation": True}, "Not created"),
     "Alias": ("KMS::Alias", {"AliasName": "alias/shop", "TargetKeyId": {"Ref": "Key"}}, "Not created"),
@@ -16,10 +17,15 @@ RESOURCES = {
     "Cluster": ("ECS::Cluster", {"Configuration": {"ExecuteCommandConfiguration": EXEC}}, "KmsKeyId, CloudWatchEncryptionEnabled"),
     "Images": ("ECR::Repository", {"EncryptionConfiguration": {"EncryptionType": "KMS", "KmsKey": ARN}}, "EncryptionType"),
     "Topic": ("SNS::Topic", {"KmsMasterKeyId": ARN}, "KmsMasterKeyId"),
+    "Logs": ("Logs::LogGroup", {"KmsKeyId": ARN}, "KmsKeyId"),
+    "Bus": ("Events::EventBus", {"Name": "shop", "KmsKeyIdentifier": ARN}, "KmsKeyIdentifier"),
+    "Connection": ("Events::Connection", {"AuthorizationType": "API_KEY", "AuthParameters": API_KEY, "KmsKeyIdentifier": ARN}, "KmsKeyIdentifier"),
 }
 BODY = template({name: {"Type": f"AWS::{kind}", "Properties": properties} for name, (kind, properties, _) in RESOURCES.items()})
 
 invalid("berth stack hardening ignore", cfn.create_stack, StackName="shop", TemplateBody=BODY)
+with_own_key = {"Logs": {"Type": "AWS::Logs::LogGroup", "Properties": {"KmsKeyId": "alias/logs"}}}
+invalid("berth stack hardening ignore", cfn.create_stack, StackName="logs", TemplateBody=template(with_own_key))
 refused("InvalidParameterException", kms.create_key)
 subprocess.run([os.environ["BERTH"], "stack", "hardening", "ignore"], check=True)
 create("shop", BODY)

@@ -52,7 +52,7 @@ pub(super) fn check(
     let mut tables = view.discovery().clone();
     for one in &given.services {
         check_one(one, definition)?;
-        check_tls(one.tls.as_ref(), view)?;
+        check_tls(one.tls.as_ref(), view, admission)?;
         if let Some(name) = name(one, key, (namespace, &tables), admission)? {
             tables = tables.with_service(name.clone());
             names.push(command(Change::PutName(Box::new(name)), None));
@@ -170,10 +170,16 @@ fn check_one(given: &pb::ServiceConnectService, definition: &TaskDefinition) -> 
 
 /// Validates Service Connect TLS settings. Certificates can only come from the installation's own CA, and `kmsKey` is
 /// rejected because their keys are never stored.
-fn check_tls(given: Option<&pb::ServiceConnectTlsConfiguration>, view: &State) -> Result<(), ApiError> {
+fn check_tls(
+    given: Option<&pb::ServiceConnectTlsConfiguration>,
+    view: &State,
+    admission: &Admission,
+) -> Result<(), ApiError> {
     let Some(given) = given else { return Ok(()) };
     if given.kms_key.is_some() {
-        return Err(unsupported("kmsKey of tls (certificate keys are not stored)"));
+        admission
+            .installation
+            .allow_hardening(unsupported("kmsKey of tls (certificate keys are not stored)"))?;
     }
     let own = view.scope().certificate_authority();
     let issuer = given.issuer_certificate_authority.as_ref();

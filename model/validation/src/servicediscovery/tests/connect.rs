@@ -157,7 +157,8 @@ fn invalid_or_unsupported_configurations_are_rejected() {
         ),
         (
             one(json!({"tls": {"issuerCertificateAuthority": {}, "kmsKey": "k"}})),
-            later("kmsKey of tls (certificate keys are not stored)"),
+            later("kmsKey of tls (certificate keys are not stored)")
+                + " After `berth stack hardening ignore`, it is stored without effect.",
         ),
         (one(json!({"ingressPortOverride": 81})), later("ingressPortOverride (tasks have no sidecar proxy)")),
     ];
