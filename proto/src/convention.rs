@@ -93,6 +93,7 @@ pub fn copy_of(response: ecs::DescribeTaskDefinitionResponse) -> ecs::RegisterTa
         runtime_platform: known.runtime_platform,
         enable_fault_injection: known.enable_fault_injection,
         trusted_execution_configuration: known.trusted_execution_configuration,
+        client_token: None,
         empty_fields: None,
     }
 }

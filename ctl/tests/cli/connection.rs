@@ -80,10 +80,7 @@ async fn a_write_with_an_unknown_outcome_is_retried_only_if_it_is_idempotent() {
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "prod\n"), "{}", ran.stderr);
 
     let stage = Fixture::new(Script { unknown: 1, ..Script::default() }).await;
-    let file = stage.home.path().join("web.json");
-    std::fs::write(&file, r#"{"family": "web", "containerDefinitions": [{"name": "web", "image": "web"}]}"#)
-        .expect("the file is written");
-    let ran = stage.berth(&format!("task-definition register --file {}", file.display())).await;
+    let ran = stage.berth("service update web --force-new-deployment").await;
     assert_eq!(ran.code, 4, "{}", ran.stderr);
 }
 

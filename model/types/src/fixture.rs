@@ -71,6 +71,7 @@ pub fn definition(family: &str, revision: u32, cpu_units: u32, memory_mib: u32) 
         registered_by: "test".into(),
         deregistered_at: None,
         delete_requested_at: None,
+        client_token: None,
     }
 }
 

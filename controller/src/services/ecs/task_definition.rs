@@ -3,6 +3,7 @@
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_definitions_server::TaskDefinitions;
 use berth_types::core::enums;
+use berth_types::ecs::task_definition::TOKEN_LEVEL;
 use berth_validation::ecs::task_definition as validate;
 use tonic::Request;
 
@@ -17,15 +18,20 @@ impl TaskDefinitions for Handlers {
         &self,
         mut request: Request<pb::RegisterTaskDefinitionRequest>,
     ) -> RpcResult<pb::RegisterTaskDefinitionResponse> {
-        // Omit `empty_fields` until all controllers support it: an older controller would drop it from its copy of the
-        // state. The task definition works without it.
-        if self.shared().parts.consensus.view().level() < EMPTY_FIELDS_LEVEL {
+        // Omit these fields until all controllers support them: an older controller would drop them from its copy of the
+        // state. The task definition works without them.
+        let level = self.shared().parts.consensus.view().level();
+        if level < EMPTY_FIELDS_LEVEL {
             request.get_mut().empty_fields = None;
         }
-        self.change(
+        if level < TOKEN_LEVEL {
+            request.get_mut().client_token = None;
+        }
+        self.decide(
             request,
-            |request, view, admission| validate::register(request, view, admission),
-            |key, view| {
+            |request, view, admission| validate::register_once(request, view, admission),
+            |done| {
+                let (key, view) = (done.subject, done.view);
                 let definition =
                     view.task_definition(&key).ok_or(Error::DeletedConcurrently("the task definition"))?;
                 Ok(pb::RegisterTaskDefinitionResponse {

@@ -179,6 +179,7 @@ fn as_request(definition: &TaskDefinition) -> pb::RegisterTaskDefinitionRequest 
         runtime_platform: described.runtime_platform,
         enable_fault_injection: described.enable_fault_injection,
         trusted_execution_configuration: described.trusted_execution_configuration,
+        client_token: None,
         empty_fields: described.empty_fields,
     }
 }

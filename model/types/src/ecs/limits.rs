@@ -61,6 +61,10 @@ pub const PLACED_PER_PLAN: usize = 200;
 /// size".
 pub const DEFINITION_BYTES: usize = 65_536;
 
+// Not in the manual.
+/// The number of a family's newest revisions whose client tokens count; an older token registers another revision.
+pub const REVISIONS_WITH_TOKENS: usize = 1_000;
+
 /// The maximum number of revisions in one `DeleteTaskDefinitions` request; more are rejected. Source: ECS API.
 pub const DEFINITIONS_PER_DELETE: usize = 10;
 

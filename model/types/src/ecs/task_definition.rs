@@ -31,7 +31,13 @@ pub struct TaskDefinition {
     pub deregistered_at: Option<Timestamp>,
     /// When deletion of the revision was requested.
     pub delete_requested_at: Option<Timestamp>,
+    /// The token of the request that registered this revision, by which a retry finds it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_token: Option<String>,
 }
+
+/// The feature level from which a revision stores its client token.
+pub const TOKEN_LEVEL: u32 = 32;
 
 /// Whether a task definition revision can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,16 +10,17 @@ use berth_proto::ecs::v1 as pb;
 use berth_state::command::Command;
 use berth_state::ecs::view::name::{self, DefinitionReference};
 use berth_state::state::State;
-use berth_types::core::error::ApiError;
+use berth_types::core::error::{ApiError, Exception};
 use berth_types::core::id::{Family, TaskDefinitionKey};
 use berth_types::core::page::{self, Order};
 use berth_types::core::tag;
 use berth_types::core::wire::Wire;
-use berth_types::ecs::limits::{DEFINITION_BYTES, DEFINITIONS_PER_DELETE};
+use berth_types::ecs::limits::{DEFINITION_BYTES, DEFINITIONS_PER_DELETE, REVISIONS_WITH_TOKENS};
 use berth_types::ecs::task_definition::{Facts, TaskDefinition, TaskDefinitionStatus};
 use prost::Message;
 
-use crate::{Accepted, Admission, ListResult};
+use crate::ecs::service::create::check_token;
+use crate::{Accepted, Admission, ListResult, MaybeAccepted};
 
 pub(super) mod container;
 mod dependency;
@@ -45,6 +46,30 @@ pub fn register(
 ) -> Accepted<TaskDefinitionKey> {
     let definition = build(request, Family::new(request.family()), view, admission)?;
     Ok((definition.key.clone(), Command::RegisterTaskDefinition(Box::new(definition))))
+}
+
+/// Like [`register`], but a retry with the same client token returns the existing revision.
+pub fn register_once(
+    request: &pb::RegisterTaskDefinitionRequest,
+    view: &State,
+    admission: &Admission,
+) -> MaybeAccepted<TaskDefinitionKey> {
+    check_token(request.client_token.as_deref())?;
+    let mut new = build(request, Family::new(request.family()), view, admission)?;
+    new.client_token = request.client_token.clone().filter(|token| !token.is_empty());
+    let known = new.client_token.as_ref().and_then(|token| {
+        let mut newest = view.family(&new.key.family).rev().take(REVISIONS_WITH_TOKENS);
+        newest.find(|it| it.client_token.as_ref() == Some(token))
+    });
+    match known {
+        None => Ok((new.key.clone(), Some(Command::RegisterTaskDefinition(Box::new(new))))),
+        Some(known) if known.definition == new.definition => Ok((known.key.clone(), None)),
+        Some(known) => {
+            let message = "The clientToken was already used with different parameters. Use a new one.";
+            let arn = view.scope().task_definition(&known.key);
+            Err(ApiError::new(Exception::Conflict, message).about(vec![arn]))
+        }
+    }
 }
 
 /// Validates a registration request, and builds the next revision of `family` from it.
@@ -79,6 +104,7 @@ pub(super) fn build(
         registered_by: admission.principal.clone(),
         deregistered_at: None,
         delete_requested_at: None,
+        client_token: None,
     })
 }
 
