@@ -21,6 +21,7 @@ use crate::api::handlers::{Handlers, RpcResult};
 
 mod describe;
 mod filter;
+mod tasks;
 
 impl Watches for Handlers {
     type WatchResourcesStream = BoxStream<'static, Result<pb::WatchResourcesResponse, Status>>;
@@ -32,7 +33,7 @@ impl Watches for Handlers {
         let shared = self.shared().clone();
         let (slot, whole) = (shared.load.open_watch()?, shared.installation().await?);
         let filter = Arc::new(Filter::new(&request, &whole)?);
-        let pb::WatchResourcesRequest { cursor, list_only, .. } = request.into_inner();
+        let pb::WatchResourcesRequest { cursor, list_only, task_filter, .. } = request.into_inner();
         let restored_at = whole.restored_at().map_or(0, |at| at.unix_ms().unsigned_abs());
         let (history, epoch) =
             (shared.parts.consensus.history(), restored_at.wrapping_add(shared.parts.consensus.generation()));
@@ -45,6 +46,7 @@ impl Watches for Handlers {
             events,
             cursor: revision.map(|revision| pb::WatchCursor { revision, epoch }),
             is_list,
+            task_filter: task_filter.clone(),
         };
         let stream = try_stream! {
             let (_slot, mut grown) = (slot, history.subscribe());

@@ -10,16 +10,18 @@ use berth_proto::ecs::v1 as ecs;
 use berth_proto::operation::Operation;
 use berth_raft::history::Step;
 use berth_state::ecs::view::name;
-use berth_state::state::{RegionView, View};
+use berth_state::state::{RegionView, State, View};
 use berth_state::watch::view;
+use berth_types::condition;
 use berth_types::core::error::ApiError;
-use berth_types::core::id::{ClusterName, Region, ServiceKey};
+use berth_types::core::id::{ClusterName, Region, ServiceKey, TaskId};
 use berth_types::iam::access_key::Role;
 use berth_types::watch::{Key, Subject};
 use tonic::Request;
 
 use super::super::conditions::visibility;
 use super::describe;
+use super::tasks::Tasks;
 use crate::api::authorization::probe::Probe;
 use crate::api::error::{Error, Unauthenticated};
 use crate::config::region::SelectedRegion;
@@ -31,6 +33,7 @@ pub(super) struct Filter {
     region: Option<Region>,
     cluster: Option<ClusterName>,
     service: Option<ServiceKey>,
+    tasks: Option<Tasks>,
     probe: Probe,
 }
 
@@ -58,13 +61,16 @@ impl Filter {
         let kinds = KINDS
             .into_iter()
             .filter(|kind| request.kinds.is_empty() || request.kinds().any(|it| it == *kind));
-        Ok(Self { kinds: kinds.collect(), region: view.region().cloned(), cluster, service, probe })
+        let tasks = request.task_filter.as_ref().map(Tasks::new).transpose()?;
+        Ok(Self { kinds: kinds.collect(), region: view.region().cloned(), cluster, service, tasks, probe })
     }
 
     pub(super) fn keys(&self, whole: &View) -> Vec<Key> {
         let region = whole.in_region(self.region.as_ref());
         let keys = self.kinds.iter().flat_map(|kind| view::keys(*kind, whole, &region));
-        keys.filter(|key| view::subject(key, whole, &region).is_some_and(|it| self.selects(&it))).collect()
+        keys.filter(|key| !matches!(key, Key::Task(id) if !self.admits(*id, &region)))
+            .filter(|key| view::subject(key, whole, &region).is_some_and(|it| self.selects(&it)))
+            .collect()
     }
 
     pub(super) fn list(&self, keys: &[Key], whole: &View) -> Vec<ResourceEvent> {
@@ -80,16 +86,18 @@ impl Filter {
             events.get_or_init(|| describe::changes(*kind, &step.before, &step.after))
         });
         let own = all.filter(|(subject, _)| self.selects(subject)).filter_map(|(subject, event)| {
-            // A changed tag can show or hide a resource.
-            let saw = event.r#type() != Type::Added && self.may_see(subject, event, &step.before);
-            let sees = event.r#type() != Type::Removed && self.may_see(subject, event, &step.after);
+            // A changed tag can show or hide a resource, and a task can enter or leave the filter.
+            let shows = |whole| self.matches(subject, event, whole) && self.may_see(subject, event, whole);
+            let saw = event.r#type() != Type::Added && shows(&step.before);
+            let sees = event.r#type() != Type::Removed && shows(&step.after);
             let kind = match (saw, sees) {
                 (false, false) => return None,
                 (false, true) => Type::Added,
                 (true, true) => Type::Modified,
                 (true, false) => Type::Removed,
             };
-            let is_hidden = !sees && event.r#type() == Type::Modified;
+            let is_hidden =
+                !sees && event.r#type() == Type::Modified && !self.may_see(subject, event, &step.after);
             Some(ResourceEvent {
                 r#type: kind.into(),
                 id: event.id.clone(),
@@ -103,6 +111,19 @@ impl Filter {
         subject.region == self.region
             && (self.cluster.is_none() || subject.cluster == self.cluster)
             && (self.service.is_none() || subject.service == self.service)
+    }
+
+    fn matches(&self, subject: &Subject, event: &ResourceEvent, whole: &View) -> bool {
+        match (&event.resource, &subject.resource) {
+            (Some(Resource::Task(_)), condition::Resource::Task(_, id)) if self.tasks.is_some() => {
+                self.admits(*id, &whole.in_region(self.region.as_ref()))
+            }
+            _ => true,
+        }
+    }
+
+    fn admits(&self, id: TaskId, region: &State) -> bool {
+        self.tasks.as_ref().is_none_or(|tasks| region.task(id).is_some_and(|task| tasks.contains(task)))
     }
 
     fn may_see(&self, subject: &Subject, event: &ResourceEvent, whole: &View) -> bool {
