@@ -15,8 +15,9 @@ use berth_proto::ecs::v1::{
 pub use berth_proto::operation::Paged;
 
 use berth_proto::host::v1::{ListHostStatusRequest, ListHostStatusResponse};
+use futures::Stream;
 
-use crate::client::Client;
+use crate::client::{Client, Operation};
 use crate::context::Session;
 use crate::failure::Failure;
 use crate::names::{is_id_prefix, short, without_kind};
@@ -34,6 +35,16 @@ pub async fn definition_copy(session: &Session, arn: &str) -> Result<RegisterTas
         include: vec![TaskDefinitionField::Tags.into()],
     };
     session.client.call(request).await.map(berth_proto::convention::copy_of)
+}
+
+/// Returns the responses of any list operation, and fetches each when it is needed.
+pub fn pages<R: Operation>(client: &Client, request: R) -> impl Stream<Item = Result<R::Response, Failure>> {
+    futures::stream::try_unfold(Some(request), move |request| async move {
+        let Some(mut request) = request else { return Ok(None) };
+        let page = client.call(request.clone()).await?;
+        let next = request.turn_page(&page).then_some(request);
+        Ok(Some((page, next)))
+    })
 }
 
 /// Fetches all pages of a list operation, and returns their entries.

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use berth_process::backoff::Backoff;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::net::Connector;
@@ -22,7 +21,6 @@ use berth_proto::rpc;
 use berth_proto::volume::v1::volumes_client::VolumesClient;
 use berth_proto::volume::v1::{RestoreVolumeRequest, VolumesResponse};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
@@ -30,14 +28,15 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
+use self::failover::Patience;
 use self::idempotency::retry_safety;
-use self::outcome::{CallError, all_controllers_failed, outcome};
 use crate::credentials::{OwnCredentials, is_deploying};
 use crate::failure::{Failure, from_status};
 use crate::profile::Connection;
 use crate::report::Reporter;
 
 mod dry_run;
+mod failover;
 mod idempotency;
 mod outcome;
 
@@ -53,13 +52,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of a transfer, long enough to upload part of an image layer on a slow link or to replicate a large
 /// layer. Keep-alives detect a dead peer sooner.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-
-/// How long a call is retried while controllers respond that they are unavailable, as during an election.
-const ELECTION_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long a command that waits for a result keeps retrying while no controller responds. Long enough to survive a
-/// restart of all controllers.
-const WAIT_RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum accepted response size. A full description of 100 tasks is far smaller.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
@@ -84,7 +76,9 @@ pub struct Client {
     /// Opens a dedicated connection to a controller.
     connect: Connect,
     embedded: Option<Arc<dyn Embedded>>,
-    for_waits: bool,
+    patience: Patience,
+    /// Whether the client may ask the controllers which of them works. Without a key, that would be audited as a failure.
+    may_probe: bool,
     call_timeout: Duration,
     dry_run: Option<Arc<dry_run::DryRun>>,
     reporter: Reporter,
@@ -157,7 +151,8 @@ impl Client {
             preferred: Arc::default(),
             connect,
             embedded: None,
-            for_waits: false,
+            patience: Patience::Election,
+            may_probe: connection.access_key.is_some() && connection.endpoints.len() > 1,
             call_timeout: CALL_TIMEOUT,
             dry_run: None,
             reporter: Reporter::default(),
@@ -173,7 +168,8 @@ impl Client {
             preferred: Arc::default(),
             connect: Arc::new(|_| unreachable!("there is no controller to connect to")),
             embedded: Some(transport),
-            for_waits: false,
+            patience: Patience::Election,
+            may_probe: false,
             call_timeout: CALL_TIMEOUT,
             dry_run: None,
             reporter,
@@ -194,7 +190,19 @@ impl Client {
     /// Returns a copy of this client that keeps retrying while the controllers are briefly unreachable. Used by
     /// commands that wait for a result.
     pub fn for_waits(&self) -> Self {
-        Self { for_waits: true, ..self.clone() }
+        let patience = if self.patience == Patience::Election { Patience::Restart } else { self.patience };
+        Self { patience, ..self.clone() }
+    }
+
+    /// Returns a copy of this client that gives each call this much time, for all its attempts together. For a stream,
+    /// it limits only the opening.
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { patience: Patience::Timeout(timeout), ..self.clone() }
+    }
+
+    /// Returns a copy of this client that retries until the controllers are back.
+    pub(crate) fn for_outages(&self) -> Self {
+        Self { patience: Patience::Endless, ..self.clone() }
     }
 
     /// Returns whether the controllers are reached through a loopback address, as those of `berth dev` are.
@@ -349,55 +357,6 @@ impl Client {
         };
         let response = self.attempt(retry_safety, &send).await?;
         Ok(*response.downcast().expect("the response has the type that `send` boxed"))
-    }
-
-    /// Runs the retry and failover loop. The call is type-erased, so that the loop is compiled once for all operations.
-    async fn attempt(
-        &self,
-        retry_safety: RetrySafety,
-        send: &(dyn Fn(&Controller) -> PendingCall + Sync),
-    ) -> Result<Box<dyn Any + Send>, Failure> {
-        let started = Instant::now();
-        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1), Entropy::system());
-        let mut unknown_outcome = None;
-        loop {
-            let mut refusals = Vec::new();
-            let mut any_reached = false;
-            let first = self.preferred.load(Ordering::Relaxed);
-            for step in 0..self.controllers.len() {
-                let index = (first + step) % self.controllers.len();
-                let controller = &self.controllers[index];
-                match outcome(
-                    retry_safety,
-                    self.call_timeout,
-                    timeout(self.call_timeout, send(controller)).await,
-                ) {
-                    Ok(response) => {
-                        self.preferred.store(index, Ordering::Relaxed);
-                        return Ok(response);
-                    }
-                    Err(CallError::Fatal(failure)) => return Err(failure),
-                    Err(CallError::UnknownOutcome(failure)) => {
-                        any_reached = true;
-                        unknown_outcome = Some(failure);
-                    }
-                    Err(CallError::TryNext { reason, unreachable }) => {
-                        any_reached |= !unreachable;
-                        refusals.push((controller.address.as_str(), reason));
-                    }
-                }
-            }
-            let patience = match (self.for_waits, any_reached) {
-                (true, _) => WAIT_RETRY_TIMEOUT,
-                (false, true) => ELECTION_RETRY_TIMEOUT,
-                (false, false) => Duration::ZERO,
-            };
-            if started.elapsed() >= patience {
-                // That the request may have taken effect matters more to the user than why later attempts failed.
-                return Err(unknown_outcome.unwrap_or_else(|| all_controllers_failed(&refusals, any_reached)));
-            }
-            tokio::time::sleep(backoff.next_delay()).await;
-        }
     }
 }
 

@@ -7,8 +7,8 @@ use std::fmt;
 
 mod status;
 
-pub(crate) use status::was_not_sent;
 pub use status::{from_status, is_connection_loss, to_status};
+pub(crate) use status::{is_throttled, was_not_sent};
 
 /// The exit status of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +117,17 @@ impl Failure {
     /// Whether the cluster responded with this AWS exception.
     pub fn is(&self, exception: &str) -> bool {
         self.message == exception || self.message.ends_with(&format!("({exception})"))
+    }
+
+    /// Returns the name of the AWS exception with which the cluster responded, for a `match`.
+    pub fn exception(&self) -> Option<&str> {
+        let name = match self.message.strip_suffix(')') {
+            Some(rest) => rest.rsplit_once(" (")?.1,
+            None => &self.message,
+        };
+        let is_name = name.starts_with(char::is_uppercase)
+            && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '.');
+        is_name.then_some(name)
     }
 
     pub(crate) fn is_unknown_operation(&self) -> bool {

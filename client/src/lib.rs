@@ -1,7 +1,7 @@
 //! The client library of Berth, on which the `berth` CLI is built. See docs/grpc.md.
 //!
 //! [`Context::connect`] returns a [`Session`], whose [`Client`] sends any request of [`proto`]. It signs tokens, fails over
-//! between controllers, and retries what is safe to retry. [`api`] pages through lists, [`wait`] waits for services,
+//! between controllers, and retries what is safe to retry. [`api`] pages through lists, [`wait`] waits for services and tasks,
 //! [`watch`], [`events`] and [`logs`] follow streams, and [`deploy`] deploys a Compose project.
 //!
 //! The library prints nothing, and reports its progress to an [`Observer`]. Items that this documentation hides serve

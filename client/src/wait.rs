@@ -5,6 +5,9 @@ use std::time::Duration;
 pub mod machines;
 pub mod release;
 pub mod service;
+mod status;
+
+pub use status::{services_inactive, services_stable, tasks_running, tasks_stopped};
 
 /// The polling interval while waiting: short enough to feel responsive, and long enough not to burden a controller.
 pub const POLL: Duration = Duration::from_millis(250);

@@ -7,11 +7,13 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Streaming};
 
 use crate::client::Client;
-use crate::failure::{Failure, from_status, is_connection_loss};
+use crate::failure::{Failure, from_status, is_connection_loss, is_throttled};
 
 /// A controller sends a cursor every five seconds, so one that is silent for this long is frozen or cut off.
 const SILENCE: Duration = Duration::from_secs(20);
 const RESUME_DELAY: Duration = Duration::from_millis(100);
+const FILTER_IGNORED: &str =
+    "This controller cannot filter tasks. Upgrade all controllers. (UnsupportedFeatureException)";
 
 pub struct Watch {
     client: Client,
@@ -39,7 +41,8 @@ impl Watch {
     /// Returns the whole list, and then one whole revision at a time. Cancel-safe.
     ///
     /// If the watch falls too far behind, this returns a new list. A request with a cursor fails with
-    /// `CursorExpiredException` instead. After any other error, the next call continues without a gap.
+    /// `CursorExpiredException` instead. After any other error, the next call continues without a gap. Once a controller
+    /// has responded, the watch waits for the end of any outage.
     pub async fn next(&mut self) -> Result<WatchResourcesResponse, Failure> {
         loop {
             match self.read().await {
@@ -61,6 +64,11 @@ impl Watch {
             };
             let received = timeout(SILENCE, stream.message()).await;
             if let Ok(Ok(Some(mut response))) = received {
+                if self.request.task_filter.is_some() && response.task_filter.is_none() {
+                    self.stream = None;
+                    return Err(Failure::rejected(FILTER_IGNORED));
+                }
+                self.client = self.client.for_outages();
                 self.pending.append(&mut response.events);
                 if response.cursor.is_none() {
                     continue;
@@ -70,7 +78,9 @@ impl Watch {
             }
             self.stream = None;
             if let Ok(Err(status)) = received
-                && !(is_connection_loss(&status) || status.code() == Code::Unavailable)
+                && !(is_connection_loss(&status)
+                    || is_throttled(&status)
+                    || status.code() == Code::Unavailable)
             {
                 return Err(from_status(&status));
             }

@@ -10,6 +10,21 @@ use super::{messages, path};
 const READS: [&str; 4] = ["BatchGet", "Describe", "Get", "List"];
 /// Lists in a page that are not its entries.
 const ASIDES: [&str; 2] = ["failures", "owning_accounts"];
+/// The ways in which lists continue: fields of a response, each with the field of the next request that takes its value.
+/// The first way that fits counts. The Python and Go clients have the same table.
+const CURSORS: [&[(&str, &str)]; 7] = [
+    &[("next_token", "next_token")],
+    &[("next_forward_token", "next_token")],
+    &[("next_marker", "marker")],
+    &[("next_marker", "start_after")],
+    &[("marker", "marker")],
+    &[("next_dns_name", "dns_name"), ("next_hosted_zone_id", "hosted_zone_id")],
+    &[
+        ("next_record_name", "start_record_name"),
+        ("next_record_type", "start_record_type"),
+        ("next_record_identifier", "start_record_identifier"),
+    ],
+];
 
 pub(crate) fn impls(pool: &DescriptorPool) -> Result<String, std::fmt::Error> {
     let mut code = String::new();
@@ -50,6 +65,7 @@ fn operation(code: &mut String, method: &MethodDescriptor) -> std::fmt::Result {
             "#[inline] fn client_token_mut(&mut self) -> Option<&mut Option<String>> {{ Some(&mut self.client_token) }}"
         )?;
     }
+    turn_page(code, method)?;
     writeln!(code, "}}")?;
     let output = method.output();
     let lists: Vec<FieldDescriptor> =
@@ -64,6 +80,24 @@ fn operation(code: &mut String, method: &MethodDescriptor) -> std::fmt::Result {
         writeln!(code, "paged!({request}, {}, {entry});", list.name())?;
     }
     Ok(())
+}
+
+fn turn_page(code: &mut String, method: &MethodDescriptor) -> std::fmt::Result {
+    let (request, page) = (method.input(), method.output());
+    let fits = |(from, to): &(&str, &str)| {
+        page.get_field_by_name(from).is_some() && request.get_field_by_name(to).is_some()
+    };
+    let Some(cursor) = CURSORS.into_iter().find(|cursor| cursor.iter().all(fits)) else { return Ok(()) };
+    let first = cursor[0].0;
+    let getter = if has_optional_text(&page, first) { "()" } else { "" };
+    // GetLogEvents repeats its token at the end.
+    let moves = Vec::from_iter(cursor.iter().map(|(from, to)| format!("self.{to} != page.{from}")));
+    writeln!(code, "#[inline] fn turn_page(&mut self, page: &Self::Response) -> bool {{")?;
+    writeln!(code, "let has_moved = {};", moves.join(" || "))?;
+    for (from, to) in cursor {
+        writeln!(code, "self.{to}.clone_from(&page.{from});")?;
+    }
+    writeln!(code, "has_moved && !page.{first}{getter}.is_empty() }}")
 }
 
 fn has_optional_text(message: &MessageDescriptor, name: &str) -> bool {

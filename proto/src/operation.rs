@@ -19,6 +19,11 @@ pub trait Operation: Named + Clone {
     fn client_token_mut(&mut self) -> Option<&mut Option<String>> {
         None
     }
+
+    /// Makes this the request for the page after `page`. Returns `false` if there is none.
+    fn turn_page(&mut self, _page: &Self::Response) -> bool {
+        false
+    }
 }
 
 /// The request of an RPC that responds with a stream.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
 
 use super::RetrySafety;
-use crate::failure::{Failure, from_status, was_not_sent};
+use crate::failure::{Failure, from_status, is_throttled, was_not_sent};
 
 /// The reason why a call to one controller failed.
 pub(super) enum CallError {
@@ -16,6 +17,8 @@ pub(super) enum CallError {
     },
     /// The controller does not know whether an idempotent request took effect, as when the leader stops during a write.
     UnknownOutcome(Failure),
+    /// The controller has refused the request for now, and suggests this delay.
+    Throttled(Failure, Duration),
     Fatal(Failure),
 }
 
@@ -26,7 +29,7 @@ pub(super) fn all_controllers_failed(refusals: &[(&str, String)], any_reached: b
         return Failure::unreachable(format!("no controller can serve the request now: {detail}"))
             .hint("is a quorum of controllers running? Check with `berth controller list`");
     }
-    if CLOCK_SKEW_PHRASES.iter().any(|word| detail.contains(word)) {
+    if names_clock_skew(&detail) {
         return Failure::unreachable(format!(
             "this host's clock differs too much from the controllers': {detail}"
         ))
@@ -66,6 +69,10 @@ pub(super) fn outcome<T>(
         Ok(Err(status)) if was_not_sent(&status) => {
             Err(CallError::TryNext { reason: cause(&status), unreachable: true })
         }
+        Ok(Err(status)) if is_throttled(&status) => {
+            let delay = status.get_details_retry_info().and_then(|it| it.retry_delay);
+            Err(CallError::Throttled(from_status(&status), delay.unwrap_or_default()))
+        }
         Ok(Err(status)) if retry_safety == RetrySafety::Safe && is_transient(&status) => {
             Err(CallError::TryNext { reason: cause(&status), unreachable: false })
         }
@@ -81,17 +88,28 @@ pub(super) fn outcome<T>(
         Err(_) if retry_safety == RetrySafety::Safe => {
             Err(CallError::TryNext { reason: format!("no response in {limit:?}"), unreachable: true })
         }
-        Err(_) => Err(CallError::Fatal(
-            Failure::timed_out(format!("the controller did not respond within {limit:?}"))
-                .hint("the request may have taken effect: check before you retry it"),
-        )),
+        Err(_) => Err(CallError::Fatal(no_response(limit))),
     }
+}
+
+pub(super) fn no_response(limit: Duration) -> Failure {
+    Failure::timed_out(format!("the controller did not respond within {limit:?}"))
+        .hint("the request may have taken effect: check before you retry it")
+}
+
+/// Returns whether an error is a working controller's own answer.
+pub(super) fn is_answer(status: &Status) -> bool {
+    !is_transient(status) && status.code() != Code::DeadlineExceeded
+}
+
+/// Returns whether a controller's error message blames the clocks.
+pub(super) fn names_clock_skew(message: &str) -> bool {
+    CLOCK_SKEW_PHRASES.iter().any(|word| message.contains(word))
 }
 
 /// Returns whether a controller rejected the token as expired or not yet valid, which indicates clock skew.
 fn is_clock_skew(status: &Status) -> bool {
-    status.code() == Code::Unauthenticated
-        && CLOCK_SKEW_PHRASES.iter().any(|word| status.message().contains(word))
+    status.code() == Code::Unauthenticated && names_clock_skew(status.message())
 }
 
 /// Phrases in a controller's error message that indicate clock skew.

@@ -83,6 +83,11 @@ pub fn is_connection_loss(status: &Status) -> bool {
     ) && reason(status).is_none()
 }
 
+/// An exceeded quota has the same code as throttling, but does not pass by itself.
+pub(crate) fn is_throttled(status: &Status) -> bool {
+    reason(status).is_some_and(|name| name == "ThrottlingException")
+}
+
 /// Returns the AWS exception name in a status, if it has one.
 fn reason(status: &Status) -> Option<String> {
     let details = status.get_details_error_info()?;
@@ -254,6 +259,8 @@ mod tests {
             failure.message,
             "The service cannot be stopped while it is scaled above 0. (InvalidParameterException)"
         );
+        assert_eq!(failure.exception(), Some("InvalidParameterException"));
+        assert_eq!(Failure::usage("cannot read the file (os error 2)").exception(), None);
         assert!(failure.hint.expect("the failure has a hint").contains("--force"));
     }
 

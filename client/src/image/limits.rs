@@ -19,8 +19,6 @@ pub(super) const ERROR_LINES: usize = 30;
 pub(super) const PARALLEL_LAYERS: usize = 4;
 /// The number of attempts to upload one layer before the push fails.
 pub(super) const UPLOAD_ATTEMPTS: u32 = 5;
-/// The number of attempts of a throttled request before the push fails.
-pub(super) const THROTTLED_ATTEMPTS: u32 = 8;
 /// The maximum size of an upload part, even if the controller suggests more. Source: ECR's limit for `layerPartBlob`.
 pub(super) const PART_BYTES: u64 = 20 << 20;
 /// The maximum number of layers in the digest cache; the oldest are dropped.

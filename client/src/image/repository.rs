@@ -7,8 +7,8 @@ use berth_process::entropy::Entropy;
 use berth_proto::ecr::v1 as ecr;
 
 use super::blob::{Blob, Descriptor};
-use super::limits::{PART_BYTES, THROTTLED_ATTEMPTS, UPLOAD_ATTEMPTS};
-use crate::client::{Client, Operation};
+use super::limits::{PART_BYTES, UPLOAD_ATTEMPTS};
+use crate::client::Client;
 use crate::context::Session;
 use crate::failure::{Exit, Failure, OrUsage as _};
 
@@ -69,11 +69,10 @@ impl Repository {
             ecr::CreateRepositoryRequest { repository_name: self.name_field(), ..Default::default() };
         let tag = ecr::Tag { key: Some(crate::owner::GENERATED.to_owned()), value: Some("true".to_owned()) };
         let tags = Vec::from_iter(self.holds_builds.then_some(tag));
-        let created = match call(&self.client, ecr::CreateRepositoryRequest { tags, ..request.clone() }).await
-        {
+        let created = match self.client.call(ecr::CreateRepositoryRequest { tags, ..request.clone() }).await {
             // A policy that was written for an earlier version may not allow tags.
             Err(failure) if self.holds_builds && failure.is("AccessDeniedException") => {
-                call(&self.client, request).await
+                self.client.call(request).await
             }
             created => created,
         };
@@ -97,7 +96,7 @@ impl Repository {
             image_ids: vec![id],
             ..Default::default()
         };
-        match call(&self.client, request).await {
+        match self.client.call(request).await {
             Err(failure)
                 if failure.is("ImageNotFoundException") || failure.is("RepositoryNotFoundException") =>
             {
@@ -118,7 +117,7 @@ impl Repository {
         };
         // Check for the blob first, because a failed mount would leave an upload open.
         has_blob(&self.client, from, blob).await.unwrap_or(false)
-            && call(&self.client, request).await.is_ok_and(|started| started.upload_id.is_none())
+            && self.client.call(request).await.is_ok_and(|started| started.upload_id.is_none())
     }
 
     /// Uploads a blob, and starts over if the upload is interrupted. Calls `report` with the number of bytes uploaded
@@ -163,7 +162,7 @@ impl Repository {
             image_digest: Some(Descriptor::of(manifest.as_bytes()).digest),
             ..Default::default()
         };
-        match call(&self.client, request).await {
+        match self.client.call(request).await {
             Err(failure) if !failure.is("ImageAlreadyExistsException") => Err(failure),
             _ => Ok(()),
         }
@@ -172,7 +171,7 @@ impl Repository {
     async fn upload_once(&self, blob: &Blob, report: &dyn Fn(u64)) -> Result<(), Failure> {
         let request =
             ecr::InitiateLayerUploadRequest { repository_name: self.name_field(), ..Default::default() };
-        let started = call(&self.client, request).await?;
+        let started = self.client.call(request).await?;
         let suggested = u64::try_from(started.part_size()).ok().filter(|size| *size > 0);
         let part_size = suggested.unwrap_or(PART_BYTES).min(PART_BYTES);
         let mut sent = 0;
@@ -189,7 +188,7 @@ impl Repository {
                 layer_part_blob: Some(part),
                 ..Default::default()
             };
-            call(&self.transfers, request).await?;
+            self.transfers.call(request).await?;
             sent = end;
         }
         report(sent);
@@ -199,7 +198,7 @@ impl Repository {
             layer_digests: vec![blob.descriptor.digest.clone()],
             ..Default::default()
         };
-        call(&self.transfers, request).await.map(drop)
+        self.transfers.call(request).await.map(drop)
     }
 
     fn name_field(&self) -> Option<String> {
@@ -210,7 +209,7 @@ impl Repository {
 async fn describe(client: &Client, name: &str) -> Result<Option<ecr::Repository>, Failure> {
     let request =
         ecr::DescribeRepositoriesRequest { repository_names: vec![name.to_owned()], ..Default::default() };
-    match call(client, request).await {
+    match client.call(request).await {
         Err(failure) if failure.is("RepositoryNotFoundException") => Ok(None),
         found => Ok(found?.repositories.pop()),
     }
@@ -225,21 +224,7 @@ async fn has_blob(client: &Client, repository: &str, blob: &Descriptor) -> Resul
     let is_it = |layer: &ecr::Layer| {
         layer.layer_availability() == "AVAILABLE" && u64::try_from(layer.layer_size()) == Ok(blob.size)
     };
-    Ok(call(client, request).await?.layers.iter().any(is_it))
-}
-
-/// Sends a request, and retries with backoff if it is throttled. A push sends many requests in a short time.
-async fn call<R: Operation>(client: &Client, request: R) -> Result<R::Response, Failure> {
-    let mut backoff = backoff();
-    for _ in 1..THROTTLED_ATTEMPTS {
-        match client.call(request.clone()).await {
-            Err(failure) if failure.is("ThrottlingException") => {
-                tokio::time::sleep(backoff.next_delay()).await
-            }
-            outcome => return outcome,
-        }
-    }
-    client.call(request).await
+    Ok(client.call(request).await?.layers.iter().any(is_it))
 }
 
 fn backoff() -> Backoff {
