@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"errors"
-	mathrand "math/rand/v2"
 	"net"
 	"regexp"
 	"strings"
@@ -16,11 +15,9 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -29,10 +26,7 @@ import (
 	adminv1 "berth/admin/v1"
 )
 
-const (
-	retryFor   = time.Minute
-	renewAfter = 2 * time.Minute
-)
+const renewAfter = 2 * time.Minute
 
 var reads = regexp.MustCompile(`/(BatchGet|Describe|Get|List)\w*$`)
 
@@ -59,6 +53,11 @@ func Connect(ctx context.Context) (*Conn, error) {
 
 // New returns a connection, which connects at the first call.
 func New(settings Settings) (*Conn, error) {
+	return NewWithOptions(settings)
+}
+
+// NewWithOptions is [New] with further options, such as interceptors. Those see every attempt and every probe.
+func NewWithOptions(settings Settings, options ...grpc.DialOption) (*Conn, error) {
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM([]byte(settings.CACertificate)) || len(settings.Endpoints) == 0 || settings.Credentials == nil {
 		return nil, errors.New("the settings need an endpoint, a CA certificate in PEM form, and credentials")
@@ -69,12 +68,13 @@ func New(settings Settings) (*Conn, error) {
 		if _, _, err := net.SplitHostPort(endpoint); err != nil {
 			endpoint += ":7400"
 		}
-		controller, err := grpc.NewClient(endpoint,
+		controller, err := grpc.NewClient(endpoint, append([]grpc.DialOption{
 			grpc.WithTransportCredentials(credentials.NewClientTLSFromCert(pool, "berth")),
 			grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 5 * time.Second}),
-			// This ends the calls to a frozen controller.
+			// This ends the streams of a frozen controller.
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 10 * time.Second}),
-			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
+			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64 << 20)),
+		}, options...)...)
 		if err != nil {
 			return nil, errors.Join(err, conn.Close())
 		}
@@ -91,65 +91,51 @@ func (c *Conn) Close() (err error) {
 	return err
 }
 
-// Invoke implements [grpc.ClientConnInterface].
+// Invoke implements [grpc.ClientConnInterface]. A status error is an [*Error].
 func (c *Conn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	attempts := c.attempts(ctx)
 	message, isMessage := request.(proto.Message)
 	if !isMessage || !isIdempotent(method, message) {
-		signed, controller, err := c.retry(ctx, probe)
-		if err != nil {
-			return err
+		signed, controller, err := attempts.working()
+		for err == nil {
+			if err = typed(controller.Invoke(signed, method, request, response, options...)); err == nil {
+				return nil
+			}
+			if err = attempts.waitIfThrottled(err); err == nil {
+				signed, err = c.sign(ctx, false)
+			}
 		}
-		return controller.Invoke(signed, method, request, response, options...)
+		return err
 	}
 	if field := message.ProtoReflect().Descriptor().Fields().ByName("client_token"); field != nil && !message.ProtoReflect().Has(field) {
 		message = proto.Clone(message)
 		message.ProtoReflect().Set(field, protoreflect.ValueOfString(rand.Text()))
 	}
-	_, _, err := c.retry(ctx, func(signed context.Context, controller *grpc.ClientConn) error {
+	_, _, err := attempts.repeat(func(signed context.Context, controller *grpc.ClientConn) error {
 		return controller.Invoke(signed, method, message, response, options...)
 	})
 	return err
 }
 
 // NewStream implements [grpc.ClientConnInterface]. A broken stream is not opened again, except by [Conn.Watch].
-func (c *Conn) NewStream(ctx context.Context, stream *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
-	signed, controller, err := c.retry(ctx, probe)
+func (c *Conn) NewStream(ctx context.Context, kind *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+	attempts := c.attempts(ctx)
+	_, controller, err := attempts.working()
 	if err != nil {
 		return nil, err
 	}
-	return controller.NewStream(signed, stream, method, options...)
-}
-
-// probe checks that a controller has a quorum and accepts the token, before a request that is sent only once.
-func probe(signed context.Context, controller *grpc.ClientConn) error {
-	_, err := adminv1.NewAdminClient(controller).WhoAmI(signed, &adminv1.WhoAmIRequest{})
-	return err
-}
-
-// retry returns the signed context and the controller of the last attempt.
-func (c *Conn) retry(ctx context.Context, send func(context.Context, *grpc.ClientConn) error) (context.Context, *grpc.ClientConn, error) {
-	began, renewals, mustRenew := time.Now(), 0, false
-	for delay := 50 * time.Millisecond; ; delay = min(2*delay, time.Second) {
-		signed, err := c.sign(ctx, mustRenew)
+	result := &stream{attempts: attempts, mayResend: !kind.ClientStreams, open: func() (grpc.ClientStream, error) {
+		signed, err := c.sign(ctx, false)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
-		index := c.preferred.Load()
-		err = send(signed, c.controllers[index])
-		code := status.Code(err)
-		// The token has expired, or this controller's clock is wrong.
-		if mustRenew = code == codes.Unauthenticated && renewals < len(c.controllers); mustRenew {
-			renewals++
-		} else if (code != codes.Unavailable && code != codes.DeadlineExceeded) || time.Since(began) > retryFor {
-			return signed, c.controllers[index], err
-		}
-		c.preferred.Store((index + 1) % int64(len(c.controllers)))
-		select {
-		case <-ctx.Done():
-			return nil, nil, err
-		case <-time.After(delay/2 + mathrand.N(delay/2)):
-		}
+		opened, err := controller.NewStream(signed, kind, method, options...)
+		return opened, typed(err)
+	}}
+	if result.ClientStream, err = result.open(); err != nil {
+		return nil, err
 	}
+	return result, nil
 }
 
 func (c *Conn) sign(ctx context.Context, mustRenew bool) (context.Context, error) {

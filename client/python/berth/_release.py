@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 
-from berth._channel import Channel
+import grpc
+
 from berth.admin.v1.project_pb2 import DescribeReleaseRequest, Release
 from berth.admin.v1.project_pb2_grpc import ProjectsStub
 
 
-def watch_release(channel: Channel, release: Release) -> Iterator[Release]:
+def watch_release(channel: grpc.Channel, release: Release) -> Iterator[Release]:
     """Yields the release, and again whenever it has changed, until it has ended. The last `status` is its result.
 
     The release continues if the caller stops watching.
