@@ -6,7 +6,7 @@ use std::time::Duration;
 use berth_client::client::Operation;
 use berth_client::profile::Overrides;
 use berth_client::watch::Watch;
-use berth_client::{Client, Context, Failure};
+use berth_client::{Client, Context, Failure, wait};
 use berth_process::clock::Clock;
 use berth_process::tls::CertificateAuthority;
 use berth_proto::acm::v1::ImportCertificateRequest;
@@ -21,6 +21,8 @@ use berth_tests::harness::requirement::require_grpc_clients;
 use serde_json::{Value, json};
 
 use super::clients::Clients;
+
+mod faults;
 
 async fn call<R: Operation>(client: &Client, request: Value) -> Result<R::Response, Failure> {
     Box::pin(client.call(berth_client::json::from_value::<R>(&request).unwrap())).await
@@ -262,5 +264,72 @@ async fn a_service_is_exposed_with_https_and_changes_its_certificate() {
             .map(|listener| (listener.protocol(), listener.certificates[0].certificate_arn()));
         assert_eq!(Vec::from_iter(found), [("HTTPS", certificate.as_str())]);
     }
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tasks_enter_and_leave_the_filter_of_a_watch() {
+    let fleet = Fleet::builder().controllers(1).simulated().start().await;
+    let session = fleet.library().await.connect().unwrap();
+    let client = &session.client;
+    let watch = |filter: Value| {
+        let request = json!({"taskFilter": filter, "cluster": "default"});
+        let request = berth_client::json::from_value(&request).unwrap();
+        let kinds = vec![admin::ResourceKind::Task.into()];
+        Watch::new(client, admin::WatchResourcesRequest { kinds, ..request })
+    };
+    let run = async |family: &str, owner: &str| {
+        let request = json!({"taskDefinition": family, "startedBy": owner});
+        let arn =
+            call::<ecs::RunTaskRequest>(client, request).await.unwrap().tasks.remove(0).task_arn.unwrap();
+        wait::tasks_running(&session, std::slice::from_ref(&arn), Duration::from_secs(60)).await.unwrap();
+        arn
+    };
+    for family in ["job", "other"] {
+        let containers = json!([{"name": "app", "image": "app", "memory": 16}]);
+        let request = json!({"family": family, "containerDefinitions": containers});
+        call::<ecs::RegisterTaskDefinitionRequest>(client, request).await.unwrap();
+    }
+    let (first, _, _) = (run("job", "me").await, run("job", "you").await, run("other", "me").await);
+    let mut running = watch(json!({"startedBy": "me", "family": "job", "lastStatuses": ["RUNNING"]}));
+    let mut stopped = watch(json!({"desiredStatus": "STOPPED"}));
+    assert_eq!(arrivals(&mut running).await, [(Added, first.clone())]);
+    assert_eq!(stopped.next().await.unwrap().events, []);
+
+    let (_, second) = (run("job", "you").await, run("job", "me").await);
+    assert_eq!(arrivals(&mut running).await, [(Added, second)]);
+    call::<ecs::StopTaskRequest>(client, json!({"task": first})).await.unwrap();
+    assert_eq!(arrivals(&mut stopped).await, [(Added, first.clone())]);
+    let removal = loop {
+        let events = running.next().await.unwrap().events;
+        if let Some(event) = events.into_iter().find(|it| it.r#type() == Removed) {
+            break event;
+        }
+    };
+    let Some(admin::resource_event::Resource::Task(task)) = removal.resource else { panic!("{removal:?}") };
+    assert!(task.task_arn() == first && task.last_status() != "RUNNING", "{task:?}");
+
+    for wrong in [json!({"lastStatuses": ["running"]}), json!({"desiredStatus": "PENDING"})] {
+        assert_eq!(watch(wrong).next().await.unwrap_err().exception(), Some("InvalidParameterException"));
+    }
+    fleet.finish().await;
+}
+
+#[tokio::test]
+async fn a_client_token_registers_one_revision() {
+    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    let client = fleet.library().await.connect().unwrap().client;
+    let register = async |token: &str, image: &str| {
+        let containers = json!([{"name": "app", "image": image, "memory": 16}]);
+        let request = json!({"family": "web", "clientToken": token, "containerDefinitions": containers});
+        let response = call::<ecs::RegisterTaskDefinitionRequest>(&client, request).await;
+        response.map(|it| it.task_definition.unwrap().revision())
+    };
+    let (first, racing) = tokio::join!(register("a", "app:1"), register("a", "app:1"));
+    assert_eq!([first.unwrap(), racing.unwrap()], [1, 1]);
+    for (token, revision) in [("b", 2), ("a", 1), ("", 3), ("", 4)] {
+        assert_eq!(register(token, "app:1").await.unwrap(), revision, "{token}");
+    }
+    assert_eq!(register("a", "app:2").await.unwrap_err().exception(), Some("ConflictException"));
     fleet.finish().await;
 }
