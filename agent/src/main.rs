@@ -57,7 +57,11 @@ async fn run() -> anyhow::Result<()> {
     }
     files::raise_open_file_limit();
     let _guard = telemetry::init(&telemetry::Config {
-        service_name: "berth-agent",
+        source: telemetry::Source {
+            service_name: "berth-agent",
+            host_name: config.host_name.clone(),
+            ..Default::default()
+        },
         log: config.log.clone(),
         json: config.log_json,
         otlp_endpoint: config.otlp_endpoint.clone(),

@@ -60,7 +60,15 @@ fn start() -> anyhow::Result<ExitCode> {
 
 async fn serve(config: &mut Config, threads: Threads) -> anyhow::Result<ExitCode> {
     let telemetry = telemetry::Config {
-        service_name: "berth-controller",
+        source: telemetry::Source {
+            service_name: "berth-controller",
+            instance: if config.advertise.is_empty() {
+                config.listen.to_string()
+            } else {
+                config.advertise.clone()
+            },
+            ..Default::default()
+        },
         log: config.log.clone(),
         json: config.log_json,
         otlp_endpoint: config.otlp_endpoint.clone(),

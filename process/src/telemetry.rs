@@ -1,23 +1,24 @@
 //! Logs and traces.
 //!
-//! Logs go to stderr, as text or as JSON lines, filtered by an `EnvFilter`. Spans of level INFO and above also become
-//! OpenTelemetry spans, which are exported if a collector is configured. Without a collector they are still created,
-//! unsampled, so that every request has a trace id and incoming traces are propagated.
+//! Logs go to stderr, as text or as JSON lines, filtered by an `EnvFilter`. Berth's spans of level INFO and above also
+//! become OpenTelemetry spans, which are exported if a collector is configured. Without a collector they are still
+//! created, unsampled, so that every request has a trace id and incoming traces are propagated.
 //!
 //! Errors are logged once, where they are handled, as `error = %chain(&error)`.
 
+pub mod command;
+mod export;
 mod propagation;
+mod span;
 pub mod test;
 
 use std::error::Error as StdError;
 use std::fmt;
 use std::io::IsTerminal;
 
-use http::Uri;
 use opentelemetry::trace::TracerProvider;
-use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig, WithTonicConfig};
-use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
+use opentelemetry_otlp::RetryPolicy;
+use opentelemetry_sdk::trace::SdkTracerProvider;
 use tracing::{Level, Metadata, Subscriber, warn};
 use tracing_subscriber::filter::{FilterExt, LevelFilter, ParseError, filter_fn};
 use tracing_subscriber::layer::{Filter, SubscriberExt};
@@ -25,21 +26,21 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 use tracing_subscriber::{EnvFilter, Layer};
 
-pub use propagation::{set_parent, traceparent};
-
-use crate::net::WebConnector;
-use crate::tls;
+use export::Collector;
+pub use export::Source;
+pub use propagation::{sampled_traceparent, set_parent, suppress, traceparent, within};
+pub use span::{Span, is_exporting, record_error};
 
 /// The logging and tracing settings of a process.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The name under which traces appear, such as `berth-controller`.
-    pub service_name: &'static str,
+    pub source: Source,
     /// The log filter, in `EnvFilter` syntax, such as `info` or `warn,berth_agent=debug`.
     pub log: String,
     /// Whether to log one JSON object per line instead of text.
     pub json: bool,
-    /// The collector that spans are sent to over OTLP/gRPC, such as `http://127.0.0.1:4317`.
+    /// The collector that spans are sent to over OTLP/gRPC, such as `http://127.0.0.1:4317`. It overrides
+    /// OpenTelemetry's variables.
     pub otlp_endpoint: Option<String>,
 }
 
@@ -64,14 +65,7 @@ pub enum Error {
     Exporter {
         endpoint: String,
         #[source]
-        source: ExporterBuildError,
-    },
-    /// The TLS configuration for verifying the collector's certificate cannot be built.
-    #[error("cannot configure TLS for {endpoint}")]
-    Trust {
-        endpoint: String,
-        #[source]
-        source: tls::Error,
+        source: Box<dyn StdError + Send + Sync>,
     },
     #[error("telemetry is already set up")]
     AlreadyInitialized(#[source] TryInitError),
@@ -81,16 +75,31 @@ pub enum Error {
 #[derive(Clone, Copy, Debug)]
 pub struct Chain<'a>(&'a (dyn StdError + 'static));
 
-/// Sets up logging and tracing for the process. Must be called within a tokio runtime if `otlp_endpoint` is set.
+/// Sets up logging and tracing for the process. Must be called within a tokio runtime.
 pub fn init(config: &Config) -> Result<Guard, Error> {
     let filter =
         filter(&config.log).map_err(|source| Error::Filter { filter: config.log.clone(), source })?;
-    let provider = tracer_provider(config)?;
+    let collector = Collector::find(config.otlp_endpoint.as_deref(), &export::variable);
+    let (exporting, ignored) =
+        match collector.map(|it| (it.provider(&config.source, RetryPolicy::default()), it.is_own_setting)) {
+            None => (None, None),
+            Some((Ok(provider), _)) => (Some(provider), None),
+            Some((Err(error), false)) => (None, Some(error)),
+            Some((Err(error), true)) => return Err(error),
+        };
+    let tracer = exporting.as_ref().map(|provider| provider.tracer("berth"));
+    let provider = exporting.unwrap_or_else(export::provider_without_exporter);
     tracing_subscriber::registry()
         .with(spans(&provider))
         .with(log_layer(config.json).with_filter(filter))
         .try_init()
         .map_err(Error::AlreadyInitialized)?;
+    if let Some(tracer) = tracer {
+        span::TRACER.get_or_init(|| tracer);
+    }
+    if let Some(error) = ignored {
+        warn!(error = %chain(&error), "traces are off, because an OTEL_ variable is not valid");
+    }
     Ok(Guard(provider))
 }
 
@@ -110,40 +119,8 @@ pub fn chain<'a>(error: &'a (dyn StdError + 'static)) -> Chain<'a> {
     Chain(error)
 }
 
-fn tracer_provider(config: &Config) -> Result<SdkTracerProvider, Error> {
-    let Some(endpoint) = &config.otlp_endpoint else {
-        return Ok(provider_without_exporter());
-    };
-    if tokio::runtime::Handle::try_current().is_err() {
-        return Err(Error::NoRuntime { endpoint: endpoint.clone() });
-    }
-    let builder = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
-    let builder = match endpoint.parse::<Uri>() {
-        // Use our own channel, because the exporter's default channel trusts no CAs.
-        Ok(url) if url.scheme_str() == Some("https") => {
-            let web = WebConnector::new(None)
-                .map_err(|source| Error::Trust { endpoint: endpoint.clone(), source })?;
-            builder.with_channel(web.channel(&url))
-        }
-        _ => builder,
-    };
-    let exporter =
-        builder.build().map_err(|source| Error::Exporter { endpoint: endpoint.clone(), source })?;
-    Ok(SdkTracerProvider::builder()
-        .with_resource(Resource::builder().with_service_name(config.service_name).build())
-        .with_sampler(Sampler::ParentBased(Box::new(Sampler::AlwaysOn)))
-        .with_batch_exporter(exporter)
-        .build())
-}
-
-/// Returns a tracer provider that creates span contexts but exports nothing. A trace that the caller sampled stays
-/// sampled when it is propagated.
-fn provider_without_exporter() -> SdkTracerProvider {
-    SdkTracerProvider::builder().with_sampler(Sampler::ParentBased(Box::new(Sampler::AlwaysOff))).build()
-}
-
 /// Returns the OpenTelemetry layer. Its level is fixed at INFO, so that a stricter log filter does not drop spans from
-/// traces.
+/// traces. Libraries are left out, because their spans would start traces of their own.
 fn spans<S>(provider: &SdkTracerProvider) -> impl Layer<S> + use<S>
 where
     S: Subscriber + for<'span> LookupSpan<'span>,
@@ -152,7 +129,7 @@ where
         .with_tracer(provider.tracer("berth"))
         .with_location(false)
         .with_threads(false)
-        .with_filter(LevelFilter::INFO)
+        .with_filter(LevelFilter::INFO.and(filter_fn(|record| record.target().starts_with("berth"))))
 }
 
 fn log_layer<S>(json: bool) -> Box<dyn Layer<S> + Send + Sync>
@@ -202,7 +179,12 @@ mod tests {
 
     fn config(log: &str, otlp_endpoint: Option<&str>) -> Config {
         let otlp_endpoint = otlp_endpoint.map(str::to_owned);
-        Config { service_name: "berth-test", log: log.to_owned(), json: false, otlp_endpoint }
+        Config { source: Source::default(), log: log.to_owned(), json: false, otlp_endpoint }
+    }
+
+    fn tracer_provider(config: &Config) -> Result<SdkTracerProvider, Error> {
+        let collector = Collector::find(config.otlp_endpoint.as_deref(), &|_| None).unwrap();
+        collector.provider(&config.source, RetryPolicy::default())
     }
 
     #[test]

@@ -16,7 +16,11 @@ async fn main() -> anyhow::Result<()> {
     let config = Config::parse();
     files::raise_open_file_limit();
     let _guard = telemetry::init(&telemetry::Config {
-        service_name: "berth-proxy",
+        source: telemetry::Source {
+            service_name: "berth-proxy",
+            host_name: config.host_name.clone(),
+            ..Default::default()
+        },
         log: config.log.clone(),
         json: config.log_json,
         otlp_endpoint: config.otlp_endpoint.clone(),

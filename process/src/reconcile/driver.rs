@@ -183,8 +183,9 @@ impl<K: Key> Driver<K> {
                 continue;
             }
             self.held.remove(&key);
-            // Start a new trace, because no request caused this reconcile run.
             let span = info_span!(parent: None, "reconcile", reconciler = self.spec.name, %key);
+            // Most runs find nothing to do. Work for a request joins the trace that was stored with it.
+            crate::telemetry::suppress(&span);
             let acting =
                 span.in_scope(|| catch_unwind(AssertUnwindSafe(|| (self.spec.reconcile)(key.clone()))));
             let timeout = self.spec.timeout;

@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use opentelemetry::Context;
+use opentelemetry::context::{FutureExt, WithContext};
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::TraceContextExt;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
@@ -10,23 +12,58 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 
 const TRACEPARENT: &str = "traceparent";
 
-/// The `traceparent` of the current span; `None` outside any span.
+/// The `traceparent` of the current span; `None` outside any span, and in work that is not traced.
 pub fn traceparent() -> Option<String> {
-    let context = Span::current().context();
-    let mut carrier = HashMap::new();
-    TraceContextPropagator::new().inject_context(&context, &mut carrier);
-    carrier.remove(TRACEPARENT)
+    let context = Context::current();
+    if context.has_active_span() || context.is_telemetry_suppressed() {
+        return traceparent_of(&context);
+    }
+    // A program that uses the client library may have a subscriber that does not activate contexts.
+    traceparent_of(&Span::current().context())
+}
+
+/// Like [`traceparent`], but only if the span is sampled, and so worth storing.
+pub fn sampled_traceparent() -> Option<String> {
+    Context::current().span().span_context().is_sampled().then(traceparent).flatten()
+}
+
+/// Runs `work` in the trace of `traceparent`. With `None`, it is not traced at all.
+pub fn within<F: Future>(traceparent: Option<&str>, work: F) -> WithContext<F> {
+    work.with_context(traceparent.map_or_else(untraced, context_of))
+}
+
+/// Keeps `span` and its children out of all traces. It still appears in logs. It must not have been entered yet.
+pub fn suppress(span: &Span) {
+    let _ = span.set_parent(untraced());
 }
 
 /// Sets the parent of `span` to the remote context in `traceparent`. `span` must not have been entered yet. An invalid
 /// `traceparent` is ignored, so that a caller's broken tracing does not fail its request.
 pub fn set_parent(span: &Span, traceparent: &str) {
-    let carrier = HashMap::from([(TRACEPARENT.to_owned(), traceparent.to_owned())]);
-    let context = TraceContextPropagator::new().extract(&carrier);
+    let context = context_of(traceparent);
     if context.span().span_context().is_valid() {
         // This fails if the span is disabled or was already entered. The span then keeps its current parent.
         let _ = span.set_parent(context);
     }
+}
+
+/// Returns an empty context if `traceparent` is not valid.
+pub(super) fn context_of(traceparent: &str) -> Context {
+    if traceparent.is_empty() {
+        return Context::new();
+    }
+    let carrier = HashMap::from([(TRACEPARENT.to_owned(), traceparent.to_owned())]);
+    TraceContextPropagator::new().extract_with_context(&Context::new(), &carrier)
+}
+
+pub(super) fn traceparent_of(context: &Context) -> Option<String> {
+    let mut carrier = HashMap::new();
+    TraceContextPropagator::new().inject_context(context, &mut carrier);
+    carrier.remove(TRACEPARENT)
+}
+
+fn untraced() -> Context {
+    Context::new().with_telemetry_suppressed()
 }
 
 #[cfg(test)]
@@ -65,6 +102,21 @@ mod tests {
         assert_eq!(trace_id(&context), trace_id(REMOTE));
         assert_ne!(context, REMOTE, "the span has an id of its own");
         assert!(context.ends_with("-01"), "{context}");
+    }
+
+    #[tokio::test]
+    async fn suppressed_work_has_no_trace_until_it_joins_one() {
+        let _logged = capture();
+        let round = info_span!("round");
+        suppress(&round);
+        let call = async || info_span!("call").in_scope(sampled_traceparent);
+        let work = async {
+            assert_eq!(info_span!("call").in_scope(traceparent), None);
+            let joined = within(Some(REMOTE), call()).await.expect("the remote span is sampled");
+            assert_eq!(trace_id(&joined), trace_id(REMOTE));
+            assert_eq!(within(Some(REMOTE), within(None, call())).await, None);
+        };
+        tracing::Instrument::instrument(work, round).await;
     }
 
     #[test]

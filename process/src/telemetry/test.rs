@@ -30,7 +30,7 @@ pub fn capture() -> CapturedLogs {
     let log =
         tracing_subscriber::fmt::layer().without_time().with_ansi(false).with_writer(move || sink.clone());
     let subscriber = tracing_subscriber::registry()
-        .with(super::spans(&super::provider_without_exporter()))
+        .with(super::spans(&super::export::provider_without_exporter()))
         .with(log.with_filter(super::filter(FILTER).expect("the filter is a valid constant")));
     CapturedLogs { written, _default: tracing::subscriber::set_default(subscriber) }
 }
