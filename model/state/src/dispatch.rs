@@ -18,6 +18,7 @@ use crate::state::{Installation, State};
 
 mod region;
 mod time;
+mod trace;
 
 // === impl Installation ===
 
@@ -25,9 +26,11 @@ impl Installation {
     /// Applies the command of log entry `revision`.
     pub fn apply(&mut self, revision: Revision, envelope: &Envelope) -> Applied {
         self.revision = revision;
+        let before = trace::before(self, envelope);
         let applied = region::apply(self, revision, envelope);
         if applied.reply.is_ok() {
             time::advance(self, envelope);
+            before.and_then(|before| trace::record(self, &before, envelope, &applied));
         }
         applied
     }

@@ -59,7 +59,7 @@ impl Template {
             overrides: None,
             tags: tags(service, definition),
             spec: spec(service, deployment, definition),
-            traceparent: None,
+            traceparent: service.trace(now).map(|trace| Arc::clone(&trace.parent)),
             created_at: now,
             needs: needs.clone(),
             held: needs.clone(),

@@ -17,6 +17,7 @@ mod arbitrary;
 mod regions;
 mod reports;
 mod services;
+mod traces;
 
 #[test]
 fn the_newest_time_does_not_go_back_with_the_clock() {

@@ -20,6 +20,7 @@ pub mod rollout;
 pub mod settings;
 pub mod shifting;
 pub mod task_set;
+pub mod trace;
 
 use availability::Availability;
 pub use event::{NewEvent, ServiceAction, ServiceEvent};
@@ -134,6 +135,9 @@ pub struct Deployment {
     /// The deployment's failures, and the resulting halt or backoff.
     #[serde(default)]
     pub trouble: FailureState,
+    /// The trace of the change that is being carried out. Only the primary deployment has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trace: Option<Box<trace::Trace>>,
 }
 
 /// A deployment's failures, and the resulting halt or backoff.
@@ -209,6 +213,7 @@ impl Deployment {
             crashes: 0,
             last_crash_at: None,
             trouble: FailureState::default(),
+            trace: None,
         }
     }
 

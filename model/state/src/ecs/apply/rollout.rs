@@ -150,6 +150,7 @@ fn roll_back_to(service: &mut Service, to: DeploymentId, reason: &str, now: Time
         None => Deployment::new(to, revision.task_definition.clone(), now),
     };
     target.status = DeploymentStatus::Primary;
+    target.trace = service.take_trace().or(target.trace);
     target.rollout = Rollout::InProgress;
     target.rollout_reason = reason.to_owned();
     target.updated_at = now;

@@ -119,6 +119,7 @@ pub(super) fn begin_deployment(
     new: &NewDeployment,
     now: berth_types::core::time::Timestamp,
 ) {
+    service.take_trace();
     for deployment in &mut service.deployments {
         deployment.status = DeploymentStatus::Active;
         deployment.updated_at = now;
@@ -137,6 +138,7 @@ pub(crate) fn delete(context: &mut Context<'_>, key: &ServiceKey) -> Reply {
         return UNCHANGED;
     }
     service.status = ServiceStatus::Draining;
+    service.take_trace();
     if let Some(record) = service.records.current_mut() {
         record.end(ServiceDeploymentStatus::Stopped, "The service was deleted.", now);
     }
@@ -175,6 +177,9 @@ pub(crate) fn advance(context: &mut Context<'_>, advance: &AdvanceService) -> Re
     if advance.steady {
         service.refused = None;
     }
+    if advance.ends_trace() {
+        service.take_trace();
+    }
     super::rollout::advance(context, key, &advance.steps);
     let service = context.service_mut(key)?;
     if advance.retire {
@@ -192,11 +197,15 @@ pub(crate) fn advance(context: &mut Context<'_>, advance: &AdvanceService) -> Re
 }
 
 pub(crate) fn record_placement_failure(context: &mut Context<'_>, record: &RecordPlacementFailure) -> Reply {
+    let now = context.now;
     let service = current(context, &record.key, record.generation)?;
     if service.refused == record.refused {
         return UNCHANGED;
     }
     service.refused.clone_from(&record.refused);
+    if let Some(trace) = service.deployments.first_mut().and_then(|primary| primary.trace.as_mut()) {
+        trace.waiting_since = record.refused.as_ref().map(|_| trace.waiting_since.unwrap_or(now));
+    }
     context.changed(Change::Service(record.key.clone()));
     APPLIED
 }

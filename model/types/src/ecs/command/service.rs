@@ -7,7 +7,7 @@ use crate::core::id::{DeploymentId, Generation, ServiceKey, TaskDefinitionKey};
 use crate::core::wire::Wire;
 use crate::ecs::placement::PlacementRules;
 use crate::ecs::service::availability::Availability;
-use crate::ecs::service::rollout::NewRecord;
+use crate::ecs::service::rollout::{NewRecord, ServiceDeploymentStatus};
 use crate::ecs::service::settings::DeploymentSettings;
 use crate::ecs::service::{DeploymentBounds, NewEvent, Rollout};
 
@@ -77,4 +77,21 @@ pub struct RecordAvailability {
     pub after: Availability,
     /// The service event that reports the change.
     pub event: Option<NewEvent>,
+}
+
+// === impl AdvanceService ===
+
+impl AdvanceService {
+    /// Returns the reason if this ends the service deployment without its target, by a halt or a finished rollback.
+    pub fn failure(&self) -> Option<&str> {
+        self.steps.iter().find_map(|step| {
+            let RolloutStep::End { status, reason } = step else { return None };
+            (*status != ServiceDeploymentStatus::Successful).then_some(reason.as_str())
+        })
+    }
+
+    /// Returns whether tasks that start after this no longer belong to the change that is being traced.
+    pub fn ends_trace(&self) -> bool {
+        self.steady || self.failure().is_some()
+    }
 }
