@@ -38,6 +38,7 @@ use crate::task::{ManifestStatus, Outage, Task};
 mod admission;
 mod adoption;
 mod handle;
+mod launches;
 mod operation;
 mod parts;
 mod pause;
@@ -69,6 +70,7 @@ struct EventLoop {
     timers: BTreeSet<(i64, String)>,
     dirty: BTreeSet<String>,
     is_recording: bool,
+    launches: launches::Launches,
     resync: resync::State,
     /// For each task that this agent does not know, the version of the outdated report that the controllers hold, by
     /// task id. Taken from `Welcome.stale_reports`.
@@ -105,6 +107,7 @@ impl EventLoop {
             timers: BTreeSet::new(),
             dirty: BTreeSet::new(),
             is_recording: false,
+            launches: launches::Launches::default(),
             resync: resync::State::default(),
             stale_reports: BTreeMap::new(),
             operations: FuturesUnordered::new(),
@@ -394,7 +397,8 @@ impl EventLoop {
         for (at, action) in next.begin {
             let Some(task) = self.tasks.get(id) else { return };
             let held = if action == Action::Start { permit.take() } else { None };
-            if let Some(operation) = self.operator.begin(task, at, action, &taken_ports, held) {
+            let parent = self.launches.parent(task, action, now);
+            if let Some(operation) = self.operator.begin(task, at, action, &taken_ports, held, parent) {
                 self.operations.push(operation);
             }
         }
@@ -424,8 +428,10 @@ impl EventLoop {
         let mut reports = Vec::new();
         while reports.len() < limits::REPORTS_PER_MESSAGE {
             let Some(id) = self.dirty.pop_first() else { break };
-            let report = self.tasks.get_mut(&id).and_then(Task::take_report);
-            reports.extend(report.map(Arc::new));
+            let Some(task) = self.tasks.get_mut(&id) else { continue };
+            let Some(report) = task.take_report() else { continue };
+            self.launches.observe(task, &report, self.clock.unix_ms());
+            reports.push(Arc::new(report));
         }
         if reports.is_empty() {
             return;

@@ -239,13 +239,13 @@ impl Operator {
         action: Action,
         taken_ports: &Arc<Requirements>,
         permit: Option<OwnedSemaphorePermit>,
+        traceparent: &str,
     ) -> Option<BoxFuture<'static, Outcome>> {
         let definition = task.desired().definition.containers.get(index)?;
         let container = task.containers().get(index)?;
         let id = task.desired().id.clone();
         let span = span_of(action, &id, definition.name());
-        // Continue the trace of the API call that started the task, so that it covers the launch of its containers.
-        telemetry::set_parent(&span, &task.desired().traceparent);
+        telemetry::set_parent(&span, traceparent);
         let subject = Launcher { operator: self.clone(), id, index, span: span.clone() };
         let standby = (action == Action::Pull && task.desired().is_standby).then(|| subject.clone());
         let mut operation = match action {
@@ -311,6 +311,11 @@ impl Operator {
             let needs = Prerequisites::of(task, index)?;
             operation = standby.prepare(operation, definition.name().to_owned(), needs).boxed();
         }
+        let operation = operation.inspect(|outcome| {
+            if let Outcome::Failed { reason, .. } = outcome {
+                telemetry::record_error(reason);
+            }
+        });
         Some(operation.instrument(span).boxed())
     }
 
