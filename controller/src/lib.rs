@@ -17,6 +17,7 @@ pub mod registry;
 pub mod relay;
 pub mod services;
 pub mod session;
+mod spans;
 mod start;
 pub mod store;
 pub mod threads;

@@ -24,6 +24,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::relay::peer_evidence::PeerEvidence;
+use crate::spans::Pending;
 use crate::store::metrics::RegionMetrics;
 
 /// The delay before the next reconcile run after a proposal has failed.
@@ -245,7 +246,8 @@ async fn round<K: berth_process::reconcile::Key>(
     }
     let commands = plan.commands.len();
     tracing::debug!(%key, commands, reason, "a plan has commands");
-    let planned = plan.commands.into_iter().map(|command| view.addressed(command)).collect();
+    let with_spans = |command| (Pending::of(&view, &command, now), view.addressed(command));
+    let planned = plan.commands.into_iter().map(with_spans).collect();
     drop(view);
     match propose_all(&context.proposer, planned).await {
         PlanResult::Applied => Outcome::acted(commands, reason),
@@ -265,8 +267,11 @@ enum PlanResult {
 }
 
 /// Proposes the commands in order and waits for all results.
-async fn propose_all(proposer: &Proposer, commands: Vec<Command>) -> PlanResult {
-    let replies = join_all(commands.into_iter().map(|command| proposer.propose(command))).await;
+async fn propose_all(proposer: &Proposer, commands: Vec<(Pending, Command)>) -> PlanResult {
+    let replies = join_all(commands.into_iter().map(|(spans, command)| async {
+        proposer.propose(command).await.inspect(|(_, outcome)| spans.end(outcome))
+    }))
+    .await;
     let mut changed = false;
     for reply in replies {
         match reply {

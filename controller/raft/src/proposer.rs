@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use berth_process::backoff::Backoff;
-use berth_process::telemetry;
+use berth_process::telemetry::{self, Span};
 use berth_state::command::{Command, Envelope, Outcome, Rejection, Reply};
 use berth_types::core::id::Revision;
 use berth_types::core::time::Timestamp;
@@ -70,6 +70,9 @@ struct EncodedCommand {
 /// The backoff between attempts to propose. A change of leadership ends the wait early.
 const RETRY_BASE: Duration = Duration::from_millis(10);
 const RETRY_CAP: Duration = Duration::from_millis(200);
+
+/// The leader's span, from the proposal until the command is applied.
+const COMMIT_SPAN: &str = "raft commit";
 
 // === impl Proposer ===
 
@@ -196,8 +199,29 @@ impl Proposer {
     ) -> ProposalResult {
         let submitter = if leads { self.consensus.submitter() } else { self.consensus.forwarder() };
         let admitted = submitter.try_acquire().ok_or(SubmitError::Overloaded)?;
+        let span = Span::child(if leads { COMMIT_SPAN } else { "forward to leader" });
         let submitted = submitter.submit_own(envelope.bytes, envelope.issued_at, condition, admitted);
-        tokio::time::timeout_at(deadline, submitted).await.unwrap_or(Err(SubmitError::Unknown))
+        let result = tokio::time::timeout_at(deadline, submitted).await.unwrap_or(Err(SubmitError::Unknown));
+        end_span(span, &result);
+        result
+    }
+}
+
+/// Begins the leader's span for a forwarded command. One call forwards many, so each carries its own trace context.
+pub(crate) fn forwarded_span(envelope: &[u8]) -> Option<Span> {
+    let envelope = telemetry::is_exporting().then(|| Envelope::decode(envelope))?.ok()?;
+    Span::begin(COMMIT_SPAN, &envelope.traceparent?)
+}
+
+pub(crate) fn end_span(span: Option<Span>, result: &ProposalResult) {
+    let Some(span) = span else { return };
+    match result {
+        Ok((revision, Ok(_))) => span.with("revision", &revision.to_string()).end(None),
+        // Conflicts and changes of leader are routine, and the caller tries again.
+        Ok((_, Err(_))) => span.with("result", "rejected").end(None),
+        Err(SubmitError::NotProposed) => span.with("result", "not proposed").end(None),
+        Err(SubmitError::Overloaded) => span.end(Some(&ProposeError::Overloaded.to_string())),
+        Err(SubmitError::Unknown) => span.end(Some(&ProposeError::Unknown.to_string())),
     }
 }
 

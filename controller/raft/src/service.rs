@@ -79,7 +79,10 @@ impl PeerService {
     async fn submit(&self, envelope: Bytes, term: Option<u64>) -> ProposalResult {
         let submitter = self.consensus.submitter();
         let admitted = submitter.try_acquire().ok_or(SubmitError::Overloaded)?;
-        submitter.submit(envelope, term, admitted).await
+        let span = crate::proposer::forwarded_span(&envelope);
+        let result = submitter.submit(envelope, term, admitted).await;
+        crate::proposer::end_span(span, &result);
+        result
     }
 
     fn audit(&self) -> Result<&dyn AuditStore, Status> {

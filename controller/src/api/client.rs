@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_process::telemetry;
 pub(crate) use berth_stack::Failure;
 use berth_types::access::role_name;
 use berth_types::core::id::Region;
@@ -40,6 +41,8 @@ pub(crate) struct Client {
 pub(crate) struct Caller {
     principal: Principal,
     region: Option<Region>,
+    /// The trace of the request that stored this caller.
+    traceparent: Option<String>,
 }
 
 /// The form in which a [`Caller`] is stored. Earlier releases stored only the claims.
@@ -49,6 +52,13 @@ struct StoredCaller {
     claims: Claims,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     source_ip: Option<IpAddr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    traceparent: Option<String>,
+}
+
+/// Returns the trace of the request that stored a caller, if it was sampled.
+pub(crate) fn stored_traceparent(stored: &str) -> Option<String> {
+    serde_json::from_str::<StoredCaller>(stored).ok()?.traceparent
 }
 
 // === impl Caller ===
@@ -58,7 +68,7 @@ impl Caller {
     pub(crate) fn new(principal: Principal, region: Option<&Region>) -> Self {
         // These calls never leave the process, which satisfies policies that require TLS.
         let origin = Origin { is_secure: true, ..principal.origin };
-        Self { principal: Principal { origin, ..principal }, region: region.cloned() }
+        Self { principal: Principal { origin, ..principal }, region: region.cloned(), traceparent: None }
     }
 
     /// Creates the caller with which `service` acts for a principal. It keeps the principal's address.
@@ -74,7 +84,8 @@ impl Caller {
     pub(crate) fn stored(&self, now: Timestamp) -> String {
         let claims = self.principal.claims_until(now);
         let claims = Claims { until_unix_ms: now.plus(SESSION_DURATION).unix_ms(), ..claims };
-        serde_json::to_string(&StoredCaller { claims, source_ip: self.principal.origin.ip })
+        let (source_ip, traceparent) = (self.principal.origin.ip, telemetry::sampled_traceparent());
+        serde_json::to_string(&StoredCaller { claims, source_ip, traceparent })
             .expect("the claims are always serialisable as JSON")
     }
 }
@@ -149,12 +160,13 @@ impl Client {
         service: &'static str,
         region: Option<&Region>,
     ) -> Result<Caller, Failure> {
-        Ok(Caller::on_behalf_of(self.stored_principal(stored)?, service, region))
+        let caller = Caller::on_behalf_of(self.stored_principal(stored)?, service, region);
+        Ok(Caller { traceparent: stored_traceparent(stored), ..caller })
     }
 
     /// Like [`Self::resume`], for calls that count as the caller's own.
     pub(crate) fn stored_principal(&self, stored: &str) -> Result<Principal, Failure> {
-        let StoredCaller { claims, source_ip } = serde_json::from_str(stored)
+        let StoredCaller { claims, source_ip, .. } = serde_json::from_str(stored)
             .map_err(|_| denied("The stored caller is not readable.".to_owned()))?;
         let mut principal = self.principal_of(claims)?;
         principal.origin.ip = source_ip;
@@ -170,8 +182,12 @@ impl Client {
         operation: &str,
         input: &Value,
     ) -> Result<Value, Failure> {
+        // Waits poll, and their reads would bury the changes in the trace.
+        let is_read = ["Describe", "List", "Get"].iter().any(|verb| operation.starts_with(verb));
+        let trace = caller.traceparent.clone().or_else(telemetry::traceparent).filter(|_| !is_read);
         let caller = (caller.principal.clone(), SelectedRegion(caller.region.clone()));
-        let call = self.transport.call(caller, service, operation, input);
+        let call =
+            telemetry::within(trace.as_deref(), self.transport.call(caller, service, operation, input));
         tokio::time::timeout(TIMEOUT, call).await.unwrap_or_else(|_| {
             Err(Failure {
                 code: "RequestTimeout".to_owned(),

@@ -31,6 +31,7 @@ use super::transport::Transport;
 use super::{Basis, Condition, Parts, ProposeError};
 use crate::config::region::SelectedRegion;
 use crate::limits::{CATCH_UP_TIMEOUT, CONFLICT_RETRIES, CONTENDED_RETRIES, METRIC_READS};
+use crate::spans::Pending;
 
 pub(crate) use super::scope::ScopedRequest;
 use super::state_budget::StateBudget;
@@ -245,6 +246,7 @@ impl Shared {
             };
             let tasks = tasks_of(&command);
             let is_contended = is_contended(&command);
+            let spans = Pending::of(&view.in_region(region), &command, admission.now);
             let command = view.in_region(region).addressed(command);
             let recording = self.parts.consensus.record();
             let proposed = match condition {
@@ -263,6 +265,7 @@ impl Shared {
                     debug!(lost, "a concurrent request took the capacity; retrying placement");
                 }
                 Ok((revision, outcome)) => {
+                    spans.end(&outcome);
                     // Respond from the first state that includes the write, so that later changes by reconcilers are
                     // not shown.
                     let newest = self.wait_for_revision(revision).await?;

@@ -14,7 +14,7 @@ use tracing::{Instrument, Span, debug, debug_span, error, field, info_span};
 use super::auth::Principal;
 use super::chain::Next;
 use super::edge::RequestId;
-use super::error::IntoStatus;
+use super::error::{IntoStatus, aws_exception_of};
 
 /// The gRPC metadata key for the caller's W3C trace context.
 const TRACEPARENT: &str = "traceparent";
@@ -23,11 +23,16 @@ const TRACEPARENT: &str = "traceparent";
 const PEERS: &str = "/berth.peer.v1.Peers/";
 const BLOBS: &str = "/berth.blob.v1.";
 
+/// Hosts and monitors make these calls all the time, so they join their caller's trace but start none.
+const ROUTINE: [&str; 4] = ["/berth.agent.", "/berth.traffic.", "/berth.host.v1.HostCredentials/", "/grpc."];
+
 /// Middleware that runs the call in a tracing span, and turns a handler's panic into an error response.
 pub(crate) async fn trace(_: State<()>, request: Request, next: Next) -> Response {
     let span = span(&request);
     if let Some(parent) = request.headers().get(TRACEPARENT).and_then(|value| value.to_str().ok()) {
         telemetry::set_parent(&span, parent);
+    } else if ROUTINE.iter().any(|start| request.uri().path().starts_with(start)) {
+        telemetry::suppress(&span);
     }
     run_and_log(request, next).instrument(span).await
 }
@@ -39,6 +44,9 @@ async fn run_and_log(request: Request, next: Next) -> Response {
     let status = Status::from_header_map(response.headers());
     let code = status.as_ref().map_or(Code::Ok, Status::code);
     Span::current().record("rpc.grpc.status_code", i32::from(code));
+    if let Some(status) = status.as_ref().filter(|_| code != Code::Ok && telemetry::is_exporting()) {
+        record_failure(status);
+    }
     let elapsed_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
     match status {
         // No client input should cause an internal error, so log it for the operator to investigate.
@@ -48,6 +56,16 @@ async fn run_and_log(request: Request, next: Next) -> Response {
         _ => debug!(?code, elapsed_us, "answered"),
     }
     response
+}
+
+/// By OpenTelemetry's conventions for gRPC, a server's span fails only with these codes. A rejection is the caller's error.
+fn record_failure(status: &Status) {
+    use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
+    Span::current().record("exception", aws_exception_of(status).name);
+    if matches!(status.code(), Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss)
+    {
+        telemetry::record_error(status.message());
+    }
 }
 
 /// Returns whether an internal error came from tonic, because a message was undecodable or the caller disconnected
@@ -87,5 +105,6 @@ fn span(request: &Request) -> Span {
         request_id = id,
         principal,
         cluster = field::Empty,
+        exception = field::Empty,
     )
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use berth_client::client::Embedded;
 use berth_client::failure::from_status;
 use berth_client::{Client, Context, Event, Failure, Reporter, Session};
+use berth_process::telemetry;
 use berth_proto::rpc;
 use berth_release::{Desired, Plan};
 use berth_state::command::{Command, Rejection};
@@ -179,8 +180,10 @@ impl Embedded for Calls {
         path: &'static str,
         request: Request<Vec<u8>>,
     ) -> BoxFuture<'_, Result<Response<Vec<u8>>, Status>> {
-        Box::pin(
-            async move { self.call(path, request).await.inspect_err(|status| drop(self.failure(status))) },
-        )
+        // Waits poll, and their reads would bury the changes in the trace.
+        let trace = telemetry::traceparent().filter(|_| !READS.iter().any(|verb| path.contains(verb)));
+        let call =
+            async move { self.call(path, request).await.inspect_err(|status| drop(self.failure(status))) };
+        Box::pin(telemetry::within(trace.as_deref(), call))
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use berth_client::Failure;
 use berth_client::deploy::submit;
+use berth_process::telemetry::{self, Span};
 use berth_release::{Entry, Journal as _, Run};
 use berth_state::command::Command;
 use berth_state::project::view::{active, is_abandoned};
@@ -19,6 +20,7 @@ use super::calls::Calls;
 use super::journal::Recorder;
 use super::record::{self, Opened};
 use super::{render, rollback};
+use crate::api::client::stored_traceparent;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
 
 /// The least time between two looks for new releases.
@@ -73,23 +75,46 @@ impl Worker for Releases {
             );
             // A release can take an hour, and must not keep an old state in memory.
             drop(view);
+            let traced = open.as_ref().and_then(|it| Some((it.number, stored_traceparent(&it.actor)?)));
             let command = match open {
-                Some(release) => match Box::pin(Runner { job: &self.0, at: &at, release }.run()).await {
-                    Ok(command) => command,
-                    Err(disturbance) => return Outcome::failed(disturbance),
-                },
+                Some(release) => {
+                    let run = Box::pin(Runner { job: &self.0, at: &at, release }.run());
+                    match telemetry::within(traced.as_ref().map(|it| it.1.as_str()), run).await {
+                        Ok(command) => command,
+                        Err(disturbance) => return Outcome::failed(disturbance),
+                    }
+                }
                 None if is_over => {
                     Command::Project(Box::new(project::Command::Delete { project: at.key.clone(), newest }))
                 }
                 None => return Outcome::quiescent("no release is open"),
             };
             match self.0.proposer.propose(command.in_region(at.region.as_ref())).await {
-                Ok((revision, _)) => drop(self.0.feed.wait_for_revision(revision).await),
+                Ok((revision, _)) => {
+                    drop(self.0.feed.wait_for_revision(revision).await);
+                    traced.and_then(|(number, parent)| self.export_span(&at, number, &parent));
+                }
                 // The release was cancelled, or a new one has come.
                 Err(crate::api::ProposeError::Rejected(_)) => tokio::time::sleep(SCAN_PAUSE).await,
                 Err(error) => return Outcome::failed(error),
             }
         }
+    }
+}
+
+impl Releases {
+    /// Exports the span of a release that has ended. Its times are stored, so it covers the work of all leaders.
+    fn export_span(&self, at: &RegionalKey<Key>, number: i32, parent: &str) -> Option<()> {
+        let view = self.0.feed.view().in_region(at.region.as_ref());
+        let release = view.projects.get(&at.key)?.release(number)?;
+        let ending = release.ending.as_ref()?;
+        Span::begin_at("release", parent, release.created_at.unix_ms())?
+            .with("cluster", at.key.cluster.as_str())
+            .with("project", &at.key.name)
+            .with("release", &number.to_string())
+            .with("status", ending.status.name())
+            .end(release.has(Status::Failed).then_some(&ending.reason));
+        Some(())
     }
 }
 
