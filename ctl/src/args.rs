@@ -52,9 +52,13 @@ pub(crate) struct Cli {
 /// options.
 const TOP_LEVEL_ONLY: [&str; 5] = ["profile", "region", "endpoints", "quiet", "color"];
 
-/// Parses the command line. A usage error exits the process with code 2.
-pub(crate) fn parse() -> Cli {
-    Cli::from_arg_matches(&command().get_matches()).unwrap_or_else(|error| error.exit())
+/// Parses the command line, and also returns the name of the command, such as `berth compose up`. A usage error exits the
+/// process with code 2.
+pub(crate) fn parse() -> (Cli, String) {
+    let matches = command().get_matches();
+    let names = std::iter::successors(Some(("berth", &matches)), |(_, below)| below.subcommand());
+    let name = names.map(|(name, _)| name).collect::<Vec<_>>().join(" ");
+    (Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()), name)
 }
 
 /// Builds the command tree, with some global options hidden from the help of subcommands.

@@ -21,6 +21,7 @@ pub(crate) fn set(output: Output, farewell: Option<String>) {
     *LISTENER.lock() = Some(tokio::spawn(async move {
         if interrupts.recv().await.is_some() {
             farewell.iter().for_each(|text| output.prompt(text));
+            crate::trace::end(&output, Some("interrupted"));
             std::process::exit(INTERRUPTED);
         }
     }));

@@ -20,6 +20,7 @@ mod server_flags;
 mod ssh;
 mod table;
 mod terminal;
+mod trace;
 mod view;
 
 use std::process::ExitCode;
@@ -37,12 +38,17 @@ use crate::output::Output;
 
 fn main() -> ExitCode {
     berth_process::version::set_commit(option_env!("BERTH_COMMIT"));
-    let cli = args::parse();
+    let (cli, name) = args::parse();
     let output = Output::new(cli.global.output, cli.global.color, cli.global.quiet);
-    let exit = run(cli, output.clone()).unwrap_or_else(|failure| {
-        output.failure(&failure);
-        failure.exit
-    });
+    let _trace = trace::begin(&output, name);
+    let (exit, error) = match run(cli, output.clone()) {
+        Ok(exit) => (exit, (exit.code() != 0).then(|| format!("exit code {}", exit.code()))),
+        Err(failure) => {
+            output.failure(&failure);
+            (failure.exit, Some(failure.message))
+        }
+    };
+    trace::end(&output, error.as_deref());
     ExitCode::from(exit.code())
 }
 
