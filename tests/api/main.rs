@@ -35,6 +35,7 @@ mod stack_types;
 mod stacks;
 mod status;
 mod terraform;
+mod traces;
 mod transactions;
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A fake OpenTelemetry collector that stores the logs it receives, for tests to inspect.
+//! A fake OpenTelemetry collector that stores the logs and spans it receives, for tests to inspect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,9 +10,17 @@ use berth_process::net::{self, Listen as _};
 use berth_process::shutdown::{OnError, Shutdown};
 use opentelemetry_proto::tonic::collector::logs::v1::logs_service_server::{LogsService, LogsServiceServer};
 use opentelemetry_proto::tonic::collector::logs::v1::{ExportLogsServiceRequest, ExportLogsServiceResponse};
+use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
+    TraceService, TraceServiceServer,
+};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use parking_lot::Mutex;
+use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, async_trait};
 
@@ -32,10 +40,26 @@ pub struct Line {
     pub resource: Arc<BTreeMap<String, String>>,
 }
 
-/// A fake OpenTelemetry collector that stores the log lines it receives.
+/// A span, as the collector received it.
+#[derive(Clone, Debug)]
+pub struct Span {
+    pub name: String,
+    pub trace: u128,
+    pub id: u64,
+    pub parent: Option<u64>,
+    /// The times in Unix nanoseconds.
+    pub start: u64,
+    pub end: u64,
+    pub error: Option<String>,
+    pub attributes: BTreeMap<String, String>,
+    pub resource: Arc<BTreeMap<String, String>>,
+}
+
+/// A fake OpenTelemetry collector that stores the log lines and spans it receives.
 pub struct Collector {
     address: SocketAddr,
     store: LogStore,
+    spans: SpanStore,
     serving: Option<Shutdown>,
 }
 
@@ -45,13 +69,17 @@ struct LogStore {
     max_lines: Arc<Mutex<Option<usize>>>,
 }
 
+#[derive(Clone, Default)]
+struct SpanStore(Arc<Mutex<Vec<Span>>>);
+
 // === impl Collector ===
 
 impl Collector {
     /// Starts a collector on a loopback port.
     pub fn start() -> Result<Self> {
         let address = SocketAddr::from(([127, 0, 0, 1], super::port::reserve()?));
-        let mut collector = Self { address, store: LogStore::default(), serving: None };
+        let mut collector =
+            Self { address, store: LogStore::default(), spans: SpanStore::default(), serving: None };
         collector.start_serving()?;
         Ok(collector)
     }
@@ -82,6 +110,7 @@ impl Collector {
         self.address = listen.local_addr()?;
         let shutdown = Shutdown::new();
         let (scope, routes) = (shutdown.clone(), Routes::new(LogsServiceServer::new(self.store.clone())));
+        let routes = routes.add_service(TraceServiceServer::new(self.spans.clone()));
         shutdown.spawn(
             "collector",
             OnError::Log,
@@ -113,6 +142,51 @@ impl Collector {
         lines.retain(|line| seen.insert(line.uid.clone()));
         lines
     }
+
+    #[must_use]
+    pub fn spans(&self) -> Vec<Span> {
+        self.spans.0.lock().clone()
+    }
+}
+
+// === impl Span ===
+
+impl Span {
+    /// Returns the names of its ancestors among `spans` and its own, such as `RunTask > launch task`.
+    #[must_use]
+    pub fn path(&self, spans: &[Self]) -> String {
+        match spans.iter().find(|it| Some(it.id) == self.parent) {
+            Some(parent) => format!("{} > {}", parent.path(spans), self.name),
+            None => self.name.clone(),
+        }
+    }
+}
+
+// === impl SpanStore ===
+
+#[async_trait]
+impl TraceService for SpanStore {
+    async fn export(
+        &self,
+        request: Request<ExportTraceServiceRequest>,
+    ) -> Result<Response<ExportTraceServiceResponse>, Status> {
+        check_key(request.metadata())?;
+        for spans in request.into_inner().resource_spans {
+            let resource = Arc::new(texts(spans.resource.unwrap_or_default().attributes));
+            self.0.lock().extend(spans.scope_spans.into_iter().flat_map(|it| it.spans).map(|span| Span {
+                name: span.name,
+                trace: span.trace_id.try_into().map_or(0, u128::from_be_bytes),
+                id: span.span_id.try_into().map_or(0, u64::from_be_bytes),
+                parent: span.parent_span_id.try_into().ok().map(u64::from_be_bytes),
+                start: span.start_time_unix_nano,
+                end: span.end_time_unix_nano,
+                error: span.status.filter(|it| it.code() == StatusCode::Error).map(|it| it.message),
+                attributes: texts(span.attributes),
+                resource: Arc::clone(&resource),
+            }));
+        }
+        Ok(Response::new(ExportTraceServiceResponse::default()))
+    }
 }
 
 // === impl LogStore ===
@@ -123,9 +197,7 @@ impl LogsService for LogStore {
         &self,
         request: Request<ExportLogsServiceRequest>,
     ) -> Result<Response<ExportLogsServiceResponse>, Status> {
-        if request.metadata().get("api-key").is_none_or(|key| key != KEY) {
-            return Err(Status::unauthenticated("the key is wrong"));
-        }
+        check_key(request.metadata())?;
         let mut lines = self.lines.lock();
         if self.max_lines.lock().is_some_and(|most| lines.len() >= most) {
             return Err(Status::unavailable("the queue is full"));
@@ -142,6 +214,13 @@ impl LogsService for LogStore {
         }
         Ok(Response::new(ExportLogsServiceResponse::default()))
     }
+}
+
+fn check_key(metadata: &MetadataMap) -> Result<(), Status> {
+    if metadata.get("api-key").is_none_or(|key| key != KEY) {
+        return Err(Status::unauthenticated("the key is wrong"));
+    }
+    Ok(())
 }
 
 fn texts(attributes: Vec<KeyValue>) -> BTreeMap<String, String> {

@@ -41,6 +41,7 @@ pub struct Builder {
     controller_flags: Vec<String>,
     agent_flags: Vec<String>,
     spare_agent_flags: Vec<String>,
+    variables: Vec<(String, String)>,
     limit: Duration,
     stored: Option<PathBuf>,
     driver: Option<machines::Kind>,
@@ -64,6 +65,7 @@ impl Default for Builder {
             controller_flags: Vec::new(),
             agent_flags: Vec::new(),
             spare_agent_flags: Vec::new(),
+            variables: Vec::new(),
             limit: LIMIT,
             stored: None,
             driver: None,
@@ -189,6 +191,13 @@ impl Builder {
     #[must_use]
     pub fn spare_agent_flag(mut self, flag: &str) -> Self {
         self.spare_agent_flags.extend(flag.split_whitespace().map(str::to_owned));
+        self
+    }
+
+    /// Sets an environment variable for every controller and agent.
+    #[must_use]
+    pub fn variable(mut self, name: &str, value: &str) -> Self {
+        self.variables.push((name.to_owned(), value.to_owned()));
         self
     }
 
@@ -323,6 +332,7 @@ impl Builder {
             arguments.push("--task-network-routes".to_owned());
         }
         let mut daemon = Daemon::new(&name, binary::path("berth-controller")?, arguments, &dir);
+        self.variables.iter().for_each(|(name, value)| daemon.set_variable(name, value));
         if self.shipped_timings {
             daemon.use_shipped_timings();
         }
@@ -382,7 +392,8 @@ impl Builder {
         if number >= self.agents {
             arguments.extend(self.spare_agent_flags.iter().cloned());
         }
-        let daemon = Daemon::new(&name, binary::path("berth-agent")?, arguments, &dir);
+        let mut daemon = Daemon::new(&name, binary::path("berth-agent")?, arguments, &dir);
+        self.variables.iter().for_each(|(name, value)| daemon.set_variable(name, value));
         let state =
             MemberState { daemon, host, address: String::new(), is_partitioned: false, api: OnceLock::new() };
         Ok(Agent { state, zone, instance_id: String::new() })
