@@ -24,7 +24,8 @@ pub const SSH_CONFIG: &str = "/var/admin/ssh_config";
 pub const PROGRAMS: &str = "/opt/berth";
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/vm/site.sh");
-const LIMIT: Duration = Duration::from_secs(1_800);
+/// A test of 15 minutes can take over 30 in CI, where the quick tests run beside it.
+const LIMIT: Duration = Duration::from_secs(3_600);
 
 /// What the machines of a site run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
