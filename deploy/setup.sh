@@ -190,7 +190,7 @@ ensure_engine() {
 # One that hangs still tells its version.
 check_engine() {
     timeout 30 docker info >/dev/null 2>&1 || [ $? != 124 ] ||
-        die "the container engine is not responding: 'docker info' timed out after 30 s. Restart it; see docs/operations.md"
+        die "the container engine is not responding: 'docker info' timed out after 30 s. Restart it; see docs/operate/controllers.md"
 }
 
 build_tools_of_tests() {

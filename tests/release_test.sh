@@ -60,5 +60,5 @@ release second ours
 install_cli
 has_only second
 
-manual=$(sed -n '/^### Verify a download/,/^##/p' docs/install.md | sed -n '/^...sh$/,/^$/{/^[a-z]/p}' | grep .)
+manual=$(sed -n '/^### Verify a download/,/^##/p' docs/start/install.md | sed -n '/^...sh$/,/^$/{/^[a-z]/p}' | grep .)
 (cd "$FOLDER" && KEY=$(cat "$DIR/ours.pub") bash -euc "$manual")

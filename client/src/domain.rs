@@ -115,7 +115,7 @@ pub async fn check_login(session: &Session, login: Option<&GatewayConnectorLogin
     let request = StartLoginRequest { redirect_uri: "http://127.0.0.1:1024/callback".to_owned() };
     session.client.call(request).await.map(drop).map_err(|failure| {
         failure.hint(
-            "a login needs up-to-date controllers and `berth sso configure`: see docs/application-login.md",
+            "a login needs up-to-date controllers and `berth sso configure`: see docs/network/authentication.md",
         )
     })
 }

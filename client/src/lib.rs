@@ -1,4 +1,4 @@
-//! The client library of Berth, on which the `berth` CLI is built. See docs/grpc.md.
+//! The client library of Berth, on which the `berth` CLI is built. See docs/reference/api.md.
 //!
 //! [`Context::connect`] returns a [`Session`], whose [`Client`] sends any request of [`proto`]. It signs tokens, fails over
 //! between controllers, and retries what is safe to retry. [`api`] pages through lists, [`wait`] waits for services and tasks,

@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster has no leader and accepts no writes. Containers keep running.
-          description: "`berth controller list` shows which controllers are missing; see docs/operations.md for recovery."
+          description: "`berth controller list` shows which controllers are missing; see docs/operate/controllers.md for recovery."
       - alert: BerthConditionFailed
         expr: max by (id, kind) (berth_condition{severity="failed", state="firing", kind!="no-leader"})
         labels: {severity: critical}

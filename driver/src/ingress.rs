@@ -1,4 +1,4 @@
-//! The contract of ingress programs: `PROGRAM < request.json`. `docs/ingress.md` describes it.
+//! The contract of ingress programs: `PROGRAM < request.json`. `docs/network/ingress.md` describes it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -2,7 +2,7 @@
 //!
 //! [`Drivers`] represents the operator's configuration file, and a [`Driver`] one table in it. Each call has a timeout,
 //! and its result is validated. A driver stores nothing in the controller, because any controller may become the
-//! leader. `docs/drivers.md` describes the contract.
+//! leader. `docs/operate/capacity.md` describes the contract.
 //!
 //! [`ingress`] and [`dns`] reach other systems of the operator, for both the controller and the CLI.
 #![forbid(unsafe_code)]

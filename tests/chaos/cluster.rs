@@ -239,7 +239,7 @@ impl Cluster {
         }
     }
 
-    /// Restarts hung Docker daemons, as docs/operations.md advises: Docker 20.10 can deadlock by itself. Returns
+    /// Restarts hung Docker daemons, as docs/operate/controllers.md advises: Docker 20.10 can deadlock by itself. Returns
     /// whether any was restarted.
     fn restart_hung_engines(&mut self) -> bool {
         let before = self.notes.len();

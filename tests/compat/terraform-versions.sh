@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Applies terraform-versions/ with the named versions of the AWS provider, or with 4, 5 and 6, by the commands of docs/terraform.md.
+# Applies terraform-versions/ with the named versions of the AWS provider, or with 4, 5 and 6, by the commands of docs/aws/terraform.md.
 # It runs in a network namespace with no way out, because version 4 calls AWS for every endpoint that is not set.
 # Needs root. The first run installs the providers, 3 GB, from conda-forge.
 set -euo pipefail
@@ -38,7 +38,7 @@ cd "$DIR/stack"
 # Runs the first shell block after a heading of the manual.
 manual() {
     local commands
-    commands=$(awk -v heading="$1" '$0 == heading { found = 1 } inside && /^```/ { exit } inside; found && /^```sh/ { inside = 1 }' "$ROOT/docs/terraform.md")
+    commands=$(awk -v heading="$1" '$0 == heading { found = 1 } inside && /^```/ { exit } inside; found && /^```sh/ { inside = 1 }' "$ROOT/docs/aws/terraform.md")
     [ -n "$commands" ]
     eval "$commands"
 }

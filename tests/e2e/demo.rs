@@ -65,7 +65,7 @@ async fn every_line_of_the_quick_start_works() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_line_of_the_tutorial_works() {
-    run_page("docs/tutorial.md").await;
+    run_page("docs/start/tutorial.md").await;
 }
 
 async fn run_page(page: &str) {

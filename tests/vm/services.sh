@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Berth as people install it, from its package and by the words of docs/install.md:
+# Berth as people install it, from its package and by the words of docs/start/install.md:
 #   services.sh install PACKAGE   a cluster for a look around; then the first host of the manual, and a service that runs
 #   services.sh first_host PACKAGE   only the first host of the manual
 #   services.sh upgrade           another version, which touches no container
 #   services.sh firewalls         ufw and firewalld as they come: tasks find their endpoint, and others find tasks
-#   services.sh way_back          by the words of docs/operations.md: a backup is restored, and a lost majority gone on without
+#   services.sh way_back          by the words of docs/operate/controllers.md: a backup is restored, and a lost majority gone on without
 #   services.sh stateful          volumes and leases work under the units' restrictions
 #   services.sh watchdog          systemd restarts frozen processes
 #   services.sh rebooted          what has to hold after a reboot of the host
@@ -40,7 +40,7 @@ manual() {
     awk -v heading="## $1" '
         /^```/ { if (is_block && block !~ /--join/) printf "%s", block; is_block = part && !is_block; block = ""; next }
         is_block { block = block $0 "\n"; next }
-        /^## / { part = $0 == heading }' "$SOURCE/${MANUAL:-docs/install.md}" | grep . || die "the manual has nothing in '$1'"
+        /^## / { part = $0 == heading }' "$SOURCE/${MANUAL:-docs/start/install.md}" | grep . || die "the manual has nothing in '$1'"
 }
 
 follow() {
@@ -168,7 +168,7 @@ firewalls() {
 }
 
 way_back() {
-    local before MANUAL=docs/operations.md
+    local before MANUAL=docs/operate/controllers.md
     before=$(containers)
     for part in 'Back up' 'Restore a backup' 'Recover from quorum loss'; do
         follow "$part"

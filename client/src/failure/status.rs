@@ -141,7 +141,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     (
         "AccessDeniedException",
         "has no role",
-        "an administrator maps groups to roles with `berth sso configure`: see docs/login.md",
+        "an administrator maps groups to roles with `berth sso configure`: see docs/security/access.md",
     ),
     ("MissingAuthenticationTokenException", "", "the profile has no credentials: run `berth login`"),
     ("IDPCommunicationErrorException", "certificate", "the controllers trust a private CA with --webhook-ca"),

@@ -14,7 +14,7 @@ const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 The settings apply to all clusters and regions, without a restart. An omitted option keeps its value, and an empty one
-removes it. See docs/domains.md.
+removes it. See docs/network/domains.md.
 
 Examples:
   berth acme enable --email you@example.com

@@ -24,7 +24,7 @@ const HISTORY: i32 = 20;
 /// Manage alarms
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-Alarms can roll back deployments and trigger step scaling. See docs/logs-and-metrics.md.
+Alarms can roll back deployments and trigger step scaling. See docs/operate/monitoring.md.
 
 Examples:
   berth alarm create busy --metric CPUUtilization --service web --above 80 --periods 3

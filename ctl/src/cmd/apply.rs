@@ -31,7 +31,7 @@ use compose::load;
 #[derive(Debug, Default, Args)]
 #[command(after_help = "\
 Reads Compose files, a Copilot workspace, or one manifest with `taskDefinitions` and `services` in the format of the ECS API.
-It compares them with what is running and changes only what differs. See docs/compose.md and docs/copilot.md.
+It compares them with what is running and changes only what differs. See docs/deploy/compose.md and docs/aws/import.md.
 
 Examples:
   berth apply                            compose.yaml and compose.override.yaml

@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_millis(500);
 /// Manage groups of machines that grow and shrink with their tasks
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-A group starts a machine when a task fits nowhere, and removes machines that are idle. See docs/capacity.md.
+A group starts a machine when a task fits nowhere, and removes machines that are idle. See docs/operate/capacity.md.
 
 Examples:
   berth capacity create workers --max 4

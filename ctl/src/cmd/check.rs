@@ -25,7 +25,7 @@ const HINT: &str = "run `tofu plan -out plan`, then `tofu show -json plan`";
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Reads a plan or a state as JSON, and contacts no cluster. Exits with 1 if a resource is rejected or not offered.
-In a plan, it skips provider aliases that set profile, access_key or endpoints. See docs/terraform.md.
+In a plan, it skips provider aliases that set profile, access_key or endpoints. See docs/aws/terraform.md.
 
 Examples:
   tofu plan -out plan && tofu show -json plan | berth check -

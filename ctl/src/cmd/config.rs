@@ -30,7 +30,7 @@ pub(crate) enum Config {
     Show(Target),
     /// Add or change settings and deploy them; the others stay
     #[command(after_help = "\
-See docs/configuration.md.
+See docs/deploy/configuration.md.
 
 Examples:
   berth config set web LOG_LEVEL=debug WORKERS=4

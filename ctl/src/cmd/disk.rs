@@ -21,7 +21,7 @@ const ITEMS_SHOWN: usize = 8;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Exits with 1 if a host or a controller could not be measured. See docs/disks.md.
+Exits with 1 if a host or a controller could not be measured. See docs/operate/hosts.md.
 
 Examples:
   berth disk

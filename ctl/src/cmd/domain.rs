@@ -20,7 +20,7 @@ use routing::RoutingArgs;
 /// Serve services over HTTPS at your own names
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-Run `berth acme enable` once for certificates that browsers trust. See docs/domains.md.
+Run `berth acme enable` once for certificates that browsers trust. See docs/network/domains.md.
 
 Examples:
   berth domain add web shop.example.com

@@ -18,7 +18,7 @@ const PUBLISH: &str =
 /// Let tasks use AWS without access keys
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-Tasks whose role has the tag berth:aws-role get the credentials of that AWS role. See docs/aws-access.md.
+Tasks whose role has the tag berth:aws-role get the credentials of that AWS role. See docs/aws/federation.md.
 
 Examples:
   berth federation enable --issuer https://id.example.com --sts-endpoint https://sts.eu-west-1.amazonaws.com

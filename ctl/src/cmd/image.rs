@@ -20,7 +20,7 @@ const PAGE: Option<i32> = Some(1000);
 /// Manage images in the cluster's registry, and logins for other registries
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-Pushing needs no `docker login` and no change to Docker's configuration. See docs/images.md.
+Pushing needs no `docker login` and no change to Docker's configuration. See docs/deploy/images.md.
 
 Examples:
   berth image push web:1

@@ -38,7 +38,7 @@ const NOT_READ: &str = "not read: schedules, EventBridge rules, managed daemons,
 /// Read a running ECS cluster into files for `berth apply`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Runs your `aws` command, with read-only calls. It needs no Berth cluster. See docs/import.md.
+Runs your `aws` command, with read-only calls. It needs no Berth cluster. See docs/aws/import.md.
 
 Examples:
   berth import shop --aws-profile production

@@ -21,7 +21,7 @@ mod set;
 /// Keep a floating IP, DNS or an outside load balancer pointed at healthy hosts
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-The settings belong to a region. See docs/ingress.md.
+The settings belong to a region. See docs/network/ingress.md.
 
 Examples:
   berth ingress set hetzner --floating-ip 203.0.113.7 --token-file token

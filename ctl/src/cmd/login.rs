@@ -20,7 +20,7 @@ pub(super) mod flow;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Opens a browser, or shows a device code in an SSH session. `berth sso describe` shows an administrator the
-command for a person's first login. See docs/login.md.
+command for a person's first login. See docs/security/access.md.
 
 Examples:
   berth login c1.example.com --ca ca.pem

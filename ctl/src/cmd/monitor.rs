@@ -23,7 +23,7 @@ const FEATURE: &str = "RUNTIME_MONITORING";
 /// Detect suspicious behaviour in containers
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-These commands apply to all clusters in the region. See docs/runtime-monitoring.md.
+These commands apply to all clusters in the region. See docs/security/runtime-monitoring.md.
 
 Examples:
   berth monitor enable

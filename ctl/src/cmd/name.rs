@@ -11,7 +11,7 @@ use crate::view;
 /// Inspect service discovery names
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-Names come from Service Connect and AWS Cloud Map. See docs/service-discovery.md.
+Names come from Service Connect and AWS Cloud Map. See docs/network/service-discovery.md.
 
 Examples:
   berth name list

@@ -41,7 +41,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Webhooks hear when a condition of `berth status` has lasted, and when it ends. They also get failed deployments and recoveries of
-volumes, and with `berth monitor` its findings. See docs/notifications.md.
+volumes, and with `berth monitor` its findings. See docs/operate/status.md.
 
 Examples:
   berth notify add https://chat.example.com/hooks/SECRET

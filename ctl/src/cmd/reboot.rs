@@ -26,7 +26,7 @@ const IN_ROUND: [&str; 6] = ["QUEUED", "WITHDRAWING", "DRAINING", "STOPPING", "R
     subcommand_negates_reqs = true,
     after_help = "\
 Traffic is withdrawn first, tasks without volumes move, and the others stop cleanly and start again on their data.
-A host that does not come back stops the round, and the command exits with 5. See docs/reboots.md.
+A host that does not come back stops the round, and the command exits with 5. See docs/operate/hosts.md.
 
 Examples:
   berth reboot --all

@@ -36,7 +36,7 @@ pub(crate) enum Sso {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A role is viewer, deployer, admin or role/NAME. A person's first matching mapping is their default.
-Changing the issuer or the client ID ends all sessions. See docs/login.md.
+Changing the issuer or the client ID ends all sessions. See docs/security/access.md.
 
 Examples:
   berth sso configure --issuer https://id.example.com --client-id berth --client-secret-file secret.txt \\

@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(500);
 /// Inspect CloudFormation stacks
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-Stacks are deployed with CDK, the AWS CLI or the console. See docs/cloudformation.md.
+Stacks are deployed with CDK, the AWS CLI or the console. See docs/aws/stacks.md.
 
 Examples:
   berth stack list

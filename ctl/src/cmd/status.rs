@@ -22,7 +22,7 @@ const SECTIONS: [&str; 7] =
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Covers all clusters and regions, as far as the key may describe them. Exits with 1 if something has failed or could not be read,
-and with 3 if no controller is reachable. Warnings exit with 0. See docs/conditions.md.
+and with 3 if no controller is reachable. Warnings exit with 0. See docs/operate/status.md.
 
 Examples:
   berth status

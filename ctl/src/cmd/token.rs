@@ -16,7 +16,7 @@ use crate::time::parse_duration;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The token is signed with the profile's access key. `-o json` adds its expiry time, the controller addresses
-and the CA certificate. See docs/grpc.md.
+and the CA certificate. See docs/reference/api.md.
 
 Example:
   grpcurl -cacert ca.pem -authority berth -H \"authorization: Bearer $(berth token)\" HOST:7400 list")]

@@ -32,7 +32,7 @@ const UNBUILT_IMAGE: &str = "unbuilt";
 #[command(after_help = "\
 Creates a load-balanced, autoscaled service that rolls back a version that fails to start. Run it again to
 update the given settings without downtime. With a folder, it builds the image with the local Docker and
-pushes it to the cluster's registry. See docs/images.md and docs/configuration.md.
+pushes it to the cluster's registry. See docs/deploy/images.md and docs/deploy/configuration.md.
 
 Examples:
   berth up web . --domain shop.example.com

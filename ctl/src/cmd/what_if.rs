@@ -25,7 +25,7 @@ const WARNING_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The scheduler tries the loss on a copy of the state, so nothing changes. Without arguments, it tries each host and
-each zone in turn. See docs/placement.md.
+each zone in turn. See docs/deploy/placement.md.
 
 Examples:
   berth what-if

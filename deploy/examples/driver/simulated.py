@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""An exec driver for Berth: simulated.py VERB < request.json > reply.json. See docs/drivers.md.
+"""An exec driver for Berth: simulated.py VERB < request.json > reply.json. See docs/operate/capacity.md.
 
 Each machine is a process on this computer that joins the cluster and simulates containers. It needs `berth` and
 `berth-agent` in PATH, and a directory in $MACHINES. To write a driver for a cloud, replace the class Cloud.

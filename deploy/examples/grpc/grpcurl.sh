@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Creates a service and prints its events until it is deployed. Needs berth, grpcurl and jq. See docs/grpc.md.
+# Creates a service and prints its events until it is deployed. Needs berth, grpcurl and jq. See docs/reference/api.md.
 set -euo pipefail
 [ $# = 2 ] || { echo "usage: grpcurl.sh NAME IMAGE" >&2; exit 2; }
 NAME=$1

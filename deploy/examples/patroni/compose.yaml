@@ -1,4 +1,4 @@
-# PostgreSQL that survives the loss of any one of three hosts. See docs/postgresql.md.
+# PostgreSQL that survives the loss of any one of three hosts. See docs/deploy/postgresql.md.
 name: postgres
 
 x-common: &common
@@ -27,7 +27,7 @@ x-patroni: &patroni
     - |
       # Patroni would rewrite the settings of data that this server cannot run.
       if [ -s /data/postgres/PG_VERSION ] && [ ! -x "/usr/lib/postgresql/$$(cat /data/postgres/PG_VERSION)/bin/postgres" ]; then
-        echo "The data is of PostgreSQL $$(cat /data/postgres/PG_VERSION). See the upgrade in docs/postgresql.md." >&2
+        echo "The data is of PostgreSQL $$(cat /data/postgres/PG_VERSION). See the upgrade in docs/deploy/postgresql.md." >&2
         exit 1
       fi
       export PATRONI_SUPERUSER_PASSWORD="$$(cat /run/secrets/password)" PATRONI_REPLICATION_PASSWORD="$$(cat /run/secrets/password)"

@@ -7,7 +7,7 @@ state=new
 
 # etcd would upgrade its data, and the earlier image could then no longer run the database.
 if [ -d /data/etcd ] && [ ! -e /data/version-3.5 ]; then
-    echo "The data is of an earlier etcd. See the upgrade in docs/postgresql.md." >&2
+    echo "The data is of an earlier etcd. See the upgrade in docs/deploy/postgresql.md." >&2
     exit 1
 fi
 touch /data/version-3.5

@@ -1,4 +1,4 @@
-# A worker on Berth, with a queue and a database on AWS. See docs/terraform.md.
+# A worker on Berth, with a queue and a database on AWS. See docs/aws/terraform.md.
 
 terraform {
   required_providers {

@@ -225,7 +225,7 @@ pub fn connected_host(volume: &Volume, view: &State) -> Result<InstanceId, ApiEr
     }
     Err(ApiError::client(format!(
         "Volume {name} is on container instance {host}, which is not connected. Wait for it, or restore a backup to \
-         another instance. If it has no backup, see docs/storage.md."
+         another instance. If it has no backup, see docs/deploy/storage.md."
     )))
 }
 

@@ -141,7 +141,7 @@ fn every_creation_can_be_repeated() {
     let safe = "AWS::AutoScaling::ScalingPolicy AWS::AutoScaling::ScheduledAction AWS::CertificateManager::Certificate \
         AWS::CloudFormation::CustomResource \
         AWS::ECS::Daemon AWS::ECS::Gateway AWS::ECS::TaskSet AWS::Route53::RecordSet AWS::Route53::RecordSetGroup";
-    // A retry of this type leaves a second copy, as docs/mutual-tls.md says. AWS's call has no token, name or tag, and
+    // A retry of this type leaves a second copy, as docs/network/authentication.md says. AWS's call has no token, name or tag, and
     // adopting a similar list could later remove a revocation that the stack does not own. The same holds for a key.
     let duplicated = "AWS::ElasticLoadBalancingV2::TrustStoreRevocation AWS::IAM::AccessKey";
     for spec in specs().filter(|spec| spec.create.is_some() && !spec::has(duplicated, spec.name)) {

@@ -50,7 +50,7 @@ class Team:
         self.task_role = role(f"{name}-task", TASKS, allow("secretsmanager:GetSecretValue", secrets),
                               allow("cloudwatch:PutMetricData", StringEquals={"cloudwatch:namespace": name}))
         self.execution_role = role(f"{name}-execution", TASKS, allow("secretsmanager:GetSecretValue", secrets))
-        # The policy of docs/security.md.
+        # The policy of docs/security/threat-model.md.
         self.user = user(
             name,
             allow(["ecs:*", "berth:*"], [services, arn("ecs", f"task-definition/{name}-*"), arn("ecs", f"service-*/default/{name}-*")]),

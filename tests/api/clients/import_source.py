@@ -19,7 +19,7 @@ def policy(**statement: object) -> str:
 
 def reader() -> dict[str, str]:
     """Returns the environment of a user who has only the manual's policy."""
-    manual = (Path(__file__).parents[3] / "docs/import.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/aws/import.md").read_text()
     iam = boto3.client("iam")
     iam.create_user(UserName="reader")
     iam.put_user_policy(UserName="reader", PolicyName="import", PolicyDocument=re.findall(r"```json\n(.*?)```", manual, re.DOTALL)[0])

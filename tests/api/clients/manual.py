@@ -14,10 +14,10 @@ import tempfile
 DOCS = pathlib.Path(__file__).parents[3] / "docs"
 BLOCK = re.compile(r"^<!-- tested: ([a-z ]+) -->\n```(sh|python)\n(.*?)^```$", re.M | re.S)
 # Other pages use the resources that these create.
-FIRST = [DOCS / "aws.md", DOCS / "load-balancing.md"]
+FIRST = [DOCS / "aws/clients.md", DOCS / "network/load-balancing.md"]
 
 commands = []
-for page in FIRST + sorted(set(DOCS.glob("*.md")) - set(FIRST)):
+for page in FIRST + sorted(set(DOCS.glob("*/*.md")) - set(FIRST)):
     source = page.read_text()
     blocks = BLOCK.findall(source)
     assert len(blocks) == source.count("<!-- tested"), f"{page.name}: a marker has no sh or python block"

@@ -15,7 +15,7 @@ from pki import issue, revoke
 
 HERE = Path(__file__).resolve().parent
 DECLARED = yaml.safe_load((HERE / "stack_types.yaml").read_text())
-ROWS = [line.split("|") for line in (HERE.parents[2] / "docs/cloudformation-types.md").read_text().splitlines()]
+ROWS = [line.split("|") for line in (HERE.parents[2] / "docs/reference/cloudformation-types.md").read_text().splitlines()]
 ATTRIBUTES = {row[1].strip(" `"): re.findall(r"`([^`]+)`", row[5]) for row in ROWS if len(row) == 7 and "::" in row[1]}
 # What changes by itself, or with every update.
 VOLATILE = re.compile(

@@ -13,7 +13,7 @@ use super::recovery::instances;
 use crate::cluster::{Cluster, host_name};
 use crate::kernel::{self, is_task_address};
 
-/// The resources that a Compose service without resource settings reserves per task. Source: docs/compose-reference.md.
+/// The resources that a Compose service without resource settings reserves per task. Source: docs/reference/compose.md.
 const RESERVED_PER_TASK: [(&str, usize); 2] = [("CPU", 0), ("MEMORY", 128)];
 
 /// The tasks and addresses that are expected on one host. Anything else is a leak.

@@ -1,4 +1,4 @@
-"""Compares the table of docs/cloudformation-types.md, which a unit test keeps equal to the code, with AWS's schemas.
+"""Compares the table of docs/reference/cloudformation-types.md, which a unit test keeps equal to the code, with AWS's schemas.
 
 Usage: schemas.py DB, where DB is db.json.gz of the npm package aws-cdk.
 """
@@ -9,7 +9,7 @@ import re
 import sys
 from pathlib import Path
 
-TABLE = Path(__file__).resolve().parents[3] / "docs/cloudformation-types.md"
+TABLE = Path(__file__).resolve().parents[3] / "docs/reference/cloudformation-types.md"
 
 # Where Berth deliberately differs. The manual lists these.
 IN_PLACE = {

@@ -29,7 +29,7 @@ report env "DOCKER_HOST=$1" "$2" >docker.txt
 report compose >berth.txt
 paste -d '\n' docker.txt berth.txt | uniq >&2
 for name in docker-resolver reverse-lookup peer-hostname; do says 0 "^$name: yes" cat berth.txt; done
-sed -n '/^## What a container sees/,/^## /p' "$HERE/../../../docs/compose-reference.md" >table.md
+sed -n '/^## What a container sees/,/^## /p' "$HERE/../../../docs/reference/compose.md" >table.md
 for name in $(diff docker.txt berth.txt | sed -n 's/^[<>] \([^:]*\):.*/\1/p'); do
     grep -q "^| .$name. |" table.md || fail "the manual does not list the difference in $name"
 done

@@ -1,5 +1,5 @@
 //! Ingress, reboots, a small disk, a full fleet, half-alive hosts and the Patroni example. The steps are in the scripts of `availability/`.
-#![expect(clippy::print_stderr, reason = "the scripts report the figures of docs/performance.md")]
+#![expect(clippy::print_stderr, reason = "the scripts report the figures of docs/reference/performance.md")]
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/production.md` on blank machines, with Pebble, bind9 and SeaweedFS as the outside services.
+//! Runs the commands of `docs/start/production.md` on blank machines, with Pebble, bind9 and SeaweedFS as the outside services.
 
 use std::fs;
 
@@ -12,7 +12,7 @@ use berth_tests::harness::{require_go_program, require_named};
 use super::restore::SEAWEED;
 use super::{PATIENCE, shop};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/production.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/start/production.md");
 /// Takes the place of the reader's values, SSH configuration and resolver.
 const VALUES: &str = r"export HOSTS='m1 m2 m3' DOMAIN=shop.example.com EMAIL=you@example.com
 export STORE=http://10.0.0.100:8333/backups/berth AWS_ACCESS_KEY_ID=KEY AWS_SECRET_ACCESS_KEY=secret

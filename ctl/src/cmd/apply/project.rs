@@ -30,7 +30,7 @@ const COUNTERPARTS: &str = "for top, use `exec SERVICE ps`; for stats, `berth to
 /// Run Docker Compose's commands on a project
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Services have the names that the file gives them. With -p, only up, create, run, pull, build and config need the file. See docs/compose-commands.md.
+Services have the names that the file gives them. With -p, only up, create, run, pull, build and config need the file. See docs/deploy/compose.md.
 
 Examples:
   berth compose up -d

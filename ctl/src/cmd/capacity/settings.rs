@@ -68,7 +68,7 @@ pub(super) async fn driver(session: &Session, name: Option<&str>) -> Result<pb::
     let is_meant =
         |driver: &pb::Driver| name.map_or(driver.is_default || is_only, |name| driver.name == name);
     drivers.into_iter().find(is_meant).ok_or_else(|| match name {
-        _ if names.is_empty() => Failure::rejected(NO_DRIVER).hint("see docs/drivers.md"),
+        _ if names.is_empty() => Failure::rejected(NO_DRIVER).hint("see docs/operate/capacity.md"),
         Some(name) => {
             Failure::rejected(format!("there is no machine driver {name}; the drivers are: {names}"))
         }

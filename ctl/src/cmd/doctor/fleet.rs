@@ -232,7 +232,7 @@ fn of_controller(controller: &Controller) -> Check {
             .cure("Start that controller, or remove it with `berth controller remove`.")
     } else if controller.state_differs() {
         check(Status::Failed, "has a state that differs")
-            .cure("See \"States that differ\" in docs/operations.md.")
+            .cure("See \"States that differ\" in docs/operate/controllers.md.")
     } else if u128::from(controller.clock_offset_ms().unsigned_abs())
         >= berth_process::token::LEEWAY.as_millis()
     {

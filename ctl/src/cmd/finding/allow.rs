@@ -66,7 +66,7 @@ fn members(finding: &Value) -> Result<Vec<(&'static str, &str)>, Failure> {
         return Err(Failure::rejected(
             "this finding is not about one program of a known service or task family",
         )
-        .hint("`berth finding archive` hides it, and docs/guardduty.md describes wider filters"));
+        .hint("`berth finding archive` hides it, and docs/security/runtime-monitoring.md describes wider filters"));
     }
     // The scripts of a volume are one finding.
     let compared = MEMBERS.into_iter().filter(|path| *path != SCRIPT || text(MOUNT).is_none());

@@ -170,7 +170,7 @@ impl Situation<'_> {
                 "no controller of this installation responds, and no host has a controller's data",
             )
             .hint(
-                "start a controller that has the data, or restore a backup (docs/operations.md). To start \
+                "start a controller that has the data, or restore a backup (docs/operate/controllers.md). To start \
                  afresh, run `berth uninstall --delete-data` first",
             ));
         }
@@ -225,7 +225,7 @@ impl Situation<'_> {
         if is_new && configured.is_empty() {
             let range = address::task_range(&self.hosts).ok_or_else(|| {
                 Failure::usage("every range that Berth knows for tasks overlaps a network of the hosts").hint(
-                    "follow the manual steps of docs/install.md, and give the controllers --task-network",
+                    "follow the manual steps of docs/start/install.md, and give the controllers --task-network",
                 )
             })?;
             if range != TASK_RANGES[0] {

@@ -71,7 +71,7 @@ pub(super) fn begin(hosts: &[Host], is_running: bool, inventory: &mut Inventory)
         Some(host) => {
             return Err(Failure::rejected(format!("{} already has Berth's data", host.destination())).hint(
                 "--restore needs blank hosts. A host that has survived may have newer data than the backup; see \
-                 docs/backups.md",
+                 docs/operate/backups.md",
             ));
         }
         None if is_running => {
@@ -112,7 +112,7 @@ pub(super) async fn finish(
             "the installation is restored, but some services wait for their data:\n{}",
             lines.join("\n")
         ))
-        .hint("the controllers keep trying. `berth backup list NAME` shows the backups of a volume; see docs/backups.md"));
+        .hint("the controllers keep trying. `berth backup list NAME` shows the backups of a volume; see docs/operate/backups.md"));
     }
     progress.done("the volumes are restored");
     // An unused volume without a backup is no failure, but the operator should know that it is gone.

@@ -17,8 +17,9 @@ pub(super) fn hosts(
     joined: &[Joined],
 ) -> Result<Vec<Host>, Failure> {
     let Some(controllers) = controllers.filter(|all| all.iter().any(|one| one.leader)) else {
-        return Err(Failure::unreachable("the controllers do not respond, or have no leader")
-            .hint("if most of them are lost, recover the installation first; see docs/operations.md"));
+        return Err(Failure::unreachable("the controllers do not respond, or have no leader").hint(
+            "if most of them are lost, recover the installation first; see docs/operate/controllers.md",
+        ));
     };
     let host = |name: &String| {
         let entry = inventory.hosts.iter().find(|entry| entry.destination == *name || entry.name == *name);

@@ -1,4 +1,4 @@
-"""Deploys a service, follows it, and scales it from one task to two. See docs/grpc.md."""
+"""Deploys a service, follows it, and scales it from one task to two. See docs/reference/api.md."""
 
 import sys
 

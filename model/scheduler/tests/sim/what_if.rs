@@ -89,7 +89,7 @@ fn ask_and_kill(mut world: World) -> Result<(bool, bool), String> {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "docs/performance.md quotes these counts")]
+#[expect(clippy::print_stdout, reason = "docs/reference/performance.md quotes these counts")]
 fn survives_is_never_wrong() {
     static COUNTS: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
     crate::for_each_seed(50, |seed| {

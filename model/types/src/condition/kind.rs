@@ -32,13 +32,13 @@ macro_rules! kinds {
 
 kinds! {
     NoLeader: "no-leader", "controllers", 0,
-        "start a majority of the controllers. If they are lost for good, see docs/operations.md";
+        "start a majority of the controllers. If they are lost for good, see docs/operate/controllers.md";
     ControllerDown: "controller-down", "controllers", MINUTE,
         "run `systemctl restart berth-controller` on HOST";
     ControllerClock: "controller-clock", "controllers", 10 * MINUTE,
         "correct the machine's clock. If that clock is right, run `berth controller reset-time`";
     StateDiffers: "state-differs", "controllers", 0,
-        "see \"States that differ\" in docs/operations.md";
+        "see \"States that differ\" in docs/operate/controllers.md";
     StateSize: "state-size", "controllers", 5 * MINUTE,
         "run `berth disk prune`, delete unused resources, or raise --state-budget-mib on the controllers";
     LimitNear: "limit-near", "controllers", 5 * MINUTE,
@@ -46,7 +46,7 @@ kinds! {
     ReconcilerStuck: "reconciler-stuck", "controllers", 5 * MINUTE,
         "change or delete the resource that `berth reconciler list` names, and report the error as a bug";
     ContentMissing: "content-missing", "controllers", HOUR,
-        "make room on its disk. If no controller has them, push or delete them; see docs/blob-store.md";
+        "make room on its disk. If no controller has them, push or delete them; see docs/deploy/images.md";
     HostLost: "host-lost", "hosts", 30,
         "start the machine, or run `systemctl restart berth-agent` on HOST. If the machine is gone, run `berth uninstall --lost HOST`";
     HostImpaired: "host-impaired", "hosts", 2 * MINUTE,
@@ -108,9 +108,9 @@ kinds! {
     Reboot: "reboot", "reboots", DAY,
         "run `berth reboot HOST`, or correct what the reboot waits for";
     GroupSharesHost: "group-shares-host", "groups", DAY,
-        "move the volume of one member to another host; see docs/storage.md";
+        "move the volume of one member to another host; see docs/deploy/storage.md";
     VolumeWriters: "volume-writers", "volumes", DAY,
-        "give each service its own volume, or declare that they share it; see docs/storage.md";
+        "give each service its own volume, or declare that they share it; see docs/deploy/storage.md";
     VolumeRolledBack: "volume-rolled-back", "volumes", 0,
         "run `berth backup restore VOLUME` to return to the backup, or run `berth volume accept VOLUME` to keep this data";
     AccessRules: "access-rules", "access", DAY,

@@ -50,7 +50,7 @@ impl Obstacle {
             ),
             Self::HostLost => format!(
                 "volume {name} is on an instance that is not connected; if it will not return, run `berth backup restore {name} --to \
-                 INSTANCE`, or see docs/storage.md if the volume has no backup"
+                 INSTANCE`, or see docs/deploy/storage.md if the volume has no backup"
             ),
             Self::OtherCluster => format!("volume {name} needs an instance in its own cluster"),
             Self::Busy(kind) => format!("a {} of volume {name} is in progress", kind.as_str()),

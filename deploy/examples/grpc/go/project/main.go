@@ -1,4 +1,4 @@
-// Deploys a manifest or rolls a project back, watches the release, and prints the history. See docs/grpc.md.
+// Deploys a manifest or rolls a project back, watches the release, and prints the history. See docs/reference/api.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-//! Deploys a Compose project, follows its service, and scales it from one task to two. See docs/grpc.md.
+//! Deploys a Compose project, follows its service, and scales it from one task to two. See docs/reference/api.md.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example")]
 
 use berth_client::deploy::{Deployment, Files};

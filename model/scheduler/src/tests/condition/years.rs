@@ -2,7 +2,7 @@
 //!
 //! In the quick tier a month has two working days. `BERTH_MONTH_DAYS=30` runs the whole time.
 
-#![expect(clippy::print_stderr, reason = "reports the figures of docs/performance.md")]
+#![expect(clippy::print_stderr, reason = "reports the figures of docs/reference/performance.md")]
 
 use berth_planners::Policy;
 use berth_state::command::Command;
