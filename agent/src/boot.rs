@@ -17,7 +17,7 @@ pub(crate) fn record(data_dir: &Path) {
     let _ = fs::write(data_dir.join(FILE), current().unwrap_or_default());
 }
 
-/// Identifies this boot, as the file has it.
+/// Returns the id of this boot with a trailing newline, which is the form in which it is stored.
 pub(crate) fn current() -> Option<String> {
     Some(berth_process::boot::id()).filter(|id| !id.is_empty()).map(|id| id + "\n")
 }

@@ -30,7 +30,8 @@ pub(crate) fn test_write(dir: &Path, wants_sync: &dyn Fn(u64) -> bool) -> Result
         rustix::fs::open(dir, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::RUSR)
     };
     let file = match create(dir) {
-        // The agent's unit makes most paths read-only for the agent alone. The first process sees what Docker sees.
+        // Tries again through the root directory of process 1, which has the same mounts as Docker. The agent's unit
+        // makes most paths read-only for the agent alone.
         Err(Errno::ROFS) => {
             let real = dir.canonicalize().map_err(|_| Errno::NOENT)?;
             create(&Path::new("/proc/1/root").join(real.strip_prefix("/").unwrap_or(&real)))?

@@ -336,7 +336,7 @@ fn message(sample: &Sample) -> wire::UsageSample {
 impl Reservations for Handle {
     async fn memory_mib(&self, task_id: &str) -> Option<u32> {
         let task = self.task(task_id).await?;
-        // A task that was adopted without its definition seems to reserve nothing.
+        // Zero counts as unknown, because a task that was adopted without its definition seems to reserve nothing.
         Some(task.desired.definition.requirements(|_| true).memory_mib).filter(|mib| *mib > 0)
     }
 }

@@ -190,7 +190,7 @@ impl ReadBackend for Backend {
 
 impl WriteBackend for Backend {
     fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
-        // The settings of one pass are not those of the repository.
+        // The configuration is not stored, because the settings of one pass must not become those of the repository.
         if kind == FileType::Config && self.drafts.is_some() {
             return Ok(());
         }

@@ -271,7 +271,7 @@ impl Client {
                 .map_err(|it| from_status(&it));
         }
         if let Some(credentials) = self.credentials.as_ref().filter(|_| is_deploying(path)) {
-            // Protobuf leaves strings as they are, so this covers every field.
+            // Protobuf encodes strings as they are, so a search of the encoded request covers every field.
             credentials.check("the request", &String::from_utf8_lossy(&request))?;
         }
         if let Some(dry_run) = &self.dry_run

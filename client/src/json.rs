@@ -32,7 +32,8 @@ pub trait HasDescriptor: Named {
 
 impl<M: Named> HasDescriptor for M {}
 
-/// A controller converts only services and task definitions, and the whole schema would double its memory.
+/// Returns the descriptor of a message. The whole schema is decoded only on demand, because it would double the memory
+/// of a controller, which converts only services and task definitions.
 #[doc(hidden)]
 pub fn descriptor(name: &str) -> MessageDescriptor {
     fn decode(set: &[u8]) -> DescriptorPool {

@@ -116,7 +116,8 @@ async fn serve(config: &mut Config, threads: Threads) -> anyhow::Result<ExitCode
             shutdown.trigger();
             let ended = running.await;
             if !was_stopping {
-                // Listeners, certificates and Raft take the address at the start. This needs no service manager.
+                // Restarts the process, because listeners, certificates and Raft read the address only at the start.
+                // `exec` needs no service manager.
                 let error = Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).exec();
                 return Err(error).context("cannot restart with the host's new address");
             }

@@ -172,7 +172,7 @@ impl ProxiesService for Proxies {
             return Err(Status::already_exists(format!("this machine is a copy of host {host}")));
         }
         if credential::other_boot(&boot_id, &credential, &view).is_some() {
-            // It may turn out to be a copy, which must not inherit the virtual IPs of the original.
+            // The proxy inherits no virtual IPs, because its machine may turn out to be a copy of the host.
             first.predecessor.clear();
         }
         first.region.clone_from(&view.in_region(region.as_ref()).scope().region);

@@ -99,7 +99,8 @@ impl Health {
             let mut volumes = Vec::from_iter(system.iter().map(|folder| folder.join("volumes")));
             volumes.extend(manifest.tasks.values().flat_map(|task| &task.volumes).filter_map(host_path));
             let fault = writes.step(&system, &volumes);
-            // The agent's own folder is the last. Only its disk keeps the lease from being renewed.
+            // Counts the failures of the agent's own folder, the last in `system`. Only that disk keeps the lease from
+            // being renewed.
             let is_own_broken = system.last().is_some_and(|own| writes.is_broken(own));
             failed_periods = if is_own_broken { failed_periods.saturating_add(1) } else { 0 };
             self.is_disk_reported.store(failed_periods > REPORTED_AFTER_PERIODS, Ordering::Relaxed);

@@ -36,7 +36,8 @@ impl Writes {
         for path in system.iter().chain(volumes) {
             self.0.entry(path.clone()).or_default();
         }
-        // A fault outlasts the task that it has made fail.
+        // Keeps testing a suspect folder that no task uses any more, because a fault outlasts the task that it made
+        // fail.
         self.0.retain(|path, folder| {
             folder.collect();
             let is_suspect = folder.has_passed && (folder.problem.is_some() || folder.passes_in_a_row == 0);

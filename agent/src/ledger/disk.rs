@@ -232,8 +232,8 @@ impl Store for DiskStore {
 // === impl Inner ===
 
 impl Inner {
-    /// A failed write ends the agent, and the next one could not open the ledger on a broken disk. So this one stays until
-    /// the disk works again, and reports the disk meanwhile.
+    /// Blocks until the ledger's disk takes writes again. A failed write ends the agent, and the next process could not
+    /// open the ledger on a broken disk. So this process stays, and reports the disk meanwhile.
     fn await_working_disk(&self) {
         while disk::test_write(&self.dir, &|_| true).err().and_then(disk::breakage).is_some() {
             std::thread::sleep(WRITE_TEST_PERIOD);

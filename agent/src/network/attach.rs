@@ -49,7 +49,8 @@ impl Network {
             let pid = holder.pid.ok_or("its network namespace is not on this host")?;
             let set_up = self.reconcile_for(&link::name(&task.id)).await;
             set_up.map_err(|error| format!("{}: {error}", crate::health::SETUP_FAILED))?;
-            // Only a task that has names to resolve pays for this, and most of those work without it.
+            // Only a task that has names to resolve gets the redirect. A failure is not fatal, because most tasks work
+            // without it.
             if !task.search_domain.is_empty()
                 && let Err(error) = docker_resolver::redirect(pid).await
             {

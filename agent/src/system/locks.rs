@@ -11,7 +11,8 @@ use serde::Deserialize;
 
 use crate::program::run;
 
-/// apt holds the first between its runs of dpkg. dpkg and rpm alone take no lock of logind.
+/// The lock files of package managers, which are checked because dpkg and rpm alone take no lock of logind. apt holds
+/// the first between its runs of dpkg.
 const PACKAGE_LOCKS: [&str; 4] = [
     "/var/lib/dpkg/lock-frontend",
     "/var/lib/dpkg/lock",
@@ -46,14 +47,16 @@ pub(super) async fn holder() -> Option<String> {
     of_packages.await.ok().flatten().or_else(|| of_logind(&listed?))
 }
 
-/// Only asks, because taking the lock could make the package manager fail.
+/// Describes the holder of a lock file. It only queries the lock, because taking it could make the package manager
+/// fail.
 fn of_file(path: &str) -> Option<String> {
     let lock = fcntl_getlk(File::open(path).ok()?, &Flock::from(FlockType::ReadLock)).ok()??;
     let pid = lock.pid.map_or(0, |pid| pid.as_raw_nonzero().get());
     Some(format!("{} holds the package manager's lock {path}", process(pid)))
 }
 
-/// The "who" stays out, because by default it is a command line, which may hold a secret.
+/// Describes the first of logind's inhibitors that blocks shutdowns. Its "who" is left out, because by default that is
+/// a command line, which may hold a secret.
 fn of_logind(listed: &str) -> Option<String> {
     let [inhibitors] = serde_json::from_str::<Inhibitors>(listed).ok()?.data;
     let (_, _, why, _, _, pid) = inhibitors.into_iter().find(|(what, _, _, mode, ..)| {

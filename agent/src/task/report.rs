@@ -107,7 +107,8 @@ pub fn unix_ms(timestamp: &prost_types::Timestamp) -> i64 {
     timestamp.seconds.saturating_mul(1_000).saturating_add(i64::from(timestamp.nanos) / 1_000_000)
 }
 
-/// A result also shows that there is a check, because Docker cannot describe every image.
+/// Returns whether a container runs its image's HEALTHCHECK. A health result also counts as evidence of one, because
+/// Docker cannot describe every image.
 fn runs_image_check(definition: &ecs::ContainerDefinition, container: &Container) -> bool {
     image_health::is_inherited(definition)
         && (container.image.has_health_check || container.observed.health != Health::Unknown)

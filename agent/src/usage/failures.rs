@@ -18,7 +18,7 @@ impl Failures {
     /// Records the failures of one pass, and returns how many have lasted. Each of those is logged once.
     pub(super) fn observe(&mut self, failed: Vec<(Key, Error)>) -> usize {
         let before = std::mem::take(&mut self.0);
-        // The host's health check reports a runtime that does not respond.
+        // A runtime that does not respond is ignored here, because the host's health check reports it.
         for (key, error) in failed.into_iter().filter(|(_, error)| !matches!(error, Error::Unavailable(_))) {
             let passes = before.get(&key).map_or(1, |passes| passes.saturating_add(1));
             if passes == PASSES_BEFORE_WARNING {

@@ -86,12 +86,13 @@ impl Client {
                 let limit = whole.map_or(self.call_timeout, |whole| whole.saturating_sub(started.elapsed()));
                 let response = tokio::select! {
                     biased;
-                    // It is dropped only if the request may be repeated.
+                    // The other branch can cancel this call, so it is enabled only if the request may be repeated.
                     response = timeout(limit, send(controller)) => response,
-                    // Probes change nothing.
+                    // Cancel-safe: probes change nothing.
                     other = self.until_hung(index, probe), if may_probe && safety == RetrySafety::Safe => {
                         self.preferred.store(other, Ordering::Relaxed);
-                        // On a slow link, a large response can delay the probe each time.
+                        // The next probe gets longer, because on a slow link a large response can delay the probe each
+                        // time.
                         probe = probe.saturating_mul(2);
                         continue 'rounds;
                     }

@@ -19,7 +19,8 @@ pub(super) fn check(session: &Session, manifest: &mut Manifest) -> Result<(), Fa
         .flat_map(|it| &it.docker_options);
     let deployed: Vec<&str> = options.flat_map(|it| &it.archives).map(|it| it.secret_id()).collect();
     for Seed { tree, volume, secret_id, host_with_path } in &manifest.seeds {
-        // The volume's own files change whenever its service writes.
+        // Skips a seed that is not deployed, and a folder that is the volume itself, whose files change whenever its
+        // service writes.
         if !deployed.contains(&secret_id.as_str()) || host_with_path.as_ref().is_some_and(is_this_machine) {
             continue;
         }

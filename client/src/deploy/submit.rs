@@ -16,7 +16,7 @@ use crate::report::{Activity, Event};
 use crate::wait::service::until_all_deployed;
 
 const IN_PROGRESS: &str = "IN_PROGRESS";
-/// Source: `ReleaseOptions.timeout_seconds`.
+/// The default and the longest timeout of a release. Source: `ReleaseOptions.timeout_seconds`.
 const RELEASE_TIMES: (Duration, Duration) = (Duration::from_hours(1), Duration::from_hours(20));
 /// How long the controllers get to record a result that the follower has seen already.
 const RESULT_DELAY: Duration = Duration::from_secs(5);
@@ -212,7 +212,8 @@ impl Follower<'_> {
         self.shown_notes = self.release.notes.len();
     }
 
-    /// The output of a release command is read from its container, and is not part of the release.
+    /// Follows each new release command, and shows its output. That is read from the container, because a release does
+    /// not store it.
     async fn show_release_commands(&mut self) -> Result<(), Failure> {
         let waiter = Waiter::new(self.context, &self.session, self.remaining());
         for one in &self.release.services {
@@ -229,7 +230,7 @@ impl Follower<'_> {
     async fn after_failure(&mut self, failure: Failure, timeout: Duration) -> Failure {
         let (rolls_back, soon) = (self.release.rollback_on_failure, Instant::now() + RESULT_DELAY);
         if failure.exit == Exit::WaitFailed || (rolls_back && failure.exit == Exit::TimedOut) {
-            // The first failure says more than a failure to read the result.
+            // An error in reading the result is ignored, because `failure` says more.
             _ = self
                 .until_ended(if rolls_back { soon.max(self.deadline + RESULT_DELAY) } else { soon })
                 .await;

@@ -83,7 +83,8 @@ pub fn is_connection_loss(status: &Status) -> bool {
     ) && reason(status).is_none()
 }
 
-/// An exceeded quota has the same code as throttling, but does not pass by itself.
+/// Returns whether a call was throttled. The gRPC code cannot tell, because an exceeded quota has the same code, and
+/// does not end by itself.
 pub(crate) fn is_throttled(status: &Status) -> bool {
     reason(status).is_some_and(|name| name == "ThrottlingException")
 }

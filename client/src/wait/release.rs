@@ -132,7 +132,7 @@ impl Follower<'_> {
 
     /// Opens the container's log once it has started. Returns whether the task exists.
     async fn attach(&mut self, arn: &str, container: &str) -> Result<bool, Failure> {
-        // The output belongs to the user, and not into the state of the controllers.
+        // A client inside a controller opens no log, because the output must not end up in the controllers' state.
         if self.stream.is_some() || self.session.client.is_embedded() {
             return Ok(true);
         }

@@ -91,7 +91,8 @@ impl Transaction {
             return Ok(None);
         }
         let mut commands = Vec::new();
-        // Below that level, only an update of the service carries its generation.
+        // Guards all commands with the service's generation. Below this level, only an update of the service is
+        // guarded.
         if self.before.level() >= TRANSACTION_LEVEL {
             let active = view.service(service).filter(|it| it.status == ServiceStatus::Active);
             commands.push(Command::RequireService(service.clone(), active.map_or(0, |it| it.generation)));

@@ -5,7 +5,8 @@ use berth_process::own_address::{self, CHECK_INTERVAL, Finding, OwnAddress};
 use super::Config;
 
 impl Config {
-    /// Returns `None` if the controller is known by a name, or only on its own host.
+    /// Puts the host's current address into the settings, and returns what follows its further changes. Returns `None`
+    /// if the controller is known by a name, or only on its own host.
     pub fn follow_address(&mut self) -> Option<OwnAddress> {
         let endpoint =
             if self.advertise.is_empty() { self.listen.to_string() } else { self.advertise.clone() };

@@ -162,7 +162,8 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
                     digest.map(|digest| pinned(container.image(), digest)).or_else(|| container.image.take());
             }
         }
-        // The agent then asks for credentials before it pulls, as it does for a container that has its own.
+        // Gives the cluster's registry login to containers without credentials of their own, so that the agent asks for
+        // it before it pulls.
         for container in
             message.container_definitions.iter_mut().filter(|it| it.repository_credentials.is_none())
         {

@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 
-/// Each conflict means that another change has succeeded.
+/// The most conflicts before a command gives up. It is high, because each means that another change has succeeded.
 const CONFLICTS: usize = 50;
 
 /// Counts a conflict, and returns whether to read the service and try again.

@@ -266,7 +266,7 @@ fn place_of(entry: &Entry) -> Option<Place> {
 pub(crate) fn is_entry_of(entry: &Entry, host: &Host) -> bool {
     let has_address =
         || host.facts.addresses().iter().any(|(_, net)| net.addr().to_string() == entry.address);
-    // The names of joined hosts are unique.
+    // A joined host is recognised by its name even at another address, because the names of joined hosts are unique.
     let has_moved = !host.facts.host_id.is_empty()
         && !host.facts.is_copy
         && host.facts.agent_flags.get("--host-name").is_none();

@@ -29,7 +29,8 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const HURRIED_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long a host whose tasks have stopped waits for a lock. Its services with volumes are down meanwhile.
 const LOCK_TIMEOUT: Duration = Duration::from_mins(4);
-/// How long a round may stand still. Later, nobody expects it. It is shorter than the wait of `berth reboot`.
+/// How long a round may stand still before it fails, so that no reboot comes when nobody expects it any more. It is
+/// shorter than the wait of `berth reboot`.
 const QUEUE_TIMEOUT: Duration = Duration::from_mins(50);
 /// From getting the slot to being back.
 const LONGEST_TURN: Duration = PHASE_TIMEOUT.saturating_mul(3).saturating_add(RETURN_TIMEOUT);

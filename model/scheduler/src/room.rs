@@ -67,7 +67,7 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy
         }
         let mut trial = Trial::new(view, now, ids.number());
         needs.iter_mut().for_each(|need| trial.meet(need));
-        // A service takes free room by itself.
+        // Only room that other tasks must leave is promised, because a service takes free room by itself.
         let made = trial.promises.into_iter().filter(|it| !kept_room::leaving(&it.kept).is_empty());
         plan.commands.extend(made.map(|it| Command::MakeRoom(Box::new(it))));
     }

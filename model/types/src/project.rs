@@ -21,7 +21,7 @@ pub type Tables = OrdMap<Key, Arc<Project>>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Key {
-    /// It need not exist, because a Copilot workspace creates its own cluster.
+    /// The project's cluster. It need not exist yet, because a Copilot workspace creates its own.
     pub cluster: ClusterName,
     pub name: String,
 }

@@ -162,7 +162,8 @@ pub fn renew(
     if known.renewed_at > now.minus(renewal) {
         return Err(ApiError::invalid("The host's key is not due for renewal."));
     }
-    // The proxy of a copy has this key too, and by renewing it would lock the original's out.
+    // A proxy cannot renew its key while a copy of the host runs. The copy's proxy has this key too, and by renewing it
+    // would lock out the original's.
     let instance =
         active(id, view)?.instance.and_then(|id| view.every_region().find_map(|it| it.instance(id)));
     if component == Component::Proxy

@@ -26,7 +26,8 @@ const SHARED_ADDRESS_SPACE: CidrBlock = CidrBlock::new(Ipv4Addr::new(100, 64, 0,
 /// `connect_network::PROXY`.
 const ADDRESS_FOR_TASKS: Ipv4Addr = Ipv4Addr::new(169, 254, 176, 0);
 
-/// A wider block, such as `128.0.0.0/1` or `2000::/3`, stands for the internet and not for one organisation's network.
+/// The shortest prefix that counts as an organisation's network. A wider block, such as `128.0.0.0/1` or `2000::/3`,
+/// stands for the internet.
 const SHORTEST_NETWORK_PREFIX: u8 = 8;
 
 // === impl Access ===

@@ -33,7 +33,7 @@ async fn check(target: PublicPort) -> Option<(String, PeerCheck)> {
              port {port} in its firewall and in the provider's"
         ),
     };
-    // A virtual IP that has passed on one host says nothing about the next.
+    // The name includes the host's block, because a virtual IP that has passed on one host may fail on the next.
     let name = format!("{} {address}", target.block);
     Some((name, PeerCheck { block: target.block, port: port.into(), failure, ..PeerCheck::default() }))
 }

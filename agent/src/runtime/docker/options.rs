@@ -42,7 +42,7 @@ pub(super) async fn check_image(client: &Client, container_spec: &ContainerSpec)
     }
     let image = container_spec.definition.image();
     let found = super::image::inspect(client, image).await.map_err(to_runtime_error)?;
-    // An image that Docker cannot describe may still have one.
+    // An image that Docker cannot describe has no `root_fs`. It is accepted, because it may still have a HEALTHCHECK.
     if found.root_fs.is_some() && !super::image::has_health_check(&found) {
         return Err(Error::Rejected(format!(
             "the image {image} has no HEALTHCHECK; set a health check command"

@@ -374,7 +374,8 @@ impl Images {
     }
 }
 
-/// An image without a record is still usable. After a restart, the agent will not know that it pulled it.
+/// Logs a failure to record an image, which does not fail the pull. The image is still usable, but after a restart the
+/// agent will not know that it pulled it.
 fn log_failure(reference: &str, recorded: Result<(), crate::ledger::Error>) {
     if let Err(error) = recorded {
         tracing::warn!(image = reference, error = %berth_process::telemetry::chain(&error), "cannot record an image");

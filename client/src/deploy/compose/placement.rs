@@ -20,7 +20,8 @@ pub(super) fn map(scope: &mut Scope<'_>, request: &mut ecs::CreateServiceRequest
     }
 }
 
-/// An empty value is the same as none, so that a variable can set it for some copies of a project.
+/// Reads the priority and the strategies. An empty value is the same as none, so that a variable can set them for only
+/// some copies of a project.
 fn read(scope: &mut Scope<'_>) -> (Option<i32>, Option<ecs::PlacementStrategyList>) {
     let settings = &scope.value[KEY];
     let priority = Some(text(&settings["priority"])).filter(|it| !it.is_empty()).and_then(|given| {

@@ -45,7 +45,8 @@ fn maximum_percent(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<i32> {
     if order == "start-first" || service["container_name"].is_null() {
         return None;
     }
-    // Compose never runs two containers of one name. Clients from outside would notice a pause, though.
+    // A service without ports or a domain stops first, as in Compose, which never runs two containers of one name.
+    // Clients from outside would notice that pause.
     if items(&service["ports"]).is_empty() && service["x-berth"]["domain"].is_null() {
         return Some(100);
     }

@@ -36,7 +36,7 @@ pub(super) async fn run(
     // The mark keeps the copy from taking the original's place while that one reboots.
     let marker = dir.join(COPY_MARKER);
     if setup.cluster.recovery.is_some() {
-        // The operator has chosen this data. Usually there is no mark to remove.
+        // A recovery skips the check, because the operator has chosen this data. Usually there is no mark to remove.
         let _ = std::fs::remove_file(&marker);
         return Ok(());
     }

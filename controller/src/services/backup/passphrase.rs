@@ -16,11 +16,11 @@ use crate::store::backups::{Patience, Store};
 
 /// The directory with the repositories of volumes. As a token, it sorts before all of them.
 const VOLUMES: &str = "volumes";
-/// Region, cluster and name.
+/// The levels of directories from [`VOLUMES`] down to a repository: region, cluster and name.
 const DEPTH: usize = 3;
 const CHANGED: &str = "its settings were changed meanwhile; set the passphrase again";
 
-/// Changes one repository, because each takes about a second.
+/// Serves SetBackupPassphrase. One call changes one repository, because each takes about a second.
 pub(super) async fn set(
     shared: &Shared,
     request: &pb::SetBackupPassphraseRequest,
@@ -79,7 +79,8 @@ async fn remember(shared: &Shared, plan: &Plan, secrets: &Secrets) -> io::Result
     committed.map(drop).map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// Asks the store, because the state does not know the volumes that were deleted.
+/// Returns the path of the first volume repository after `after`. It asks the store, because the state does not know
+/// the volumes that were deleted.
 async fn next_repository(root: &Store, after: &str) -> io::Result<Option<String>> {
     let mut open = vec![VOLUMES.to_owned()];
     while let Some(path) = open.pop() {

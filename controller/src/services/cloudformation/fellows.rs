@@ -21,7 +21,7 @@ pub(super) struct Fellows {
     pub(super) logical_id: String,
 }
 
-/// Resource types spell a request's members as the template or as the API does.
+/// Returns a member of a request, ignoring case, because resource types spell it as the template or as the API does.
 fn member<'a>(request: &'a Value, name: &str) -> Option<&'a str> {
     request.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))?.1.as_str()
 }
@@ -34,7 +34,7 @@ impl Fellows {
         let region = whole.every_region().find(|it| it.scope().region == self.region);
         let Some(view) = region.filter(|_| whole.level() >= FELLOWS_LEVEL) else { return Ok(()) };
         let definition = name::usable_task_definition(member(request, "taskDefinition"), view);
-        // The call itself reports what is wrong with these.
+        // An invalid cluster or task definition is no error here, because the call itself reports it.
         let (Ok(cluster), Ok(definition)) = (name::cluster(member(request, "cluster"), view), definition)
         else {
             return Ok(());

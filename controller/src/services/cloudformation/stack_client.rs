@@ -59,7 +59,7 @@ impl Api for StackClient {
     async fn call(&self, service: &str, operation: &str, mut input: Value) -> Result<Value, Failure> {
         let _turn = match (&self.fellows, service, operation) {
             (Some(fellows), "ecs", "CreateService" | "UpdateService") => {
-                // Of two services that are created at once, neither would name the other.
+                // The services of a stack take turns. Of two that are created at once, neither would name the other.
                 let turn = self.client.service_changes().lock(fellows.stack.name.clone()).await;
                 fellows.declare(&mut input, &self.client.view())?;
                 Some(turn)

@@ -31,7 +31,7 @@ pub(crate) struct Publisher {
 
 struct Success {
     generation: Generation,
-    /// Their addresses change without a new generation.
+    /// The chosen hosts. They are compared too, because their addresses change without a new generation.
     hosts: Vec<Host>,
     at: Instant,
 }

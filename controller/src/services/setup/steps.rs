@@ -84,7 +84,7 @@ impl<'a> Attempts<'a> {
         Ok(Steps { cluster, service, transaction, caller, notes: Mutex::default() })
     }
 
-    /// Requests that have had a conflict take turns. Otherwise n of them would write n² log entries.
+    /// Begins an attempt. Requests that have had a conflict take turns, or n of them would write n² log entries.
     pub(super) async fn begin(&mut self) -> Result<Steps, Status> {
         if self.conflicts > 0 && self.turn.is_none() {
             self.turn = Some(self.shared.service_changes.lock(self.key.to_string()).await);
@@ -110,7 +110,7 @@ impl<'a> Attempts<'a> {
 // === impl Steps ===
 
 impl Steps {
-    /// The operation must change nothing but the state, because it runs on a copy.
+    /// Calls one operation. It runs on a copy of the state, so it must change nothing but the state.
     pub(super) fn call<R: Operation>(&self, request: R) -> BoxFuture<'_, Result<R::Response, Status>> {
         let response = self.send(R::PATH, request.written());
         Box::pin(async {

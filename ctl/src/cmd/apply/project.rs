@@ -139,7 +139,7 @@ struct WaitLimit {
 
 impl Compose {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
-        // Scripts for Docker Compose mean something else by `--profile`.
+        // An unknown profile gets a hint, because scripts for Docker Compose mean something else by `--profile`.
         Box::pin(self.run_verb(context)).await.map_err(|failure| {
             let Some(name) = failure.message.strip_prefix("there is no profile ") else { return failure };
             let hint = format!(

@@ -45,7 +45,7 @@ impl SetPassphrase {
             request.next_token = page.next_token;
         }
         progress.clear();
-        // An earlier store may still need the old one.
+        // The file with the old passphrase is kept under another name, because an earlier store may still need it.
         if fs::read_to_string(&stored).is_ok_and(|old| trimmed(&old) != request.passphrase) {
             rename(&stored, &stored.with_added_extension(format!("until-{}", context.now_unix_ms())))?;
         }

@@ -13,7 +13,7 @@ mod network;
 #[cfg(test)]
 mod tests;
 
-/// Older engines can deadlock, and prune named volumes too.
+/// The oldest major version of Docker that passes. Older engines can deadlock, and prune named volumes too.
 const DOCKER_MAJOR_MIN: u32 = 23;
 
 /// A clock that is further off is not being synchronised.

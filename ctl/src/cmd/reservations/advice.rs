@@ -138,7 +138,8 @@ fn compose(
     settings
 }
 
-/// A value for the whole task takes the place of those of its containers, which must fit into it.
+/// Describes the members of a task definition to change. A value for the whole task takes the place of those of its
+/// containers, which must fit into it.
 fn members(task: &TaskDefinition, memory: Option<u32>, cpu: Option<u32>) -> Vec<String> {
     let containers = task.container_definitions.as_slice();
     let own = |member, value| match containers {

@@ -61,7 +61,8 @@ pub fn permit(view: &State, subject: Subject<'_>, now: Timestamp) -> Result<Perm
                 return Err("its agent is not connected".to_owned());
             }
             check_volumes(view, host)?;
-            // Once the tasks are stopping, the agent waits by itself, and for a shorter time.
+            // A lock counts only until the tasks are stopping. From then on the agent waits by itself, and for a
+            // shorter time.
             if let Some(lock) = host.boot.lock().filter(|_| !host.boot.has_reached(Phase::Stopping)) {
                 return Err(lock);
             }

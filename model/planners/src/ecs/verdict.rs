@@ -74,7 +74,8 @@ impl Evidence<'_> {
             && self.has_passed(REPORTS_ARRIVE_WITHIN, host.connected_at)
     }
 
-    /// A time far ahead was recorded by a wrong clock, and must not delay a verdict.
+    /// Returns whether `period` has passed. A `since` that far in the future counts too, because it was recorded by a
+    /// wrong clock, and must not delay a verdict.
     fn has_passed(&self, period: Duration, since: Timestamp) -> bool {
         self.now.since(since).max(since.since(self.now)) >= period
     }
@@ -93,7 +94,8 @@ impl Evidence<'_> {
             let checks = reports.get(&host.network?.block)?;
             let is_agreed = |port| checks.iter().filter(|other| other.port == port).count() >= witnesses;
             let closed = checks.iter().find(|check| is_agreed(check.port))?;
-            // A dead public link fails the checks in both directions, and no third host can say whose it is.
+            // Two hosts that accuse each other both stay. A dead public link fails the checks in both directions, and
+            // no third host can say whose it is.
             let is_mutual = witnesses == 1 && host.health.failed_checks.iter().any(|it| it.port.is_some());
             let withdrawal = if is_mutual { Withdrawal::None } else { Withdrawal::Ingress };
             Some((host.id, (Fault::new(FaultKind::PublicPort, &closed.message), withdrawal)))

@@ -67,7 +67,8 @@ impl<'a> Demand<'a> {
         Some(Self { service, deployment, facts, rank, present_share, count })
     }
 
-    /// A high priority counts only within its own cluster, or a team could overtake the owner of the hosts that it borrows.
+    /// Returns whether this demand comes before `other`. A high priority counts only within its own cluster, or a team
+    /// could overtake the owner of the hosts that it borrows.
     fn precedes(&self, other: &Self) -> bool {
         let mut order = other.order();
         if self.service.key.cluster != other.service.key.cluster {
@@ -76,7 +77,8 @@ impl<'a> Demand<'a> {
         self.order() < order
     }
 
-    /// A service that is down comes before one that lacks one task of many.
+    /// Returns the sort key. At equal priority and rank, a service that is down comes before one that lacks one task of
+    /// many.
     fn order(&self) -> (Reverse<i32>, Rank, u64, &'a ServiceKey) {
         (Reverse(priority::of_service(self.service)), self.rank, self.present_share, &self.service.key)
     }

@@ -60,7 +60,8 @@ pub(super) fn moves(
     let host = |instance| Host {
         instance,
         held: instance.held.clone(),
-        // A group removes its emptiest machines, and free GPUs need their host's room.
+        // No task moves to a machine of a group, which removes its emptiest machines, or to a host whose free GPUs need
+        // its room.
         is_destination: !instance.has_attribute(GROUP_ATTRIBUTE)
             && instance.capacity.gpus() <= instance.held.gpus
             && (!is_automatic || (is_rebooted(instance) && !flapping.contains(&instance.id))),

@@ -304,7 +304,8 @@ impl<'a> Clearing<'a> {
     }
 }
 
-/// Only a job that may wait in the queue can return.
+/// Returns the priority of a job that may be stopped. That takes a job that may wait in the queue, because no other can
+/// run again.
 fn job_priority(job: &Task) -> Option<i32> {
     job.scheduling.queue.and_then(|_| priority::of_job(job))
 }

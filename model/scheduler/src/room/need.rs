@@ -35,7 +35,8 @@ pub(crate) struct Need {
     pub(crate) old: Vec<TaskId>,
     /// The service's own room that a new task may take over, by host.
     pub(super) reusable: BTreeMap<InstanceId, Requirements>,
-    /// The highest comes first. A high priority gives a cluster that borrows hosts no advantage over their owner.
+    /// The need's place in the order, highest first. A high priority gives a cluster that borrows hosts no advantage
+    /// over their owner.
     pub(super) turn: (i32, bool, i32),
     is_down: bool,
 }
@@ -72,7 +73,8 @@ impl Need {
         }
     }
 
-    /// Like [`Self::of_unplaced`], but nothing leaves for a replacement that gets on by itself, or whose tasks fail.
+    /// Like [`Self::of_unplaced`], but makes no room for a replacement that is progressing by itself, or whose tasks
+    /// fail.
     pub(super) fn of_waiting(view: &State, service: &Arc<Service>, now: Timestamp) -> Vec<Self> {
         let is_stuck = || {
             let mut tasks =

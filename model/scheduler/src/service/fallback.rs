@@ -64,7 +64,8 @@ impl Planner<'_, '_> {
         let may_have_run =
             |task: &Task| task.observed.has_run() || !(task.is_stopped() || task.scheduling.is_standby);
         let last = tasks.filter(|task| may_have_run(task)).max_by_key(|task| task.created_at)?;
-        // The user may have stopped the service in order to migrate its data.
+        // There is no return to a task that was stopped before this deployment, unless for a successor. The user may
+        // have stopped the service in order to migrate its data.
         if last.stop.as_ref().is_some_and(|stop| stop.at < self.target.created_at)
             && !self.view.tasks_of(&self.service.key).any(|task| task.scheduling.predecessor == Some(last.id))
         {

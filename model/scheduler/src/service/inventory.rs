@@ -224,7 +224,8 @@ impl<'a> Inventory<'a> {
         if task.observed.last_status == TaskStatus::Running {
             self.stable_at = self.stable_at.max(Some(started_at(task).plus(STABLE_RUN)));
         }
-        // A writer that is just restarting has no stand-in either.
+        // A writer that is restarting is kept like a task that is taking over, because no other task serves in its
+        // place.
         let is_awaited = is_taking_over(task) || (self.bounds.is_exclusive && task.is_pending());
         let is_kept = disposition != Disposition::Current && !is_stuck && is_awaited;
         let (readiness, is_settling) =

@@ -119,7 +119,8 @@ impl Assessment<'_> {
         self.close("Its desired count was set to 0.");
     }
 
-    /// A restore makes the service forget its failures. The outage lasts until a task is healthy, but not for that reason.
+    /// Removes the last failure from the outage's reason once the service has forgotten it, as after a restore. The
+    /// outage itself lasts until a task is healthy.
     fn drop_forgotten_failure(&mut self) {
         let service = self.tasks.service;
         if let Some(outage) = &mut self.next.outage

@@ -52,7 +52,8 @@ impl Planner<'_, '_> {
             service.restore_pairs(&mut current);
         }
         let revisions = service.deployments.iter().filter_map(|one| service.records.revisions.get(&one.id));
-        // The deployment that named the pair may have been replaced before any of its tasks ran.
+        // Skipped revisions count too: the deployment that named a pair may have been replaced before any of its tasks
+        // ran.
         let oldest = service.deployments.iter().skip(1).map(|one| one.created_at).min();
         let skipped =
             service.records.revisions.values().filter(|it| oldest.is_some_and(|at| it.created_at > at));

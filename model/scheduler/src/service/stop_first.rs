@@ -63,7 +63,8 @@ impl<'a> Planner<'a, '_> {
         let is_starting =
             inventory.current().filter(|task| task.is_placed()).count() as u32 > counts.current_healthy;
         let is_moving = is_starting || starts.now > shortfall.unplaced || inventory.is_any_stopping;
-        // Tasks that start first will free the ceiling by themselves, and a task that stops may free the room.
+        // Nothing more stops while the wait may end by itself: tasks that start first will free the ceiling, and a task
+        // that is stopping may free the room.
         let blocked = if is_moving && counts.max_running > counts.desired { 0 } else { starts.blocked };
         let unplaced =
             if inventory.is_any_stopping || self.keeps_old_tasks() { 0 } else { shortfall.unplaced };

@@ -18,7 +18,7 @@ use crate::room::Trial;
 /// The work after which a check takes no further host. It is a few percent of the time between two checks.
 const BUDGET: usize = 60_000;
 
-/// More hosts of one cluster would only repeat the warning.
+/// The most hosts that are reported for one cluster. More would only repeat the warning.
 const HOSTS_PER_CLUSTER: usize = 3;
 
 /// Returns each such host with what its loss would do. Services with a negative priority are meant to give way.

@@ -103,7 +103,8 @@ fn edit(release: &mut Release, edit: &Edit, key: &Key, state: &State) -> Result<
     Ok(())
 }
 
-/// A rollback never touches data, and the migrations of an earlier version may not even know the present schema.
+/// Records the release command of a rollback as skipped. A rollback never touches data, and the migrations of an
+/// earlier version may not even know the present schema.
 fn skip_release_command(context: &mut Context<'_>, key: &ServiceKey, id: HookId) -> Option<()> {
     let (now, service) = (context.now, Arc::make_mut(context.state.services.get_mut(key)?));
     let at = convention::hooks(&service.spec).iter().position(|it| convention::Release::of(it).is_some())?;

@@ -25,7 +25,8 @@ pub fn of_service(service: &Service) -> i32 {
     service.spec.tags.iter().find(|tag| tag.key() == TAG).and_then(|tag| from_tag(tag.value())).unwrap_or(0)
 }
 
-/// A job without the tag is never stopped for other work, because running it twice may do harm.
+/// Returns a job's priority, or `None` without the tag. Such a job is never stopped for other work, because running it
+/// twice may do harm.
 pub fn of_job(job: &Task) -> Option<i32> {
     from_tag(&job.tags.iter().find(|tag| tag.key == TAG)?.value)
 }

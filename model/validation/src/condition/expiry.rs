@@ -22,7 +22,7 @@ const URGENT: Duration = Duration::from_hours(7 * 24);
 const GRACE_PERIOD: &str =
     "Workloads from before the upgrade keep the earlier access rules until their next deployment";
 
-/// The usual cure makes an administrator's key.
+/// The cure for a user's key, because the usual cure would make an administrator's key.
 const REPLACE_USERS_KEY: &str =
     "replace it with a key that has the same permissions, and run `berth key delete KEY`";
 

@@ -35,7 +35,8 @@ pub(super) fn resource(host: &ContainerInstance) -> Resource {
     Resource::Host(host.cluster.clone(), host.id)
 }
 
-/// Hosts that share a key may have the same name.
+/// Returns the subject of a host's conditions. It includes the id, because hosts that share a key may have the same
+/// name.
 pub(super) fn subject(host: &ContainerInstance) -> String {
     format!("{:.63}/{}", host.host_name(), short_id(host))
 }

@@ -40,7 +40,8 @@ impl Judge<'_> {
                 )
                 .with("DESTINATION", &format!("root@{to}"));
             }
-            // Otherwise the conditions of its volumes say so.
+            // Only a host without volumes gets this condition. On other hosts, the conditions of the volumes report the
+            // rollback.
             if host.identity.rolled_back_at.is_some_and(|at| now.since(at) < NEWS)
                 && !region.volumes().any(|it| it.is_on_disk_of(host.id))
             {

@@ -10,7 +10,7 @@ use berth_types::project::{Ending, Key, Project, Release, Status};
 
 use super::Judge;
 
-/// Longer than the CLI waits by default.
+/// How long a release runs before it is reported as stuck. This is longer than the CLI waits by default.
 const STUCK_AFTER: Duration = Duration::from_mins(15);
 /// How long an automatic rollback is reported.
 const ROLLBACK_NOTICE: Duration = Duration::from_hours(1);

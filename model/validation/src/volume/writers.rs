@@ -83,7 +83,7 @@ fn writing(writer: Writer<'_>) -> impl Iterator<Item = &pb::ContainerDefinition>
     containers.filter(|it| it.mount_points.iter().any(|mount| !mount.read_only()))
 }
 
-/// Another version of an image is the same program.
+/// Returns whether two containers run the same program. Another version of an image counts as the same.
 fn is_same_program(one: &pb::ContainerDefinition, other: &pb::ContainerDefinition) -> bool {
     let [one, other] = [one, other].map(|it| {
         let image = it.image().rsplit('/').next().and_then(|last| last.split([':', '@']).next());

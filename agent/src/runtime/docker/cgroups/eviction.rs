@@ -74,7 +74,8 @@ impl From<&ContainerInspectResponse> for Settings {
 // === impl TaskCgroups ===
 
 impl TaskCgroups {
-    /// Never returns on a protected host.
+    /// Watches the memory of tasks, and kills a container that exhausts it. On a host without a memory reserve, this
+    /// returns at once. Otherwise it runs for ever.
     pub(crate) async fn evict_leaks(&self, tasks: &dyn Reservations) {
         let mut shortage = Shortage::default();
         while self.reserve.is_some() {

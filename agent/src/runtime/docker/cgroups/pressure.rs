@@ -40,7 +40,7 @@ pub(super) struct Usage {
     pub(super) task_reserved: u64,
 }
 
-/// Since when an eviction would help, and the least that tasks have held since.
+/// The time since which an eviction would help, and the least memory that tasks have held since then.
 #[derive(Default)]
 pub(super) struct Pressure(Option<(Instant, u64)>);
 
@@ -52,7 +52,7 @@ impl Sample {
         self.threshold().saturating_sub(self.held).min(self.host_available.saturating_sub(self.host_floor()))
     }
 
-    /// Above this, the page cache of the tasks has too little room.
+    /// Returns the memory that tasks can hold before their page cache has too little room.
     fn threshold(self) -> u64 {
         self.limit - (self.limit / 8).min(256 * MIB)
     }

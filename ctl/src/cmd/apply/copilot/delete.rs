@@ -78,7 +78,7 @@ pub(super) async fn run(options: &Apply, context: &Context, workspace: &Workspac
     Ok(Exit::Success)
 }
 
-/// An unfinished release would create its stacks again. Older controllers have none.
+/// Cancels the unfinished releases of a project, which would create its stacks again. Older controllers have none.
 async fn cancel_releases(session: &Session, cluster: String, project: String) -> Result<(), Failure> {
     let request = ListReleasesRequest { cluster: cluster.clone(), project: project.clone() };
     let releases = match session.client.call(request).await {

@@ -220,7 +220,8 @@ fn with_dependencies(project: &Project, named: &[String], no_deps: bool) -> Vec<
 // === impl Create ===
 
 impl Create {
-    /// Compose would also stop and recreate a service that has changed, which is an outage.
+    /// Creates only the services that do not exist. Docker Compose would also stop and recreate one that has changed,
+    /// which is an outage.
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
         let project = files.load(&self.services)?;
         let mut services = with_dependencies(&project, &self.services, false);

@@ -36,11 +36,12 @@ struct Broken<'a> {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
     is_usable: bool,
-    /// Without it, no client reaches any task. A host with a volume still gets the requests for its last tasks.
+    /// Whether this is the only ingress host, without which no client reaches any task. That outweighs a volume,
+    /// because a withdrawn host still gets the requests for a service's last tasks.
     is_only_ingress: bool,
     has_volume_in_use: bool,
     has_volume: bool,
-    /// Keeps the choice from following the number of tasks.
+    /// Whether the host has not been given up yet. This keeps the choice from changing with the number of tasks.
     is_in_service: bool,
     services_without_replica: usize,
     tasks: u32,
@@ -67,7 +68,8 @@ impl Paths {
                 given_up.insert(end.host.id);
             }
         }
-        // Then no host is better than another, and placement must not crowd the few that were not chosen.
+        // If most hosts would be given up, all hosts with a broken path get the fault. None is better than another, and
+        // placement must not crowd the few that were not chosen.
         let is_widespread =
             2 * given_up.len() > view.instances().filter(|it| it.connected && it.network.is_some()).count();
         for end in ends.iter().filter(|end| is_widespread || given_up.contains(&end.host.id)) {
@@ -111,7 +113,8 @@ fn broken_paths<'a>(evidence: &Evidence<'a>) -> Vec<End<'a>> {
             let is_agreed = reverse.is_some() && evidence.is_up(host) && evidence.is_up(peer);
             let both = || reverse.into_iter().chain([check]);
             let has_passed = both().any(|it| it.has_passed);
-            // Otherwise a firewall may be dropping only the probes.
+            // A path counts as broken only if it has worked before, or its peer is known to be alive. Otherwise a
+            // firewall may be dropping only the probes.
             let is_real = has_passed || both().any(|it| it.is_peer_alive);
             let is_confirmed =
                 is_known || both().all(|it| evidence.has_passed(REPORTS_ARRIVE_WITHIN, it.since));

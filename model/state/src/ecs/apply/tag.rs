@@ -28,7 +28,7 @@ pub(crate) fn tag(context: &mut Context<'_>, tagging: &Tagging) -> Reply {
             spec.tags = render(&merged(&parse_stored(&spec.tags), tagging)?);
             let service = Arc::make_mut(service);
             service.spec = Wire::new(spec);
-            // An update that was validated earlier would bring back the old tags.
+            // The new generation rejects an update that was validated earlier, which would bring back the old tags.
             service.generation += u64::from(context.shared.level >= TRANSACTION_LEVEL);
             Some(Change::Service(key.clone()))
         }

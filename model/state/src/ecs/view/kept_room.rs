@@ -20,7 +20,7 @@ pub struct Kept<'a> {
     pub host: InstanceId,
     /// The standby task that will take the room. Without one, any task of the service may.
     pub standby: Option<TaskId>,
-    /// Leaves out what the previous tasks still hold.
+    /// The part of the room that is free now, without what the previous tasks still hold.
     pub room: Requirements,
     /// What the task will add to its cluster's usage. `None` while the previous task still counts there.
     pub quota: Option<&'a Requirements>,

@@ -71,8 +71,8 @@ fn inherited(view: &State, volume: &Volume) -> Option<String> {
     (have_left && names.values().all(|other| other == name)).then(|| name.clone())
 }
 
-/// The suffix keeps the name from hiding the service's own DNS name. In a project, the result must be what the CLI of 0.5.0
-/// wrote into task definitions.
+/// Returns the host name for a writer that inherits none. The suffix keeps it from hiding the service's own DNS name.
+/// In a project, it must be the name that the CLI of 0.5.0 wrote into task definitions.
 fn first(service: &Service, definition: &pb::TaskDefinition) -> String {
     let container = definition.container_definitions.last().filter(|_| is_in_project(service));
     let stem = container.map_or_else(|| service.key.name.as_str(), pb::ContainerDefinition::name);

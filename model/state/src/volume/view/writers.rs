@@ -91,7 +91,7 @@ pub(crate) fn admitted(
 fn make_way(view: &State, volume: &Volume, service: &Service, admitted: &mut Admitted) {
     let (name, own) = (&service.key.name, Writer::deployed(view, service));
     if !admitted.services.contains(name) {
-        // A rival has no task now, and must not return on the strength of its earlier admission.
+        // Rivals lose their admission. They have no task now, and must not return later beside this service.
         for other in view::writing_services(view, volume) {
             if !own.may_share_with(Writer::deployed(view, other)) {
                 admitted.services.remove(&other.key.name);

@@ -10,7 +10,8 @@ static OVERRIDES: OnceLock<BTreeMap<String, TimeZone>> = OnceLock::new();
 /// The year of the built-in rules. `tests/tidy` fails if the crate that has them changes.
 const BUILT_IN_YEAR: i64 = 2026;
 
-/// Returns the year of the rules in use, unless the operator has replaced them.
+/// Returns the year of the built-in time zone rules, or `None` if the operator has replaced them with
+/// [`override_rules`].
 pub fn built_in_year() -> Option<i64> {
     OVERRIDES.get().is_none().then_some(BUILT_IN_YEAR)
 }
