@@ -13,8 +13,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -164,19 +164,29 @@ def report(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def run_queues(queues: list[tuple[int, list[Job]]], on_outcome: Callable[[Outcome], None]) -> list[Outcome]:
-    """Runs the queues beside each other. Each is a number of slots, and jobs that start in their order."""
+def run_queues(queues: list[tuple[int, list[Job]]], on_outcome: Callable[[Outcome], None], later: Sequence[Job] = ()) -> list[Outcome]:
+    """Runs the queues beside each other. Each is a number of slots, and jobs that start in their order.
+
+    The `later` jobs get the slots of the first queue once all of its jobs have ended.
+    """
     outcomes, failed = [], []
 
     def finish(outcome: Outcome) -> None:
         outcomes.append(outcome)
         on_outcome(outcome)
 
-    pools = {ThreadPoolExecutor(slots): jobs for slots, jobs in queues}
-    try:
-        for future in as_completed([pool.submit(run, job) for pool, jobs in pools.items() for job in jobs]):
+    def collect(futures: list[Future[Outcome]]) -> None:
+        for future in as_completed(futures):
             outcome = report(future.result())
             (failed.append if outcome.failed else finish)(outcome)
+
+    pools = [ThreadPoolExecutor(slots) for slots, _ in queues]
+    try:
+        started = [[pool.submit(run, job) for job in jobs] for pool, (_, jobs) in zip(pools, queues, strict=True)]
+        if later:
+            collect(started[0])
+            started[0] = [pools[0].submit(run, job) for job in later]
+        collect([future for futures in started for future in futures])
     finally:
         # After Ctrl-C, which the running jobs get too, start no others.
         for pool in pools:
@@ -187,11 +197,15 @@ def run_queues(queues: list[tuple[int, list[Job]]], on_outcome: Callable[[Outcom
 
 
 def run_all(jobs: list[Job], on_outcome: Callable[[Outcome], None] = lambda _: None) -> list[Outcome]:
-    """Runs the tests together, and then each script alone, because the counts of `berth-bench budgets` need a quiet machine."""
+    """Runs the tests together, and then each script alone, because the counts of `berth-bench budgets` need a quiet machine.
+
+    Tests on several machines wait for the others: beside unit tests that fill all cores, their controllers cannot keep a leader.
+    """
     idle = [job for job in jobs if job.binary in IDLE_BINARIES]
     scripts = [job for job in jobs if job.is_script]
-    tests = [job for job in jobs if job not in idle + scripts]
-    return run_queues([(SLOTS, tests), (1, idle)], on_outcome) + run_queues([(1, scripts)], on_outcome)
+    sites = [job for job in jobs if job.test.startswith(SITE_TESTS)]
+    tests = [job for job in jobs if job not in idle + scripts + sites]
+    return run_queues([(SLOTS, tests), (1, idle)], on_outcome, later=sites) + run_queues([(1, scripts)], on_outcome)
 
 
 def run_slices(jobs: list[Job], on_outcome: Callable[[Outcome], None]) -> list[Outcome]:

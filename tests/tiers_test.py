@@ -115,6 +115,13 @@ class AllJobs(unittest.TestCase):
         runner.run_slices([site, other], lambda _: None)
         self.assertIn((runner.QUEUES["sites"], [site]), run_queues.call_args_list[0].args[0])
 
+    def test_machines_boot_only_after_the_other_tests_have_ended(self):
+        ended, result = self.folder / "ended", "echo 'test result: ok. 1 passed; 0 failed; 0 ignored'"
+        site = runner.Job("e2e", ("bash", "-c", f"test -e {ended} && {result}"), self.folder, "install::reboots")
+        unit = runner.Job("berth_new", ("bash", "-c", f"touch {ended} && {result}"), self.folder)
+        mock.patch.object(runner, "SLOTS", 1).start()
+        self.assertEqual([outcome.failed for outcome in runner.run_all([site, unit])], [0, 0])
+
     def test_a_skipped_job_is_not_noted_as_passed(self):
         jobs = ["script true", "script echo skipped >>$BERTH_SKIP_LIST", "script false"]
         self.assertEqual(self.failures([Entry("slow", 1, job) for job in jobs]), 1)
