@@ -287,7 +287,7 @@ fn check_not_older(facts: &Facts, package_version: &str, offered: &Programs) -> 
         (None, _) => return Ok(()),
     };
     Err(Failure::usage(format!("{} runs {installed}, so {new} would be a downgrade", facts.name))
-        .hint("a downgrade in place is not supported; see Downgrade in docs/start/install.md"))
+        .hint("a downgrade in place is not supported; see Downgrade in docs/operate/upgrade.md"))
 }
 
 /// Orders the hosts: followers, then hosts without a controller, then the leader.
