@@ -3,6 +3,7 @@
 #   install.sh                     installs `berth` into BERTH_INSTALL_DIR: /usr/local/bin if that is writable, or else ~/.local/bin
 #   install.sh fetch FILE FOLDER   only downloads and verifies one file of the release, as `berth install` does
 # BERTH_VERSION chooses another version, BERTH_RELEASE_URL a mirror, and BERTH_RELEASE_KEY another public key.
+# The files are in BERTH_RELEASE_URL/VERSION, unless that address has {version} in it, as one of GitHub Releases does.
 set -eu
 
 # `make release` fills in these defaults.
@@ -14,12 +15,19 @@ die() { printf '%s\n' "$*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null; }
 sha256() { if has sha256sum; then sha256sum; else shasum -a 256; fi | cut -c -64; }
 
+version_url() {
+    case $URL in
+    *'{version}'*) printf '%s\n' "${URL%/}" | sed "s/{version}/$VERSION/g" ;;
+    *) printf '%s\n' "${URL%/}/$VERSION" ;;
+    esac
+}
+
 # download FILE BYTES: the limits keep a bad server from filling the disk, and from holding the connection for ever.
 download() {
     (
         ulimit -f $(($2 / 512)) 2>/dev/null || true
         curl --fail --silent --show-error --location --retry 3 --connect-timeout 30 --speed-time 60 --speed-limit 1000 \
-            --max-filesize "$2" --output "$work/$1" --url "${URL%/}/$VERSION/$1"
+            --max-filesize "$2" --output "$work/$1" --url "$(version_url)/$1"
     ) || die "could not download $1 of release $VERSION"
 }
 

@@ -1,7 +1,7 @@
 //! Installs from a release on a web server, with a client that has nothing else of Berth.
 
 use anyhow::{Result, ensure};
-use berth_tests::harness::release::{Release, SHOP_IMAGES};
+use berth_tests::harness::release::{GITHUB, Release, SHOP_IMAGES};
 use berth_tests::harness::site::{Site, System, require_system};
 use berth_tests::harness::software::require_software;
 
@@ -27,14 +27,22 @@ async fn hosts_with_apt_dnf_and_neither_serve_the_shop_from_a_download() {
     let programs = on_each_host(&site, "cksum /usr/bin/berth*").unwrap();
     assert!(programs.iter().all(|sums| *sums == programs[0]), "{programs:?}");
     step("deploy the shop", async || release.deploy_shop()).await;
-    step("upgrade", async || release.run("berth upgrade --force m2; berth upgrade | grep 'Upgraded 0 of 3'"))
-        .await;
+    step("upgrade", async || upgrade_from_github(&release)).await;
     step("uninstall", async || release.run("berth uninstall --yes")).await;
     site.run("m2", "! rpm --query berth").unwrap();
     assert_eq!(
         on_each_host(&site, "find /usr/bin /usr/lib -maxdepth 3 -name 'berth*'").unwrap().concat(),
         ""
     );
+}
+
+/// The last upgrade uses the plain folder again, and finds the same packages there.
+fn upgrade_from_github(release: &Release<'_>) -> Result<()> {
+    let from_github = format!("export BERTH_RELEASE_URL='{GITHUB}/download/v{{version}}'");
+    release.run("rm ~/.local/bin/berth")?;
+    release.run(&format!("{from_github}; curl -fsSL {GITHUB}/latest/download/install.sh | sh"))?;
+    release.run(&format!("{from_github}; berth upgrade --force m2"))?;
+    release.run("berth upgrade | grep 'Upgraded 0 of 3'").map(drop)
 }
 
 fn bad_downloads_change_nothing(site: &Site, release: &Release<'_>) -> Result<()> {

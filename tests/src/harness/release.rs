@@ -1,7 +1,7 @@
 //! A release on a web server at a site's gateway, and a new user who has nothing else of Berth.
 //!
 //! The release is made of the binaries under test. `BERTH_RELEASE_DIR` names a folder of `make release` instead, which
-//! must have been built for [`URL`].
+//! must have been built for [`URL`]. The server also has the paths and redirects of GitHub Releases, below [`GITHUB`].
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -18,6 +18,8 @@ use super::{package, require_go_program, require_named};
 
 /// Where the machines find the release.
 pub const URL: &str = "http://10.0.0.1:8080";
+/// Where the machines find the same release as GitHub would serve it.
+pub const GITHUB: &str = "http://10.0.0.1:8080/example/berth/releases";
 /// The images that [`Release::prepare_shop`] needs.
 pub const SHOP_IMAGES: [&str; 3] = [POSTGRES, REDIS, SHOP];
 
@@ -60,7 +62,8 @@ impl<'a> Release<'a> {
             settings = format!("BERTH_RELEASE_URL={URL} BERTH_RELEASE_KEY=$(cat /srv/release-key.pub)");
         }
         let mut server = site.on_gateway("python3")?;
-        server.args(["-m", "http.server", "--bind", "10.0.0.1", "8080", "--directory"]).arg(&folder);
+        server.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/src/harness/release_server.py"));
+        server.arg(&folder).args(["10.0.0.1", "8080", "10.0.0.1"]);
         let servers = vec![server.stderr(Stdio::null()).stdout(Stdio::null()).spawn()?];
         site.run(CLIENT, "install -D -m 600 ssh_config .ssh/config")?;
         try_until(START_DEADLINE, async || site.run(CLIENT, &format!("curl -fsS {URL}/install.sh"))).await?;

@@ -11,6 +11,8 @@ use crate::progress::Progress;
 use crate::ssh::printable;
 
 const SCRIPT: &str = include_str!("../../../../deploy/release/install.sh");
+/// Stands for the version in an address, as those of GitHub Releases need.
+const PLACEHOLDER: &str = "{version}";
 
 pub(super) struct Release {
     url: String,
@@ -39,8 +41,7 @@ impl Release {
 
     /// Downloads and verifies one file. The package is valid for as long as this value exists.
     pub(super) async fn fetch(&self, context: &Context, file: &str) -> Result<Option<Package>, Failure> {
-        let origin =
-            format!("{}/{}/{file}", without_password(self.url.trim_end_matches('/')), version::NUMBER);
+        let origin = format!("{}/{file}", folder(&self.url, version::NUMBER));
         let progress = Progress::start(&context.output, &format!("downloading {file}"));
         let mut command = Command::new("sh");
         command.args(["-c", SCRIPT, "install.sh", "fetch", file]).arg(self.downloads.path());
@@ -58,6 +59,14 @@ impl Release {
     }
 }
 
+/// Returns the address from which `install.sh` downloads the files of a version, for messages.
+fn folder(url: &str, number: &str) -> String {
+    let url = url.trim_end_matches('/');
+    let folder =
+        if url.contains(PLACEHOLDER) { url.replace(PLACEHOLDER, number) } else { format!("{url}/{number}") };
+    without_password(&folder)
+}
+
 /// The address of a mirror can contain its credentials.
 fn without_password(url: &str) -> String {
     let Ok(uri) = url.parse::<tonic::transport::Uri>() else { return url.to_owned() };
@@ -73,5 +82,16 @@ mod tests {
     fn the_credentials_of_a_mirror_are_not_shown() {
         assert_eq!(without_password("https://me:secret@example.com/a@b"), "https://example.com/a@b");
         assert_eq!(without_password("https://example.com/a@b"), "https://example.com/a@b");
+    }
+
+    #[test]
+    fn the_version_replaces_its_placeholder_or_is_appended() {
+        for (url, expected) in [
+            ("https://example.com/releases/", "https://example.com/releases/1.2.3"),
+            ("https://example.com/download/v{version}", "https://example.com/download/v1.2.3"),
+            ("https://me:secret@example.com/{version}/files/", "https://example.com/1.2.3/files"),
+        ] {
+            assert_eq!(folder(url, "1.2.3"), expected);
+        }
     }
 }
