@@ -7,6 +7,10 @@ on:
       arguments:
         type: string
         required: true
+      built:
+        description: Test the programs that release.yml has built, instead of unoptimised ones
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -20,7 +24,16 @@ jobs:
           # The upgrade tests build earlier commits.
           fetch-depth: 0
           persist-credentials: false
+      # GitHub promises only 14 GB, which the build and the test machines exceed.
+      - name: Free disk space
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup /opt/hostedtoolcache/CodeQL
       - run: rustup toolchain install
+      - if: inputs.built
+        uses: actions/download-artifact@v5
+        with:
+          pattern: programs-*
+          merge-multiple: true
+          path: target/built
       # The tests need Debian's packages, root, cgroups and their own container engine.
       - name: make ${{ inputs.arguments }}
         env:
