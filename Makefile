@@ -1,7 +1,7 @@
 # `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build-tools build images demo demo-down test test-changed test-seeds test-slice test-tier slices test-all test-tools vm compat upgrade package release lint advisories fmt doc reference bench soak chaos fuzz proto-lock stored-lock
+.PHONY: help setup build-tools build images demo demo-down test test-changed test-seeds test-slice test-tier slices test-all test-tools vm compat upgrade package release lint advisories fmt doc manual reference bench soak chaos fuzz proto-lock stored-lock
 
 # The programs report this commit with their version. It is empty outside a clone.
 BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
@@ -94,6 +94,9 @@ fmt: ## format the source
 
 doc: build-tools ## build the API documentation, with broken links as errors
 	RUSTDOCFLAGS='-D warnings -A rustdoc::private-intra-doc-links' cargo doc --locked --keep-going --workspace --no-deps --document-private-items
+
+manual: ## build docs/ as a site with search in target/manual, with broken links as errors; needs Python 3.11 with venv
+	@venv=$$(deploy/venv.sh manual-tools deploy/manual/requirements.txt) && "$$venv/bin/python" deploy/manual/build.py $(or $(CARGO_TARGET_DIR),target)
 
 reference: ## regenerate docs/reference from the binaries that `make build` built
 	@"$$(deploy/aws-clients.sh)/bin/python" deploy/reference.py $(or $(BERTH_BIN_DIR),$(or $(CARGO_TARGET_DIR),target)/debug)
