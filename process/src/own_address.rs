@@ -66,7 +66,8 @@ pub fn of_endpoint(endpoint: &str) -> Option<Ipv4Addr> {
 // === impl OwnAddress ===
 
 impl OwnAddress {
-    /// What `data_dir` has about another configured address is ignored, so the operator's choice wins.
+    /// Loads what is known about `configured`. What `data_dir` has about another address is ignored, so the operator's
+    /// choice wins.
     pub fn open(configured: Ipv4Addr, data_dir: &Path) -> Self {
         let file = data_dir.join(FILE);
         let seen = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice::<Seen>(&bytes).ok());

@@ -139,7 +139,8 @@ impl Identity {
     }
 }
 
-/// Returns whether the work has started. A thread of the runtime that hangs in the kernel would delay the agent's exit.
+/// Runs `work` on a thread of its own, and returns whether it has started. A thread of the runtime that hangs in the
+/// kernel would delay the agent's exit.
 fn in_background(work: impl FnOnce() + Send + 'static) -> bool {
     std::thread::Builder::new().spawn(work).is_ok()
 }

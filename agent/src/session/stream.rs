@@ -207,7 +207,8 @@ impl<'a> Stream<'a> {
                 Ok(())
             }
             Some(Down::OpenConduit(request)) => {
-                // This may be a backup, which a disk from before now does not have.
+                // This may be a backup. Raising the counter makes a later rollback of the disk to before that backup
+                // noticeable.
                 if request.task_id.is_empty() {
                     self.parts.identity.raise_soon();
                 }

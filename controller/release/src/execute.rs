@@ -211,7 +211,7 @@ impl Execution<'_> {
         Ok(())
     }
 
-    /// This starts no deployment.
+    /// Stores the fellow writers of the unchanged services that lack them. This starts no deployment.
     async fn declare_writers(&self) -> Result<(), Failure> {
         for name in &self.plan.undeclared {
             let fellow_writers = Some(ecs::FellowWriterList { items: self.plan.fellow_writers(name) });

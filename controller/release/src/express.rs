@@ -45,7 +45,7 @@ pub(crate) async fn plan(
         (Some(known), Some(arn)) => {
             check_volumes(session, name, (known.task_definition_arn(), arn), options).await?
         }
-        // It would come back without its login.
+        // A rollback does not create a deleted service again, because it would come back without its login.
         (None, Some(_)) => {
             return Err(Failure::rejected(format!("service {name} has been deleted"))
                 .hint("create it again with `berth up`"));

@@ -62,7 +62,8 @@ impl Stream<'_> {
         }
     }
 
-    /// A new session brings what was skipped.
+    /// Applies the result of an overdue write. Fails if messages were skipped meanwhile, so that a new session brings
+    /// them.
     pub(super) async fn catch_up(&mut self, verdict: Verdict) -> Result<(), Error> {
         self.apply_verdict(verdict).await?;
         if std::mem::take(&mut self.retained.overdue.has_skipped) { Err(Error::SlowDisk) } else { Ok(()) }

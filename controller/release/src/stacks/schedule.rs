@@ -13,7 +13,8 @@ const UNUSED_EXPRESSION: &str = "rate(1 day)";
 /// This tells a job's schedule from one that a user has given the same name.
 const DESCRIPTION: &str = "Copilot job";
 
-/// A caller who deploys no job need not be allowed to read schedules, so one that cannot be read counts as absent.
+/// Returns whether a stack's schedule is as `job` wants it. One that cannot be read counts as absent, because a caller
+/// who deploys no job need not be allowed to read schedules.
 pub(super) async fn matches(session: &Session, job: Option<&StackJob>, stack: &Stack) -> bool {
     let described = session.client.call(jobs::DescribeJobRequest { name: schedule_name(stack) }).await;
     match (job, described.ok().and_then(|it| it.job).filter(|it| it.description == DESCRIPTION)) {

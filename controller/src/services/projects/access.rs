@@ -52,7 +52,7 @@ impl Access {
         self.probe.principal().arn(view.scope())
     }
 
-    /// A project that the caller may not read looks like one that does not exist.
+    /// Finds a project. One that the caller may not read looks like one that does not exist.
     pub(super) fn project<'a>(
         &self,
         view: &'a State,

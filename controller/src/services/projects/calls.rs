@@ -26,7 +26,7 @@ use crate::api::{ProposeError, scratch};
 use crate::config::region::SelectedRegion;
 use crate::services::dry_run;
 
-/// These change nothing, so the real state answers those that a copy does not offer.
+/// The verbs of the calls that change nothing, so the real state can answer those that a copy does not offer.
 const READS: [&str; 4] = ["/Describe", "/List", "/Get", "/StartLogin"];
 
 /// A call waits this long for the rate limit of the caller's key, this many times.

@@ -24,7 +24,7 @@ pub(super) struct Job {
     pub(super) outdates: Option<PathBuf>,
 }
 
-/// It is bounded like the file, because a replacement empties it.
+/// The writes that wait for the disk. The queue is bounded like the file, because a replacement of the file empties it.
 #[derive(Debug, Default)]
 struct Queue {
     jobs: VecDeque<Job>,
