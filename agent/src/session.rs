@@ -152,6 +152,8 @@ pub enum Error {
     Status(#[from] tonic::Status),
     #[error("the session handshake timed out after {} s", limits::WELCOME_TIMEOUT.as_secs())]
     NoWelcome,
+    #[error("the controller does not serve, but another one does")]
+    Hung,
     /// The controller's first message was not a welcome.
     #[error("the controller did not complete the session handshake")]
     NotWelcome,
@@ -207,7 +209,7 @@ impl Session {
         while !token.is_cancelled() {
             self.parts.follow_address(&self.address_book);
             self.address_book.add_moved(|it| self.parts.address.translate(it));
-            let next = self.refused.take().or_else(|| Some((self.address_book.next()?, 0)));
+            let next = self.refused.take().or_else(|| Some((self.address_book.rotation.advance()?, 0)));
             let Some((controller, challenge)) = next else { return Ok(()) };
             let error = match self.run_once(&controller, challenge, &token).await {
                 Ok(()) => return Ok(()),
@@ -279,9 +281,12 @@ impl Session {
             let first = inbound.message().await?;
             Ok::<_, Error>((inbound, first))
         };
-        // Cancel-safe: dropping the handshake only means that the session is never opened.
+        let channels = &self.parts.channels;
+        let channel = |address: &str| channels.get(address);
+        // Cancel-safe: dropping the handshake only means that the session is never opened, and probes change nothing.
         let opened = tokio::select! {
             () = token.cancelled() => return Ok(()),
+            () = Box::pin(self.address_book.rotation.until_hung(controller, &channel)) => return Err(Error::Hung),
             opened = tokio::time::timeout(limits::WELCOME_TIMEOUT, opening) => opened,
         };
         let (inbound, first) = opened.map_err(|_| Error::NoWelcome)??;
@@ -344,7 +349,8 @@ impl Session {
         addresses.chain(crate::dns::host_resolvers()).collect()
     }
 
-    /// A write that hangs holds the record's lock. The first session has no earlier content, and waits longer.
+    /// Reads the record of volumes, or keeps its earlier content if a write that hangs holds the lock. The first
+    /// session has no earlier content, and waits longer.
     async fn read_volumes(&mut self) {
         let wait = if self.volumes.is_some() { DISK_WAIT } else { limits::WELCOME_TIMEOUT };
         match tokio::time::timeout(wait, self.parts.volumes.copies()).await {
@@ -401,7 +407,8 @@ impl Parts {
         has_moved
     }
 
-    /// The stored addresses only help the next process to find a controller, so a failure does not end the session.
+    /// Stores the controllers' addresses. They only help the next process to find one, so a failure does not end the
+    /// session.
     async fn store_controllers(&self, addresses: Vec<String>) {
         if !matches!(
             tokio::time::timeout(DISK_WAIT, self.ledger.record_controllers(addresses)).await,

@@ -208,6 +208,18 @@ async fn unacknowledged_reports_are_resent_to_the_next_controller() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn frozen_controllers_are_not_waited_for_while_another_serves() {
+    for serving in ["a:1", "b:1", "c:1"] {
+        let (world, shutdown, began) = (World::new(), Shutdown::new(), tokio::time::Instant::now());
+        let _frozen = ["a:1", "b:1", "c:1"].map(|address| world.network.freeze(address));
+        let controller = Controller::start(&world.network, serving, &shutdown);
+        world.agent(&["a:1", "b:1", "c:1"], &shutdown).await;
+        controller.welcome().await;
+        assert!(began.elapsed() < Duration::from_millis(1_500), "{serving}: {:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn learned_controllers_are_used_even_after_a_restart() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let (life, scope) = (shutdown.child(), shutdown.child());

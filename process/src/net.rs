@@ -7,6 +7,7 @@
 //! loss, a pulled cable, an expired NAT entry) is detected within seconds, and its streams end.
 
 mod client;
+mod rotation;
 mod server;
 mod web;
 
@@ -22,6 +23,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use crate::tls;
 
 pub use client::{Connector, Dial};
+pub use rotation::Rotation;
 pub use server::{Encrypted, Error, Protocol, TlsVersion, serve, serve_as, serve_with};
 pub use web::WebConnector;
 

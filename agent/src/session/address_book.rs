@@ -3,15 +3,17 @@
 //! Agents outlive the controllers that they were configured with, so the latest learned addresses are stored on disk.
 //! The configured addresses are always tried too, because the learned ones may be stale or unreachable from this host.
 
+use berth_process::net::Rotation;
+
 use crate::channels::is_address;
 use crate::limits;
 
-/// The controller addresses, which are tried in round-robin order.
+/// The controller addresses, and the order in which they are tried.
 #[derive(Debug)]
 pub(super) struct AddressBook {
     configured: Vec<String>,
     learned: Vec<String>,
-    next: usize,
+    pub(super) rotation: Rotation,
 }
 
 // === impl AddressBook ===
@@ -20,18 +22,9 @@ impl AddressBook {
     /// Creates the list of controller addresses, to be tried from index `begin`. A random index spreads agents over the
     /// controllers.
     pub(super) fn new(configured: Vec<String>, learned: Vec<String>, begin: u64) -> Self {
-        let mut directory = Self { configured, learned, next: 0 };
-        let count = u64::try_from(directory.addresses().count().max(1)).unwrap_or(1);
-        directory.next = usize::try_from(begin % count).unwrap_or(0);
-        directory
-    }
-
-    /// Returns the next controller to try, or `None` if no address is known.
-    pub(super) fn next(&mut self) -> Option<String> {
-        let count = self.addresses().count();
-        let next = self.addresses().nth(self.next % count.max(1))?.to_owned();
-        self.next = self.next.wrapping_add(1);
-        Some(next)
+        let mut book = Self { configured, learned, rotation: Rotation::new(Vec::new(), 0) };
+        book.rotation = Rotation::new(book.all(), begin);
+        book
     }
 
     /// Replaces the list of controller addresses received earlier with a newly received one. Returns the addresses to
@@ -44,6 +37,7 @@ impl AddressBook {
             return None;
         }
         self.learned.clone_from(&reported);
+        self.rotation.replace(self.all());
         Some(reported)
     }
 
@@ -52,6 +46,7 @@ impl AddressBook {
         for address in self.all().iter().map(|it| translate(it)) {
             if !self.addresses().any(|known| known == address) {
                 self.configured.push(address);
+                self.rotation.replace(self.all());
             }
         }
     }
@@ -76,7 +71,7 @@ mod tests {
     }
 
     fn round(address_book: &mut AddressBook, count: usize) -> Vec<String> {
-        (0..count).filter_map(|_| address_book.next()).collect()
+        (0..count).filter_map(|_| address_book.rotation.advance()).collect()
     }
 
     #[test]
@@ -87,9 +82,20 @@ mod tests {
 
     #[test]
     fn the_first_address_is_chosen_by_the_random_offset() {
-        let first = |begin| AddressBook::new(names(&["a:1", "b:1", "c:1"]), Vec::new(), begin).next();
+        let first =
+            |begin| AddressBook::new(names(&["a:1", "b:1", "c:1"]), Vec::new(), begin).rotation.advance();
         assert_eq!([first(0), first(1), first(5)].map(Option::unwrap), ["a:1", "b:1", "c:1"]);
-        assert_eq!(AddressBook::new(Vec::new(), Vec::new(), 7).next(), None);
+        assert_eq!(AddressBook::new(Vec::new(), Vec::new(), 7).rotation.advance(), None);
+    }
+
+    #[test]
+    fn a_failed_controller_comes_last_in_whatever_order_the_addresses_are_learned() {
+        for begin in 0..3 {
+            let mut book = AddressBook::new(names(&["b:1", "c:1", "a:1"]), Vec::new(), begin);
+            let failed = book.rotation.advance();
+            book.learn(names(&["a:1", "b:1", "c:1", "d:1"]));
+            assert_eq!(round(&mut book, 4).pop(), failed);
+        }
     }
 
     #[test]

@@ -64,6 +64,13 @@ impl Network {
         }))
     }
 
+    /// Accepts connections to this address but never answers, as long as the result exists.
+    pub(crate) fn freeze(&self, address: &str) -> mpsc::Receiver<BoxedIo> {
+        let (connections, unanswered) = mpsc::channel(16);
+        self.listeners.lock().insert(address.to_owned(), connections);
+        unanswered
+    }
+
     /// Makes new connections to this address fail.
     pub(crate) fn cut(&self, address: &str) {
         self.listeners.lock().remove(address);

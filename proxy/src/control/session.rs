@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use berth_process::backoff::Backoff;
 use berth_process::entropy::Entropy;
-use berth_process::net::Connector;
+use berth_process::net::{Connector, Rotation};
 use berth_process::ops::Readiness;
 use berth_process::shutdown::Shutdown;
 use berth_process::telemetry::chain;
@@ -129,10 +129,10 @@ impl Session {
     async fn connect(&mut self, token: CancellationToken) {
         let mut backoff =
             Backoff::new(Duration::from_millis(100), Duration::from_secs(5), self.entropy.clone());
-        let begin = usize::try_from(self.entropy.below(1 << 16)).unwrap_or(0);
-        for controller in self.controllers.clone().iter().cycle().skip(begin) {
-            let mut exchange = ConnectionState::default();
-            let ended = self.run_connection(controller, &mut exchange, &token).await;
+        let mut rotation = Rotation::new(self.controllers.clone(), self.entropy.below(1 << 16));
+        while let Some(address) = rotation.advance() {
+            let (controller, mut exchange) = (address.as_str(), ConnectionState::default());
+            let ended = self.run_connection(controller, &mut rotation, &mut exchange, &token).await;
             self.traffic.set_has_session(false);
             if token.is_cancelled() {
                 return;
@@ -157,14 +157,15 @@ impl Session {
     async fn run_connection(
         &mut self,
         controller: &str,
+        rotation: &mut Rotation,
         connection_state: &mut ConnectionState,
         token: &CancellationToken,
     ) -> Status {
         // Updates are split into parts, but a message can still have any size: it may hold one large entry, or a full
         // table from a controller of an older Berth version.
-        let mut client =
-            ProxiesClient::with_interceptor(self.connector.channel(controller), self.signer.clone())
-                .max_decoding_message_size(usize::MAX);
+        let (connector, own) = (self.connector.clone(), self.connector.channel(controller));
+        let mut client = ProxiesClient::with_interceptor(own.clone(), self.signer.clone())
+            .max_decoding_message_size(usize::MAX);
         let (sender, reports) = mpsc::channel(OUTBOUND);
         let mut first = Report {
             digests: self.replica.digests(),
@@ -175,11 +176,19 @@ impl Session {
         if sender.try_send(first).is_err() {
             return Status::internal("cannot queue the first report");
         }
-        let begun = token.run_until_cancelled(client.session(ReceiverStream::new(reports))).await;
+        let channel =
+            |address: &str| if address == controller { own.clone() } else { connector.channel(address) };
+        // Cancel-safe: dropping the call only means that the session is never opened, and probes change nothing.
+        let begun = tokio::select! {
+            begun = client.session(ReceiverStream::new(reports)) => begun,
+            () = Box::pin(rotation.until_hung(controller, &channel)) => {
+                Err(Status::unavailable("the controller does not serve, but another one does"))
+            }
+            () = token.cancelled() => Err(Status::cancelled("the proxy is shutting down")),
+        };
         let mut tables = match begun {
-            Some(Ok(response)) => response.into_inner(),
-            Some(Err(status)) => return status,
-            None => return Status::cancelled("the proxy is shutting down"),
+            Ok(response) => response.into_inner(),
+            Err(status) => return status,
         };
         let mut ticks = interval(REPORT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

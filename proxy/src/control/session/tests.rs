@@ -1,4 +1,4 @@
-//! Tests of what a proxy sends to a busy controller that delays its first table.
+//! Tests of a proxy's session with a busy controller that delays its first table, and with frozen ones.
 
 use std::io;
 use std::net::SocketAddr;
@@ -57,10 +57,13 @@ impl Listen for Connections {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn only_heartbeats_follow_the_first_report_until_there_is_a_table() {
-    let ((dialled, connections), (opened, mut sessions)) = (mpsc::channel(1), mpsc::channel(1));
-    let connector = Connector::custom(Arc::new(move |_address| {
+/// Starts a proxy, and returns the reports of its first session. Only the controller `busy:7400` answers.
+async fn connect(controllers: &[&str]) -> Streaming<Report> {
+    let ((dialled, connections), (opened, mut sessions)) = (mpsc::channel(2), mpsc::channel(1));
+    let connector = Connector::custom(Arc::new(move |address| {
+        if address != "busy:7400" {
+            return Box::pin(std::future::pending());
+        }
         let (near, far) = tokio::io::duplex(1 << 16);
         dialled.try_send(Box::new(far) as BoxedIo).unwrap();
         Box::pin(std::future::ready(Ok(Box::new(near) as BoxedIo)))
@@ -71,8 +74,10 @@ async fn only_heartbeats_follow_the_first_report_until_there_is_a_table() {
     shutdown.spawn("controller", OnError::Log, async move {
         net::serve(routes, Connections(connections), None, &serving).await
     });
-    let (controllers, signer) =
-        (vec!["busy:7400".to_owned()], Signer::new("key", "secret", Clock::simulated(0)));
+    let (controllers, signer) = (
+        controllers.iter().map(ToString::to_string).collect(),
+        Signer::new("key", "secret", Clock::simulated(0)),
+    );
     let session =
         Session::simulated(controllers, connector, signer, "host".to_owned(), &shutdown, Box::new(|_| {}));
     let running = Box::pin(session.run(shutdown.token().clone()));
@@ -80,7 +85,19 @@ async fn only_heartbeats_follow_the_first_report_until_there_is_a_table() {
         running.await;
         io::Result::Ok(())
     });
-    let (mut reports, mut heartbeats) = (sessions.recv().await.unwrap(), Vec::new());
+    sessions.recv().await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn frozen_controllers_are_not_waited_for_while_another_serves() {
+    let mut controllers = vec!["frozen:7400"; 50];
+    controllers.push("busy:7400");
+    timeout(Duration::from_millis(1_500), connect(&controllers)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_heartbeats_follow_the_first_report_until_there_is_a_table() {
+    let (mut reports, mut heartbeats) = (connect(&["busy:7400"]).await, Vec::new());
     for _ in 0..4 {
         heartbeats
             .push(timeout(REPORT_INTERVAL * 2, reports.message()).await.unwrap().unwrap().unwrap().is_beat);
