@@ -20,6 +20,9 @@ pub(crate) fn used_paths(source: &str, file: &[String]) -> Vec<PathUse> {
     while at < tokens.len() {
         if tokens[at].text == "use" {
             at = tree(&tokens, at + 1, &[], &mut found);
+        } else if [0, 1, 2].map(|ahead| text(&tokens, at + ahead)) == ["pub", "(", "in"] {
+            // A visibility imports nothing.
+            at = inline(&tokens, at + 3, &mut Vec::new());
         } else if is_word(&tokens[at].text) && text(&tokens, at + 1) == "::" {
             at = inline(&tokens, at, &mut found);
         } else {
@@ -94,8 +97,7 @@ fn resolve(path: Vec<String>, file: &[String]) -> Vec<String> {
 
 #[test]
 fn expands_use_trees_and_resolves_super() {
-    let source =
-        "use crate::{a::{B, c as d}, e::*}; use super::f; fn g() { super::super::h::i(); tokio::spawn(x) }";
+    let source = "use crate::{a::{B, c as d}, e::*}; use super::f; pub(in crate::x) fn g() { super::super::h::i(); tokio::spawn(x) }";
     let file = ["x", "y", "z"].map(str::to_owned);
     let paths: Vec<_> = used_paths(source, &file).into_iter().map(|named| named.path.join("::")).collect();
     let expected =
