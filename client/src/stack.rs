@@ -43,7 +43,7 @@ pub struct Stacks<'a> {
     deadline: Instant,
 }
 
-/// Returns all stacks of the region, keyed by name.
+/// Returns the stacks of the region by name, or only those of the project that the session is limited to.
 pub async fn all(session: &Session) -> Result<BTreeMap<String, pb::Stack>, Failure> {
     let (mut all, mut request) = (BTreeMap::new(), pb::DescribeStacksRequest::default());
     loop {

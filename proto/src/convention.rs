@@ -1,5 +1,7 @@
 //! How Berth expresses its own concepts in AWS's messages. Clients and controllers must agree on these.
 
+use std::path::Path;
+
 use prost_types::value::Kind;
 use prost_types::{ListValue, Struct, Value};
 
@@ -22,6 +24,17 @@ pub const ADDONS_STACK: &str = "AddonsStack";
 pub const GRACE_PERIOD_SECONDS: i32 = 120;
 /// The default time limit of a release command.
 pub const RELEASE_MINUTES: i32 = 30;
+/// The request metadata that limits ListServices or DescribeStacks to a project, so that its cost follows its own size.
+pub const PROJECT_FILTER: &str = "berth-project";
+
+/// Returns whether a volume passes the filter `related_to` of DescribeVolumes.
+pub fn is_related(name: &str, source: &str, related_to: &[String]) -> bool {
+    // Each term is compared with every volume of the cluster.
+    const MAX_TERMS: usize = 1_000;
+    let overlaps = |path: &Path| Path::new(source).starts_with(path) || path.starts_with(source);
+    !(1..=MAX_TERMS).contains(&related_to.len())
+        || related_to.iter().any(|term| name.starts_with(term) || overlaps(Path::new(term)))
+}
 
 /// Returns the host of the registry that an image is pulled from.
 pub fn registry_of(image: &str) -> &str {

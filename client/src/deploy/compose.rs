@@ -32,6 +32,7 @@ mod traefik;
 mod update_config;
 mod volumes;
 
+pub(super) use binds::search_terms;
 use container::Report;
 use load::Project;
 pub(super) use volumes::bare_volumes;
@@ -56,7 +57,7 @@ const SERVICE_KEYS: &[&str] = &[
 ];
 
 /// The ECS cluster that a Compose project is converted for, and the options that affect the conversion.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Target {
     /// The prefix of the project's ECS service names.
     pub prefix: String,

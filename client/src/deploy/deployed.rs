@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_proto::convention::primary;
+use berth_proto::convention::{PROJECT_FILTER, primary};
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::volume::v1::{DescribeVolumesRequest, Volume};
 use tonic::metadata::MetadataMap;
@@ -23,9 +23,6 @@ pub const CHECKSUM: &str = "berth:checksum";
 pub const SETTINGS: &str = "berth:settings";
 /// The tag that holds the Compose project name.
 pub const PROJECT: &str = "berth:compose-project";
-
-/// The request metadata that limits ListServices to a project.
-const PROJECT_FILTER: &str = "berth-project";
 
 pub fn tag<'a>(tags: &'a [ecs::Tag], key: &str) -> Option<&'a str> {
     tags.iter().find(|tag| tag.key() == key).map(ecs::Tag::value)
@@ -80,20 +77,21 @@ pub async fn services(session: &Session) -> Result<Vec<ecs::Service>, Failure> {
 /// Lists at least the services whose [`OWNER`] or [`PROJECT`] is one of up to three names. Controllers up to 0.5.0 list all
 /// services, so the caller must still check the tags.
 pub async fn project_arns(session: &Session, projects: &[&str]) -> Result<Vec<String>, Failure> {
+    api::service_arns(&limited_to(session, projects)).await
+}
+
+/// Returns a session whose lists of services and stacks may leave out those of other projects.
+pub fn limited_to(session: &Session, projects: &[&str]) -> Session {
     let mut filter = MetadataMap::new();
     for name in projects {
         match name.parse() {
             Ok(value) if name.bytes().all(|byte| byte.is_ascii_graphic()) => {
                 _ = filter.append(PROJECT_FILTER, value)
             }
-            _ => return api::service_arns(session).await,
+            _ => return session.clone(),
         }
     }
-    api::service_arns(&Session {
-        client: session.client.with_metadata(filter),
-        cluster: session.cluster.clone(),
-    })
-    .await
+    Session { client: session.client.with_metadata(filter), cluster: session.cluster.clone() }
 }
 
 /// Returns the active services of [`project_arns`], and those with these names, whoever owns them.
@@ -147,9 +145,17 @@ pub async fn newest(
     definition(session, family).await.map(Some)
 }
 
-/// Returns the persistent volumes of the cluster by name, or none if the caller cannot list them.
-pub async fn volumes(session: &Session) -> Result<BTreeMap<String, Volume>, Failure> {
-    let request = DescribeVolumesRequest { cluster: session.cluster.clone(), ..Default::default() };
+/// Returns at least the persistent volumes that are related to one of these names or paths, by name. Returns none if the
+/// caller cannot list them.
+pub async fn volumes(
+    session: &Session,
+    related_to: BTreeSet<String>,
+) -> Result<BTreeMap<String, Volume>, Failure> {
+    if related_to.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let (cluster, related_to) = (session.cluster.clone(), Vec::from_iter(related_to));
+    let request = DescribeVolumesRequest { cluster, related_to, ..Default::default() };
     match session.client.call(request).await {
         Err(failure) if is_unavailable(&failure) => Ok(BTreeMap::new()),
         response => Ok(response?.volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect()),

@@ -14,9 +14,9 @@ pub const WRITERS_LABEL: &str = "berth.writers";
 pub(super) const PERSISTENT_LABEL_PREFIX: &str = "berth.volume.";
 
 /// The storage of a project before an apply.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Storage {
-    /// The persistent volumes of the cluster, by name.
+    /// The persistent volumes that the project has or could meet, by name.
     pub volumes: BTreeMap<String, Volume>,
     /// The task definition of each of the project's services, or the newest one of a service that was deleted.
     pub definitions: BTreeMap<String, ecs::TaskDefinition>,
@@ -82,9 +82,20 @@ pub fn mounts<'a>(
     containers.iter().flat_map(|container| &container.mount_points).filter_map(mounted).collect()
 }
 
+/// Returns the names and sources by which the volumes behind these mounts can be looked up.
+pub fn search_terms<'a>(mounts: impl IntoIterator<Item = Mounted<'a>>) -> BTreeSet<String> {
+    let lasting = mounts.into_iter().filter(|it| it.outlives_task);
+    lasting.flat_map(|it| it.name.into_iter().chain([it.source])).map(str::to_owned).collect()
+}
+
 // === impl Storage ===
 
 impl Storage {
+    /// Returns the mounts of all services.
+    pub fn mounts(&self) -> impl Iterator<Item = Mounted<'_>> {
+        self.definitions.keys().flat_map(|service| self.mounts_of(service))
+    }
+
     pub fn mounts_of(&self, service: &str) -> Vec<Mounted<'_>> {
         self.definitions
             .get(service)

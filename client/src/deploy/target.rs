@@ -42,7 +42,7 @@ pub async fn read(session: &Session, project: &Project, former_name: &str) -> Re
     let own = all.iter().filter(|one| tag(&one.tags, OWNER) == Some(&target.prefix));
     families.extend(own.map(|one| one.service_name().to_owned()));
     target.storage = storage(session, &all, families, &target.prefix).await?;
-    target.storage.volumes = volumes(session).await?;
+    target.storage.volumes = volumes(session, compose::search_terms(project, &target.storage)).await?;
     target.storage.lacks_host_access =
         match session.client.call(berth_proto::admin::v1::WhoAmIRequest {}).await {
             Err(failure) if is_unavailable(&failure) => false,

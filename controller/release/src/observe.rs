@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_client::deploy::deployed::{self, OWNER, tag};
 use berth_client::deploy::scaling::CurrentScaling;
-use berth_client::deploy::storage::Storage;
+use berth_client::deploy::storage::{Storage, mounts, search_terms};
 use berth_client::deploy::{Kind, archive, namespace, ports};
 use berth_client::{Failure, Session};
 use berth_proto::admin::v1 as pb;
@@ -77,8 +77,12 @@ pub(crate) async fn read(
         names.extend(desired.service_names());
     }
     observed.storage = deployed::storage(session, &running, names, &desired.name).await?;
-    if observed.storage.definitions.values().any(|it| !it.volumes.is_empty()) {
-        observed.storage.volumes = deployed::volumes(session).await?;
+    if observed.storage.mounts().next().is_some() {
+        let registered =
+            observed.definitions.values().map(|(it, _)| mounts(&it.container_definitions, &it.volumes));
+        let wanted = content.task_definitions.iter().map(|it| mounts(&it.container_definitions, &it.volumes));
+        let terms = search_terms(registered.chain(wanted).flatten().chain(observed.storage.mounts()));
+        observed.storage.volumes = deployed::volumes(session, terms).await?;
     }
     observed.storage.replaced.extend(desired.options.replace_volumes.iter().cloned());
     Ok(observed)

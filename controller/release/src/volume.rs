@@ -40,10 +40,7 @@ pub(crate) async fn adopt(
             request.constraints.dedup();
         }
     }
-    if requests.is_empty() && hosts.is_empty() {
-        return Ok(());
-    }
-    let existing = deployed::volumes(session).await?;
+    let existing = deployed::volumes(session, requests.keys().chain(hosts.keys()).cloned().collect()).await?;
     requests.retain(|name, _| !existing.contains_key(name));
     for (name, host) in hosts {
         if existing.contains_key(name) {

@@ -176,7 +176,7 @@ fn may_see(probe: &Probe, entry: &view::Entry<'_>) -> bool {
     let (cluster, names) = (volume.cluster.to_string(), vec![volume.name.clone()]);
     let start =
         pb::StartBackupJobsRequest { cluster: cluster.clone(), volumes: names.clone(), ..Default::default() };
-    let describe = berth_proto::volume::v1::DescribeVolumesRequest { cluster, names };
+    let describe = berth_proto::volume::v1::DescribeVolumesRequest { cluster, names, ..Default::default() };
     probe.allows_in(region.region(), "/berth.volume.v1.Volumes/DescribeVolumes", &describe)
         || probe.allows_in(region.region(), "/berth.backup.v1.Backups/StartBackupJobs", &start)
 }

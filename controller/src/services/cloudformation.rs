@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use berth_proto::cloudformation::v1 as pb;
 use berth_proto::cloudformation::v1::stacks_server::Stacks;
+use berth_proto::convention::PROJECT_FILTER;
 use berth_stack::template::Template;
 use berth_state::cloudformation::view::invalid;
 use berth_state::state::State;
@@ -174,7 +175,11 @@ impl Stacks for Handlers {
         request: Request<pb::DescribeStacksRequest>,
     ) -> Reply<'_, pb::DescribeStacksResponse> {
         let reader = Reader::of(&request);
-        self.read(request, move |request, view| describe::stacks(request, &reader, view, self.shared()))
+        let project = request.metadata().get(PROJECT_FILTER).and_then(|it| it.to_str().ok());
+        let project = project.unwrap_or_default().to_owned();
+        self.read(request, move |request, view| {
+            describe::stacks(request, &project, &reader, view, self.shared())
+        })
     }
 
     fn list_stacks(&self, request: Request<pb::ListStacksRequest>) -> Reply<'_, pb::ListStacksResponse> {

@@ -11,6 +11,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDes
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::metadata::MetadataMap;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -31,6 +32,7 @@ pub(crate) struct Api {
     channels: Vec<Channel>,
     current: Cell<usize>,
     signer: Signer,
+    metadata: MetadataMap,
 }
 
 /// A gRPC codec for dynamic protobuf messages, which decodes the given message type.
@@ -58,11 +60,16 @@ pub(crate) fn unix_ms(timestamp: &Value) -> i64 {
 impl Api {
     pub(crate) fn new(world: &World, signer: Signer) -> Self {
         let channels = (0..world.controllers()).map(|number| world.channel(number)).collect();
-        Self { channels, current: Cell::new(0), signer }
+        Self { channels, current: Cell::new(0), signer, metadata: MetadataMap::new() }
     }
 
     pub(crate) fn in_region(self, region: &str) -> Self {
         Self { signer: self.signer.in_region(Some(region)), ..self }
+    }
+
+    pub(crate) fn limited_to(mut self, project: &str) -> Self {
+        self.metadata.insert(berth_proto::convention::PROJECT_FILTER, project.parse().unwrap());
+        self
     }
 
     /// Directs the next call to the given controller.
@@ -119,8 +126,8 @@ impl Api {
         let signed = InterceptedService::new(self.channels[controller].clone(), self.signer.clone());
         let mut client = tonic::client::Grpc::new(signed);
         client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let response =
-            client.unary(Request::new(message), path.parse().unwrap(), DynamicCodec(method.output())).await?;
+        let request = Request::from_parts(self.metadata.clone(), tonic::Extensions::new(), message);
+        let response = client.unary(request, path.parse().unwrap(), DynamicCodec(method.output())).await?;
         let options = SerializeOptions::new().use_proto_field_name(true).stringify_64_bit_integers(false);
         Ok(response.get_ref().serialize_with_options(serde_json::value::Serializer, &options).unwrap())
     }

@@ -8,7 +8,7 @@ use tonic::Code;
 
 use self::shop::{Shop, request};
 use crate::agent::EXITING_IMAGE;
-use crate::api::Api;
+use crate::api::{Api, items};
 use crate::workload::resources::allow;
 use crate::world::{SECOND_REGION, World, scenario};
 
@@ -73,6 +73,57 @@ fn a_failed_release_rolls_back_except_for_what_has_started_on_a_volume() {
         shop.expect(&["FAILED", "SUCCEEDED"], ["v1"; 3]).await;
         assert!(!shop.conditions().await.contains("release-failed"));
         assert_eq!(shop.migrations(), 3, "a rollback runs no release command");
+    });
+}
+
+#[test]
+fn an_automatic_rollback_keeps_later_settings_and_revives_no_renamed_writer() {
+    scenario(1, async |world| {
+        let shop = deployed(&world).await;
+        let options = json!({"rollback_on_failure": true, "timeout_seconds": 60, "prune": true});
+        shop.submit(version(["v1", "v1", EXITING_IMAGE], options.clone())).await;
+        sleep(MOMENT).await;
+        let change =
+            json!({"service": "shop-web", "changes": {"environment": [{"name": "LATER", "value": "1"}]}});
+        shop.api.must_call("admin.ConfigureService", change).await;
+        shop.expect(&["FAILED", "SUCCEEDED"], ["v1"; 3]).await;
+        assert_eq!(shop.container("shop-web").await["environment"][0]["name"], "LATER");
+
+        let mut renamed = request("shop", "pg", ["v2", "v1", EXITING_IMAGE]);
+        renamed["options"] = options;
+        shop.submit(renamed).await;
+        let releases = json!(shop.ended("shop").await);
+        assert_eq!(shop.container("shop-db").await, Value::Null, "{releases}");
+        assert_eq!(shop.container("shop-pg").await["image"], "v2", "{releases}");
+        assert_eq!(shop.container("shop-worker").await["image"], "v1", "{releases}");
+    });
+}
+
+#[test]
+fn the_lists_that_a_release_reads_leave_out_other_projects() {
+    scenario(1, async |world| {
+        let shop = deployed(&world).await;
+        shop.submit(request("blog", "db", ["v1"; 3])).await;
+        shop.ended("blog").await;
+        let template = "Resources: {Topic: {Type: 'AWS::SNS::Topic'}}";
+        for (name, application) in [("blog-test", "blog"), ("renamed", "shop"), ("shop-test-web", "other")] {
+            let tags = json!([{"key": "copilot-application", "value": application}, {"key": "copilot-environment", "value": "test"}]);
+            let stack = json!({"stack_name": name, "template_body": template, "tags": tags});
+            shop.api.must_call("cloudformation.CreateStack", stack).await;
+        }
+        let names = |list: &Value, key: &str| json!(Vec::from_iter(items(list).iter().map(|it| &it[key])));
+
+        let stacks =
+            world.api().limited_to("shop-test").must_call("cloudformation.DescribeStacks", json!({})).await;
+        assert_eq!(names(&stacks["stacks"], "stack_name"), json!(["renamed", "shop-test-web"]));
+        let services = world.api().limited_to("shop").must_call("ecs.ListServices", json!({})).await;
+        assert_eq!(items(&services["service_arns"]).len(), 3);
+        for (terms, expected) in
+            [(json!(["shop_", "/srv"]), json!(["shop_data"])), (json!([]), json!(["blog_data", "shop_data"]))]
+        {
+            let found = shop.api.must_call("volume.DescribeVolumes", json!({"related_to": terms})).await;
+            assert_eq!(names(&found["volumes"], "name"), expected);
+        }
     });
 }
 

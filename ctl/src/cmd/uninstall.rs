@@ -217,7 +217,7 @@ impl<'a> Target<'a> {
         let session = controllers.map(connect).transpose()?.map(|session| session.for_waits());
         let mut volumes = Vec::new();
         if let Some((session, record)) = session.as_ref().zip(record.as_ref()) {
-            let request = DescribeVolumesRequest { cluster: record.cluster.clone(), names: Vec::new() };
+            let request = DescribeVolumesRequest { cluster: record.cluster.clone(), ..Default::default() };
             volumes = session.client.call(request).await?.volumes;
             let instance = &record.container_instance_id;
             volumes.retain(|volume| {

@@ -257,7 +257,10 @@ fn progress_line(name: &str, operation: &pb::VolumeOperation) -> String {
 }
 
 async fn describe(session: &Session, names: Vec<String>) -> Result<pb::VolumesResponse, Failure> {
-    session.client.call(pb::DescribeVolumesRequest { cluster: session.cluster.clone(), names }).await
+    session
+        .client
+        .call(pb::DescribeVolumesRequest { cluster: session.cluster.clone(), names, ..Default::default() })
+        .await
 }
 
 async fn instance(session: &Session, given: Option<String>) -> Result<String, Failure> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use berth_planners::ecs::disruption::{self, Subject};
 use berth_proto::agent::v1 as agent;
+use berth_proto::convention::is_related;
 use berth_proto::volume::v1 as pb;
 use berth_state::command::Command;
 use berth_state::ecs::view::name;
@@ -37,7 +38,8 @@ pub fn describe<'a>(
     view: &'a State,
 ) -> Result<Vec<&'a Volume>, ApiError> {
     if request.names.is_empty() {
-        return Ok(view.volumes_in(cluster_name(&request.cluster, view)?).collect());
+        let all = view.volumes_in(cluster_name(&request.cluster, view)?);
+        return Ok(all.filter(|it| is_related(&it.name, it.source.as_str(), &request.related_to)).collect());
     }
     let names: BTreeSet<&String> = request.names.iter().collect();
     names.into_iter().map(|name| find(&request.cluster, name, view)).collect()

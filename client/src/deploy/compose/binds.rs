@@ -10,7 +10,7 @@ use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
 use super::super::manifest::checksum;
-use super::super::storage::{FOLDER_LABEL, Mounted, PERSISTENT_LABEL_PREFIX};
+use super::super::storage::{self, FOLDER_LABEL, Mounted, PERSISTENT_LABEL_PREFIX, Storage};
 use super::load::Project;
 use super::volumes::{docker_name, plain, shared};
 use super::{Scope, entries, items, service_name, text};
@@ -177,6 +177,16 @@ impl Bind {
     fn is_apart_from(&self, other: &Self) -> bool {
         self.instance.as_ref().zip(other.instance.as_ref()).is_some_and(|(own, other)| own != other)
     }
+}
+
+/// Returns the names and paths of all volumes that the conversion of a project may look at.
+pub(in crate::deploy) fn search_terms(project: &Project, deployed: &Storage) -> BTreeSet<String> {
+    let mut terms = storage::search_terms(deployed.mounts());
+    terms.insert(format!("{}_", project.name));
+    for (.., path) in mounts(&project.model["services"]) {
+        terms.extend([name_of(&path), path.to_string_lossy().into_owned()]);
+    }
+    terms
 }
 
 /// Iterates over all bind mounts: the service, the entry and its source.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use berth_client::deploy::deployed::limited_to;
 use berth_client::deploy::{Kind, Resource};
 use berth_client::names::short;
 use berth_client::stack::copilot::identity;
@@ -31,7 +32,8 @@ pub(super) async fn read(
     part: &ProjectStacks,
     options: &ReleaseOptions,
 ) -> Result<Comparison, Failure> {
-    let (desired, existing) = (parse(part, short(&session.cluster))?, stack::all(session).await?);
+    let desired = parse(part, short(&session.cluster))?;
+    let existing = stack::all(&limited_to(session, &[&desired[0].name])).await?;
     let mut unscheduled = BTreeSet::new();
     for (workload, stack) in part.workloads.iter().zip(&desired[1..]) {
         if let Some(known) = existing.get(&stack.name)
@@ -82,7 +84,7 @@ fn parse(part: &ProjectStacks, cluster: &str) -> Result<Vec<DesiredStack>, Failu
     Ok(desired)
 }
 
-/// The schedules of the `unscheduled` stacks do not match them.
+/// Plans the changes of the stacks. `unscheduled` has those whose schedule differs from the desired one.
 fn compare(
     part: &ProjectStacks,
     desired: &[DesiredStack],
@@ -127,7 +129,8 @@ fn compare(
     Ok(plan)
 }
 
-/// The CLI keeps the load balancers that it finds, so this happens only to a template that is older than one.
+/// Returns whether `wanted` lacks a load balancer that the stack has. The CLI keeps those that it finds, so this
+/// happens only to a template that is older than the load balancer.
 fn loses_load_balancer(known: &Stack, wanted: &DesiredStack) -> bool {
     known.outputs.iter().any(|it| {
         it.output_key().ends_with("LoadBalancerDNS") && wanted.template["Outputs"][it.output_key()].is_null()

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_client::Failure;
 use berth_client::deploy::{Kind, Resource, deployed};
+use berth_client::names::short;
 use berth_client::stack::copilot::delete_job;
 use berth_client::stack::{self, DesiredStack, Stacks, output};
 use berth_proto::admin::v1::{ProjectStack, ProjectStacks, ReleaseOptions};
@@ -29,7 +30,8 @@ pub(crate) async fn run(
     options: &ReleaseOptions,
 ) -> Result<(), Failure> {
     let quiet = run.quiet();
-    let stacks = Stacks::new(&quiet, run.session, FOREVER);
+    let stacks =
+        Stacks::new(&quiet, &deployed::limited_to(run.session, &[short(&run.session.cluster)]), FOREVER);
     for (name, known) in &stacks.all().await? {
         if comparison::is_own(part, known) && stack::is_busy(known) {
             run.wait(wait_for(name), Box::pin(stacks.wait_until_idle(known.stack_id()))).await?;
@@ -42,7 +44,8 @@ pub(crate) async fn run(
     Box::pin(execution.deploy(&part.workloads)).await
 }
 
-/// No wait is a safe step: a newer release would have to wait for the same stack, and may have other workloads.
+/// Returns the wait for a stack. It is never a safe step: a newer release would have to wait for the same stack, and
+/// may have other workloads.
 fn wait_for(stack: &str) -> Wait {
     Wait { subject: stack.to_owned(), text: format!("waiting for the stack {stack}"), is_safe_step: false }
 }

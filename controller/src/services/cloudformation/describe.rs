@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_proto::cloudformation::v1 as pb;
+use berth_proto::convention::{APPLICATION_TAG, ENVIRONMENT_TAG};
 use berth_state::cloudformation::view::invalid;
 use berth_state::state::State;
 use berth_types::cloudformation::{Resource, Stack};
@@ -35,14 +36,25 @@ fn resources(stack: &Stack) -> impl Iterator<Item = &Resource> {
     stack.resources.values().chain(retired).map(AsRef::as_ref)
 }
 
+/// Returns whether a stack may belong to a Copilot environment, or has a name that the environment may need. `project` is
+/// the name of the environment's stack, or empty for all stacks.
+fn is_of_project(stack: &Stack, project: &str) -> bool {
+    let tag = |key: &str| stack.definition.as_ref()?.tags.get(key);
+    stack.name.starts_with(project)
+        || tag(APPLICATION_TAG)
+            .zip(tag(ENVIRONMENT_TAG))
+            .is_some_and(|(application, environment)| format!("{application}-{environment}") == project)
+}
+
 pub(super) fn stacks(
     request: &pb::DescribeStacksRequest,
+    project: &str,
     reader: &Reader,
     view: &State,
     shared: &Shared,
 ) -> Result<pb::DescribeStacksResponse, ApiError> {
     let found = match request.stack_name() {
-        "" => view.stacks().stacks().collect(),
+        "" => view.stacks().stacks().filter(|stack| is_of_project(stack, project)).collect(),
         name => vec![find::stack(name, view)?],
     };
     let page = page_of(request.next_token.as_deref(), found, |stack| stack.name.clone())?;

@@ -1,5 +1,6 @@
 //! The handlers of ECS services.
 
+use berth_proto::convention::PROJECT_FILTER;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::services_server::Services;
 use berth_validation::ecs::service as validate;
@@ -10,8 +11,6 @@ use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply};
 
 const DELETED_ERROR: Error = Error::DeletedConcurrently("the service");
-/// The request metadata that limits ListServices to a project, so that a client need not describe every service.
-const PROJECT_FILTER: &str = "berth-project";
 /// A project has at most three names: its own, the prefix of its services, and the one under earlier releases.
 const PROJECT_NAMES: usize = 3;
 

@@ -52,7 +52,11 @@ pub(super) async fn limit_scaling(steps: &Steps, service: &ecs::Service) -> Resu
 
 /// Says whether a volume that is being attached already exists.
 pub(super) async fn origin(steps: &Steps, name: &str) -> String {
-    let request = DescribeVolumesRequest { cluster: steps.cluster.clone(), ..Default::default() };
+    let request = DescribeVolumesRequest {
+        cluster: steps.cluster.clone(),
+        related_to: vec![name.to_owned()],
+        ..Default::default()
+    };
     let state = match steps.call(request).await {
         Ok(all) if all.volumes.iter().any(|it| it.name == name) => "existing ",
         Ok(_) => "new ",

@@ -82,7 +82,9 @@ async fn deploy(
     workspace: &Workspace,
     (builds, loaded): (Builds, &mut Manifests),
 ) -> Result<(), Failure> {
-    let (stacks, timeout) = (Stacks::new(context, session, options.wait.timeout), options.wait.timeout);
+    let (environment, _) = identity(&loaded.application, &loaded.environment_name, "");
+    let (own, timeout) = (super::deployed::limited_to(session, &[&environment]), options.wait.timeout);
+    let stacks = Stacks::new(context, &own, timeout);
     let mut existing = stacks.all().await?;
     let desired = desired_stacks(context, loaded, &existing)?;
     desired[0].check_credentials(context)?;

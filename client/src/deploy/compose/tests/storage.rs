@@ -21,6 +21,9 @@ fn try_from(home: &str, yaml: &str, target: &Target) -> Result<Manifest, Vec<Str
     let project =
         load::load_from(&options, &load::Host { current_dir: dir.into(), environment, read: &files })
             .unwrap();
+    // The controllers return only the volumes that the client asks for.
+    let (terms, target) = (Vec::from_iter(search_terms(&project, &target.storage)), &mut target.clone());
+    target.storage.volumes.retain(|name, it| berth_proto::convention::is_related(name, &it.source, &terms));
     let mut manifest = read(&project, target)?;
     let declared = [("db".to_owned(), vec!["/data/".to_owned(), "/tmp".to_owned()])].into();
     image_volumes::add(&project, target, &declared, &mut manifest);

@@ -40,6 +40,10 @@ struct Offline {
     ignores_hardening: bool,
 }
 
+fn exports(stacks: &StacksByName) -> impl Iterator<Item = String> {
+    stacks.values().flat_map(|stack| &stack.outputs).filter_map(|it| it.export_name.clone())
+}
+
 /// Returns notes for the user, or all errors.
 pub(super) async fn check(
     session: &Session,
@@ -60,9 +64,10 @@ pub(super) async fn check(
             found.add(addons, &stack.template["Resources"][ADDONS_STACK]["Properties"]["Parameters"], scope);
         }
     }
-    found
-        .exports
-        .extend(existing.values().flat_map(|stack| &stack.outputs).filter_map(|it| it.export_name.clone()));
+    found.exports.extend(exports(existing));
+    if found.imports.keys().any(|name| !found.exports.contains(name)) {
+        found.exports.extend(exports(&berth_client::stack::all(session).await?));
+    }
     for (name, stack) in &found.imports {
         if !found.exports.contains(name) && !found.has_unknown_export {
             found.errors.push(format!("{stack}: no stack exports {name}"));

@@ -101,7 +101,8 @@ impl Down {
     /// Fails if the caller may not delete the volumes, so that the services stay too.
     async fn check_permission(&self, members: &Members) -> Result<(), Failure> {
         let Ok(client) = members.session.client.begin_dry_run().await else { return Ok(()) };
-        let (own, existing) = (self.own_volumes(members).await?, deployed::volumes(&members.session).await?);
+        let own = self.own_volumes(members).await?;
+        let existing = deployed::volumes(&members.session, own.clone()).await?;
         let is_freed = |name: &String| {
             existing.get(name).is_some_and(|it| {
                 it.services.iter().all(|user| members.services.iter().any(|it| it.service_name() == user))
