@@ -2,6 +2,8 @@
 //!
 //! Each profile has its own list, on the operator's machine. The controllers know nothing about SSH.
 
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -81,6 +83,18 @@ impl Inventory {
                 .hint("name the hosts, as in root@a root@b root@c"));
         }
         Ok(self.hosts.iter().map(|entry| entry.destination.clone()).collect())
+    }
+
+    /// Returns `root@ADDRESS` with each other user as whom the operator logs in to a host. Cures name root, because the
+    /// controllers know no logins.
+    pub(crate) fn other_logins(&self, destination: &str) -> BTreeSet<String> {
+        let address = destination.strip_prefix("root@").filter(|it| it.parse::<Ipv4Addr>().is_ok());
+        let users = self
+            .hosts
+            .iter()
+            .filter_map(|entry| entry.destination.trim_start_matches("ssh://").split_once('@'));
+        let others = users.map(|(user, _)| user).filter(|user| *user != "root");
+        others.filter_map(|user| Some(format!("{user}@{}", address?))).collect()
     }
 
     pub(crate) fn store(&self, context: &Context) -> Result<(), Failure> {

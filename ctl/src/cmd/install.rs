@@ -168,7 +168,19 @@ impl Install {
         context: &Context,
         inventory: &Inventory,
     ) -> Result<(Vec<Host>, Vec<Place>), Failure> {
-        let mut hosts = Host::connect_all(&self.destinations, &inventory.ssh).await?;
+        let mut named = Host::connect_all(&self.destinations, &inventory.ssh).await;
+        if let ([only], Err(_)) = (&self.destinations[..], &named) {
+            for login in inventory.other_logins(only) {
+                if let Ok(host) = Box::pin(Host::connect(&login, &inventory.ssh)).await {
+                    context
+                        .output
+                        .note(&format!("{only} does not work, so using {login}, as for the other hosts."));
+                    named = Ok(vec![host]);
+                    break;
+                }
+            }
+        }
+        let mut hosts = named?;
         let others: Vec<&Entry> = inventory
             .hosts
             .iter()

@@ -135,7 +135,7 @@ async fn with_changing_host(steps: &str) {
         std::fs::copy(weed, site.shared().join("weed"))?;
         std::fs::write(site.shared().join("store.sh"), SEAWEED)?;
         std::fs::write(site.shared().join("steps"), steps)?;
-        site.install("m1 m2 m3 --zone m1,m2,m3")?;
+        site.install("m1 admin@m2 m3 --zone m1,m2,m3")?;
         healthy(&site).await
     })
     .await;

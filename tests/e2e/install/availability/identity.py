@@ -38,6 +38,7 @@ def report(name, began, pattern=None):
     failed = failures(began)
     told = f"; the chat heard after {delay:.0f} s: {line}" if line else ""
     print(f"{name}: {len(failed)} orders failed, the last after {max(failed, default=0):.0f} s{told}", flush=True)
+    print("CALM", [(round(at - began), text) for at, text in chat if began < at < began + max(failed, default=0) and "Resolved" in text])
     return line
 
 
@@ -103,6 +104,8 @@ def copy():
     settle()
     assert not containers("m4")
 
+    # The cure names root, who may not log in on many rented machines.
+    run("m4", "rm ~root/.ssh/authorized_keys")
     for _ in range(2):
         run(*commands(line)[0])
     assert "4 of 4 connected" in until(lambda: berth("status")) and not has_condition("host-copied")
