@@ -113,7 +113,7 @@ upgrade() {
     rm berth_*.deb
     dpkg-deb -Znone --build next . >/dev/null
     rm -r next
-    follow Upgrade
+    MANUAL=docs/operate/upgrade.md follow "Upgrade by hand"
     dpkg --status berth | grep -q '^Version: .*+next' || die "the version is that of before"
     [ "$(processes | grep -cvxF "$earlier")" = ${#UNITS[@]} ] || die "the programs of before run: $earlier, now $(processes)"
     await "the service is whole after an upgrade" all_run
