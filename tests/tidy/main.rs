@@ -9,6 +9,7 @@ mod cycles;
 mod documents;
 mod files;
 mod lexer;
+mod manual;
 mod names;
 mod numbers;
 mod paths;
