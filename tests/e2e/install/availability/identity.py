@@ -4,7 +4,7 @@ import json
 import re
 import time
 
-from drills import HOSTS, acknowledged, await_service, chat, commands, failures, heard, published, settle, shop
+from drills import HOSTS, acknowledged, assert_no_false_calm, await_service, chat, commands, failures, heard, published, settle, shop
 from machines import SHARED, berth, run, site, until
 
 PSQL = "exec --force shop-db -- psql --username shop --tuples-only --command"
@@ -38,7 +38,8 @@ def report(name, began, pattern=None):
     failed = failures(began)
     told = f"; the chat heard after {delay:.0f} s: {line}" if line else ""
     print(f"{name}: {len(failed)} orders failed, the last after {max(failed, default=0):.0f} s{told}", flush=True)
-    print("CALM", [(round(at - began), text) for at, text in chat if began < at < began + max(failed, default=0) and "Resolved" in text])
+    if pattern:
+        assert_no_false_calm(began)
     return line
 
 
