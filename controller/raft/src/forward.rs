@@ -14,11 +14,12 @@ use tracing::{debug, warn};
 use crate::leadership::{Leader, Leadership};
 use crate::limits::{FORWARD_COMMANDS, FORWARD_GRACE_PERIOD, FORWARDS_IN_FLIGHT};
 use crate::network::{decode, encode};
-use crate::peers::{Peers, had_no_effect, request_for};
+use crate::peers::{Peers, had_no_effect};
 use crate::proposal_queue::{
     BatchLimits, ProposalResult, Submission, Submissions, SubmitError, complete_each, envelopes, reject_all,
     run_batcher, terms,
 };
+use crate::stream_pool::LeaderStreams;
 use crate::time::ClusterTime;
 use crate::{ControllerId, OpenRaft};
 
@@ -27,6 +28,7 @@ pub(super) struct Forwarder {
     pub(super) id: ControllerId,
     pub(super) raft: OpenRaft,
     pub(super) peers: Peers,
+    pub(super) streams: LeaderStreams<ProposeRequest>,
     pub(super) leadership: watch::Receiver<Leadership>,
     /// The timeout of a call to the leader, after which the outcome of its commands is unknown.
     pub(super) timeout: Duration,
@@ -65,8 +67,7 @@ impl Forwarder {
         term: u64,
         request: ProposeRequest,
     ) -> Result<Vec<ProposalResult>, SubmitError> {
-        let mut client = self.peers.client(&leader.address);
-        let request = request_for(leader.id, request);
+        let call = self.streams.send(&self.peers, leader, request);
         let mut leadership = self.leadership.clone();
         let is_over = async {
             // An error means that this controller is stopping.
@@ -78,7 +79,7 @@ impl Forwarder {
         let response = tokio::select! {
             biased;
             // Not cancel-safe, which is fine: if the call is cancelled, its outcome is reported as unknown.
-            response = tokio::time::timeout(self.timeout, client.propose(request)) => response,
+            response = tokio::time::timeout(self.timeout, call) => response,
             // Cancel-safe: this branch only waits for the term to end.
             () = is_over => return Err(SubmitError::Unknown),
         };

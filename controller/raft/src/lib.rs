@@ -90,6 +90,7 @@ mod start_error;
 mod startup_check;
 mod state_machine;
 mod storage_error;
+mod stream_pool;
 #[cfg(test)]
 mod tests;
 mod time;

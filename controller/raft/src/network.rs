@@ -4,7 +4,6 @@
 //! unreachable or rejects a call, retries back off, but never for so long that it would start an election against the
 //! leader.
 
-mod append_stream;
 mod heartbeats;
 mod pending;
 
@@ -31,8 +30,8 @@ use tonic::{Request, Response, Status};
 
 use crate::commits::Commits;
 use crate::peers::{PeerClient, Peers, request_for};
+use crate::stream_pool::StreamPool;
 use crate::{ControllerId, LogId, SnapshotMeta, TypeConfig, Vote};
-use append_stream::AppendStreamPool;
 use heartbeats::Heartbeats;
 use pending::{Call, Entries, Pending};
 
@@ -42,7 +41,7 @@ pub(super) struct Network {
     peers: Peers,
     entropy: Entropy,
     commits: Commits,
-    stream_pools: BTreeMap<ControllerId, AppendStreamPool>,
+    stream_pools: BTreeMap<ControllerId, StreamPool<RaftMessage>>,
 }
 
 /// A connection to one controller.
@@ -54,7 +53,7 @@ pub(super) struct Connection {
     peers: Peers,
     entropy: Entropy,
     commits: Commits,
-    stream_pool: AppendStreamPool,
+    stream_pool: StreamPool<RaftMessage>,
     /// The commit index in the last message that was sent to the target.
     announced: Option<LogId>,
     /// Whether the last message carried entries and was accepted. Never true on a connection that only confirms
@@ -217,7 +216,7 @@ impl Connection {
     }
 
     fn call(&self, request: &AppendEntriesRequest<TypeConfig>) -> Call {
-        self.stream_pool.send(self.client(), self.target, encode(request))
+        self.stream_pool.send(self.client(), self.target, RaftMessage { payload: encode(request) })
     }
 
     fn message(&self, payload: &impl Serialize) -> Request<RaftMessage> {

@@ -18,7 +18,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::TypeConfig;
 use crate::leadership::Leadership;
 use crate::limits::READS_IN_FLIGHT;
-use crate::peers::{Peers, request_for};
+use crate::peers::Peers;
+use crate::stream_pool::LeaderStreams;
 use crate::write_condition::LeaderStatus;
 
 /// The queue of reads that wait for a read index. Clones share the queue.
@@ -89,9 +90,9 @@ impl ReadIndex {
 impl ReadIndexRounds {
     /// Queries the read index for each batch of waiting requests, until the last [`ReadIndex`] is dropped.
     pub(super) async fn run(self, mut waiters: mpsc::Receiver<Waiter>) {
-        let mut waiting = Vec::new();
+        let (mut waiting, streams) = (Vec::new(), LeaderStreams::default());
         while waiters.recv_many(&mut waiting, READS_IN_FLIGHT).await > 0 {
-            let index = self.round().await;
+            let index = self.round(&streams).await;
             for waiter in waiting.drain(..) {
                 // The caller may have stopped waiting.
                 drop(waiter.send(index.clone()));
@@ -99,14 +100,13 @@ impl ReadIndexRounds {
         }
     }
 
-    async fn round(&self) -> Result<Index, RoundError> {
+    async fn round(&self, streams: &LeaderStreams<ReadIndexRequest>) -> Result<Index, RoundError> {
         let leader = self.leadership.borrow().leader.clone().ok_or(RoundError::NoLeader)?;
         if leader.id == self.leader_status.id {
             return if self.is_for_writes { self.local_index() } else { self.confirm().await };
         }
-        let mut client = self.peers.client(&leader.address);
         let request = ReadIndexRequest { is_for_change: self.is_for_writes };
-        let call = client.read_index(request_for(leader.id, request));
+        let call = streams.send(&self.peers, &leader, request);
         let mut leadership = self.leadership.clone();
         let answered = tokio::select! {
             biased;

@@ -25,32 +25,30 @@ use berth_proto::peer::v1::{
     StoreLogsResponse, StoreMetricsRequest, StoreMetricsResponse,
 };
 use berth_types::core::messagepack::Malformed;
-use bytes::Bytes;
-use futures::future::{join_all, ready};
+use futures::future::ready;
 use futures::stream::{BoxStream, StreamExt};
 use openraft::raft::InstallSnapshotRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::client_connection::{self, ClientConnection};
-use crate::consensus::{Consensus, ReadError};
+use crate::consensus::Consensus;
 use crate::election::PreVote;
 use crate::keyring::Keyring;
-use crate::limits::{FORWARD_COMMANDS, PEER_MESSAGE_BYTES, PROPOSAL_BYTES};
+use crate::limits::PEER_MESSAGE_BYTES;
 use crate::membership::MembershipError;
 use crate::network::{SnapshotChunk, decode, encode};
 use crate::peers::{NOT_PROPOSED, TARGET_ID_KEY};
-use crate::proposal_queue::{ProposalResult, SubmitError};
-use crate::read_index::Index;
 use crate::sessions::Outputs;
 use crate::sessions::SampleBatch;
 use crate::sessions::{AuditStore, LogStream, Sessions};
 
 mod authentication;
+mod leader;
 
 /// The implementation of the `Peers` gRPC service, which other controllers call.
+#[derive(Clone)]
 pub struct PeerService {
     consensus: Consensus,
     sessions: Arc<dyn Sessions>,
@@ -74,15 +72,6 @@ impl PeerService {
         PeersServer::new(Self { consensus, sessions, keyring })
             .max_decoding_message_size(PEER_MESSAGE_BYTES)
             .max_encoding_message_size(PEER_MESSAGE_BYTES)
-    }
-
-    async fn submit(&self, envelope: Bytes, term: Option<u64>) -> ProposalResult {
-        let submitter = self.consensus.submitter();
-        let admitted = submitter.try_acquire().ok_or(SubmitError::Overloaded)?;
-        let span = crate::proposer::forwarded_span(&envelope);
-        let result = submitter.submit(envelope, term, admitted).await;
-        crate::proposer::end_span(span, &result);
-        result
     }
 
     fn audit(&self) -> Result<&dyn AuditStore, Status> {
@@ -138,43 +127,33 @@ impl Peers for PeerService {
         Ok(raft_response(&self.consensus.raft().install_snapshot(message).await))
     }
 
-    /// Accepts proposals that a follower forwards. Only the leader does, because forwarding them again could loop.
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
-        let ProposeRequest { envelope: envelopes, terms } = self.verify(request)?;
-        self.require_leader()?;
-        let envelopes: Vec<Bytes> = decode(&envelopes).map_err(|error| not_proposed(malformed(&error)))?;
-        let bytes: usize = envelopes.iter().map(Bytes::len).sum();
-        if bytes > PROPOSAL_BYTES || envelopes.len() > FORWARD_COMMANDS {
-            return Err(not_proposed(Status::invalid_argument("too many proposals in one request")));
-        }
-        let terms = terms.into_iter().map(|term| Some(term).filter(|term| *term != 0));
-        let submissions = envelopes.into_iter().zip(terms.chain(std::iter::repeat(None)));
-        let responses = join_all(submissions.map(|(envelope, term)| self.submit(envelope, term))).await;
-        Ok(Response::new(ProposeResponse {
-            reply: encode(&responses),
-            commit_notice: self.consensus.commit_notice(),
-        }))
+        self.clone().accept_proposals(self.verify(request)?).await.map(Response::new)
+    }
+
+    type ExchangeProposalsStream = leader::Responses<ProposeResponse>;
+
+    async fn exchange_proposals(
+        &self,
+        request: Request<Streaming<ProposeRequest>>,
+    ) -> Result<Response<Self::ExchangeProposalsStream>, Status> {
+        self.serve_each(request, Self::accept_proposals)
     }
 
     async fn read_index(
         &self,
         request: Request<ReadIndexRequest>,
     ) -> Result<Response<ReadIndexResponse>, Status> {
-        let request = self.verify(request)?;
-        self.require_leader()?;
-        if request.is_for_change
-            && let Some(Index { revision, term }) = self.consensus.change_index().await
-        {
-            return Ok(Response::new(ReadIndexResponse { index: revision, term: term.unwrap_or_default() }));
-        }
-        let deadline = Instant::now() + self.consensus.config().unreachable_timeout();
-        let index = self.consensus.read_revision(deadline).await.map_err(|error| match error {
-            ReadError::Overloaded => Status::resource_exhausted(error.to_string()),
-            ReadError::NoLeader(_) | ReadError::Behind(_) | ReadError::Stopping => {
-                Status::unavailable(error.to_string())
-            }
-        })?;
-        Ok(Response::new(ReadIndexResponse { index, term: 0 }))
+        self.clone().confirm_read(self.verify(request)?).await.map(Response::new)
+    }
+
+    type ExchangeReadIndexesStream = leader::Responses<ReadIndexResponse>;
+
+    async fn exchange_read_indexes(
+        &self,
+        request: Request<Streaming<ReadIndexRequest>>,
+    ) -> Result<Response<Self::ExchangeReadIndexesStream>, Status> {
+        self.serve_each(request, Self::confirm_read)
     }
 
     async fn report_sessions(

@@ -8,6 +8,7 @@ mod level;
 mod membership;
 mod service;
 mod simulated;
+mod streams;
 mod throttled_stream;
 
 use std::sync::Arc;

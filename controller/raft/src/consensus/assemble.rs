@@ -87,6 +87,7 @@ pub(super) async fn start_with<L: Log>(
     let (read_index, waiters) = read_index::channel();
     let (change_index, changing) = read_index::channel();
     let forwarding = Forwarder {
+        streams: Default::default(),
         id,
         raft: raft.clone(),
         peers: peers.clone(),

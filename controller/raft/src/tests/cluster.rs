@@ -33,10 +33,11 @@ async fn a_write_through_any_controller_is_read_through_any_other() {
 #[tokio::test]
 async fn replication_works_with_controllers_of_the_first_release() {
     let mut cluster = Cluster::new(16);
-    cluster.is_first_release = true;
+    cluster.stream_error = Some(tonic::Code::Unimplemented);
     let controllers = cluster.of(3).await;
     controllers[1].put("early").await.unwrap();
-    controllers[2].wait_for_key("early").await;
+    let (view, _term) = controllers[2].consensus.basis().await.unwrap();
+    assert!(view.access_key("early").is_some());
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ use berth_types::core::id::Revision;
 use berth_types::core::time::Timestamp;
 use berth_types::iam::access_key::{AccessKey as StoredKey, Role};
 use tempfile::TempDir;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// The timeout of every wait in these tests. The tests wait for conditions, so it only ends a test that hangs.
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -35,8 +35,9 @@ pub(crate) struct Cluster {
     pub(super) connector: Connector,
     /// The seed addresses that new controllers are started with.
     pub(super) seeds: Vec<String>,
-    /// Whether the controllers lack the streaming `ExchangeAppends` RPC, as in the first release.
-    pub(super) is_first_release: bool,
+    /// The error with which the controllers respond to the RPCs of [`crate::stream_pool`].
+    pub(super) stream_error: Option<Code>,
+    pub(super) clock: Clock,
     entropy: Entropy,
 }
 
@@ -61,12 +62,13 @@ impl Sessions for NoSessions {
     }
 }
 
-async fn without_exchange(
+async fn fail_streams(
+    axum::extract::State(code): axum::extract::State<Code>,
     request: axum::extract::Request,
     next: axum::middleware::Next,
 ) -> axum::response::Response {
-    if request.uri().path().ends_with("/ExchangeAppends") {
-        return Status::unimplemented("not in this release").into_http();
+    if request.uri().path().contains("/Exchange") {
+        return Status::new(code, "the test fails all streams").into_http();
     }
     next.run(request).await
 }
@@ -99,7 +101,8 @@ impl Cluster {
             key,
             connector: Connector::tcp(None),
             seeds: Vec::new(),
-            is_first_release: false,
+            stream_error: None,
+            clock: Clock::system(),
             entropy,
         }
     }
@@ -124,8 +127,11 @@ impl Cluster {
         let consensus = within("start", starting).await.unwrap();
         let service = PeerService::server(consensus.clone(), Arc::new(NoSessions));
         let (mut routes, scope) = (tonic::service::Routes::new(service), shutdown.clone());
-        if self.is_first_release {
-            routes = routes.into_axum_router().layer(axum::middleware::from_fn(without_exchange)).into();
+        if let Some(code) = self.stream_error {
+            routes = routes
+                .into_axum_router()
+                .layer(axum::middleware::from_fn_with_state(code, fail_streams))
+                .into();
         }
         shutdown.spawn(
             "server",
@@ -140,7 +146,7 @@ impl Cluster {
             storage: Storage::Directory(dir.path().to_owned()),
             address: address.to_string(),
             config: self.config.clone(),
-            clock: Clock::system(),
+            clock: self.clock.clone(),
             entropy: self.entropy.clone(),
             connector: self.connector.clone(),
             peer_key: self.key.clone(),

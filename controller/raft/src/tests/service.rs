@@ -36,11 +36,13 @@ async fn only_the_peer_key_is_accepted() {
             client.install_snapshot(RaftMessage::default()).await.unwrap_err().code(),
             client.propose(ProposeRequest::default()).await.unwrap_err().code(),
             client.read_index(ReadIndexRequest::default()).await.unwrap_err().code(),
+            client.exchange_proposals(futures::stream::empty()).await.map(drop).unwrap_err().code(),
+            client.exchange_read_indexes(futures::stream::empty()).await.map(drop).unwrap_err().code(),
             client.join(JoinRequest::default()).await.unwrap_err().code(),
             client.report_sessions(Request::new(Default::default())).await.unwrap_err().code(),
             client.read_logs(Request::new(Default::default())).await.map(|_stream| ()).unwrap_err().code(),
         ];
-        assert_eq!(refused, [Code::Unauthenticated; 8]);
+        assert_eq!(refused, [Code::Unauthenticated; 10]);
     }
 }
 
