@@ -75,6 +75,7 @@ pub(crate) fn read(
     server: &Arc<dyn Server>,
     key: &MasterKey,
     tree: &str,
+    concurrent_reads: usize,
     each: &mut dyn FnMut(&Path, &Node, Content<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     let backend = Arc::new(Backend::for_drafts(server));
@@ -87,7 +88,7 @@ pub(crate) fn read(
     thread::scope(|scope| {
         scope.spawn(move || planner.run(tree));
         // The planner reads the trees, and so needs one of the requests.
-        for _ in 1..CONCURRENT_READS {
+        for _ in 1..concurrent_reads.clamp(2, CONCURRENT_READS) {
             scope.spawn(|| {
                 let next = || queue.lock().recv();
                 while let Ok((range, result)) = next() {

@@ -18,7 +18,9 @@ const HEAD_BYTES: usize = 1 << 20;
 const BODY_BYTES: usize = 128 << 20;
 const LENGTHS_BYTES: usize = 8;
 /// The most requests of a restore that may await their response.
-pub const CONCURRENT_READS: usize = 8;
+pub const CONCURRENT_READS: usize = 16;
+/// [`CONCURRENT_READS`] of version 0.5, whose jobs do not state the number.
+pub(crate) const UNSTATED_CONCURRENT_READS: usize = 8;
 
 /// What a volume tool is to do. The body of its frame is the repository's key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,10 +31,12 @@ pub enum Job {
     Dump,
     Restore {
         tree: String,
-        /// Whether the controller serves [`CONCURRENT_READS`], and knows [`Request::Staged`] and [`Request::Damaged`].
+        /// Whether the controller serves concurrent reads, and knows [`Request::Staged`] and [`Request::Damaged`].
         /// Version 0.4 does not.
         #[serde(default)]
         is_concurrent: bool,
+        /// The controller's [`CONCURRENT_READS`]. It ends a restore that has more requests open.
+        concurrent_reads: Option<usize>,
     },
 }
 

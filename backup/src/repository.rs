@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::archive::{Open, Reader};
 use crate::backend::{Backend, OrIo as _};
 pub use crate::download::{Content, is_damage};
-use crate::protocol::{Method, Server, Summary};
+use crate::protocol::{CONCURRENT_READS, Method, Server, Summary};
 use crate::{archive, download};
 
 mod maintenance;
@@ -222,9 +222,15 @@ impl Repository {
         point: &Point,
         each: &mut dyn FnMut(&Path, Content<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        download::read(&self.server, &self.inner.key(), &point.summary.tree, &mut |path, node, content| {
-            if node.is_file() { each(path, content) } else { Ok(()) }
-        })
+        download::read(
+            &self.server,
+            &self.inner.key(),
+            &point.summary.tree,
+            CONCURRENT_READS,
+            &mut |path, node, content| {
+                if node.is_file() { each(path, content) } else { Ok(()) }
+            },
+        )
     }
 
     fn indexed(&self) -> io::Result<archive::Indexed> {

@@ -85,9 +85,13 @@ impl Store {
 
     fn restore(&self, point: &Point) -> io::Result<TempDir> {
         let dir = tempdir()?;
-        self.session(Job::Restore { tree: point.summary.tree.clone(), is_concurrent: true })
-            .restore(dir.path())
-            .map(|()| dir)
+        self.session(Job::Restore {
+            tree: point.summary.tree.clone(),
+            is_concurrent: true,
+            concurrent_reads: None,
+        })
+        .restore(dir.path())
+        .map(|()| dir)
     }
 }
 
@@ -386,8 +390,17 @@ fn a_restore_needs_few_requests_for_data_that_is_spread_over_several_backups() {
     assert!(reads <= 6 + 2, "{reads} reads for six packs and two trees");
     assert_eq!(requests.lock().last(), Some(&Request::Staged));
 
+    // Each thread has one request open, so the controller's limit applies to the threads.
+    let (seen, readers) = std::sync::mpsc::channel();
+    *store.memory.hook.lock() = Some(Box::new(move |request| {
+        let reader = matches!(request, Request::Read(_, Some(_))).then(|| std::thread::current().id());
+        seen.send(reader).map_err(io::Error::other)
+    }));
+    let job = Job::Restore { tree: newest.summary.tree, is_concurrent: true, concurrent_reads: Some(2) };
+    store.session(job.clone()).restore(tempdir().unwrap().path()).unwrap();
+    assert_eq!(readers.try_iter().flatten().collect::<std::collections::HashSet<_>>().len(), 2);
+
     // A file that cannot be created is no damage of the backup.
-    let job = Job::Restore { tree: newest.summary.tree, is_concurrent: true };
     assert!(!is_damage(&store.session(job).restore(dir.path()).unwrap_err()));
 }
 

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use rustic_core::repofile::{Node, NodeType};
-use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
+use rustix::fs::{Advice, AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 
 use crate::blocks;
 use crate::entry::{self, FileId, ROOT, file_id};
@@ -16,6 +17,8 @@ use crate::entry::{self, FileId, ROOT, file_id};
 pub const SINGLE_FILE: &str = ".berth-file";
 /// The shortest run of zeros that becomes a hole.
 const HOLE_BYTES: usize = 64 << 10;
+/// A large file goes to the disk in parts of this size while the rest arrives, so that the final sync is short.
+const WRITEBACK_BYTES: u64 = 8 << 20;
 
 pub(crate) struct Unpacker {
     staging: PathBuf,
@@ -117,7 +120,17 @@ impl Write for Sparse<'_> {
         if !blocks::is_zero(part) {
             self.file.write_all_at(part, self.offset)?;
         }
+        let unwritten_from = self.offset - self.offset % WRITEBACK_BYTES;
         self.offset += part.len() as u64;
+        if self.offset - unwritten_from >= WRITEBACK_BYTES {
+            // This advice makes Linux start writing, without waiting for the disk. The final sync reports any error.
+            let _ = rustix::fs::fadvise(
+                self.file,
+                unwritten_from,
+                NonZeroU64::new(WRITEBACK_BYTES),
+                Advice::DontNeed,
+            );
+        }
         Ok(part.len())
     }
 

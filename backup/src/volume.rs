@@ -48,13 +48,14 @@ impl Session {
 
     /// Unpacks the backup into an empty directory.
     pub fn restore(&self, staging: &Path) -> io::Result<()> {
-        let Job::Restore { tree, is_concurrent } = &self.job else {
+        let Job::Restore { tree, is_concurrent, concurrent_reads } = &self.job else {
             return Err(io::Error::other("the job is not a restore"));
         };
         let report =
             |request| if *is_concurrent { self.server.call(request, Vec::new()).map(drop) } else { Ok(()) };
         let mut unpacker = Unpacker::new(staging);
-        let unpacked = download::read(&self.server, &self.key, tree, &mut |path, node, content| {
+        let reads = concurrent_reads.unwrap_or(protocol::UNSTATED_CONCURRENT_READS);
+        let unpacked = download::read(&self.server, &self.key, tree, reads, &mut |path, node, content| {
             unpacker.add(path, node, &mut |target| {
                 let file = File::create_new(target)?;
                 content(&mut Sparse { file: &file, offset: 0 })?;

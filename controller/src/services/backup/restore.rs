@@ -166,7 +166,11 @@ async fn unpack(
         if job.is_enclosed(volume) || volume.active_operation().is_some_and(|it| it.checksum == point.id) {
             continue;
         }
-        let task = protocol::Job::Restore { tree: point.summary.tree.clone(), is_concurrent: true };
+        let task = protocol::Job::Restore {
+            tree: point.summary.tree.clone(),
+            is_concurrent: true,
+            concurrent_reads: Some(protocol::CONCURRENT_READS),
+        };
         let open = |input| {
             access::open_request(&job.shared, job.operation.to, job.replacing(volume, Action::Restore), input)
         };
