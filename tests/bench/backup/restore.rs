@@ -49,7 +49,7 @@ pub(super) async fn measure(weed: &Path) -> Result<()> {
         .await?;
     fleet.berth(&["backup", "run", "files"]).await?;
 
-    for _ in 0..2 {
+    for _ in 0..5 {
         shell("sync")?;
         let start = Instant::now();
         fleet.berth(&["backup", "restore", "files", "--as", "berth-bench-restored"]).await?;

@@ -65,6 +65,7 @@ pub(super) async fn run<S: Orchestrator>(
         if options.has("host-loss") {
             let parts = ["host loss, first replaced".to_owned(), "host loss, all replaced".to_owned()];
             scenario.repeat(1, parts, async |round| scenario.lose_host(web, round).await).await;
+            scenario.add_worst_round("host loss, all replaced, ms");
         }
         scenario.delete(web).await;
     }
@@ -102,6 +103,14 @@ impl<S: Orchestrator> Scenario<'_, S> {
         }
         let figures = rounds.into_iter().flat_map(|round| parts.iter().zip(round));
         self.results.borrow_mut().extend(figures.map(|(part, ms)| (format!("{part}, ms"), ms as f64)));
+    }
+
+    /// Records the highest value of a figure, because the median hides a delay that only some rounds have.
+    fn add_worst_round(&self, figure: &str) {
+        let mut results = self.results.borrow_mut();
+        let worst =
+            results.iter().filter(|(name, _)| name == figure).map(|(_, value)| *value).reduce(f64::max);
+        results.extend(worst.map(|value| (format!("{figure}, worst round"), value)));
     }
 
     async fn memory(&self, state: &str, baseline: Usage) {
