@@ -1,6 +1,7 @@
 //! The client libraries, and what they get from watches and compound calls.
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
+use std::process::Command;
 use std::time::Duration;
 
 use berth_client::client::Operation;
@@ -16,6 +17,7 @@ use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2 as elb;
 use berth_proto::iam::v1 as iam;
 use berth_tests::harness::binary;
+use berth_tests::harness::command::output;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::requirement::require_grpc_clients;
 use serde_json::{Value, json};
@@ -208,20 +210,40 @@ async fn a_watch_outlives_its_controller_and_a_client_its_token() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_survive_the_leader_and_their_tokens() {
+    Box::pin(run_examples(None)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn programs_built_with_the_libraries_of_format_5_still_run() {
+    Box::pin(run_examples(Some("17ff75ec"))).await;
+}
+
+/// Builds the examples and their libraries, from an earlier commit if one is given, and runs them against this version.
+async fn run_examples(commit: Option<&str>) {
     const LIMIT: Duration = Duration::from_mins(30);
     let Some((python, _)) = require_grpc_clients() else { return };
     let mut fleet = Fleet::builder().simulated().limit(LIMIT).start().await;
     fleet.allow_disturbance();
-    let clients =
+    let mut clients =
         Clients::new(&python, &fleet).with("WORK", &fleet.scratch("examples").display().to_string());
-    clients.run_within("library_build.py", LIMIT).await;
+    let mut scripts = ".".to_owned();
+    if let Some(commit) = commit {
+        let source = fleet.scratch("source").display().to_string();
+        let unpack = r#"mkdir "$1"; git -C "$2/.." archive "$3" | tar -C "$1" -x"#;
+        output(Command::new("sh").args(["-ec", unpack, "sh", &source, env!("CARGO_MANIFEST_DIR"), commit]))
+            .unwrap();
+        // In the shared cache, the earlier commit's tools and programs would replace those of this version.
+        clients = clients.with("BERTH_CACHE", &format!("{source}/target"));
+        scripts = format!("{source}/tests/api/clients");
+    }
+    clients.run_within(&format!("{scripts}/library_build.py"), LIMIT).await;
     let (context, leader) = (fleet.library().await, Member::Controller(fleet.leader().await));
     let clients = clients
         .with("BERTH", &binary::path("berth").unwrap().display().to_string())
         .with("BERTH_HOME", &context.home.display().to_string())
         .with("BERTH_ENDPOINTS", &context.overrides.endpoints.join(","))
         .with("LEADER", &fleet.pid(leader).unwrap().to_string());
-    clients.run_within("library_examples.py", LIMIT).await;
+    clients.run_within(&format!("{scripts}/library_examples.py"), LIMIT).await;
     fleet.kill(leader);
     for service in ["from-python", "from-go", "from-rust"] {
         fleet.running(service, 2).await.unwrap();

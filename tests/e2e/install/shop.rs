@@ -38,9 +38,8 @@ pub(super) async fn has_all_orders(site: &Site, hosts: &[&str]) -> Result<()> {
     try_until(PATIENCE, async || {
         // Twice in a row, to reach both replicas.
         for host in hosts.iter().flat_map(|host| [host, host]) {
-            let orders = site.run(CLIENT, &format!("{CURL} {}", url(site, host, "/orders")))?;
-            let orders: Vec<usize> = serde_json::from_str(&orders)?;
-            ensure!(orders.len() == ORDERS, "{host} lists {} of {ORDERS} orders", orders.len());
+            let listed = orders(site, host)?.range(FIRST_ORDER..).count();
+            ensure!(listed == ORDERS, "{host} lists {listed} of {ORDERS} orders");
         }
         site.berth(WAIT).map(drop)
     })
@@ -80,6 +79,24 @@ pub(super) fn visit_during<T>(site: &Site, hosts: &[&str], work: impl FnOnce() -
     ensure!(failures.is_empty(), "requests failed:\n{failures}");
     site.run(CLIENT, "grep --quiet version pages")?;
     Ok(result)
+}
+
+/// Places new orders for as long as `work` takes, and fails if one is refused or is missing afterwards.
+pub(super) async fn order_during(site: &Site, work: impl AsyncFnOnce() -> Result<()>) -> Result<()> {
+    let order = format!("{CURL} --output /dev/null --request PUT {}", url(site, "m1", "/orders/$id"));
+    let client = format!("id=0; until [ -e ordered ]; do id=$((id + 1)); {order}; sleep 0.2; done; echo $id");
+    site.run(CLIENT, &format!("rm -f ordered; flock ordering sh -c '{client}' >placed 2>refused &"))?;
+    work().await?;
+    let refused = site.run(CLIENT, "touch ordered; flock ordering cat refused")?;
+    ensure!(refused.is_empty(), "orders failed:\n{refused}");
+    let placed: usize = site.run(CLIENT, "cat placed")?.trim().parse()?;
+    let stored = orders(site, "m1")?.range(..=placed).count();
+    ensure!(placed > 0 && stored == placed, "{stored} of {placed} orders are stored");
+    Ok(())
+}
+
+fn orders(site: &Site, host: &str) -> Result<BTreeSet<usize>> {
+    Ok(serde_json::from_str(&site.run(CLIENT, &format!("{CURL} {}", url(site, host, "/orders")))?)?)
 }
 
 fn url(site: &Site, host: &str, path: &str) -> String {
