@@ -64,5 +64,9 @@ async fn a_compose_project_goes_from_blank_machines_to_https_with_backups() {
     printed += &site.run(CLIENT, &format!("rm -f .ssh/known_hosts\n{VALUES}{}", rebuild.concat())).unwrap();
     let responses: Vec<&str> =
         printed.lines().filter(|line| line.starts_with(['[', '{']) || line.starts_with("DELETE")).collect();
-    assert_eq!(responses, ["[1]", "[1]", "DELETE 1", "[1]", r#"{"version": "2"}"#, "[1]"], "{printed}");
+    let (changed, rolled_back) = (r#"{"version": "2"}"#, r#"{"version": "1"}"#);
+    assert_eq!(responses, ["[1]", "[1]", "DELETE 1", "[1]", changed, rolled_back, "[1]"], "{printed}");
+    let answers =
+        |text| printed.lines().filter(|line| line.starts_with("host m") && line.contains(text)).count();
+    assert_eq!([answers(" yes "), answers("shop-db (volume)")], [2, 1], "{printed}");
 }
