@@ -14,6 +14,8 @@ use rustic_core::repofile::Node;
 use rustix::fs::SeekFrom;
 pub(crate) use xxhash_rust::xxh3::xxh3_128 as hash;
 
+use crate::FileSystem;
+
 pub(crate) const BLOCK_BYTES: u64 = 256 << 10;
 pub(crate) static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
@@ -75,7 +77,7 @@ impl Cutoff {
             return Ok(Self(None));
         }
         let before = Timestamp::now() - SETTLED_AFTER;
-        rustix::fs::syncfs(File::open(root)?)?;
+        FileSystem::open(root)?.sync()?;
         Ok(Self(Some((found.dev(), before))))
     }
 

@@ -10,6 +10,7 @@ mod blocks;
 mod capture;
 mod download;
 mod entry;
+mod file_system;
 pub mod protocol;
 pub mod repository;
 mod spool;
@@ -18,6 +19,7 @@ mod unpack;
 pub mod volume;
 
 pub use entry::STAGING;
+pub use file_system::FileSystem;
 pub use unpack::SINGLE_FILE;
 
 #[cfg(test)]

@@ -471,7 +471,7 @@ fn a_host_can_add_data_but_not_change_or_delete_any() {
 fn no_entry_is_unpacked_outside_the_staging_directory() {
     for path in ["volume/link/file", "volume/../file", "/file", "volume", "volume/.."] {
         let (staging, outside) = (tempdir().unwrap(), tempdir().unwrap());
-        let mut unpacker = Unpacker::new(staging.path());
+        let mut unpacker = Unpacker::new(staging.path()).unwrap();
         let mut add = |path: &str, node_type| {
             let mut node = Node { node_type, ..Node::default() };
             node.meta.mode = Some(0o700);

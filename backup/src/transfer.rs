@@ -95,7 +95,7 @@ pub fn receive(staging: &Path, input: &mut dyn Read, output: &mut dyn Write) -> 
     let open = |id| File::options().read(true).write(true).create(true).truncate(false).open(pooled(id));
     let mismatch = || io::Error::other("the copied files do not match the checksum of the original");
     let (mut input, mut digest, mut unpacker) =
-        (BufReader::new(input), Context::new(&SHA256), Unpacker::new(staging));
+        (BufReader::new(input), Context::new(&SHA256), Unpacker::new(staging)?);
     loop {
         let (message, body) = protocol::read(&mut input)?;
         digest.update(&body);
@@ -111,7 +111,7 @@ pub fn receive(staging: &Path, input: &mut dyn Read, output: &mut dyn Write) -> 
             }
             Message::Gone(id) => fs::remove_file(pooled(id))?,
             Message::Ready => {
-                rustix::fs::syncfs(File::open(staging)?)?;
+                unpacker.file_system.sync()?;
                 output.write_all(READY.as_bytes())?;
                 output.flush()?;
             }

@@ -10,8 +10,8 @@ use std::path::{Component, Path, PathBuf};
 use rustic_core::repofile::{Node, NodeType};
 use rustix::fs::{Advice, AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 
-use crate::blocks;
 use crate::entry::{self, FileId, ROOT, file_id};
+use crate::{FileSystem, blocks};
 
 /// The name of the only staged entry when the volume is a single file.
 pub const SINGLE_FILE: &str = ".berth-file";
@@ -22,6 +22,7 @@ const WRITEBACK_BYTES: u64 = 8 << 20;
 
 pub(crate) struct Unpacker {
     staging: PathBuf,
+    pub(crate) file_system: FileSystem,
     /// The directories that are being filled, outermost first. They get their times and modes when they are complete.
     open: Vec<(PathBuf, Node)>,
     linked: HashMap<FileId, PathBuf>,
@@ -37,8 +38,14 @@ pub(crate) struct Sparse<'a> {
 // === impl Unpacker ===
 
 impl Unpacker {
-    pub(crate) fn new(staging: &Path) -> Self {
-        Self { staging: staging.to_owned(), open: Vec::new(), linked: HashMap::new(), has_root: false }
+    pub(crate) fn new(staging: &Path) -> io::Result<Self> {
+        Ok(Self {
+            staging: staging.to_owned(),
+            file_system: FileSystem::open(staging)?,
+            open: Vec::new(),
+            linked: HashMap::new(),
+            has_root: false,
+        })
     }
 
     /// Adds the next entry of a depth-first listing. `create` must create a regular file, and fail if its path exists.
@@ -55,7 +62,7 @@ impl Unpacker {
     /// Returns whether the listing had any entry.
     pub(crate) fn finish(self) -> io::Result<bool> {
         self.open.iter().rev().try_for_each(|(path, node)| set_metadata(path, node))?;
-        rustix::fs::syncfs(File::open(&self.staging)?)?;
+        self.file_system.sync()?;
         Ok(self.has_root)
     }
 

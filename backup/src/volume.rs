@@ -53,7 +53,7 @@ impl Session {
         };
         let report =
             |request| if *is_concurrent { self.server.call(request, Vec::new()).map(drop) } else { Ok(()) };
-        let mut unpacker = Unpacker::new(staging);
+        let mut unpacker = Unpacker::new(staging)?;
         let reads = concurrent_reads.unwrap_or(protocol::UNSTATED_CONCURRENT_READS);
         let unpacked = download::read(&self.server, &self.key, tree, reads, &mut |path, node, content| {
             unpacker.add(path, node, &mut |target| {

@@ -12,6 +12,8 @@ use berth_tests::harness::wait::until;
 
 use super::{LATER, SOON, deploy};
 
+mod write_errors;
+
 /// A small tmpfs that is mounted over a directory and holds its previous contents. It is removed with the fleet's
 /// directory.
 struct SmallDisk {

@@ -14,7 +14,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use berth_backup::volume::Session;
-use berth_backup::{SINGLE_FILE, STAGING, transfer};
+use berth_backup::{FileSystem, SINGLE_FILE, STAGING, transfer};
 use berth_process::volume_archive::{self, Trailer};
 
 use super::{tree, unpack};
@@ -115,6 +115,7 @@ fn export(root: &Path, tree: Option<volume_archive::Digest>, mut output: impl Wr
 
 fn stage(root: &Path, input: impl Read) -> io::Result<Trailer> {
     stage_with(root, |staging| {
+        let file_system = FileSystem::open(staging)?;
         let mut tar = tar(&[
             "--extract",
             "--same-owner",
@@ -128,7 +129,7 @@ fn stage(root: &Path, input: impl Read) -> io::Result<Trailer> {
         if !status.success() {
             return Err(io::Error::other(format!("tar failed with {status}")));
         }
-        rustix::fs::syncfs(File::open(staging)?)?;
+        file_system.sync()?;
         if trailer.tree.is_some() && trailer.tree != Some(tree::digest(&staged(staging)?)?) {
             return Err(io::Error::other("the unpacked files do not match the checksum of the original"));
         }
@@ -152,7 +153,7 @@ fn stage_with<T>(root: &Path, fill: impl FnOnce(&Path) -> io::Result<T>) -> io::
 fn keep(root: &Path, to: &Path) -> io::Result<()> {
     /// Few enough names for one command line.
     const BATCH: usize = 2_000;
-    let metadata = fs::metadata(root)?;
+    let (metadata, file_system) = (fs::metadata(root)?, FileSystem::open(to)?);
     for batch in if metadata.is_dir() { content(root)? } else { vec![root.to_owned()] }.chunks(BATCH) {
         let mut copy = Command::new("cp");
         if !copy
@@ -169,7 +170,7 @@ fn keep(root: &Path, to: &Path) -> io::Result<()> {
         chown(to, Some(metadata.uid()), Some(metadata.gid()))?;
         fs::set_permissions(to, metadata.permissions())?;
     }
-    Ok(rustix::fs::syncfs(File::open(to)?)?)
+    file_system.sync()
 }
 
 fn is_occupied(root: &Path) -> io::Result<bool> {
@@ -186,6 +187,7 @@ fn commit(root: &Path) -> io::Result<()> {
     let staging = staging(root);
     let staged = staged(&staging)?;
     let metadata = fs::metadata(&staged)?;
+    let file_system = FileSystem::open(if root.exists() { root } else { &staging })?;
     if !root.exists() {
         fs::rename(&staged, root)?;
     } else if metadata.is_file() {
@@ -200,7 +202,7 @@ fn commit(root: &Path) -> io::Result<()> {
     remove(&staging)?;
     chown(root, Some(metadata.uid()), Some(metadata.gid()))?;
     fs::set_permissions(root, metadata.permissions())?;
-    Ok(rustix::fs::syncfs(File::open(root)?)?)
+    file_system.sync()
 }
 
 fn staging(root: &Path) -> PathBuf {

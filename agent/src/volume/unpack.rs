@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, lchown, symlink
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use berth_backup::FileSystem;
 use berth_process::entropy::Entropy;
 use tar::{EntryType, Header};
 
@@ -30,8 +31,9 @@ pub(crate) fn if_vacant(archive: impl Read, target: &Path, durability: Durabilit
     let staging = target.with_file_name(format!(".berth-unpack-{:016x}", Entropy::system().u64()));
     staging.parent().map(fs::create_dir_all).transpose()?;
     DirBuilder::new().mode(0o700).create(&staging)?;
+    let file_system = FileSystem::open(&staging)?;
     let sync = || match durability {
-        Durability::Synced => io::Result::Ok(rustix::fs::syncfs(File::open(&staging)?)?),
+        Durability::Synced => file_system.sync(),
         Durability::Cached => Ok(()),
     };
     let unpacked = extract(archive, &staging)

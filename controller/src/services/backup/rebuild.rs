@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_backup::FileSystem;
 use berth_backup::repository::{Content, Key, Point, Repository, is_damage};
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
@@ -73,6 +74,7 @@ pub async fn fetch(input: impl Read, directory: &Path) -> io::Result<String> {
         vault::owner(&Store::new(&order.url, &order.access, Patience::Brief)?).await?.unwrap_or_default();
     let root = Store::new(&order.url, &order.access, Patience::Minutes)?;
     let now = Timestamp::from_unix_ms(Clock::system().unix_ms());
+    let file_system = FileSystem::open(directory)?;
     let Downloaded { key, point, damage } = download(&root, (&order, owner), directory, now).await?;
     let identity = ClusterIdentity::load(&directory.join(CONTROLLER_FILE)).map_err(io::Error::other)?;
     fs::remove_file(directory.join(CONTROLLER_FILE))?;
@@ -112,7 +114,7 @@ pub async fn fetch(input: impl Read, directory: &Path) -> io::Result<String> {
     }
     let state = state.encode_snapshot();
     fs::write(directory.join(STATE), [berth_process::backup::head(header, &state), state].concat())?;
-    rustix::fs::syncfs(File::open(directory)?)?;
+    file_system.sync()?;
     if !order.is_drill {
         vault::claim(&root, &identity.cluster_id, &plan).await?;
     }
