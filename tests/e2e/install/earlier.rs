@@ -1,10 +1,8 @@
 //! Upgrades clusters that were installed from earlier packages: of format 3 by its guide, and of later formats by their CLI.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use berth_tests::harness::command::output;
 use berth_tests::harness::package;
 use berth_tests::harness::site::{CLIENT, SSH_CONFIG, Site, System, require_system};
 use berth_tests::harness::software::SHOP;
@@ -44,12 +42,10 @@ async fn upgrade_from(commit: &str, commands: &str, room: Room) {
     if require_system(System::Debian12).is_none() {
         return;
     }
-    // This compiles for many minutes the first time, so it comes before the site and its time limit.
-    let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/upgrade.sh"));
-    let earlier = output(build.args([commit, "package"])).expect("build the earlier package");
+    let earlier = package::earlier(commit).expect("build the earlier package");
     let Some(site) = boot(System::Debian12, &[]).await else { return };
     let hosts = site.hosts();
-    step("install", async || install(&site, Path::new(earlier.trim()), commands)).await;
+    step("install", async || install(&site, &earlier, commands)).await;
     step("deploy the shop", async || shop::deploy(&site, EARLIER_CLI, &hosts).await).await;
     step("build the package", async || package::build(&site.shared())).await;
     let upgrade = async || upgrade(&site, "m1 m2 m3 --package /srv/package", &hosts).await;

@@ -1,10 +1,6 @@
 //! Upgrades a cluster of version 0.4.0 that has volumes and backups, and uses the CLI of 0.5.0 beside this one.
 
-use std::path::PathBuf;
-use std::process::Command;
-
 use anyhow::{Result, ensure};
-use berth_tests::harness::command::output;
 use berth_tests::harness::package;
 use berth_tests::harness::site::{SSH_CONFIG, System};
 use tokio::time::Instant;
@@ -17,7 +13,7 @@ use super::stage::{Effect, Stage, require_tools};
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_from_before_and_after_an_upgrade_from_format_4_are_restored() {
     let Some(tools) = require_tools(System::Debian12) else { return };
-    let stage = Stage::start(&tools, Some(&package_of("4d875c61").unwrap())).await.unwrap();
+    let stage = Stage::start(&tools, Some(&package::earlier("4d875c61").unwrap())).await.unwrap();
     Box::pin(upgrade_and_restore(&stage)).await.unwrap();
 }
 
@@ -25,7 +21,7 @@ async fn backups_from_before_and_after_an_upgrade_from_format_4_are_restored() {
 async fn the_cli_of_format_5_adds_no_writer_and_restarts_nothing() {
     use Action::{DownAndUp, RenameService, Restart, Scale, SwitchCli};
     let Some(tools) = require_tools(System::Debian13) else { return };
-    let older = package_of("17ff75ec").unwrap();
+    let older = package::earlier("17ff75ec").unwrap();
     let stage = Stage::start(&tools, None).await.unwrap();
     std::fs::copy(older, stage.site.shared().join("older.deb")).unwrap();
     stage.run("dpkg-deb --extract /srv/older.deb older").await.unwrap();
@@ -40,15 +36,6 @@ async fn the_cli_of_format_5_adds_no_writer_and_restarts_nothing() {
     });
     let findings = Box::pin(super::play(&stage, &sequences, "p")).await;
     assert!(findings.is_empty(), "{findings:#?}");
-}
-
-/// This compiles for many minutes the first time, so call it before the site's time limit begins. `BERTH_PACKAGE_<commit>`
-/// names a package that exists already.
-fn package_of(commit: &str) -> Result<PathBuf> {
-    let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/upgrade.sh"));
-    let path = std::env::var(format!("BERTH_PACKAGE_{commit}"))
-        .or_else(|_| output(build.args([commit, "package"])))?;
-    Ok(path.trim().into())
 }
 
 async fn upgrade_and_restore(stage: &Stage) -> Result<()> {

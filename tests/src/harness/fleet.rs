@@ -14,6 +14,7 @@ mod join;
 mod load_balancing;
 mod machine_drivers;
 mod observe;
+mod registration;
 mod service_connect;
 mod traffic_shifting;
 

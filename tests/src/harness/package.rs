@@ -37,6 +37,15 @@ pub fn build(dir: &Path) -> Result<PathBuf> {
     Ok(PathBuf::from(output(script("package.sh", dir)?.arg("deb"))?.trim()))
 }
 
+/// Returns the Debian package of an earlier commit, or the one that `BERTH_PACKAGE_<commit>` names. This compiles for many
+/// minutes the first time, so call it before the time limit of a fleet or a site begins.
+pub fn earlier(commit: &str) -> Result<PathBuf> {
+    let mut build = Command::new(root().join("tests/upgrade.sh"));
+    let path = std::env::var(format!("BERTH_PACKAGE_{commit}"))
+        .or_else(|_| output(build.args([commit, "package"])))?;
+    Ok(path.trim().into())
+}
+
 /// Returns a script of `deploy` that packs the binaries under test, with `dir` as the target directory.
 pub(super) fn script(name: &str, dir: &Path) -> Result<Command> {
     let programs = binary::path("berth")?;

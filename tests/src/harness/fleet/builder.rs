@@ -5,11 +5,11 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use berth_process::identity::AdminIdentity;
 
-use super::{Agent, Fleet, Member, MemberState};
-use crate::harness::api::id_of;
+use super::registration::{AGENT_INDEX_ATTRIBUTE, REGISTER_DEADLINE, bring_up};
+use super::{Agent, Fleet, MemberState};
 use crate::harness::daemon::Daemon;
 use crate::harness::hosts::{HostOptions, Hosts, Quotas};
 use crate::harness::slot::{Slot, TestPermit, acquire_permit};
@@ -17,14 +17,9 @@ use crate::harness::wait::try_until;
 use crate::harness::watchdog::LIMIT;
 use crate::harness::{binary, cgroups, command, machines};
 
-const REGISTER_DEADLINE: Duration = Duration::from_secs(60);
 const CONTROLLER_PORT: u16 = 7400;
 /// A placeholder in controller flags, which is replaced by the first three octets of the hosts' addresses.
 pub const NETWORK: &str = "NETWORK";
-
-/// The name of the instance attribute that holds the agent's index, by which the harness matches container instances to
-/// agents.
-const AGENT_INDEX_ATTRIBUTE: &str = "seat";
 
 /// A builder for a test fleet. See [`Fleet::builder`] for the defaults.
 #[derive(Debug)]
@@ -44,6 +39,7 @@ pub struct Builder {
     variables: Vec<(String, String)>,
     limit: Duration,
     stored: Option<PathBuf>,
+    other_program: Option<PathBuf>,
     driver: Option<machines::Kind>,
     driver_settings: Vec<String>,
 }
@@ -68,6 +64,7 @@ impl Default for Builder {
             variables: Vec::new(),
             limit: LIMIT,
             stored: None,
+            other_program: None,
             driver: None,
             driver_settings: Vec::new(),
         }
@@ -75,6 +72,13 @@ impl Default for Builder {
 }
 
 impl Builder {
+    /// Runs this `berth-controller` or `berth-agent` instead of the one under test.
+    #[must_use]
+    pub fn other_program(mut self, file: PathBuf) -> Self {
+        self.other_program = Some(file);
+        self
+    }
+
     /// Sets the number of controllers to start.
     #[must_use]
     pub fn controllers(mut self, count: usize) -> Self {
@@ -331,7 +335,7 @@ impl Builder {
         if self.stored.is_none() && !has("--task-network-overlay") && !has("--task-network-routes") {
             arguments.push("--task-network-routes".to_owned());
         }
-        let mut daemon = Daemon::new(&name, binary::path("berth-controller")?, arguments, &dir);
+        let mut daemon = Daemon::new(&name, self.program("berth-controller")?, arguments, &dir);
         self.variables.iter().for_each(|(name, value)| daemon.set_variable(name, value));
         if self.shipped_timings {
             daemon.use_shipped_timings();
@@ -392,11 +396,15 @@ impl Builder {
         if number >= self.agents {
             arguments.extend(self.spare_agent_flags.iter().cloned());
         }
-        let mut daemon = Daemon::new(&name, binary::path("berth-agent")?, arguments, &dir);
+        let mut daemon = Daemon::new(&name, self.program("berth-agent")?, arguments, &dir);
         self.variables.iter().for_each(|(name, value)| daemon.set_variable(name, value));
         let state =
             MemberState { daemon, host, address: String::new(), is_partitioned: false, api: OnceLock::new() };
         Ok(Agent { state, zone, instance_id: String::new() })
+    }
+
+    fn program(&self, name: &str) -> Result<PathBuf> {
+        self.other_program.clone().filter(|file| file.ends_with(name)).map_or_else(|| binary::path(name), Ok)
     }
 }
 
@@ -421,63 +429,6 @@ pub fn unpack(archive: &Path, dir: &str, to: &Path) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(archive).arg("-C").arg(to).args(["--strip-components=1", "--no-same-owner", dir]);
     command::output(&mut tar).map(drop)
-}
-
-async fn bring_up(fleet: &mut Fleet, controllers: usize, agents: usize) -> Result<()> {
-    for number in 0..controllers {
-        fleet.try_start(Member::Controller(number)).await?;
-    }
-    for number in 0..agents {
-        fleet.try_start(Member::Agent(number)).await?;
-    }
-    wait_for_instances(fleet, agents).await?;
-    // Wait until all controllers are voters. Before that, losing one controller could lose the quorum.
-    try_until(REGISTER_DEADLINE, async || {
-        let voters = fleet.api().controllers().await?.iter().filter(|one| one.voter).count();
-        ensure!(voters == controllers, "{voters} of {controllers} controllers vote");
-        Ok(())
-    })
-    .await
-}
-
-impl Fleet {
-    /// Starts a spare agent, and waits until its container instance is registered.
-    ///
-    /// # Panics
-    /// If the agent does not start, or a spare agent with a lower index has not joined.
-    pub async fn join(&mut self, agent: usize) {
-        self.start(Member::Agent(agent)).await;
-        if let Err(error) = wait_for_instances(self, agent + 1).await {
-            panic!("agent {agent} does not join: {error:#}");
-        }
-    }
-}
-
-/// Waits until the first `agents` agents are registered, and stores the ids of their container instances.
-async fn wait_for_instances(fleet: &mut Fleet, agents: usize) -> Result<()> {
-    let instance_ids = try_until(REGISTER_DEADLINE, async || registered(fleet, agents).await).await?;
-    fleet.slot.remember_instances(&instance_ids)?;
-    for (agent, id) in fleet.agents.iter_mut().zip(instance_ids) {
-        agent.instance_id = id;
-    }
-    Ok(())
-}
-
-/// Returns the container instance ids of the first `agents` agents, in order. Returns an error unless all of them are
-/// connected.
-async fn registered(fleet: &Fleet, agents: usize) -> Result<Vec<String>> {
-    let instances = fleet.api().instances().await?;
-    let of_seat = |seat: usize| {
-        instances.iter().filter(|instance| instance.agent_connected()).find(|instance| {
-            instance
-                .attributes
-                .iter()
-                .any(|it| it.name() == AGENT_INDEX_ATTRIBUTE && it.value() == seat.to_string())
-        })
-    };
-    let found: Vec<_> = (0..agents).filter_map(of_seat).collect();
-    ensure!(found.len() == agents, "{} of {agents} agents are registered", found.len());
-    Ok(found.into_iter().map(|instance| id_of(instance.container_instance_arn()).to_owned()).collect())
 }
 
 fn new_dir(parent: &Path, name: &str) -> Result<std::path::PathBuf> {
