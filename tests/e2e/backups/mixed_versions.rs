@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{enable, register, shell, volumes};
 
-/// Enough data that a restore opens as many reads as it may.
+/// Enough data that a restore needs many reads.
 const FILL: &str = "for n in $(seq 20); do head -c 8000000 /dev/urandom >/rows/$n; done";
 const LIST: &str = "sha256sum /rows/*";
 
