@@ -85,12 +85,12 @@ async fn backups_on_btrfs_use_reflinks() {
     }
 }
 
-async fn back_up_under_load(hosts: Builder, rounds: usize, method: Option<&str>) {
+async fn back_up_under_load(hosts: Builder, rounds: u32, method: Option<&str>) {
     let images = DATABASES.map(|database| database.image);
     if !require_hosts() || !require_software(&images) {
         return;
     }
-    let fleet = hosts.controllers(1).agents(1).limit(LATER * 10).start().await;
+    let fleet = hosts.controllers(1).agents(1).limit(LATER * (10 + rounds)).start().await;
     fleet.load_images(&images).expect("load the images");
     enable(&fleet).await;
     for database in &DATABASES {
