@@ -344,7 +344,7 @@ pub const PROXY_SYNC_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
 pub const ROUTE_PART_BYTES: usize = 1 << 20;
 
 /// The maximum size of a proxy's report. A larger one ends the session. It has room for 40,000 checked targets, and
-/// together with [`OBSERVATION_BYTES`] fits into [`PEER_MESSAGE_BYTES`].
+/// together with [`OBSERVATION_BYTES`] fits into [`berth_raft::limits::PEER_MESSAGE_BYTES`].
 pub const PROXY_REPORT_BYTES: usize = 6 << 20;
 
 /// The maximum size of the proxy statuses or usage samples in one call to the leader. The rest go into the next call.
