@@ -38,6 +38,7 @@ pub mod reconcile;
 pub mod region;
 pub mod shutdown;
 pub mod signing_key;
+pub mod sled_snapshot;
 pub mod telemetry;
 pub mod tls;
 pub mod token;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use berth_process::sled_snapshot;
 use berth_proto::agent::v1 as wire;
 use berth_proto::rpc::Portable as _;
 use parking_lot::Mutex;
@@ -70,6 +71,7 @@ fn open_when_unlocked(dir: &Path) -> sled::Result<sled::Db> {
             Err(sled::Error::Io(error)) if error.to_string().contains("could not acquire lock") => {
                 std::thread::sleep(RETRY_DELAY);
             }
+            Err(sled::Error::Corruption { .. }) if sled_snapshot::remove_broken(dir)? => {}
             opened => return opened,
         }
     }

@@ -69,6 +69,18 @@ async fn a_manifest_with_too_many_tasks_is_rejected() {
 }
 
 #[tokio::test]
+async fn a_snapshot_that_sled_did_not_finish_loses_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ledger, _) = open(disk::DiskStore::open(dir.path()).unwrap()).await;
+    ledger.accept(manifest(5, &["a"])).await.unwrap();
+    let id = ledger.instance_id().to_owned();
+    drop(ledger);
+    std::fs::write(dir.path().join("snap.7FFFFFFFFFFFFFFF.generating"), []).unwrap();
+    let (ledger, _) = open(disk::DiskStore::open(dir.path()).unwrap()).await;
+    assert_eq!((ledger.instance_id(), ledger.manifest().generation), (id.as_str(), 5));
+}
+
+#[tokio::test]
 async fn all_records_survive_reopening_the_store() {
     let dir = tempfile::tempdir().unwrap();
     let id =

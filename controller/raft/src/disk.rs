@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use berth_process::sled_snapshot;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::time::Instant;
 
@@ -87,7 +88,7 @@ impl Disk {
             .cache_capacity(CACHE_BYTES)
             // Disable background flushes: the log writer decides when to flush, and waits for the device.
             .flush_every_ms(None);
-        let db = open_when_unlocked(&config).map_err(|error| match error {
+        let db = open_when_unlocked(&config, &path).map_err(|error| match error {
             busy if is_locked(&busy) => DiskError::InUse { path: path.clone() },
             source => failed(source),
         })?;
@@ -176,11 +177,13 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Opens the database, retrying for up to `LOCK_RELEASE_TIMEOUT` while another process holds its lock.
-fn open_when_unlocked(config: &sled::Config) -> io::Result<sled::Db> {
+fn open_when_unlocked(config: &sled::Config, dir: &Path) -> io::Result<sled::Db> {
     let deadline = Instant::now() + LOCK_RELEASE_TIMEOUT;
     loop {
         match config.open().map_err(io::Error::from) {
             Err(busy) if is_locked(&busy) && Instant::now() < deadline => std::thread::sleep(RELEASE_POLL),
+            Err(error)
+                if error.kind() == io::ErrorKind::InvalidData && sled_snapshot::remove_broken(dir)? => {}
             opened => return opened,
         }
     }
@@ -213,5 +216,40 @@ mod tests {
         drop(disk);
         let disk = Disk::open(dir.path()).unwrap();
         assert_eq!(disk.tree("t").unwrap().get(b"k").unwrap().as_deref(), Some(&b"v"[..]));
+    }
+
+    #[test]
+    fn a_broken_snapshot_of_sled_loses_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshots = || {
+            let files = fs::read_dir(dir.path().join(DIR)).unwrap().map(|it| it.unwrap());
+            Vec::from_iter(
+                files.filter(|it| it.file_name().to_string_lossy().starts_with("snap.")).map(|it| it.path()),
+            )
+        };
+        // Each round replaces all values, so that sled reuses its segments.
+        let reopen = |round: u8| {
+            let disk = Disk::open(dir.path()).unwrap();
+            let tree = disk.tree("t").unwrap();
+            for key in 0..=u8::MAX {
+                let before = tree.insert([key], vec![round; 4_000]).unwrap();
+                assert!(
+                    before.map(|it| it.to_vec()) == round.checked_sub(1).map(|it| vec![it; 4_000]),
+                    "round {round}"
+                );
+            }
+            disk.sync().unwrap();
+        };
+        (0..4).for_each(reopen);
+        let whole = snapshots().pop().unwrap();
+        assert!(!sled_snapshot::remove_broken(&dir.path().join(DIR)).unwrap() && whole.exists());
+
+        fs::write(whole.with_file_name("snap.7FFFFFFFFFFFFFFF.generating"), []).unwrap();
+        reopen(4);
+        let [newest] = &snapshots()[..] else { panic!("{:?}", snapshots()) };
+        let mut damaged = fs::read(newest).unwrap();
+        damaged[0] ^= 1;
+        fs::write(newest, damaged).unwrap();
+        (5..7).for_each(reopen);
     }
 }
