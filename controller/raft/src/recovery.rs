@@ -21,7 +21,7 @@ use openraft::{BasicNode, CommittedLeaderId, Membership};
 use tracing::{info, warn};
 
 use crate::consensus::Setup;
-use crate::disk::{Disk, sync_dir};
+use crate::disk::{Disk, DiskError, sync_dir};
 use crate::membership_file::{ControllerAddress, MembershipFile};
 use crate::peers::Peers;
 use crate::snapshot_store::SnapshotStore;
@@ -54,6 +54,21 @@ pub enum RecoveryError {
     NoData {
         /// The data directory.
         path: PathBuf,
+    },
+    /// Recovering from the snapshot alone would drop every write after it, so the operator has to ask for that.
+    #[error(
+        "the log in {} cannot be opened, and without it all writes after revision {revision} are lost. Recover from \
+         another controller, or move that directory away and use `--restore FILE`. To accept the loss, move it away, \
+         create an empty one in its place, and use --recover again",
+        path.display()
+    )]
+    LogUnreadable {
+        /// The directory of the log.
+        path: PathBuf,
+        /// The revision of the newest snapshot, or 0 if there is none.
+        revision: u64,
+        #[source]
+        source: DiskError,
     },
     #[error("cannot read the backup {}", path.display())]
     Unreadable {
@@ -162,7 +177,7 @@ pub(super) async fn run(
         }
         RecoverySource::Survivor => {
             check_no_leader(&before, setup, peers).await?;
-            (rebuild_state(dir, setup).await?, before.generation)
+            (rebuild_state(dir, &setup.cluster.cluster_id).await?, before.generation)
         }
     };
     build_data_dir(dir, state, generation + 1, (setup, source.flag())).await?;
@@ -216,7 +231,7 @@ async fn check_no_leader(before: &MembershipFile, setup: &Setup, peers: &Peers) 
 }
 
 /// Rebuilds the state from the newest local snapshot and all readable log entries after it.
-async fn rebuild_state(dir: &Path, setup: &Setup) -> Result<Installation, StartError> {
+async fn rebuild_state(dir: &Path, cluster_id: &str) -> Result<Installation, StartError> {
     let (snapshots, newest) = SnapshotStore::open(dir)?;
     let snapshot = newest.as_ref().and_then(|(meta, _state)| meta.last_log_id).map(|last| last.index);
     let (publisher, _feed) = crate::feed::channel();
@@ -224,13 +239,19 @@ async fn rebuild_state(dir: &Path, setup: &Setup) -> Result<Installation, StartE
     let first = snapshot.map_or(0, |snapshot| snapshot + 1);
     let (damage, entries) = match Disk::open(dir).and_then(|disk| log_store::readable(&disk, first)) {
         Ok(readable) => readable,
-        Err(error) if error.is_corruption() => (Some(chain(&error).to_string()), Vec::new()),
+        Err(source) if source.is_corruption() => {
+            let (path, revision) = (dir.join("raft"), snapshot.unwrap_or(0));
+            return Err(RecoveryError::LogUnreadable { path, revision, source }.into());
+        }
         Err(error) => return Err(error.into()),
     };
+    if snapshot.is_none() && entries.is_empty() {
+        return Err(RecoveryError::NoData { path: dir.to_owned() }.into());
+    }
     let applied = state_machine.apply(entries).await;
     applied.map_err(|error| StartError::Raft(chain(&error).to_string()))?;
     let state = state_machine.into_state();
-    check(dir, &state, &setup.cluster.cluster_id)?;
+    check(dir, &state, cluster_id)?;
     warn!(
         revision = state.revision(),
         damage,
@@ -362,5 +383,28 @@ mod tests {
     fn a_second_restore_runs_once_the_log_is_moved_away() {
         let restore = RecoverySource::Backup("file".into());
         assert_eq!(restore.pending(recovered(&restore).path(), false), Some(&restore));
+    }
+
+    #[tokio::test]
+    async fn a_log_that_cannot_be_opened_is_not_taken_for_an_empty_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, log) = (dir.path(), dir.path().join("raft"));
+        let refusal = async || match rebuild_state(dir, "").await {
+            Ok(_) => None,
+            Err(StartError::Recovery(error)) => Some(error),
+            Err(other) => panic!("{other:?}"),
+        };
+        assert!(matches!(refusal().await, Some(RecoveryError::NoData { .. })));
+
+        let last_log_id = Some(LogId::new(CommittedLeaderId::new(0, 1.into()), 7));
+        let meta = SnapshotMeta { last_log_id, snapshot_id: "7-0-1".to_owned(), ..SnapshotMeta::default() };
+        SnapshotStore::open(dir).unwrap().0.save(meta, Installation::default()).await.unwrap();
+        fs::write(log.join("conf"), "not the settings of sled").unwrap();
+        assert!(matches!(refusal().await, Some(RecoveryError::LogUnreadable { revision: 7, .. })));
+
+        // This is how the error says to accept the loss.
+        fs::rename(&log, dir.join("damaged")).unwrap();
+        fs::create_dir(&log).unwrap();
+        assert!(refusal().await.is_none());
     }
 }
