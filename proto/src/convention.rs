@@ -1,5 +1,7 @@
 //! How Berth expresses its own concepts in AWS's messages. Clients and controllers must agree on these.
 
+pub mod definition;
+
 use std::path::Path;
 
 use prost_types::value::Kind;
@@ -81,7 +83,7 @@ pub fn has_failed(service: &ecs::Service) -> bool {
 /// Returns the request that registers a copy of a task definition.
 pub fn copy_of(response: ecs::DescribeTaskDefinitionResponse) -> ecs::RegisterTaskDefinitionRequest {
     let (known, mut tags) = (response.task_definition.unwrap_or_default(), response.tags);
-    // With the checksum, `berth apply` would take the changed revision for that of its file.
+    // With the checksum, versions up to 0.6.0 would take the changed revision for that of its file.
     tags.retain(|tag| tag.key() != "berth:checksum");
     // The copy is no resource of a stack.
     tags.retain(|tag| !tag.key().starts_with("aws:") && !tag.key().starts_with("cloudformation:"));

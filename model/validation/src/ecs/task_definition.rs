@@ -287,7 +287,7 @@ fn normalize(
     definition.memory = memory_mib.map(|mib| mib.to_string());
     container::normalize(&mut definition, memory_mib)?;
     task::check(&definition, cpu_units)?;
-    network::normalize(&mut definition)?;
+    network::check(&definition)?;
     linux::check_namespaces(&definition)?;
     volume::check(&definition)?;
     dependency::check(&definition.container_definitions)?;

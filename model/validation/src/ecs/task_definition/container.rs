@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use berth_proto::convention::definition::fill_defaults;
 use berth_proto::ecs::v1 as pb;
 use berth_state::ecs::view::name::is_name;
 use berth_types::core::error::ApiError;
@@ -24,6 +25,7 @@ pub(super) fn normalize(
     definition: &mut pb::TaskDefinition,
     task_memory_mib: Option<u32>,
 ) -> Result<(), ApiError> {
+    let mode = definition.network_mode();
     let containers = &mut definition.container_definitions;
     if containers.is_empty() {
         return Err(ApiError::client("Container list cannot be empty."));
@@ -33,8 +35,7 @@ pub(super) fn normalize(
     }
     let mut names = BTreeSet::new();
     for container in containers.iter_mut() {
-        container.cpu.get_or_insert(0);
-        container.essential.get_or_insert(true);
+        fill_defaults(container, mode);
         check_name_and_image(container)?;
         if !names.insert(container.name().to_owned()) {
             return Err(ApiError::client("Container names must be unique within a task definition."));
@@ -43,7 +44,7 @@ pub(super) fn normalize(
         check_environment(container)?;
         check_timeouts(container)?;
         check_labels(&container.docker_labels)?;
-        health::normalize(container)?;
+        health::check(container)?;
         linux::check(container)?;
     }
     if !containers.iter().any(pb::ContainerDefinition::essential) {

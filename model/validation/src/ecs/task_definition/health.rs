@@ -1,4 +1,4 @@
-//! Validates container health checks, and fills in the defaults that ECS echoes.
+//! Validates container health checks.
 
 use std::ops::RangeInclusive;
 
@@ -7,23 +7,21 @@ use berth_types::core::error::ApiError;
 
 use super::invalid_setting;
 
-/// The allowed range and default of a numeric health check field, in seconds or attempts. Source: ECS API,
+/// The allowed range of a numeric health check field, in seconds or attempts. Source: ECS API,
 /// `HealthCheck`.
 struct FieldRule {
     name: &'static str,
     range: RangeInclusive<i32>,
-    default: Option<i32>,
 }
 
-const INTERVAL: FieldRule = FieldRule { name: "interval", range: 5..=300, default: Some(30) };
-const TIMEOUT: FieldRule = FieldRule { name: "timeout", range: 2..=60, default: Some(5) };
-const RETRIES: FieldRule = FieldRule { name: "retries", range: 1..=10, default: Some(3) };
-/// The start period has no default: it is off unless set.
-const START_PERIOD: FieldRule = FieldRule { name: "startPeriod", range: 0..=300, default: None };
+const INTERVAL: FieldRule = FieldRule { name: "interval", range: 5..=300 };
+const TIMEOUT: FieldRule = FieldRule { name: "timeout", range: 2..=60 };
+const RETRIES: FieldRule = FieldRule { name: "retries", range: 1..=10 };
+const START_PERIOD: FieldRule = FieldRule { name: "startPeriod", range: 0..=300 };
 
-pub(super) fn normalize(container: &mut pb::ContainerDefinition) -> Result<(), ApiError> {
+pub(super) fn check(container: &pb::ContainerDefinition) -> Result<(), ApiError> {
     let name = container.name().to_owned();
-    let Some(check) = &mut container.health_check else { return Ok(()) };
+    let Some(check) = &container.health_check else { return Ok(()) };
     let extended = container.docker_options.as_ref().and_then(|options| options.health_check);
     if check.command.iter().all(String::is_empty) && !extended.is_some_and(|check| check.from_image()) {
         return Err(invalid_setting(&name, "The health check needs a command."));
@@ -36,19 +34,16 @@ pub(super) fn normalize(container: &mut pb::ContainerDefinition) -> Result<(), A
             format!("The health check needs a command after {}.", check.command[0]),
         ));
     }
-    INTERVAL.normalize(&mut check.interval, &name)?;
-    TIMEOUT.normalize(&mut check.timeout, &name)?;
-    RETRIES.normalize(&mut check.retries, &name)?;
-    START_PERIOD.normalize(&mut check.start_period, &name)
+    INTERVAL.check(check.interval, &name)?;
+    TIMEOUT.check(check.timeout, &name)?;
+    RETRIES.check(check.retries, &name)?;
+    START_PERIOD.check(check.start_period, &name)
 }
 
 // === impl FieldRule ===
 
 impl FieldRule {
-    fn normalize(&self, value: &mut Option<i32>, container: &str) -> Result<(), ApiError> {
-        if value.is_none() {
-            *value = self.default;
-        }
+    fn check(&self, value: Option<i32>, container: &str) -> Result<(), ApiError> {
         if value.is_none_or(|value| self.range.contains(&value)) {
             return Ok(());
         }

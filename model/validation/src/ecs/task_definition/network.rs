@@ -1,5 +1,4 @@
-//! Validates a task definition's network settings and port mappings against its network mode, and fills in their
-//! defaults.
+//! Validates a task definition's network settings and port mappings against its network mode.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +13,16 @@ use super::invalid_setting;
 const RANGES_PER_CONTAINER: usize = 100;
 const PORT_NAME_LENGTH: usize = 64;
 
-/// Checks the containers against the network mode, and fills in ECS's defaults for their port mappings.
-pub(super) fn normalize(definition: &mut pb::TaskDefinition) -> Result<(), ApiError> {
+/// Checks the containers and their port mappings against the network mode.
+pub(super) fn check(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
     let mode = definition.network_mode();
     let mut taken = UsedPorts::default();
-    for container in &mut definition.container_definitions {
+    for container in &definition.container_definitions {
         check_mode(mode, container)?;
         let name = container.name().to_owned();
-        for mapping in &mut container.port_mappings {
-            mapping.protocol.get_or_insert_with(|| pb::TransportProtocol::Tcp.into());
+        for mapping in &container.port_mappings {
             match mapping.container_port_range.clone() {
-                None => normalize_port(mode, mapping, &name)?,
+                None => check_port(mode, mapping, &name)?,
                 Some(range) => check_range(mode, mapping, &range, &name)?,
             }
             taken.reserve(mode, mapping)?;
@@ -78,26 +76,18 @@ fn check_mode(mode: pb::NetworkMode, container: &pb::ContainerDefinition) -> Res
     Ok(())
 }
 
-fn normalize_port(
-    mode: pb::NetworkMode,
-    mapping: &mut pb::PortMapping,
-    container: &str,
-) -> Result<(), ApiError> {
+fn check_port(mode: pb::NetworkMode, mapping: &pb::PortMapping, container: &str) -> Result<(), ApiError> {
     check_name(mapping, container)?;
     let container_port = mapping.container_port();
     if !(1..=65_535).contains(&container_port) {
         return Err(invalid_setting(container, "The container port must be between 1 and 65535."));
     }
     let fixed = matches!(mode, pb::NetworkMode::Host | pb::NetworkMode::Awsvpc);
-    let host_port = *mapping.host_port.get_or_insert(if fixed { container_port } else { 0 });
+    let host_port = mapping.host_port();
     if !(0..=65_535).contains(&host_port) {
         return Err(invalid_setting(container, "The host port must be between 0 and 65535."));
     }
-    // Host port 0 requests a dynamic port. The `host` and `awsvpc` modes have no dynamic ports, so they use the
-    // container port.
-    if fixed && host_port == 0 {
-        mapping.host_port = Some(container_port);
-    } else if fixed && host_port != container_port {
+    if fixed && host_port != container_port {
         return Err(ApiError::client(format!(
             "When networkMode={}, the host ports and container ports in port mappings must match.",
             mode.aws_name()

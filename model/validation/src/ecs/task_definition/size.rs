@@ -1,5 +1,6 @@
 //! Parses task-level `cpu` and `memory`, and defines the combinations that Fargate supports.
 
+use berth_proto::convention::definition;
 use berth_types::core::error::ApiError;
 
 /// The task-level CPU units that the EC2 launch type accepts. Source: ECS API, `RegisterTaskDefinition.cpu`.
@@ -11,14 +12,14 @@ const TROUBLESHOOTING_HINT: &str =
 
 /// Parses a task's `cpu`, such as `1024`, `1 vCPU` or `.5vcpu`, into CPU units.
 pub fn cpu_units(text: &str) -> Result<u32, ApiError> {
-    quantity(text, "vcpu")
+    definition::cpu_units(text)
         .filter(|units| CPU_UNITS.contains(units))
         .ok_or_else(|| ApiError::client(format!("Invalid 'cpu' setting for task. {TROUBLESHOOTING_HINT}")))
 }
 
 /// Parses a task's `memory`, such as `1024`, `1 GB` or `0.5gb`, into MiB.
 pub fn memory_mib(text: &str) -> Result<u32, ApiError> {
-    quantity(text, "gb")
+    definition::memory_mib(text)
         .filter(|mib| *mib >= MEMORY_MIB_MIN)
         .ok_or_else(|| ApiError::client(format!("Invalid 'memory' setting for task. {TROUBLESHOOTING_HINT}")))
 }
@@ -57,27 +58,6 @@ fn is_fargate_size(cpu_units: u32, memory_mib: u32) -> bool {
         16_384 => steps(32_768, 122_880, 8192),
         _ => false,
     }
-}
-
-/// Parses a plain integer, or a decimal number with the suffix `unit`. A number with the suffix is multiplied by 1024.
-/// Uses integer arithmetic to avoid floating-point rounding errors.
-fn quantity(text: &str, unit: &str) -> Option<u32> {
-    let text = text.trim().to_ascii_lowercase();
-    let Some(number) = text.strip_suffix(unit) else {
-        return text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten();
-    };
-    let number = number.trim_end();
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-    if (whole.is_empty() && fraction.is_empty()) || !digits(whole) || !digits(fraction) || fraction.len() > 9
-    {
-        return None;
-    }
-    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let fraction: u64 = if fraction.is_empty() { 0 } else { fraction.parse().ok()? };
-    let total = whole.checked_mul(1024)?.checked_add(fraction * 1024 / scale)?;
-    u32::try_from(total).ok()
 }
 
 #[cfg(test)]
