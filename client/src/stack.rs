@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::context::{Context, Session};
 use crate::deploy::change::Kind;
+use crate::deploy::deployed::is_unavailable;
 use crate::deploy::manifest::checksum;
 use crate::failure::Failure;
 use crate::report::Activity;
@@ -109,6 +110,21 @@ impl DesiredStack {
             Some(deployed) if self.template["Outputs"][CHECKSUM]["Value"] == deployed => Kind::Unchanged,
             _ => Kind::Changed,
         })
+    }
+
+    /// Like [`Self::compare`], but also notices a template that was edited by hand, which keeps its checksum.
+    pub async fn compare_deployed(
+        &self,
+        session: &Session,
+        known: Option<&pb::Stack>,
+    ) -> Result<Kind, Failure> {
+        let kind = self.compare(known)?;
+        let Some(known) = known.filter(|_| kind == Kind::Unchanged) else { return Ok(kind) };
+        match deployed_template(session, known.stack_id()).await {
+            // A caller who may not read the template could not deploy a change either.
+            Err(failure) if is_unavailable(&failure) => Ok(kind),
+            template => Ok(if template? == self.template { kind } else { Kind::Changed }),
+        }
     }
 }
 

@@ -23,6 +23,11 @@ async fn an_imported_cluster_is_recreated_in_another_region() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copied_checksum_does_not_pass_for_the_content_of_a_file() {
+    run("copied_checksums.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn copilot_addons_are_deployed_and_lose_data_only_on_request() {
     run("copilot_addons.py").await;
 }

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_proto::convention::{PROJECT_FILTER, primary};
+use berth_proto::convention::definition::{cpu_units, fill_defaults, memory_mib};
+use berth_proto::convention::{IMAGE_HEALTH_LABEL, PROJECT_FILTER, copy_of, primary};
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::volume::v1::{DescribeVolumesRequest, Volume};
 use tonic::metadata::MetadataMap;
@@ -17,7 +18,8 @@ use crate::names::short;
 
 /// The tag that names the project or manifest which owns a resource.
 pub const OWNER: &str = "berth:manifest";
-/// The tag that holds a checksum of the resource's settings in the applied file.
+/// The tag that holds a checksum of the resource's settings in the applied file. Anyone may write or copy a tag, so
+/// another checksum shows that the file has changed, but an equal one proves nothing.
 pub const CHECKSUM: &str = "berth:checksum";
 /// The tag that lists the optional settings in the applied file, so that a setting which is later removed can be reset.
 pub const SETTINGS: &str = "berth:settings";
@@ -36,9 +38,49 @@ pub fn definition_checksum(definition: &ecs::RegisterTaskDefinitionRequest) -> S
     // The CLI of 0.5.0 does not set this label, and a change of the CLI must not restart a service.
     let mut definition = definition.clone();
     for container in &mut definition.container_definitions {
-        container.docker_labels.remove(berth_proto::convention::IMAGE_HEALTH_LABEL);
+        container.docker_labels.remove(IMAGE_HEALTH_LABEL);
     }
     checksum(&crate::json::to_value(&definition).to_string())
+}
+
+/// Returns whether applying `wanted` has registered this revision, or one just like it. Like the checksum, this ignores
+/// whether the image's health check runs.
+pub fn is_revision_of(
+    wanted: &ecs::RegisterTaskDefinitionRequest,
+    (revision, tags): &(ecs::TaskDefinition, Vec<ecs::Tag>),
+) -> bool {
+    let described =
+        ecs::DescribeTaskDefinitionResponse { task_definition: Some(revision.clone()), tags: Vec::new() };
+    tag(tags, CHECKSUM) == Some(&definition_checksum(wanted))
+        && wanted.tags.iter().all(|one| tag(tags, one.key()) == Some(one.value()))
+        && content(wanted.clone()) == content(copy_of(described))
+}
+
+/// Returns what a request would register, in the form in which the controllers store it.
+fn content(mut request: ecs::RegisterTaskDefinitionRequest) -> ecs::RegisterTaskDefinitionRequest {
+    let mode = request.network_mode();
+    for container in &mut request.container_definitions {
+        fill_defaults(container, mode);
+        container.docker_labels.remove(IMAGE_HEALTH_LABEL);
+    }
+    ecs::RegisterTaskDefinitionRequest {
+        cpu: cpu_units(request.cpu())
+            .map(|units| units.to_string())
+            .or_else(|| non_empty(request.cpu.clone())),
+        memory: memory_mib(request.memory())
+            .map(|mib| mib.to_string())
+            .or_else(|| non_empty(request.memory.clone())),
+        task_role_arn: non_empty(request.task_role_arn),
+        execution_role_arn: non_empty(request.execution_role_arn),
+        tags: Vec::new(),
+        client_token: None,
+        empty_fields: None,
+        ..request
+    }
+}
+
+fn non_empty(text: Option<String>) -> Option<String> {
+    text.filter(|text| !text.is_empty())
 }
 
 /// Returns whether a service needs a new deployment to run its tasks, even if nothing else changes.

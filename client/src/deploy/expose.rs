@@ -2,8 +2,7 @@
 
 use berth_proto::ecs::v1 as ecs;
 
-use super::deployed::definition_checksum;
-use super::deployed::{self, CHECKSUM, tag};
+use super::deployed;
 use super::manifest::Manifest;
 use super::storage::Storage;
 use crate::context::Session;
@@ -26,7 +25,7 @@ pub(super) async fn add(
         let Some(definition) = own.filter(|it| it.network_mode() == ecs::NetworkMode::Awsvpc) else {
             continue;
         };
-        let (before, sum) = (storage.definitions.get(definition.family()), definition_checksum(definition));
+        let (before, without_port) = (storage.definitions.get(definition.family()), definition.clone());
         let Some(container) = definition.container_definitions.last_mut() else { continue };
         if !container.port_mappings.is_empty() || container.health_check.is_some() {
             continue;
@@ -41,8 +40,8 @@ pub(super) async fn add(
         let Some(port) = awaited(container, &ports) else { continue };
         // Learning the port is no reason to restart a service. It is added with the next change.
         if let Some(before) = before {
-            let (_, tags) = deployed::definition(session, before.task_definition_arn()).await?;
-            if tag(&tags, CHECKSUM) == Some(&sum) {
+            let running = deployed::definition(session, before.task_definition_arn()).await?;
+            if deployed::is_revision_of(&without_port, &running) {
                 continue;
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use berth_client::Failure;
-use berth_client::deploy::deployed::{CHECKSUM, OWNER, definition_checksum, tag};
+use berth_client::deploy::deployed::{OWNER, is_revision_of, tag};
 use berth_client::deploy::storage::{self, Mounted};
 use berth_client::deploy::{Kind, Resource, Step, pull, stopped};
 use berth_proto::admin::v1::ProjectService;
@@ -139,12 +139,11 @@ impl Plan {
         let user = desired.content.services.iter().find(|one| one.request().task_definition == wanted.family);
         let running =
             user.and_then(|it| observed.definitions.get(observed.services.get(it.name())?.task_definition()));
-        let sum = definition_checksum(wanted);
-        for (definition, tags) in running.into_iter().chain([newest]) {
-            // The checksum ignores the image's health check: turning it on waits for the next change, but turning it off cannot.
+        for revision @ (definition, _) in running.into_iter().chain([newest]) {
+            // The comparison ignores the image's health check: turning it on waits for the next change, but turning it off cannot.
             let keeps_check = !runs_image_check(&definition.container_definitions)
                 || runs_image_check(&wanted.container_definitions);
-            if tag(tags, CHECKSUM) == Some(&sum)
+            if is_revision_of(wanted, revision)
                 && definition.status() == ecs::TaskDefinitionStatus::Active
                 && keeps_check
             {
@@ -259,3 +258,6 @@ impl Plan {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

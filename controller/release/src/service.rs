@@ -22,7 +22,7 @@ const LISTS: [&str; 4] = ["loadBalancers", "serviceRegistries", "placementConstr
 const CREATE_ONLY: [&str; 6] =
     ["tags", "clientToken", "launchType", "schedulingStrategy", "role", "deploymentController"];
 /// The fields that are not compared directly, because `DescribeServices` returns them in a different form.
-const NOT_COMPARED: [&str; 4] = ["volumeConfigurations", "taskDefinition", "desiredCount", "platformVersion"];
+const NOT_COMPARED: [&str; 3] = ["taskDefinition", "desiredCount", "platformVersion"];
 
 /// Returns the optional service settings, each with its name in the settings tag, its JSON pointer in a request, and
 /// its default.
@@ -123,9 +123,7 @@ pub(crate) fn matches(
     if let Some(connect) = &mut request.service_connect_configuration {
         connect.namespace = None;
     }
-    let service_connect_configuration =
-        primary(known).and_then(|one| one.service_connect_configuration.clone());
-    let running = to_value(&ecs::Service { service_connect_configuration, ..known.clone() });
+    let running = to_value(&with_deployment_settings(known));
     let is_met = |(key, value): (&String, &Value)| {
         NOT_COMPARED.contains(&key.as_str()) || running.get(key).is_none_or(|has| contains(has, value))
     };
@@ -141,6 +139,19 @@ pub(crate) fn matches(
         && (has_priority(&request) || !had_setting(known, "priority"))
         && !has_failed(known)
         && updatable_settings(&request).as_object().into_iter().flatten().all(is_met)
+}
+
+/// Adds the settings that only a service's deployment shows, and spells out those that are off, so that all are compared.
+fn with_deployment_settings(known: &ecs::Service) -> ecs::Service {
+    let mut service = known.clone();
+    if let Some(deployment) = primary(known) {
+        let off = ecs::ServiceConnectConfiguration { enabled: Some(false), ..Default::default() };
+        service.service_connect_configuration =
+            deployment.service_connect_configuration.clone().or(Some(off));
+        service.volume_configurations.clone_from(&deployment.volume_configurations);
+        service.network_configuration.get_or_insert_default();
+    }
+    service
 }
 
 /// Returns whether a request changes the service's capacity provider strategy. ECS accepts that only with a new
@@ -249,6 +260,29 @@ mod tests {
         assert!(!matches_after(|it| it.desired_count = Some(0), false));
         assert!(!matches_after(|it| it.deployment_configuration = Some(Default::default()), false));
         assert!(!matches_after(|it| it.placement_constraints.push(Default::default()), false));
+    }
+
+    #[test]
+    fn the_checksum_does_not_stand_in_for_a_setting_that_the_service_lacks() {
+        for settings in [
+            json!({"volumeConfigurations": [{"name": "data"}]}),
+            json!({"serviceConnectConfiguration": {"enabled": true}}),
+            json!({"networkConfiguration": {"awsvpcConfiguration": {"subnets": ["a"]}}}),
+        ] {
+            let wanted = ProjectService { request: from_value(&settings).ok(), ..ProjectService::default() };
+            let matches_with = |settings: &Value| {
+                let deployment =
+                    ecs::Deployment { status: Some("PRIMARY".to_owned()), ..from_value(settings).unwrap() };
+                let known = ecs::Service {
+                    tags: tags(&Desired::default(), &wanted),
+                    network_configuration: deployment.network_configuration.clone(),
+                    deployments: vec![deployment],
+                    ..Default::default()
+                };
+                matches(&wanted, Vec::new(), &known, false)
+            };
+            assert!(matches_with(&settings) && !matches_with(&json!({})), "{settings}");
+        }
     }
 
     #[test]

@@ -34,15 +34,23 @@ pub(super) async fn read(
 ) -> Result<Comparison, Failure> {
     let desired = parse(part, short(&session.cluster))?;
     let existing = stack::all(&limited_to(session, &[&desired[0].name])).await?;
-    let mut unscheduled = BTreeSet::new();
+    let mut drifted = BTreeSet::new();
+    for stack in &desired {
+        let known = existing.get(&stack.name);
+        if stack.compare(known).is_ok_and(|kind| kind == Kind::Unchanged)
+            && Box::pin(stack.compare_deployed(session, known)).await? == Kind::Changed
+        {
+            drifted.insert(stack.name.clone());
+        }
+    }
     for (workload, stack) in part.workloads.iter().zip(&desired[1..]) {
         if let Some(known) = existing.get(&stack.name)
             && !schedule::matches(session, workload.job.as_ref(), known).await
         {
-            unscheduled.insert(stack.name.clone());
+            drifted.insert(stack.name.clone());
         }
     }
-    let mut plan = compare(part, &desired, &existing, &unscheduled, options.prune)?;
+    let mut plan = compare(part, &desired, &existing, &drifted, options.prune)?;
     let is_gone = |it: &&Stack| plan.kind(Resource::Stack, it.stack_name()) == Some(Kind::Removed);
     let (gone, mut dropped) = (Vec::from_iter(existing.values().filter(is_gone).cloned()), Data::default());
     for stack in desired.iter().filter(|it| plan.changes(Resource::Stack, &it.name)) {
@@ -84,12 +92,12 @@ fn parse(part: &ProjectStacks, cluster: &str) -> Result<Vec<DesiredStack>, Failu
     Ok(desired)
 }
 
-/// Plans the changes of the stacks. `unscheduled` has those whose schedule differs from the desired one.
+/// Plans the changes of the stacks. `drifted` has those whose template or schedule differs, whatever their checksum.
 fn compare(
     part: &ProjectStacks,
     desired: &[DesiredStack],
     existing: &BTreeMap<String, Stack>,
-    unscheduled: &BTreeSet<String>,
+    drifted: &BTreeSet<String>,
     prune: bool,
 ) -> Result<Plan, Failure> {
     let (mut plan, shared) = (Plan::default(), &desired[0].name);
@@ -102,9 +110,7 @@ fn compare(
         let (name, known) = (&stack.name, existing.get(&stack.name));
         let kind = match stack.compare(known)? {
             // A stack that is being updated still has the checksum of its earlier template.
-            Kind::Unchanged if known.is_some_and(stack::is_busy) || unscheduled.contains(name) => {
-                Kind::Changed
-            }
+            Kind::Unchanged if known.is_some_and(stack::is_busy) || drifted.contains(name) => Kind::Changed,
             Kind::Changed if name == shared && known.is_some_and(|it| loses_load_balancer(it, stack)) => {
                 plan.notes.push(format!("The stack {name} stays as it is, because it has gained a load balancer that workloads may use."));
                 Kind::Unchanged

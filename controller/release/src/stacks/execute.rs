@@ -95,7 +95,8 @@ impl Execution<'_> {
     /// Starts creating or updating a stack. Returns its id, or `None` if it needs no change.
     async fn start(&self, stack: &DesiredStack, parameters: Parameters) -> Result<Option<String>, Failure> {
         let known = self.found.existing.get(&stack.name);
-        if !self.found.plan.changes(Resource::Stack, &stack.name) || stack.compare(known)? == Kind::Unchanged
+        if !self.found.plan.changes(Resource::Stack, &stack.name)
+            || Box::pin(stack.compare_deployed(self.run.session, known)).await? == Kind::Unchanged
         {
             return Ok(None);
         }

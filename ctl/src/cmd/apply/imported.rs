@@ -110,7 +110,7 @@ pub(super) async fn run(options: &Apply, context: &Context, dir: &Path) -> Resul
         needed = prerequisites::plan(&session, index, dir).await?;
     }
     let run = Run { context, stacks, tags, templates, existing, cluster };
-    let mut steps = [needed.steps.clone(), run.plan()?].concat();
+    let mut steps = [needed.steps.clone(), run.plan(&session).await?].concat();
     steps.extend(gone.iter().map(|stack| step(Kind::Removed, stack.stack_name())));
     super::show(context, &steps, &[needed.notes.clone(), data.confirm(options.delete_data)?].concat(), &[])?;
     if options.dry_run {
@@ -121,7 +121,7 @@ pub(super) async fn run(options: &Apply, context: &Context, dir: &Path) -> Resul
     let (mut shared, services): (Vec<_>, Vec<_>) =
         gone.into_iter().partition(|stack| stack.outputs.len() > 1);
     run.stacks.delete_all(&services, &data).await?;
-    Box::pin(run.deploy()).await?;
+    Box::pin(run.deploy(&session)).await?;
     shared.sort_by_key(|stack| std::cmp::Reverse(stack.parameters.len()));
     for stack in shared.chunks(1) {
         run.stacks.delete_all(stack, &data).await?;
@@ -132,25 +132,25 @@ pub(super) async fn run(options: &Apply, context: &Context, dir: &Path) -> Resul
 // === impl Run ===
 
 impl Run<'_> {
-    fn plan(&self) -> Result<Vec<Step>, Failure> {
+    async fn plan(&self, session: &Session) -> Result<Vec<Step>, Failure> {
         let (mut outputs, mut steps) = (Parameters::new(), Vec::new());
         for (name, template) in &self.templates {
             let known = self.existing.get(name);
             let (stack, _) = self.desired(name, template, &outputs);
             stack.check_credentials(self.context)?;
-            steps.push(step(stack.compare(known)?, name));
+            steps.push(step(stack.compare_deployed(session, known).await?, name));
             outputs.extend(known.into_iter().flat_map(outputs_of));
         }
         Ok(steps)
     }
 
     /// Stacks without outputs are deployed side by side, because services may need each other to become healthy.
-    async fn deploy(&self) -> Result<(), Failure> {
+    async fn deploy(&self, session: &Session) -> Result<(), Failure> {
         let (mut outputs, mut started, mut failures) = (Parameters::new(), Vec::new(), Vec::new());
         for (name, template) in &self.templates {
             let ((stack, parameters), known) =
                 (self.desired(name, template, &outputs), self.existing.get(name));
-            if stack.compare(known)? == Kind::Unchanged {
+            if stack.compare_deployed(session, known).await? == Kind::Unchanged {
                 outputs.extend(known.into_iter().flat_map(outputs_of));
                 continue;
             }
