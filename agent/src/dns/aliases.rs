@@ -27,18 +27,47 @@ impl Aliases {
         Self { networks: networks.to_vec(), clients }
     }
 
-    /// Returns the addresses of a name, which may end in the name of a network and in the client's search domain.
+    /// Returns the addresses of a name, which may end in the name of a network and in the client's search domain. If the
+    /// client's own project has the name, other projects do not count, even while its service has no task.
     pub(super) fn resolve(&self, name: &str, client: Ipv4Addr) -> Option<BTreeSet<Ipv4Addr>> {
-        let (own, mut found) = (client.to_string(), BTreeSet::new());
+        let (own, mut found, mut matches) = (client.to_string(), BTreeSet::new(), Vec::new());
         for network in self.networks_of(client) {
             let searched = network.members.get(&own).and_then(|domain| without(name, domain));
             let short = without(searched.unwrap_or(name), &docker_name(network));
             for name in [Some(name), searched, short].into_iter().flatten() {
-                found.extend(addresses(network, name, &own).filter_map(|it| it.parse::<Ipv4Addr>().ok()));
+                let named = |service| Some((service, addresses(service, name, &own)?));
+                matches.extend(network.services.iter().filter_map(named));
                 found.extend(named_after(name).filter(|it| network.members.contains_key(&it.to_string())));
             }
         }
+        if matches.iter().any(|(service, _)| service.namespace != matches[0].0.namespace) {
+            let project = self.namespaces_of(client);
+            if matches.iter().any(|(service, _)| project.contains(&service.namespace)) {
+                matches.retain(|(service, _)| project.contains(&service.namespace));
+            }
+        }
+        found.extend(matches.iter().flat_map(|(_, all)| *all).filter_map(|it| it.parse::<Ipv4Addr>().ok()));
         Some(found).filter(|found| !found.is_empty())
+    }
+
+    /// Returns the namespace of the client's project, which is its search domain. A one-off task has that of its cluster, if
+    /// any, so it belongs to the projects whose own networks it has joined.
+    fn namespaces_of(&self, client: Ipv4Addr) -> BTreeSet<&String> {
+        let own = client.to_string();
+        let select = |is_own: &dyn Fn(&wire::AliasNetwork, &String) -> bool| {
+            let all = self
+                .networks_of(client)
+                .flat_map(|network| network.services.iter().map(move |it| (network, &it.namespace)));
+            BTreeSet::from_iter(
+                all.filter(|(network, namespace)| is_own(network, namespace)).map(|(_, namespace)| namespace),
+            )
+        };
+        let searched = select(&|network, namespace| network.members.get(&own) == Some(namespace));
+        if searched.is_empty() {
+            select(&|network, namespace| is_of_project(network, namespace))
+        } else {
+            searched
+        }
     }
 
     /// Returns `HOST.NETWORK` for a task, or `SERVICE.NETWORK` for a virtual IP address. Both resolve back to the address,
@@ -63,29 +92,29 @@ impl Aliases {
     }
 }
 
-/// Returns the addresses that a name without a domain has in a network. A task's own service resolves to the task's
-/// address `own`, so that the task can bind to it.
-fn addresses<'a>(
-    network: &'a wire::AliasNetwork,
-    name: &'a str,
-    own: &'a String,
-) -> impl Iterator<Item = &'a String> {
-    network.services.iter().flat_map(move |service| {
-        let is_alias = |name: &str| service.names.iter().any(|alias| alias == name);
-        let of_host =
-            || service.host_names.iter().find(|(_, host)| *host == name).map(|(address, _)| address);
-        // As in Swarm, `tasks.NAME` lists the replicas.
-        if name.strip_prefix("tasks.").is_some_and(is_alias) {
-            return service.tasks.as_slice();
-        }
-        match replica(service, name) {
-            Some(address) => std::slice::from_ref(address),
-            None if !is_alias(name) => of_host().map_or(&[][..], std::slice::from_ref),
-            None if service.is_round_robin => &service.targets,
-            None if service.tasks.contains(own) => std::slice::from_ref(own),
-            None => std::slice::from_ref(&service.address),
-        }
+/// Returns the addresses that a service has for a name without a domain, or `None` if the name is not one of its. A task's
+/// own service resolves to the task's address `own`, so that the task can bind to it.
+fn addresses<'a>(service: &'a wire::AliasedService, name: &str, own: &'a String) -> Option<&'a [String]> {
+    let is_alias = |name: &str| service.names.iter().any(|alias| alias == name);
+    let of_host = || service.host_names.iter().find(|(_, host)| *host == name).map(|(address, _)| address);
+    // As in Swarm, `tasks.NAME` lists the replicas.
+    if name.strip_prefix("tasks.").is_some_and(is_alias) {
+        return Some(&service.tasks);
+    }
+    Some(match replica(service, name) {
+        Some(address) => std::slice::from_ref(address),
+        None if !is_alias(name) => std::slice::from_ref(of_host()?),
+        None if service.is_round_robin => &service.targets,
+        None if service.tasks.contains(own) => std::slice::from_ref(own),
+        None => std::slice::from_ref(&service.address),
     })
+}
+
+/// Returns whether a network is called `PROJECT_KEY`, after the project of the namespace `PROJECT` or `PROJECT.CLUSTER`. A
+/// namespace has a hyphen where the project's name has an underscore.
+fn is_of_project(network: &wire::AliasNetwork, namespace: &str) -> bool {
+    let (name, project) = (docker_name(network), namespace.split('.').next().unwrap_or_default());
+    name.match_indices('_').any(|(at, _)| name[..at].replace('_', "-") == project)
 }
 
 fn without<'a>(name: &'a str, domain: &str) -> Option<&'a str> {
@@ -214,6 +243,49 @@ mod tests {
         ] {
             let expected = expected.map(|text| BTreeSet::from([text.parse().unwrap()]));
             assert_eq!(aliases.resolve(name, client.parse().unwrap()), expected, "{name} from {client}");
+        }
+    }
+
+    #[test]
+    fn a_projects_own_service_comes_first_on_a_shared_network() {
+        let service = |name: &str, namespace: &str, number: u8| wire::AliasedService {
+            names: vec![name.to_owned()],
+            namespace: namespace.to_owned(),
+            address: format!("169.254.176.{number}"),
+            // The `api` of `shop` has no task.
+            tasks: Vec::from_iter((number != 1).then(|| format!("100.64.9.{number}"))),
+            ..Default::default()
+        };
+        let (live, preview) = (service("api", "shop", 1), service("api", "shop-pr", 2));
+        // Client 3 is a one-off task of `shop_pr`, and client 4 belongs to a third project.
+        let domains = [(1, "shop"), (2, "shop-pr"), (3, ""), (4, "proxy")];
+        let network = |name: &str, clients: &[u8], services| wire::AliasNetwork {
+            group_name: format!("compose/default/{name}"),
+            members: domains
+                .iter()
+                .filter(|(client, _)| clients.contains(client))
+                .map(|(client, domain)| (format!("100.64.1.{client}"), (*domain).to_owned()))
+                .collect(),
+            services,
+            ..Default::default()
+        };
+        let aliases = Aliases::new(&[
+            network("shared", &[1, 2, 3, 4], vec![live.clone(), preview.clone(), service("db", "shop", 3)]),
+            network("shop_default", &[1], vec![live]),
+            network("shop_pr_default", &[2, 3], vec![preview]),
+        ]);
+        for (name, client, expected) in [
+            ("api", 1, &[1][..]),
+            ("api.shop", 1, &[1]),
+            ("api.shared", 1, &[1]),
+            ("tasks.api", 1, &[]),
+            ("api", 2, &[2]),
+            ("db", 2, &[3]),
+            ("api", 3, &[2]),
+            ("api", 4, &[1, 2]),
+        ] {
+            let found = aliases.resolve(name, Ipv4Addr::new(100, 64, 1, client)).into_iter().flatten();
+            assert_eq!(Vec::from_iter(found.map(|it| it.octets()[3])), expected, "{name} from {client}");
         }
     }
 }

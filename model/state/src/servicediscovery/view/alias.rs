@@ -70,6 +70,11 @@ pub(super) fn entries<'a>(
     let entry = wire::AliasedService {
         names: Vec::new(),
         is_round_robin: false,
+        namespace: view
+            .discovery()
+            .namespace(&cloud_map_service.namespace)
+            .map(|it| canonical(&it.name))
+            .unwrap_or_default(),
         replicas: replicas.into_iter().map(|task| address(task).unwrap_or_default()).collect(),
         address: cloud_map_service.endpoint.map(|address| address.to_string()).unwrap_or_default(),
         targets: targets(view, service).into_iter().filter_map(address).collect(),
