@@ -1,6 +1,7 @@
 //! What the services of a project store where, and the check that an apply takes no service off its data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::volume::v1::Volume;
@@ -80,6 +81,20 @@ pub fn mounts<'a>(
         })
     };
     containers.iter().flat_map(|container| &container.mount_points).filter_map(mounted).collect()
+}
+
+/// Returns the persistent volumes that the containers write to. That includes a host path of which they mount only a part.
+pub fn written(containers: &[ecs::ContainerDefinition], volumes: &[ecs::Volume]) -> BTreeSet<String> {
+    let mut writable = mounts(containers, volumes);
+    writable.retain(|it| it.is_writable);
+    let enclosing = volumes.iter().filter(|volume| {
+        let path = volume.host.as_ref().map(|host| Path::new(host.source_path()));
+        path.is_some_and(|path| {
+            path.has_root() && writable.iter().any(|it| Path::new(it.source).starts_with(path))
+        })
+    });
+    let enclosing = enclosing.filter_map(|volume| persistent_name(containers, volume));
+    writable.iter().filter_map(|it| it.name).chain(enclosing).map(str::to_owned).collect()
 }
 
 /// Returns the names and sources by which the volumes behind these mounts can be looked up.

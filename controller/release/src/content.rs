@@ -10,7 +10,7 @@ use berth_proto::admin::v1::{
 use berth_proto::ecs::v1 as ecs;
 
 use crate::desired::{Desired, Requested as _};
-use crate::{express, plan, stacks};
+use crate::{express, stacks};
 
 /// What a rollback needs to know of a service, beside the content.
 #[derive(Clone, Debug, Default)]
@@ -107,7 +107,7 @@ pub fn for_rollback(
         let own =
             content.task_definitions.iter_mut().find(|it| it.family == service.request().task_definition);
         let is_held = own.as_ref().is_some_and(|it| {
-            !plan::written(&storage::mounts(&it.container_definitions, &it.volumes)).is_disjoint(held_volumes)
+            !storage::written(&it.container_definitions, &it.volumes).is_disjoint(held_volumes)
         });
         if is_held || (service.one_shot && then.has_completed) {
             left.insert(service.name().to_owned());

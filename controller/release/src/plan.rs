@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_client::Failure;
 use berth_client::deploy::deployed::{OWNER, is_revision_of, tag};
-use berth_client::deploy::storage::{self, Mounted};
+use berth_client::deploy::storage::{self, written};
 use berth_client::deploy::{Kind, Resource, Step, pull, stopped};
 use berth_proto::admin::v1::ProjectService;
 use berth_proto::convention::IMAGE_HEALTH_LABEL;
@@ -79,10 +79,6 @@ pub(crate) fn of(desired: &Desired, observed: &Observed) -> Result<Plan, Failure
         }
     }
     Ok(plan)
-}
-
-pub(crate) fn written(mounts: &[Mounted<'_>]) -> BTreeSet<String> {
-    mounts.iter().filter(|it| it.is_writable).filter_map(|it| it.name).map(str::to_owned).collect()
 }
 
 fn runs_image_check(containers: &[ecs::ContainerDefinition]) -> bool {
@@ -200,9 +196,11 @@ impl Plan {
     /// what a renamed database would do. The model rejects both too, but only once the release is stored. A rollback to a release
     /// with both writers would then declare that they share the volume.
     fn check_volumes(&mut self, desired: &Desired, observed: &Observed) -> Result<(), Failure> {
-        let written_now = |name: &str| match observed.services.get(name) {
-            Some(_) => written(&observed.storage.mounts_of(name)),
-            None => BTreeSet::new(),
+        let written_now = |name: &str| match observed.storage.definitions.get(name) {
+            Some(it) if observed.services.contains_key(name) => {
+                written(&it.container_definitions, &it.volumes)
+            }
+            _ => BTreeSet::new(),
         };
         let is_in_files = |name: &&String| {
             desired.content.other_services.contains(name) || **name == desired.options.one_off_service
@@ -219,7 +217,7 @@ impl Plan {
                 (None, None) => (&[], &[]),
             };
             let mounts = storage::mounts(containers, volumes);
-            self.written.insert(name.to_owned(), written(&mounts));
+            self.written.insert(name.to_owned(), written(containers, volumes));
             if !self.changes(Resource::Service, name) {
                 continue;
             }
@@ -241,7 +239,7 @@ impl Plan {
                             [name, orphan].iter().all(|it| list.split([',', ' ']).any(|listed| listed == *it))
                         }))
             };
-            for volume in written(&mounts).difference(&written_now(name)) {
+            for volume in written(containers, volumes).difference(&written_now(name)) {
                 if let Some(orphan) =
                     orphans.iter().find(|it| written_now(it).contains(volume) && !is_declared(it))
                 {

@@ -51,3 +51,26 @@ fn a_revision_with_the_right_checksum_counts_only_if_it_has_the_right_content() 
     assert_eq!(kind_after(|it| it["taskRoleArn"] = json!("admin")), Kind::Changed);
     assert_eq!(kind_after(|it| it["memory"] = json!("2048")), Kind::Changed);
 }
+
+#[test]
+fn a_service_that_writes_inside_a_folder_shares_its_volume() {
+    let mounting = |family: &str, path: &str, is_read_only: bool| {
+        json!({
+            "family": family,
+            "volumes": [{"name": "whole", "host": {"sourcePath": "/srv/store"}}, {"name": "part", "host": {"sourcePath": path}}],
+            "containerDefinitions": [{
+                "dockerLabels": {"berth.volume.whole": "store"},
+                "mountPoints": [{"sourceVolume": "part", "readOnly": is_read_only}],
+            }],
+        })
+    };
+    let desired = project(&[
+        mounting("app", "/srv/store", false),
+        mounting("thumbs", "/srv/store/uploads", false),
+        mounting("reader", "/srv/store/uploads", true),
+        mounting("beside", "/srv/store-2", false),
+    ]);
+    let plan = of(&desired, &Observed::default()).unwrap();
+    assert_eq!(plan.fellow_writers("app"), ["thumbs"]);
+    assert_eq!(plan.fellow_writers("thumbs"), ["app"]);
+}
