@@ -69,7 +69,7 @@ compat: test-tools ## run the tests with large outside tools: OpenTofu, CDK and 
 	@$(ENGINE) tests/run.sh --tier compat
 	@tests/compat/arm64.sh
 
-upgrade: test-tools ## rolling upgrades from formats 1 to 5, while a client writes
+upgrade: test-tools ## rolling upgrades from formats 1 to 6, while a client writes
 	@$(ENGINE) tests/run.sh --tier upgrade
 
 # Only the command line sets these, because other tools use environment variables of the same names.

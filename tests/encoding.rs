@@ -16,7 +16,8 @@ use prost::bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
-const FIXTURES: [&str; 6] = ["format-1", "format-2", "format-3", "level-21", "format-4", "format-5"];
+const FIXTURES: [&str; 7] =
+    ["format-1", "format-2", "format-3", "level-21", "format-4", "format-5", "format-6"];
 
 /// The part of a stored Raft log entry that holds commands.
 #[derive(Deserialize)]
@@ -60,7 +61,7 @@ fn data_directories_of_all_formats_are_read_and_written_alike() {
         assert!(!envelopes.is_empty(), "{name} has no commands");
         for bytes in envelopes {
             let envelope = compare_entry(&bytes, &archive);
-            let is_recent = matches!(name, "format-4" | "format-5");
+            let is_recent = matches!(name, "format-4" | "format-5" | "format-6");
             assert!(!is_recent || envelope.encode() == bytes, "{envelope:?} is written differently");
         }
         for path in files(&folder.path().join("snapshots"), "snapshot") {
@@ -68,7 +69,7 @@ fn data_directories_of_all_formats_are_read_and_written_alike() {
             snapshots += 1;
         }
     }
-    assert!(snapshots >= 5, "only {snapshots} snapshots were found");
+    assert!(snapshots >= 6, "only {snapshots} snapshots were found");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Three controllers and an agent of an earlier commit are replaced one by one by those of this clone, while a client goes on
-# writing:   upgrade.sh [COMMIT]   (format 1 is 4e39740, the default; 2 is f66c109; 3 is a98e7af6; 4 is 4d875c61; 5 is 17ff75ec)
+# writing:   upgrade.sh [COMMIT]   (format 1 is 4e39740, the default; 2 is f66c109; 3 is a98e7af6; 4 is 4d875c61; 5 is 17ff75ec; 6 is b6abf8f7)
 # `upgrade.sh a98e7af6 package` only prints where that commit's Debian package is, and builds it if it is missing.
 # Ends with 1 when a call fails, or when something is not there afterwards.
 set -euo pipefail

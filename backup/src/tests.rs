@@ -321,7 +321,16 @@ fn may_restore_files_of_root() -> bool {
 
 #[test]
 fn a_volume_and_its_history_are_read_from_a_store_of_version_0_5() {
-    let store = recorded_store("format-5/stored.tar.gz", "volumes/us-east-1/default/data");
+    check_recorded_history("format-5/stored.tar.gz");
+}
+
+#[test]
+fn a_volume_and_its_history_are_read_from_a_store_of_version_0_6() {
+    check_recorded_history("format-6/stored.tar.gz");
+}
+
+fn check_recorded_history(archive: &str) {
+    let store = recorded_store(archive, "volumes/us-east-1/default/data");
     store.repository.verify().unwrap();
     let points = store.repository.points().unwrap();
     let newest = points.iter().max_by_key(|point| point.at_ms).unwrap();

@@ -218,6 +218,11 @@ async fn programs_built_with_the_libraries_of_format_5_still_run() {
     Box::pin(run_examples(Some("17ff75ec"))).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn programs_built_with_the_libraries_of_format_6_still_run() {
+    Box::pin(run_examples(Some("b6abf8f7"))).await;
+}
+
 /// Builds the examples and their libraries, from an earlier commit if one is given, and runs them against this version.
 async fn run_examples(commit: Option<&str>) {
     const LIMIT: Duration = Duration::from_mins(30);

@@ -25,6 +25,7 @@ const LIST: &str =
 const REPOSITORY: &str = "volumes/us-east-1/default/rows";
 const STORE_0_4: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-store.tar.gz");
 const STORE_0_5: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/format-5/stored.tar.gz");
+const STORE_0_6: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/format-6/stored.tar.gz");
 const CONSOLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/volumes.py");
 
 #[tokio::test(flavor = "multi_thread")]
@@ -95,8 +96,19 @@ fn the_installation_is_fetched_from_a_store_of_version_0_4() {
 
 #[test]
 fn the_installation_is_fetched_from_a_store_of_version_0_5() {
-    let dir = tempfile::tempdir().unwrap();
-    output(Command::new("tar").args(["-xzf", STORE_0_5, "store"]).current_dir(&dir)).unwrap();
+    check_fetched_installation(STORE_0_5);
+}
+
+/// The passphrase of this store was replaced.
+#[test]
+fn the_installation_is_fetched_from_a_store_of_version_0_6() {
+    check_fetched_installation(STORE_0_6);
+}
+
+fn check_fetched_installation(archive: &str) {
+    let dir = tempfile::tempdir().expect("a folder is created");
+    output(Command::new("tar").args(["-xzf", archive, "store"]).current_dir(&dir))
+        .expect("the store is unpacked");
     let data = dir.path().join("data");
     assert_eq!(fetch_installation(&dir.path().join("store"), &data, false)["damage"], "");
     for (path, text) in

@@ -13,24 +13,24 @@ const FORMAT: Format = Format("format-5");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stored_data_opens() {
-    FORMAT.check_installation(check_additions).await;
+    FORMAT.check_installation(async |fleet| check_additions(&FORMAT, fleet).await).await;
 }
 
-/// Checks the resources that format 3 does not have.
-async fn check_additions(fleet: &mut Fleet) -> Result<()> {
-    FORMAT.check_command(fleet, "notifications.json", &["notify", "settings"]).await;
+/// Checks the resources that format 3 does not have. Later formats have them too.
+pub(super) async fn check_additions(format: &Format, fleet: &mut Fleet) -> Result<()> {
+    format.check_command(fleet, "notifications.json", &["notify", "settings"]).await;
     // The other parts describe the hosts as they are now.
     for (name, command, part) in [
         ("ingress.json", ["ingress", "describe"], "/program"),
         ("ingress.json", ["ingress", "describe"], "/trusted"),
         ("reboots.json", ["reboot", "status"], "/window"),
     ] {
-        let recorded: Value = serde_json::from_str(&FORMAT.text(name))?;
+        let recorded: Value = serde_json::from_str(&format.text(name))?;
         let printed = fleet.berth_json(&command).await?;
         let [then, now] = [&recorded, &printed].map(|document| document.pointer(part).context(part));
         check_superset(part, then?, now?)?;
     }
-    super::format_4::check_additions(&FORMAT, fleet).await
+    super::format_4::check_additions(format, fleet).await
 }
 
 #[test]

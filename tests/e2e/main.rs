@@ -41,6 +41,7 @@ mod format_2;
 mod format_3;
 mod format_4;
 mod format_5;
+mod format_6;
 mod formats;
 mod grace_period;
 mod hooks;

@@ -7,6 +7,7 @@ import pathlib
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 
 import boto3
 
@@ -73,8 +74,17 @@ def create_additions_of_format_5() -> None:
     create_backup_history()
 
 
-with tempfile.TemporaryDirectory() as scratch:
-    FLAGS["controller"] += f" --ingress-dir {scratch}/ingress"
-    # Ingress needs a host that runs a proxy.
-    FLAGS["proxy"] = FLAGS["proxy"].replace("--host-name proxy", "--host-name host")
-    record(scratch, "17ff75ec", "correct horse battery", create_additions_of_format_5, COMMANDS)
+def record_with_format_5(commit: str, passphrase: str, create_later_additions: Callable[[], None], later_commands: dict[str, str]) -> None:
+    def create_additions() -> None:
+        create_additions_of_format_5()
+        create_later_additions()
+
+    with tempfile.TemporaryDirectory() as scratch:
+        FLAGS["controller"] += f" --ingress-dir {scratch}/ingress"
+        # Ingress needs a host that runs a proxy.
+        FLAGS["proxy"] = FLAGS["proxy"].replace("--host-name proxy", "--host-name host")
+        record(scratch, commit, passphrase, create_additions, COMMANDS | later_commands)
+
+
+if __name__ == "__main__":
+    record_with_format_5("17ff75ec", "correct horse battery", lambda: None, {})
