@@ -319,6 +319,14 @@ impl Deployment {
                 });
             }
         }
+        if self.wait.wait {
+            let awaited = release
+                .services
+                .iter()
+                .filter(|it| it.goal() != berth_proto::admin::v1::ServiceGoal::Unspecified);
+            let services: Vec<&str> = awaited.map(|it| it.name.as_str()).collect();
+            Box::pin(crate::wait::old_tasks_stopped(context, session, &services, remaining())).await;
+        }
         Ok(None)
     }
 }

@@ -43,6 +43,16 @@ pub async fn matching(
     Ok(tasks)
 }
 
+/// Describes the tasks that match a filter, and have been told to stop but still run.
+pub async fn stopping(session: &Session, filter: ecs::ListTasksRequest) -> Result<Vec<ecs::Task>, Failure> {
+    let desired_status = Some(ecs::DesiredStatus::Stopped.into());
+    let filter = ecs::ListTasksRequest { desired_status, exclude_stopped: Some(true), ..filter };
+    let mut tasks = matching(session, filter, false).await?;
+    // Controllers up to 0.6.0 list the stopped tasks too.
+    tasks.retain(|task| task.desired_status() == "STOPPED" && task.last_status() != "STOPPED");
+    Ok(tasks)
+}
+
 /// Like [`matching`], for the tasks of a service.
 pub async fn list(session: &Session, service: &str, stopped: bool) -> Result<Vec<ecs::Task>, Failure> {
     let filter = ecs::ListTasksRequest { service_name: Some(service.to_owned()), ..Default::default() };

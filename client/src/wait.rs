@@ -6,8 +6,10 @@ pub mod machines;
 pub mod release;
 pub mod service;
 mod status;
+mod stopping;
 
 pub use status::{services_inactive, services_stable, tasks_running, tasks_stopped};
+pub use stopping::old_tasks_stopped;
 
 /// The polling interval while waiting: short enough to feel responsive, and long enough not to burden a controller.
 pub const POLL: Duration = Duration::from_millis(250);

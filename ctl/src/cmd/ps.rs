@@ -10,7 +10,7 @@ use crate::failure::{Exit, Failure};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  berth ps                        running and pending tasks
+  berth ps                        running, pending and stopping tasks
   berth ps --service web -o wide
   berth ps --all                  include stopped tasks
   berth ps -o json | jq '.tasks[].containers[].exitCode'")]

@@ -6,12 +6,12 @@ use berth_proto::ecs::v1::{
 };
 use clap::{Args, Subcommand};
 
-use crate::api;
 use crate::context::{Context, Session};
 use crate::details::render_all;
 use crate::failure::{Exit, Failure};
 use crate::names::short;
 use crate::view;
+use crate::{api, service_tasks};
 
 mod launch;
 pub(super) mod network;
@@ -141,7 +141,7 @@ async fn describe(context: &Context, session: &Session, tasks: &[String]) -> Res
 
 impl List {
     /// Returns the tasks that match the filters, sorted by group and then oldest first.
-    pub(crate) async fn fetch(&self, session: &Session) -> Result<DescribeTasksResponse, Failure> {
+    async fn fetch(&self, session: &Session, with_stopping: bool) -> Result<DescribeTasksResponse, Failure> {
         let container_instance = match &self.instance {
             Some(instance) => api::expand_instance_ids(session, std::slice::from_ref(instance)).await?.pop(),
             None => None,
@@ -154,8 +154,14 @@ impl List {
             launch_type: self.launch_type.map(i32::from),
             ..ListTasksRequest::default()
         };
-        let arns = api::task_arns(session, filter, self.all).await?;
+        let arns = api::task_arns(session, filter.clone(), self.all).await?;
         let mut response = api::tasks(session, &arns).await?;
+        if with_stopping && !self.all {
+            let stopping = service_tasks::stopping(session, filter).await?;
+            response
+                .tasks
+                .extend(stopping.into_iter().filter(|task| !arns.iter().any(|it| it == task.task_arn())));
+        }
         // Ignore tasks that were deleted between the list call and the describe call.
         response.failures.clear();
         response.tasks.sort_by(|left, right| {
@@ -166,7 +172,9 @@ impl List {
 
     /// Fetches and prints the tasks that match the filters.
     pub(crate) async fn show(&self, context: &Context, session: &Session) -> Result<(), Failure> {
-        let response = self.fetch(session).await?;
+        // Scripts take the listed tasks for those that they can use.
+        let with_stopping = context.output.is_human_readable();
+        let response = self.fetch(session, with_stopping).await?;
         let table = view::task::table(&response.tasks, context.now_unix_ms());
         let when_empty = format!("No tasks in cluster {}{}.", session.cluster, self.filtered());
         context.output.result(

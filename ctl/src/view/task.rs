@@ -63,6 +63,8 @@ fn status(task: &Task) -> Cell {
     match code {
         Some(code) if status == "STOPPED" => Cell::with_tone(format!("STOPPED ({code})"), Tone::Bad),
         _ if is_lost(task) => Cell::with_tone(format!("{status} (lost)"), Tone::Bad),
+        // A task runs on while its traffic drains.
+        _ if status == "RUNNING" && task.desired_status() == "STOPPED" => Cell::status("STOPPING"),
         _ => Cell::status(status),
     }
 }

@@ -105,6 +105,7 @@ struct Filter<'a> {
     family: Option<&'a str>,
     started_by: Option<&'a str>,
     launch_type: Option<pb::LaunchType>,
+    excludes_stopped: bool,
 }
 
 // === impl Filter ===
@@ -145,6 +146,7 @@ impl<'a> Filter<'a> {
             family: given(request.family.as_ref()),
             started_by: given(request.started_by.as_ref()),
             launch_type,
+            excludes_stopped: request.exclude_stopped(),
         };
         let others = filter.instance.is_some() || filter.service.is_some() || filter.family.is_some();
         if filter.started_by.is_some() && others {
@@ -166,6 +168,7 @@ impl<'a> Filter<'a> {
     fn matches(&self, task: &Task) -> bool {
         self.launch_type.is_none_or(|kind| kind == launch_type(task))
             && self.desired == Some(task.shown_desired())
+            && !(self.excludes_stopped && task.is_stopped())
             && self.instance.is_none_or(|instance| task.instance == instance)
             && self.family.is_none_or(|family| task.definition.family.as_str() == family)
             && self.started_by.is_none_or(|started_by| task.started_by.as_deref() == Some(started_by))

@@ -74,8 +74,11 @@ cases!(
         };
         assert_eq!(list(&controller, pb::ListTasksRequest::default()).await, Vec::<String>::new());
         assert_eq!(list(&controller, stopped()).await.len(), 1);
+        let stopping = || pb::ListTasksRequest { exclude_stopped: Some(true), ..stopped() };
+        assert_eq!(list(&controller, stopping()).await.len(), 1);
         controller.report_status(id_of(&task), TaskStatus::Stopped);
         assert_eq!(list(&controller, stopped()).await.len(), 1);
+        assert_eq!(list(&controller, stopping()).await.len(), 0);
     }),
     (ListTasks, Succeeded, pages_join_to_the_whole_list, async |controller| {
         controller.define(small_definition("small")).await;

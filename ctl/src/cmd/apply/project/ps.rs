@@ -76,6 +76,10 @@ impl Ps {
 
     async fn rows(&self, context: &Context, members: &Members) -> Result<Vec<Row>, Failure> {
         let (session, mut rows) = (&members.session, Vec::new());
+        // Scripts take the listed tasks for those that they can use, unless they ask for more.
+        let is_table =
+            self.format == "table" && context.output.is_human_readable() && !context.output.is_quiet();
+        let with_stopping = self.all || !self.status.is_empty() || is_table && !self.services;
         for service in &members.services {
             let name = service.service_name();
             let mut tasks = service_tasks::list(session, name, false).await?;
@@ -84,6 +88,13 @@ impl Ps {
             if tasks.is_empty() && (self.all || !self.status.is_empty() || is_expected) {
                 tasks.push(service_tasks::list(session, name, true).await?.pop().unwrap_or_default());
             }
+            if with_stopping {
+                let filter =
+                    ecs::ListTasksRequest { service_name: Some(name.to_owned()), ..Default::default() };
+                let mut stopping = service_tasks::stopping(session, filter).await?;
+                stopping.retain(|task| tasks.iter().all(|listed| listed.task_arn != task.task_arn));
+                tasks.extend(stopping);
+            }
             let published = if service.load_balancers.is_empty() {
                 String::new()
             } else {
@@ -91,7 +102,7 @@ impl Ps {
             };
             for task in &tasks {
                 let mut row = row(context, members, name, task);
-                if service.sleeping() {
+                if service.sleeping() && row.state != "removing" {
                     (row.state, row.exit_code) = ("sleeping", None);
                 } else if task.task_arn.is_none() && !is_expected {
                     row.state = "exited";

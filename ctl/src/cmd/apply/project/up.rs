@@ -25,7 +25,7 @@ pub(super) struct Up {
     /// Exit when the tasks have started, instead of following their logs
     #[arg(short, long)]
     detach: bool,
-    /// Exit when the services are healthy and their old tasks have stopped
+    /// Exit when the services are healthy and their old tasks have stopped; one that outlasts --wait-timeout is only reported
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
