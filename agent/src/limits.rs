@@ -25,7 +25,7 @@ pub const OUTBOUND: usize = 16;
 pub const STOP_CONCURRENCY: usize = 512;
 // Manual section: CloudWatch Logs.
 /// Maximum number of log streams that operators can read concurrently from one instance. Further streams are rejected.
-pub const LOG_STREAMS: usize = 32;
+pub const LOG_STREAMS: usize = 128;
 // Manual section: Exec.
 /// Maximum number of concurrent exec, copy and port-forwarding streams on one instance. Further streams are rejected.
 pub const EXEC_STREAMS: usize = 64;
@@ -107,6 +107,14 @@ pub const COLLECTOR_MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 /// How long the removal of a container is delayed while the log collector has not accepted its log. The next cleanup
 /// pass then drops the unsent events, and the pass after that removes the container. Passes are at most a minute apart.
 pub const COLLECTOR_GRACE: Duration = Duration::from_secs(10);
+// Manual section: CloudWatch Logs.
+/// Maximum number of bytes per second that are sent of a project's container without a log driver. A burst waits in
+/// Docker's files, and the oldest lines are dropped when those are nearly full.
+pub const KEPT_LOG_RATE_BYTES: usize = 1 << 20;
+/// Size of the buffer of such a container. Further lines wait in Docker's files.
+pub const KEPT_LOG_BUFFER_BYTES: usize = 2 << 20;
+/// Size of a container's log buffer that is available even if other containers have used up [`LOG_BUFFERS_BYTES`].
+pub const LOG_BUFFER_RESERVE_BYTES: usize = 256 << 10;
 /// Maximum size of a batch of log events. The remaining events go into the next batch.
 pub const LOG_BATCH_BYTES: usize = 512 << 10;
 /// How long a log batch that is not full waits for more events.

@@ -1,5 +1,5 @@
-//! Ships the logs of containers that use the `awslogs` driver. Logs are read from the runtime as they are written, and
-//! sent to a controller and, if one is configured, to an OpenTelemetry collector.
+//! Ships the logs of containers that use the `awslogs` driver, and those that the controllers keep by default. Logs are read
+//! from the runtime as they are written, and sent to a controller and, if one is configured, to an OpenTelemetry collector.
 //!
 //! ```text
 //! container ► runtime's own files (bounded) ┬► reader ► buffer (bounded) ► sender ► a controller ► a majority's disks
@@ -9,7 +9,8 @@
 //! Each container has an independent reader and sender for each destination, so a slow or unavailable collector delays
 //! nothing else. The ledger stores each sender's position. A restarted reader resumes slightly before that position. An
 //! event that is sent twice has the same position both times, so the archive stores it once. A stopped container is not
-//! removed until the controllers have received its whole log. A collector delays the removal only briefly.
+//! removed until the controllers have received its whole log. A collector or a log that is kept by default delays the
+//! removal only briefly.
 
 use std::sync::Arc;
 
@@ -131,7 +132,10 @@ impl Logs {
         if is_wanted(&self.archive) {
             self.archive.follow(options.clone());
         }
-        if let Some(collector) = self.collector.as_ref().filter(|collector| is_wanted(collector)) {
+        if let Some(collector) = &self.collector
+            && !options.is_kept_by_default
+            && is_wanted(collector)
+        {
             collector.follow(collector::adapt(options));
         }
     }
@@ -149,10 +153,13 @@ impl Logs {
     }
 
     /// Returns whether the removal of a container must wait because its log is not fully sent. The wait for the
-    /// controllers has no deadline. The wait for the OpenTelemetry collector ends [`limits::COLLECTOR_GRACE`] after
-    /// the first call for the container.
+    /// controllers has no deadline with `awslogs`. Other waits end [`limits::COLLECTOR_GRACE`] after the first call for
+    /// the container.
     #[must_use]
     pub fn blocks_removal(&self, runtime_id: &str) -> bool {
+        if self.archive.is_kept_by_default(runtime_id) {
+            self.archive.give_up_after(limits::COLLECTOR_GRACE, runtime_id);
+        }
         if self.archive.is_followed(runtime_id) {
             return true;
         }

@@ -41,7 +41,14 @@ pub struct DesiredTask {
     pub search_domain: String,
     /// The task's images that are in the built-in registry.
     pub builtin_images: BuiltinImages,
+    /// Whether the controllers keep the output of containers that have no log configuration.
+    pub keeps_logs: KeepsLogs,
 }
+
+/// All values of this type compare equal, as those of [`BuiltinImages`] do: an upgrade of the controllers changes the
+/// value but not the manifest's generation.
+#[derive(Debug, Default)]
+pub struct KeepsLogs(pub bool);
 
 /// References to images in the built-in registry. All values of this type compare equal. Creating or deleting a
 /// repository changes these references but not the manifest's generation, and the agent would otherwise reject the
@@ -119,6 +126,7 @@ impl DesiredTask {
             is_host_isolated: message.keeps_off_host,
             search_domain: message.search_domain,
             builtin_images: BuiltinImages(message.builtin_images),
+            keeps_logs: KeepsLogs(message.keeps_logs),
             awaited_ports: message
                 .awaited_ports
                 .iter()
@@ -153,6 +161,7 @@ impl DesiredTask {
             keeps_off_host: self.is_host_isolated,
             search_domain: self.search_domain.clone(),
             builtin_images: self.builtin_images.0.clone(),
+            keeps_logs: self.keeps_logs.0,
             awaited_ports: self.awaited_ports.iter().copied().map(u32::from).collect(),
         }
     }
@@ -169,6 +178,14 @@ impl BuiltinImages {
 }
 
 impl PartialEq for BuiltinImages {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+// === impl KeepsLogs ===
+
+impl PartialEq for KeepsLogs {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -226,6 +243,15 @@ mod tests {
         let message = wire::ManifestTask { builtin_images: vec!["web".to_owned()], ..task.to_message() };
         let later = DesiredTask::from_message(message, &Interner::default());
         assert_eq!(later.to_message().builtin_images, ["web"]);
+        assert_eq!(*task, later);
+    }
+
+    #[test]
+    fn keeping_its_logs_is_stored_but_does_not_make_a_task_differ() {
+        let (_, task) = task("t", false);
+        let message = wire::ManifestTask { keeps_logs: true, ..task.to_message() };
+        let later = DesiredTask::from_message(message, &Interner::default());
+        assert!(later.to_message().keeps_logs);
         assert_eq!(*task, later);
     }
 }

@@ -10,6 +10,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::Streaming;
 
 use crate::client::Client;
+use crate::context::Session;
 use crate::failure::{Failure, from_status, is_connection_loss};
 
 /// The log chunks of one task, in order of arrival.
@@ -41,6 +42,8 @@ struct Follower {
     client: Client,
     clock: Clock,
     source: Source,
+    /// The service whose forgotten tasks are read instead of `source.task`, or empty.
+    service: String,
     start: Start,
     chunks: Option<Streaming<LogChunk>>,
     /// The timestamp of the newest chunk of each container and output stream, to skip duplicates after a reconnect.
@@ -53,10 +56,28 @@ struct Follower {
 
 /// Opens the log of a task. The stream ends when the log does.
 pub fn open(client: &Client, clock: &Clock, source: Source, start: Start) -> LogStream {
+    open_any(client, clock, source, String::new(), start)
+}
+
+/// Opens what the log archive has of a service's tasks that can no longer be described. An empty `container` means all.
+pub fn open_forgotten(
+    session: &Session,
+    clock: &Clock,
+    service: &str,
+    container: &str,
+    start: Start,
+) -> LogStream {
+    let (cluster, container) = (session.cluster.clone(), container.to_owned());
+    let source = Source { cluster, task: String::new(), container, follow: false };
+    open_any(&session.client, clock, source, service.to_owned(), start)
+}
+
+fn open_any(client: &Client, clock: &Clock, source: Source, service: String, start: Start) -> LogStream {
     let follower = Follower {
         client: client.clone(),
         clock: clock.clone(),
         source,
+        service,
         start,
         chunks: None,
         newest: BTreeMap::new(),
@@ -110,6 +131,7 @@ impl Follower {
             cluster: self.source.cluster.clone(),
             task: self.source.task.clone(),
             container: self.source.container.clone(),
+            service: self.service.clone(),
             follow: self.source.follow,
             tail: self.start.tail,
             since_seconds: self.start.since.map(|since| u32::try_from(since.as_secs()).unwrap_or(u32::MAX)),
@@ -171,6 +193,7 @@ mod tests {
             client: Client::new(&connection, &clock),
             clock,
             source,
+            service: String::new(),
             start: Start { tail: Some(10), since: None },
             chunks: None,
             newest: BTreeMap::new(),

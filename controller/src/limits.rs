@@ -281,8 +281,8 @@ pub const TRANSCRIPT_BATCH_BYTES: usize = 256 << 10;
 pub const TRANSCRIPT_LINE_BYTES: usize = 64 << 10;
 
 // Manual section: CloudWatch Logs.
-/// The default disk limit of the log archive on one controller (`--log-archive-mib`). Beyond it, the oldest events are
-/// deleted.
+/// The default disk limit of the log archive on one controller (`--log-archive-mib`). Beyond it, the largest log group
+/// or service loses its oldest events.
 pub const LOG_ARCHIVE_MIB: u64 = 10 << 10;
 
 // Manual section: Audit trail.
@@ -309,6 +309,9 @@ pub const ARCHIVE_SCAN_TIME: Duration = Duration::from_secs(1);
 // Manual section: CloudWatch Logs.
 /// The maximum number of lines that can be requested from the end of a container's archived log.
 pub const ARCHIVE_TAIL: u32 = 100_000;
+
+/// The maximum number of containers of a service's forgotten tasks whose logs one request reads. It reads the newest ones.
+pub const FORGOTTEN_LOGS: usize = 5_000;
 
 /// The maximum number of log streams listed in one message between controllers. Further streams come in the next
 /// message.

@@ -26,6 +26,8 @@ pub const ADDONS_STACK: &str = "AddonsStack";
 pub const GRACE_PERIOD_SECONDS: i32 = 120;
 /// The default time limit of a release command.
 pub const RELEASE_MINUTES: i32 = 30;
+/// Ends the family of a service's one-off tasks. In the service's own family, schedules would pick up their revisions.
+pub const ONE_OFF_SUFFIX: &str = "--run";
 /// The request metadata that limits ListServices or DescribeStacks to a project, so that its cost follows its own size.
 pub const PROJECT_FILTER: &str = "berth-project";
 

@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 
 use super::{EventLoop, Options, Parts, runtime_backoff};
 use crate::definition::Definition;
-use crate::manifest::{BuiltinImages, DesiredSet, DesiredTask};
+use crate::manifest::{BuiltinImages, DesiredSet, DesiredTask, KeepsLogs};
 use crate::runtime::{self, Runtime, Status, label};
 use crate::task::{ManifestStatus, Outage, Task};
 
@@ -85,6 +85,7 @@ pub(super) fn reconstruct(
         awaited_ports: Vec::new(),
         search_domain: String::new(),
         builtin_images: BuiltinImages::default(),
+        keeps_logs: KeepsLogs::default(),
     }
 }
 

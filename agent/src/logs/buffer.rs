@@ -21,6 +21,8 @@ use crate::runtime::Backlog;
 pub(super) struct Budget {
     used_bytes: AtomicUsize,
     max_bytes: usize,
+    /// What each buffer may hold in any case, so that noisy containers cannot make a quiet one lose its lines.
+    reserve_bytes: usize,
 }
 
 /// The unsent log events of one container.
@@ -62,11 +64,17 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 
 impl Budget {
     pub(super) const fn new(max_bytes: usize) -> Self {
-        Self { used_bytes: AtomicUsize::new(0), max_bytes }
+        Self { used_bytes: AtomicUsize::new(0), max_bytes, reserve_bytes: 0 }
     }
 
-    fn has_capacity(&self, bytes: usize) -> bool {
-        self.used_bytes.load(Ordering::Relaxed) + bytes <= self.max_bytes
+    pub(super) fn with_reserve(self, reserve_bytes: usize) -> Self {
+        Self { reserve_bytes, ..self }
+    }
+
+    /// Returns whether a buffer that holds `held_bytes` may take `bytes` more.
+    fn has_capacity(&self, held_bytes: usize, bytes: usize) -> bool {
+        held_bytes + bytes <= self.reserve_bytes
+            || self.used_bytes.load(Ordering::Relaxed) + bytes <= self.max_bytes
     }
 
     fn reserve(&self, bytes: usize) {
@@ -169,13 +177,14 @@ impl Buffer {
     fn has_room(&self, bytes: usize) -> bool {
         let state = self.state.lock();
         // An empty buffer always accepts an event. Otherwise the reader could wait for ever.
-        state.events.is_empty() || state.bytes + bytes <= self.max_bytes && self.budget.has_capacity(bytes)
+        state.events.is_empty()
+            || state.bytes + bytes <= self.max_bytes && self.budget.has_capacity(state.bytes, bytes)
     }
 
     fn add(&self, event: wire::ContainerLogEvent, bytes: usize) -> u64 {
         let mut state = self.state.lock();
         let before = state.dropped;
-        while state.bytes + bytes > self.max_bytes || !self.budget.has_capacity(bytes) {
+        while state.bytes + bytes > self.max_bytes || !self.budget.has_capacity(state.bytes, bytes) {
             let Some(oldest) = state.events.pop_front() else { break };
             let freed = event_size(&oldest);
             state.bytes -= freed;
@@ -234,7 +243,7 @@ fn drop_notice(next: &wire::ContainerLogEvent, dropped: u64, has_gap: bool) -> w
     }
 }
 
-fn event_size(event: &wire::ContainerLogEvent) -> usize {
+pub(super) fn event_size(event: &wire::ContainerLogEvent) -> usize {
     event.message.len() + LOG_EVENT_OVERHEAD
 }
 
@@ -328,6 +337,18 @@ mod tests {
         assert_eq!(dropped, 3);
         drop((one, other));
         assert_eq!(budget.used_bytes.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_container_loses_nothing_when_a_noisy_one_has_used_up_the_total() {
+        let budget = Arc::new(Budget::new(5_000).with_reserve(3_000));
+        let (noisy, quiet) = (buffer(Mode::NonBlocking, &budget), buffer(Mode::NonBlocking, &budget));
+        for order in 1..=9 {
+            noisy.push(event(order)).await;
+        }
+        for order in 1..=3 {
+            assert_eq!(quiet.push(event(order)).await, 0);
+        }
     }
 
     #[tokio::test(start_paused = true)]

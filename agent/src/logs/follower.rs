@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use berth_proto::agent::v1 as wire;
 use futures::StreamExt as _;
+use tokio::time::Instant;
 
-use super::buffer::Buffer;
+use super::buffer::{Buffer, event_size};
 use super::lines::LineAssembler;
 use super::options::Options;
 use super::pipeline::Pipeline;
-use crate::limits::LOG_LINE_TIMEOUT;
+use crate::limits::{KEPT_LOG_RATE_BYTES, LOG_LINE_TIMEOUT};
 use crate::runtime::{Backlog, Error, Status};
 
 /// How far a restarted log reader rewinds. The runtime writes standard output and standard error from two threads with
@@ -117,6 +118,10 @@ impl Follower {
                     lines.push(record, &mut events);
                 }
                 Ok(Some(Err(Error::NotFound(_))) | None) => break ReadOutcome::Complete,
+                // The runtime's default log driver may be one that cannot be read, such as `none`.
+                Ok(Some(Err(Error::Rejected(_)))) if self.options.is_kept_by_default => {
+                    break ReadOutcome::Complete;
+                }
                 Ok(Some(Err(error))) => {
                     tracing::debug!(
                         runtime_id = self.runtime_id,
@@ -167,9 +172,17 @@ impl Follower {
     }
 
     async fn deliver(&self, events: Vec<wire::ContainerLogEvent>) {
+        let bytes: usize = events.iter().map(event_size).sum();
+        let share_ms = u64::try_from(bytes * 1_000 / KEPT_LOG_RATE_BYTES).unwrap_or_default();
+        let next_batch_at = Instant::now() + Duration::from_millis(share_ms);
         // Limit concurrent sends, because each batch is held in memory twice while it is being sent. Acquiring cannot
         // fail, because the semaphore is never closed.
-        let _turn = self.pipeline.senders.acquire().await;
+        let turn = self.pipeline.senders.acquire().await;
         self.pipeline.sink.deliver(&self.options, events, self.pipeline.backoff()).await;
+        drop(turn);
+        // The archive shares its disks with Raft, and nobody has asked for this log to be stored at full speed.
+        if self.options.is_kept_by_default {
+            tokio::time::sleep_until(next_batch_at).await;
+        }
     }
 }

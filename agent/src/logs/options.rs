@@ -39,6 +39,9 @@ pub struct Options {
     pub buffer_bytes: usize,
     /// The pattern of the first line of a multi-line event. If `None`, every line is an event.
     pub first_line: Option<Regex>,
+    /// Whether the log is kept by default, without `awslogs`. The controllers then choose its place. It is sent at a
+    /// limited rate, not to the collector, and delays the removal of its container only briefly.
+    pub is_kept_by_default: bool,
 }
 
 /// Identifies the container and task that write a log.
@@ -63,11 +66,19 @@ type Text = BTreeMap<String, String>;
 // === impl Options ===
 
 impl Options {
-    /// Reads the options from a container's labels. Returns `None` if the container does not use the `awslogs` driver.
+    /// Reads the options from a container's labels. Returns `None` if its log is not shipped.
     #[must_use]
     pub fn from_labels(labels: &Text, runtime_id: &str) -> Option<Self> {
-        let options: Text = serde_json::from_str(labels.get(label::LOG)?).ok()?;
-        Some(Self::new(Writer::from_labels(labels, runtime_id)?, &options))
+        let writer = Writer::from_labels(labels, runtime_id)?;
+        match labels.get(label::LOG) {
+            Some(options) => Some(Self::new(writer, &serde_json::from_str(options).ok()?)),
+            None => labels.contains_key(label::KEPT_LOG).then(|| Self {
+                mode: Mode::Spooled,
+                buffer_bytes: limits::KEPT_LOG_BUFFER_BYTES,
+                is_kept_by_default: true,
+                ..Self::new(writer, &Text::new())
+            }),
+        }
     }
 
     fn new(writer: Writer, options: &Text) -> Self {
@@ -83,6 +94,7 @@ impl Options {
                     bytes.clamp(MIN_BUFFER_BYTES, limits::LOG_BUFFERS_BYTES)
                 }),
             first_line: first_line(option("awslogs-multiline-pattern"), option("awslogs-datetime-format")),
+            is_kept_by_default: false,
             writer,
         }
     }
@@ -160,6 +172,13 @@ mod tests {
         assert_eq!((plain.mode, plain.buffer_bytes), (Mode::NonBlocking, 10 << 20));
         let blocking = options(&[("mode", "blocking"), ("max-buffer-size", "25M")]);
         assert_eq!((blocking.mode, blocking.buffer_bytes), (Mode::Blocking, 25 << 20));
+    }
+
+    #[test]
+    fn a_kept_log_never_pauses_its_container() {
+        let labels = [(label::KEPT_LOG, "true"), (label::TASK, "t1"), (label::CONTAINER_NAME, "web")];
+        let kept = Options::from_labels(&text(&labels), "d0c").expect("the log is shipped");
+        assert_eq!((kept.mode, kept.is_kept_by_default), (Mode::Spooled, true));
     }
 
     #[test]

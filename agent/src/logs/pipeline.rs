@@ -61,6 +61,7 @@ struct FollowedLog {
     deadline: Option<Instant>,
     /// Pauses the container when its log backs up. Set only in blocking mode.
     backpressure: Option<Arc<Backpressure>>,
+    is_kept_by_default: bool,
 }
 
 /// The maximum retry delay. It is short because container output accumulates during the wait.
@@ -87,7 +88,7 @@ impl Pipeline {
             runtime: parts.runtime.clone(),
             sink,
             progress,
-            budget: Arc::new(Budget::new(buffers_bytes)),
+            budget: Arc::new(Budget::new(buffers_bytes).with_reserve(limits::LOG_BUFFER_RESERVE_BYTES)),
             senders: Semaphore::new(limits::LOG_SENDERS),
             entropy: parts.entropy.clone(),
             metrics: parts.metrics.clone(),
@@ -102,12 +103,17 @@ impl Pipeline {
         let id = options.writer.runtime_id.clone();
         let backpressure = (options.mode == Mode::Blocking)
             .then(|| Backpressure::new(self.runtime.clone(), id.clone(), self.metrics.clone()));
+        let log = FollowedLog {
+            backpressure,
+            is_kept_by_default: options.is_kept_by_default,
+            ..FollowedLog::default()
+        };
         let mut followed = self.followed.lock();
         if let Some(known) = followed.get_mut(&id) {
-            *known = FollowedLog { starts: known.starts + 1, backpressure, ..FollowedLog::default() };
+            *known = FollowedLog { starts: known.starts + 1, ..log };
             return;
         }
-        followed.insert(id.clone(), FollowedLog { backpressure, ..FollowedLog::default() });
+        followed.insert(id.clone(), log);
         drop(followed);
         let follower = Follower::new(self.clone(), options);
         let (pipeline, token) = (self.clone(), self.shutdown.token().clone());
@@ -137,6 +143,10 @@ impl Pipeline {
     /// Returns whether a container's log is still being followed, and so may have unsent events.
     pub(super) fn is_followed(&self, runtime_id: &str) -> bool {
         self.followed.lock().contains_key(runtime_id)
+    }
+
+    pub(super) fn is_kept_by_default(&self, runtime_id: &str) -> bool {
+        self.followed.lock().get(runtime_id).is_some_and(|known| known.is_kept_by_default)
     }
 
     /// Abandons a container's unsent log events once `timeout` has elapsed, measured from the first call for that

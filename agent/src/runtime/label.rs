@@ -34,5 +34,7 @@ pub const ADDRESS: &str = "berth.address";
 pub const PORT_RANGES: &str = "berth.port-ranges";
 /// The options of the `awslogs` log driver as JSON, if the container uses that driver.
 pub const LOG: &str = "berth.log";
+/// Marks a container without a log driver whose output the controllers keep.
+pub const KEPT_LOG: &str = "berth.kept-log";
 /// The names of the container's secret variables, log options and files, as JSON.
 pub const SECRETS: &str = "berth.secrets";

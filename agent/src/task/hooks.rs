@@ -128,9 +128,7 @@ impl Context<'_> {
             (label::GROUP, desired.group.clone()),
         ];
         let mut labels = self.container.docker_labels.clone();
-        labels.extend(
-            ours.into_iter().chain(log::label(self.container)).map(|(key, value)| (key.to_owned(), value)),
-        );
+        labels.extend(ours.into_iter().chain(log::label(self)).map(|(key, value)| (key.to_owned(), value)));
         labels
     }
 }

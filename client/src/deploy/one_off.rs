@@ -7,8 +7,8 @@ use super::compose::service_name;
 use super::manifest::{DesiredService, Manifest, checksum};
 use crate::context::Session;
 
-/// Ends the family of a service's one-off tasks. In the service's own family, schedules would pick up their revisions.
-pub const FAMILY_SUFFIX: &str = "--run";
+/// Ends the family of a service's one-off tasks.
+pub const FAMILY_SUFFIX: &str = berth_proto::convention::ONE_OFF_SUFFIX;
 /// Makes the agent close a container's standard input when the attached client's ends.
 const STDIN_ONCE_LABEL: &str = "berth-compose.stdin-once";
 

@@ -178,6 +178,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
     let builtin_images = images.filter(|image| resolve(image, state).is_some()).map(str::to_owned).collect();
     pb::ManifestTask {
         builtin_images,
+        keeps_logs: state.keeps_logs_of(task),
         standby: order(task) == Order::Prepare,
         task_id: task.id.to_string(),
         task_arn: state.scope().task(&task.cluster, task.id),

@@ -8,8 +8,9 @@
 //! count towards a complete read ([`completeness`]). If too few of the responding majority count, a read returns the
 //! events that they have, with a warning. A voter that has missed writes copies them in the background ([`catch_up`]).
 //!
-//! Each disk ([`Disk`]) partitions events into *slices* by arrival time. When the archive is full, the oldest slice is
-//! dropped as a whole, which is cheap. Within a slice, events are sorted by stream and position.
+//! Each disk ([`Disk`]) partitions events into *slices* by arrival time. When the archive is full, a slice is
+//! dropped as a whole, which is cheap. A group that writes much has slices of its own, and loses them first
+//! ([`eviction`]). Within a slice, events are sorted by stream and position.
 //!
 //! **Architecture invariant:** this module does not authorise reads or writes, and its only link to the API is the
 //! trait that it implements.
@@ -23,6 +24,8 @@ mod catch_up;
 mod completeness;
 mod copy;
 mod disk;
+mod eviction;
+pub(crate) mod kept;
 mod key;
 mod kind;
 mod merge;

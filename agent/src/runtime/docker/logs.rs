@@ -1,5 +1,6 @@
 //! Streams a container's log from Docker's API or from its log files.
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -86,7 +87,7 @@ pub(super) fn follow(
 // === impl Docker ===
 
 impl Docker {
-    /// Opens a container's log files for direct reading. Returns `None` if the agent cannot access them.
+    /// Opens a container's log files for direct reading. Returns `None` if the agent cannot access or follow them.
     pub(super) async fn log_file(
         &self,
         runtime_id: &str,
@@ -99,9 +100,12 @@ impl Docker {
         }
         let found = self.inspect_any(runtime_id).await.ok()??;
         let path = found.log_path.filter(|path| !path.is_empty())?;
+        let config = found.host_config.and_then(|host| host.log_config).and_then(|log| log.config);
+        if config.as_ref().is_some_and(loses_rotated_files) {
+            return None;
+        }
         let open = move || LogFile::open(Path::new(&path), since_ns).ok();
         let file = tokio::task::spawn_blocking(open).await.ok()??;
-        let config = found.host_config.and_then(|host| host.log_config).and_then(|log| log.config);
         let max_bytes = config.and_then(|config| logfile::max_retained_bytes(&config));
         let (place, ended) = (file.position(), ended.clone());
         backlog.set_probe(move || {
@@ -111,6 +115,13 @@ impl Docker {
         });
         Some(file)
     }
+}
+
+/// Returns whether Docker empties or compresses a full log file instead of only renaming it, as `daemon.json` may ask it to.
+fn loses_rotated_files(config: &HashMap<String, String>) -> bool {
+    let has_one_file = config.get("max-file").is_none_or(|count| count == "1");
+    config.contains_key("max-size")
+        && (has_one_file || config.get("compress").is_some_and(|it| it != "false"))
 }
 
 fn record(line: LogOutput) -> LogRecord {
@@ -138,6 +149,20 @@ pub(super) fn unix_ns(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_files_that_rotate_by_renaming_are_read_directly() {
+        for (options, is_lost) in [
+            ("max-size=1m max-file=3 compress=false", false),
+            ("max-size=1m max-file=3 compress=true", true),
+            ("max-size=1m", true),
+            ("", false),
+        ] {
+            let pairs = options.split(' ').filter_map(|it| it.split_once('='));
+            let config = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+            assert_eq!(loses_rotated_files(&config), is_lost, "{options}");
+        }
+    }
 
     #[test]
     fn the_timestamp_is_split_from_the_line() {

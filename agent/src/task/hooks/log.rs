@@ -14,9 +14,13 @@ const FILE_SIZE: &str = "16m";
 /// each rotation deletes only a small part of the log.
 const FILES_WHEN_BLOCKING: u64 = 16;
 
-/// Returns the label that stores a container's `awslogs` options, so that a restarted agent can recover them.
-pub(super) fn label(container: &ecs::ContainerDefinition) -> Option<(&'static str, String)> {
-    let text = serde_json::to_string(&options::awslogs_configuration(container)?.options);
+/// Returns the label that says how a container's log is shipped, so that a restarted agent can resume that. A kept log
+/// needs nothing else: the container has the runtime's own log settings, and its start does not depend on the archive.
+pub(super) fn label(context: &Context<'_>) -> Option<(&'static str, String)> {
+    if context.container.log_configuration.is_none() {
+        return context.task.desired().keeps_logs.0.then(|| (label::KEPT_LOG, "true".to_owned()));
+    }
+    let text = serde_json::to_string(&options::awslogs_configuration(context.container)?.options);
     Some((label::LOG, text.expect("a map of strings serialises to JSON")))
 }
 

@@ -3,11 +3,12 @@
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::conduit_request::Message;
 use berth_proto::agent::v1::conduit_target::Target;
-use berth_proto::ecs::v1::LogDriver;
+use berth_proto::ecs::v1::ContainerDefinition;
 use berth_types::core::id::Region;
 use berth_validation::ecs::execute_command;
 use berth_validation::ecs::service_deployment::roll_back_target;
 
+use super::logs::{archived, forgotten};
 use crate::api::authorization::resources::{self, security_group};
 use crate::api::authorization::{Needs, Operations, Resource, Workload, declare};
 
@@ -199,24 +200,56 @@ fn watch(request: &pb::WatchEventsRequest, needs: &mut Needs<'_>) {
 fn read_logs(request: &pb::ReadLogsRequest, needs: &mut Needs<'_>) {
     let view = needs.view;
     needs.in_cluster(&request.cluster);
+    if !request.service.is_empty() {
+        return read_forgotten_logs(request, needs);
+    }
     with_equivalent("ecs:DescribeTasks", resources::task(&request.cluster, &request.task, view), needs);
     let Ok(task) = super::logs::find(&request.cluster, &request.task, view) else { return };
     let Some(definition) = view.task_definition(&task.definition) else { return };
     for container in definition.definition.container_definitions.iter() {
-        let name = container.name();
-        let log = container.log_configuration.as_ref().filter(|log| log.log_driver() == LogDriver::Awslogs);
-        let Some(log) = log.filter(|_| request.container.is_empty() || request.container == name) else {
-            continue;
-        };
-        let option = |name: &str| log.options.get(name).filter(|value| !value.is_empty());
-        let Some(group) = option("awslogs-group") else { continue };
-        let stream = option("awslogs-stream-prefix").map(|prefix| format!("{prefix}/{name}/{}", task.id));
-        let region = option("awslogs-region").map(|region| Region::new(region));
-        let there = needs.deployment.in_region(region.as_ref());
-        // Use the task's region if the region in its log configuration is not served or lacks the log group.
-        let home = if there.log_group(group).is_some() && region.is_some() { &there } else { view };
-        needs.also("logs:GetLogEvents", resources::log_stream(group, stream.as_deref().unwrap_or("*"), home));
+        if request.container.is_empty() || request.container == container.name() {
+            read_log_stream(container, &task.id.to_string(), needs);
+        }
     }
+}
+
+/// Requires the permission to read the logs of any task of the service. The tags and the task definitions of the forgotten
+/// ones are unknown, so the oldest task that is still known stands in for them.
+fn read_forgotten_logs(request: &pb::ReadLogsRequest, needs: &mut Needs<'_>) {
+    let view = needs.view;
+    let Ok(service) = forgotten::service(request, view) else {
+        return with_equivalent("ecs:DescribeTasks", Resource::any(), needs);
+    };
+    let (cluster, scope) = (&service.key.cluster, view.scope());
+    let any_task = format!("{}/*", scope.cluster(cluster).replacen(":cluster/", ":task/", 1));
+    let tasks = match view.tasks_of(&service.key).min_by_key(|task| task.created_at) {
+        Some(oldest) => resources::task_of(cluster, oldest.id, view).sub_resource(any_task),
+        None => resources::in_cluster(any_task, cluster, view)
+            .key("ecs:service", scope.service(&service.key))
+            .key("ecs:task-definition", scope.task_definition(&service.task_definition)),
+    };
+    with_equivalent("ecs:DescribeTasks", tasks, needs);
+    let mut seen = Vec::new();
+    for container in forgotten::containers(service, view) {
+        let log = (container.name(), &container.log_configuration);
+        if !seen.contains(&log) {
+            seen.push(log);
+            read_log_stream(container, "*", needs);
+        }
+    }
+}
+
+/// Requires the permission of CloudWatch Logs to read a container's stream, if it uses `awslogs`.
+fn read_log_stream(container: &ContainerDefinition, task: &str, needs: &mut Needs<'_>) {
+    let option = |name: &str| archived::option(container, name);
+    let Some(group) = option("awslogs-group") else { return };
+    let stream =
+        option("awslogs-stream-prefix").map(|prefix| format!("{prefix}/{}/{task}", container.name()));
+    let region = option("awslogs-region").map(Region::new);
+    let there = needs.deployment.in_region(region.as_ref());
+    // Use the task's region if the region in its log configuration is not served or lacks the log group.
+    let home = if there.log_group(group).is_some() && region.is_some() { &there } else { needs.view };
+    needs.also("logs:GetLogEvents", resources::log_stream(group, stream.as_deref().unwrap_or("*"), home));
 }
 
 fn open_exec_stream(start: &pb::ConduitStart, needs: &mut Needs<'_>) {

@@ -16,16 +16,24 @@ use super::Caller;
 use crate::api::error::{Error, IntoStatus, aws_exception_of};
 use crate::api::handlers::Handlers;
 use crate::config::region::SelectedRegion;
+use crate::store::logs::kept::Writers;
 
 /// The prefix of Fargate's error message for a log stream that cannot be created.
 const FAILED: &str = "failed to validate logger args: create stream has been retried 1 times: failed to create \
      Cloudwatch log stream";
 
-/// The log group that receives a container's logs.
+/// Where a container's log goes.
 struct Destination {
-    group: String,
-    region: SelectedRegion,
-    creates_group: bool,
+    /// The container's name in the archive.
+    writer: String,
+    place: Place,
+}
+
+enum Place {
+    /// The log group of `awslogs`.
+    Group { name: String, region: SelectedRegion, is_created: bool },
+    /// The log is kept by default, under this id.
+    Kept(u64),
 }
 
 // === impl Handlers ===
@@ -38,25 +46,26 @@ impl Handlers {
         let (_, extensions, request) = request.into_parts();
         let requested = (&*request.container_instance_id, &*request.task_id);
         let destination = self.destination(&caller, requested, &request.container).await?;
+        let Place::Group { name, region, is_created } = destination.place else { return Ok(()) };
         let shared = self.shared();
-        let view = shared.linearized_view(destination.region.0.as_ref()).await?;
-        let known = view.log_group(&destination.group).map(|group| group.id);
+        let view = shared.linearized_view(region.0.as_ref()).await?;
+        let known = view.log_group(&name).map(|group| group.id);
         let group_id = match known {
             Some(id) => id,
-            None if destination.creates_group => {
+            None if is_created => {
                 let mut create = Request::new(logs::CreateLogGroupRequest {
-                    log_group_name: Some(destination.group.clone()),
+                    log_group_name: Some(name.clone()),
                     ..Default::default()
                 });
                 *create.extensions_mut() = extensions;
-                create.extensions_mut().insert(destination.region.clone());
+                create.extensions_mut().insert(region.clone());
                 match self.create_log_group(create).await {
                     // Another container created the log group first.
                     Err(status) if status.code() == Code::AlreadyExists => {}
                     made => drop(made?),
                 }
-                let view = shared.linearized_view(destination.region.0.as_ref()).await?;
-                view.log_group(&destination.group).map(|group| group.id).ok_or_else(|| failed(&no_group()))?
+                let view = shared.linearized_view(region.0.as_ref()).await?;
+                view.log_group(&name).map(|group| group.id).ok_or_else(|| failed(&no_group()))?
             }
             None => return Err(failed(&no_group())),
         };
@@ -92,32 +101,35 @@ impl Handlers {
         if let Err(error) = validate::event::check_stream(&request.stream) {
             return Ok(Some(error.message));
         }
-        let shared = self.shared();
-        // The local view usually has the log group. Pay for a linearizable read only if it does not.
-        let newest = shared.parts.consensus.view().in_region(destination.region.0.as_ref());
-        let known = newest.log_group(&destination.group).map(|group| group.id);
-        let known = match known {
-            Some(id) => Some(id),
-            None => {
-                let view = shared.linearized_view(destination.region.0.as_ref()).await?;
-                view.log_group(&destination.group).map(|group| group.id)
-            }
+        let (shared, Destination { writer, place }) = (self.shared(), destination);
+        let (group_id, stream) = match place {
+            Place::Kept(id) => (id, writer.clone()),
+            Place::Group { name, region, .. } => match self.group_id(&name, &region).await? {
+                Some(id) => (id, request.stream),
+                None => return Ok(Some(validate::group_not_found().message)),
+            },
         };
-        let Some(group_id) = known else { return Ok(Some(validate::group_not_found().message)) };
         let at_ms = shared.now().unix_ms();
         let event = |event: pb::ContainerLogEvent| {
             let at = Position { timestamp_ms: event.timestamp_ms, order: event.order, origin: event.origin };
             peer::LogEvent { key: Some(at.to_message()), ingested_at_ms: at_ms, message: event.message }
         };
         let events = request.events.into_iter().map(event).collect();
-        let stream = request.stream;
-        shared
-            .archive(peer::StoreLogsRequest { group_id, stream, at_ms, events, ..Default::default() })
-            .await?;
+        let store = peer::StoreLogsRequest { group_id, stream, at_ms, events, writer, ..Default::default() };
+        shared.archive(store).await?;
         Ok(None)
     }
 
-    /// Returns the container's log destination, from the `awslogs` options in its task definition.
+    async fn group_id(&self, name: &str, region: &SelectedRegion) -> Result<Option<u64>, Status> {
+        // The local view usually has the log group. Pay for a linearizable read only if it does not.
+        let newest = self.shared().parts.consensus.view().in_region(region.0.as_ref());
+        if let Some(group) = newest.log_group(name) {
+            return Ok(Some(group.id));
+        }
+        Ok(self.shared().linearized_view(region.0.as_ref()).await?.log_group(name).map(|group| group.id))
+    }
+
+    /// Returns the container's log destination, which its task definition decides.
     async fn destination(
         &self,
         caller: &Caller,
@@ -126,31 +138,33 @@ impl Handlers {
     ) -> Result<Destination, Status> {
         caller.proven.check(container_instance)?;
         let (shared, region) = (self.shared(), caller.region.as_ref());
-        let newest = shared.parts.consensus.view().in_region(region);
-        let definition = match task_endpoint::find_including_stopped(container_instance, task, &newest) {
-            Ok((_, definition)) => definition.clone(),
-            Err(_) => {
-                let view = shared.linearized_view(region).await?;
-                let found = task_endpoint::find_including_stopped(container_instance, task, &view);
-                found.map_err(Error::from)?.1.clone()
+        let mut view = shared.parts.consensus.view().in_region(region);
+        if task_endpoint::find_including_stopped(container_instance, task, &view).is_err() {
+            view = shared.linearized_view(region).await?;
+        }
+        let (found, definition) =
+            task_endpoint::find_including_stopped(container_instance, task, &view).map_err(Error::from)?;
+        let defined = definition.definition.container_definitions.iter().find(|it| it.name() == container);
+        let writers = Writers::of_task(found, &view);
+        let place = match defined.map(|it| &it.log_configuration) {
+            Some(None) if view.keeps_logs_of(found) => Place::Kept(writers.group_id()),
+            Some(Some(log)) if log.log_driver() == ecs::LogDriver::Awslogs => {
+                let option = |name: &str| log.options.get(name).map(String::as_str).unwrap_or_default();
+                // If this installation does not serve `awslogs-region`, the definition was probably copied from elsewhere.
+                // Use the task's region.
+                let own = || SelectedRegion(region.cloned());
+                Place::Group {
+                    name: option("awslogs-group").to_owned(),
+                    region: shared.parts.regions.choose(option("awslogs-region")).unwrap_or_else(own),
+                    is_created: is_true(option("awslogs-create-group")),
+                }
+            }
+            _ => {
+                let text = format!("Container {container} of task {task} does not log to awslogs.");
+                return Err(ApiError::new(Exception::ResourceNotFound, text).into_status());
             }
         };
-        let mut containers = definition.definition.container_definitions.iter();
-        let log =
-            containers.find(|known| known.name() == container).and_then(|it| it.log_configuration.as_ref());
-        let log = log.filter(|log| log.log_driver() == ecs::LogDriver::Awslogs).ok_or_else(|| {
-            let text = format!("Container {container} of task {task} does not log to awslogs.");
-            ApiError::new(Exception::ResourceNotFound, text).into_status()
-        })?;
-        let option = |name: &str| log.options.get(name).map(String::as_str).unwrap_or_default();
-        // If this installation does not serve `awslogs-region`, the definition was probably copied from elsewhere. Use
-        // the task's region.
-        let own = || SelectedRegion(region.cloned());
-        Ok(Destination {
-            group: option("awslogs-group").to_owned(),
-            region: shared.parts.regions.choose(option("awslogs-region")).unwrap_or_else(own),
-            creates_group: is_true(option("awslogs-create-group")),
-        })
+        Ok(Destination { writer: writers.name(container, &found.id.to_string()), place })
     }
 }
 

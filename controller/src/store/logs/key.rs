@@ -3,10 +3,13 @@
 use berth_types::logs::Position;
 
 /// The length of an event's key, which holds the stream number, timestamp, order and origin.
-const EVENT_BYTES: usize = 32;
+pub(super) const EVENT_BYTES: usize = 32;
 
 /// The key under which a slice stores the latest ingestion time of its events. It sorts before all events.
 pub(super) const LAST_INGESTION: [u8; 1] = [0];
+
+/// The key under which a slice stores the id of the only group that it is for. No range of events includes it.
+pub(super) const OWNER: [u8; 1] = [1];
 
 /// Encodes the key of a log event.
 pub(super) fn event(stream: u64, at: Position) -> [u8; EVENT_BYTES] {

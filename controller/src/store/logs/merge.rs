@@ -97,6 +97,9 @@ fn join(known: &mut pb::LogStreamRecord, other: &pb::LogStreamRecord) {
             known.last_event_ms = known.last_event_ms.max(other.last_event_ms);
             known.last_ingestion_ms = known.last_ingestion_ms.max(other.last_ingestion_ms);
             known.stored_bytes = known.stored_bytes.max(other.stored_bytes);
+            if known.writer.is_empty() {
+                known.writer.clone_from(&other.writer);
+            }
         }
         (false, true) => *known = other.clone(),
         (true | false, false) => {}

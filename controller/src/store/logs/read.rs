@@ -65,7 +65,7 @@ pub(super) fn events(
             && record.first_event_ms.is_some_and(|first| first <= until.timestamp_ms);
         if is_within && from < until {
             let range = || key::event(record.local_number, from)..key::event(record.local_number, until);
-            for slice in inner.slices.between(record.first_slice, record.last_slice) {
+            for slice in inner.slices.between(request.group_id, record.first_slice, record.last_slice) {
                 merge.add(stream, slice.range(range()))?;
             }
         }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use berth_proto::peer::v1::LogStreamRecord;
 use berth_raft::Consensus;
 use berth_types::core::time::Timestamp;
+use berth_types::logs::limits::PROJECT_LOG_RETENTION;
 
-use super::Disk;
 use super::writer::Change;
+use super::{Disk, kept};
 use crate::store::epoch::{RESTORE_HOLD, epoch_ms};
 
 /// The interval between deletions of expired log events. Reads already skip expired events, so deleting them only frees
@@ -29,6 +30,8 @@ pub(super) struct Expiry {
     held_before_ms: Option<i64>,
     /// A stream without events goes if it has been idle since this time.
     idle_before_ms: i64,
+    /// The cutoff of the logs that are kept by default, and so have no group.
+    kept_before_ms: Option<i64>,
 }
 
 // === impl Expiry ===
@@ -44,8 +47,13 @@ impl Expiry {
         Self { idle_before_ms: now.minus(IDLE_STREAM).unix_ms(), ..self }
     }
 
-    pub(super) fn is_emptied(&self, record: &LogStreamRecord, oldest_slice: u64) -> bool {
-        (1..oldest_slice).contains(&record.last_slice) && record.last_ingestion_ms < self.idle_before_ms
+    /// Retains the logs that are kept by default for their period, whether or not their project still exists.
+    pub(super) fn with_kept_logs(self, now: Timestamp) -> Self {
+        Self { kept_before_ms: Some(now.minus(PROJECT_LOG_RETENTION).unix_ms()), ..self }
+    }
+
+    pub(super) fn is_idle(&self, record: &LogStreamRecord) -> bool {
+        record.last_ingestion_ms < self.idle_before_ms
     }
 
     /// Retains the streams from before a recent restore. Their groups return if a newer backup is restored.
@@ -58,7 +66,8 @@ impl Expiry {
     /// an unknown group have expired, unless they are retained after a restore.
     pub(super) fn before(&self, group: u64, created_at_ms: i64) -> Option<i64> {
         let of_unknown = self.held_before_ms.is_none_or(|held| created_at_ms >= held).then_some(i64::MAX);
-        self.groups.get(&group).copied().unwrap_or(of_unknown)
+        let of_kept = self.kept_before_ms.filter(|_| kept::is_kept(group));
+        self.groups.get(&group).copied().unwrap_or_else(|| of_kept.or(of_unknown))
     }
 }
 
@@ -76,8 +85,8 @@ pub async fn sweep(disk: Disk, consensus: Consensus) {
         let groups = view.every_region().flat_map(|region| region.log_groups());
         let groups: Vec<_> = groups.map(|group| (group.id, group.expired_before(now))).collect();
         let began = tokio::time::Instant::now();
-        disk.remove_expired(Expiry::new(groups).without_emptied(now).after_restore(epoch_ms(&view), now))
-            .await;
+        let expiry = Expiry::new(groups).with_kept_logs(now).without_emptied(now);
+        disk.remove_expired(expiry.after_restore(epoch_ms(&view), now)).await;
         ticks.reset_after((began.elapsed() * PAUSE_FACTOR).clamp(PERIOD, PERIOD * 10));
     }
 }

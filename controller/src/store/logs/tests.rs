@@ -14,6 +14,7 @@ use super::writer::Change;
 use super::{Disk, merge};
 
 mod audit;
+mod eviction;
 mod failing;
 
 pub(super) const GROUP: u64 = 7;

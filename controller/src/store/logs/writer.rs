@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::copy::Page;
 use super::disk::{CHECKED, COPIED, DiskMetadata, Files, Inner, MARK, MIN_MEMBERSHIP, decode};
+use super::eviction::{self, estimated_bytes, make_room};
 use super::sweep::Expiry;
 use super::{key, slices};
 use crate::limits::ARCHIVE_WRITES;
@@ -194,6 +195,11 @@ fn write(files: &Files, changes: Vec<Change>, entropy: &Entropy) -> Result<(), W
         if changes.iter().any(adds) {
             make_room(files, &inner)?;
         }
+        for change in &changes {
+            if let Change::Expire(expiry) = change {
+                eviction::drop_expired(&inner, expiry)?;
+            }
+        }
         Batch::write(&inner, changes, entropy)?;
         make_room(files, &inner)
             .or_else(|error| if matches!(error, WriteError::Full { .. }) { Ok(()) } else { Err(error) })
@@ -204,32 +210,13 @@ fn write(files: &Files, changes: Vec<Change>, entropy: &Entropy) -> Result<(), W
     result
 }
 
-/// Drops the oldest partitions of log events if the archive is too large or the disk too full. Returns an error if the
-/// free space is still below the required reserve.
-fn make_room(files: &Files, inner: &Inner) -> Result<(), WriteError> {
-    let failed = |error: std::io::Error| WriteError::from(fjall::Error::from(error));
-    let space = files.space().map_err(failed)?;
-    let gone = inner.slices.make_room(files.allowance(space, inner.slices.bytes()))?;
-    if gone > 0 {
-        tracing::warn!(
-            archive = files.kind.name(),
-            slices = gone,
-            "the log archive is full; dropped the oldest events"
-        );
-    }
-    let space = if gone > 0 { files.space().map_err(failed)? } else { space };
-    let reserve = files.kind.min_free_bytes(space);
-    if space.free < reserve { Err(WriteError::Full { free: space.free, reserve }) } else { Ok(()) }
-}
-
 /// A set of changes that are committed to the disk atomically.
 struct Batch<'a> {
     inner: &'a Inner,
     entropy: &'a Entropy,
     writes: OwnedWriteBatch,
-    slice: (u64, Keyspace),
-    /// The latest ingestion time of the events that this batch adds.
-    last_ingestion_ms: Option<i64>,
+    /// The slices that this batch adds events to, by number, each with the latest ingestion time of those events.
+    slices: BTreeMap<u64, (Keyspace, i64)>,
     /// The updated records of the streams that this batch changes.
     streams: BTreeMap<Vec<u8>, pb::LogStreamRecord>,
     /// The disk's metadata as it will be after this batch commits.
@@ -244,8 +231,7 @@ impl<'a> Batch<'a> {
             inner,
             entropy,
             writes: inner.database.batch().durability(Some(PersistMode::SyncData)),
-            slice: inner.slices.newest(),
-            last_ingestion_ms: None,
+            slices: BTreeMap::new(),
             streams: BTreeMap::new(),
             metadata: inner.metadata.read().clone(),
         };
@@ -267,10 +253,10 @@ impl<'a> Batch<'a> {
         for (key, record) in batch.streams {
             batch.writes.insert(&inner.streams, key, record.encode_to_vec());
         }
-        if let Some(last) = batch.last_ingestion_ms
-            && Some(last) > slices::last_ingestion_ms(&batch.slice.1)?
-        {
-            batch.writes.insert(&batch.slice.1, key::LAST_INGESTION, last.to_be_bytes());
+        for (slice, last) in batch.slices.into_values() {
+            if Some(last) > slices::last_ingestion_ms(&slice)? {
+                batch.writes.insert(&slice, key::LAST_INGESTION, last.to_be_bytes());
+            }
         }
         batch.writes.commit()?;
         *inner.metadata.write() = batch.metadata;
@@ -305,9 +291,10 @@ impl<'a> Batch<'a> {
             if record.local_number == 0 {
                 self.begin(&mut record, request.stream, request.at_ms);
             }
-            for event in request.events {
-                self.add(&mut record, event);
+            if record.writer.is_empty() {
+                record.writer = request.writer;
             }
+            self.add(request.group_id, &mut record, request.events);
         }
         self.streams.insert(key, record);
         Ok(())
@@ -331,11 +318,17 @@ impl<'a> Batch<'a> {
                     self.begin(&mut record, theirs.name, theirs.created_at_ms);
                 }
                 record.created_at_ms = record.created_at_ms.min(theirs.created_at_ms);
+                if record.writer.is_empty() {
+                    record.writer = theirs.writer;
+                }
+                let held = self.inner.slices.between(copied.group_id, record.first_slice, record.last_slice);
+                let mut missing = Vec::new();
                 for event in copied.events {
-                    if event.ingested_at_ms > record.deleted_at_ms && !self.has(&record, &event)? {
-                        self.add(&mut record, event);
+                    if event.ingested_at_ms > record.deleted_at_ms && !has(&held, &record, &event)? {
+                        missing.push(event);
                     }
                 }
+                self.add(copied.group_id, &mut record, missing);
             }
             self.streams.insert(key, record);
         }
@@ -348,17 +341,6 @@ impl<'a> Batch<'a> {
         self.writes.insert(&self.inner.metadata_store, name, page.progress.encode_to_vec());
         self.metadata.copied.insert(page.source, page.progress);
         Ok(())
-    }
-
-    fn has(&self, record: &pb::LogStreamRecord, event: &pb::LogEvent) -> Result<bool, fjall::Error> {
-        let at = Position::from_message(&event.key.unwrap_or_default());
-        let key = key::event(record.local_number, at);
-        for slice in self.inner.slices.between(record.first_slice, record.last_slice) {
-            if slice.contains_key(key)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     fn raise_min_membership(&mut self, membership: u64) {
@@ -378,23 +360,26 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn add(&mut self, record: &mut pb::LogStreamRecord, event: pb::LogEvent) {
-        let at = Position::from_message(&event.key.unwrap_or_default());
-        let mut value = Vec::with_capacity(8 + event.message.len());
-        value.extend(event.ingested_at_ms.to_be_bytes());
-        value.extend(event.message.as_bytes());
-        record.stored_bytes += u64::try_from(event.message.len()).unwrap_or(0);
-        record.first_event_ms =
-            Some(record.first_event_ms.map_or(at.timestamp_ms, |first| first.min(at.timestamp_ms)));
-        record.last_event_ms =
-            Some(record.last_event_ms.map_or(at.timestamp_ms, |last| last.max(at.timestamp_ms)));
-        record.last_ingestion_ms = record.last_ingestion_ms.max(event.ingested_at_ms);
-        self.last_ingestion_ms = self.last_ingestion_ms.max(Some(event.ingested_at_ms));
-        if record.first_slice == 0 {
-            record.first_slice = self.slice.0;
+    fn add(&mut self, group: u64, record: &mut pb::LogStreamRecord, events: Vec<pb::LogEvent>) {
+        let Some(ingested_at_ms) = events.iter().map(|event| event.ingested_at_ms).max() else { return };
+        let bytes: u64 = events.iter().map(|event| event.message.len() as u64).sum();
+        let overhead = events.len() as u64 * (INGESTION_BYTES + key::EVENT_BYTES as u64);
+        let (number, slice) = self.inner.slices.for_writing(group, bytes + overhead);
+        record.stored_bytes += bytes;
+        record.last_ingestion_ms = record.last_ingestion_ms.max(ingested_at_ms);
+        // A group that has lost all its own slices returns to a shared one, whose number may be lower.
+        record.first_slice = if record.first_slice == 0 { number } else { record.first_slice.min(number) };
+        record.last_slice = record.last_slice.max(number);
+        for event in events {
+            let at = Position::from_message(&event.key.unwrap_or_default());
+            let value = [&event.ingested_at_ms.to_be_bytes(), event.message.as_bytes()].concat();
+            record.first_event_ms =
+                Some(record.first_event_ms.map_or(at.timestamp_ms, |first| first.min(at.timestamp_ms)));
+            record.last_event_ms = record.last_event_ms.max(Some(at.timestamp_ms));
+            self.writes.insert(&slice, key::event(record.local_number, at), value);
         }
-        record.last_slice = self.slice.0;
-        self.writes.insert(&self.slice.1, key::event(record.local_number, at), value);
+        let (_, last) = self.slices.entry(number).or_insert((slice, ingested_at_ms));
+        *last = ingested_at_ms.max(*last);
     }
 
     /// Queues a stream's events for incremental garbage collection.
@@ -408,12 +393,13 @@ impl<'a> Batch<'a> {
     /// group.
     fn expire(&mut self, expiry: &Expiry) -> Result<(), fjall::Error> {
         let mut sizes = BTreeMap::<u64, u64>::new();
-        let oldest = self.inner.slices.oldest();
         for found in self.inner.streams.iter() {
             let (key, value) = found.into_inner()?;
             let Some(group) = key::group(&key) else { continue };
             let mut record: pb::LogStreamRecord = decode(&value)?;
-            let is_emptied = expiry.is_emptied(&record, oldest) && !self.streams.contains_key(&*key);
+            let oldest = self.inner.slices.oldest(group);
+            let is_dropped = (1..oldest.max(record.first_slice)).contains(&record.last_slice);
+            let is_emptied = is_dropped && expiry.is_idle(&record) && !self.streams.contains_key(&*key);
             let Some(before_ms) =
                 expiry.before(group, record.created_at_ms).max(is_emptied.then_some(i64::MAX))
             else {
@@ -472,10 +458,17 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Estimates how many bytes of a log stream remain on disk. Assumes that each deleted time partition of the archive
-/// held an equal share of the stream.
-fn estimated_bytes(record: &pb::LogStreamRecord, oldest: u64) -> u64 {
-    let slices = record.last_slice.saturating_sub(record.first_slice) + 1;
-    let left = (record.last_slice + 1).saturating_sub(oldest.max(record.first_slice));
-    record.stored_bytes.saturating_mul(left) / slices
+/// Returns whether one of `slices` holds this event of a stream.
+fn has(
+    slices: &[Keyspace],
+    record: &pb::LogStreamRecord,
+    event: &pb::LogEvent,
+) -> Result<bool, fjall::Error> {
+    let key = key::event(record.local_number, Position::from_message(&event.key.unwrap_or_default()));
+    for slice in slices {
+        if slice.contains_key(key)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

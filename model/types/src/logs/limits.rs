@@ -2,6 +2,8 @@
 //!
 //! Manual section: CloudWatch Logs.
 
+use std::time::Duration;
+
 /// The maximum number of log groups; creating another is rejected.
 ///
 /// Every controller holds all groups in memory, but not their events.
@@ -35,3 +37,6 @@ pub const METRIC_FILTERS_PER_GROUP: usize = 100;
 /// The maximum number of resource policies in a region that belong to no log group; creating another is rejected. AWS
 /// allows 10, which CDK stacks soon use up.
 pub const RESOURCE_POLICIES: usize = 1_000;
+
+/// How long the controllers retain the logs of a project's containers that have no log driver; older lines are deleted.
+pub const PROJECT_LOG_RETENTION: Duration = Duration::from_hours(14 * 24);

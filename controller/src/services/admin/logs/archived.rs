@@ -1,7 +1,6 @@
-//! Reads the log of an `awslogs` container from the log archive, where it outlives the container, its task and its
-//! host.
+//! Reads the logs of containers from the log archive, where they outlive the containers, their tasks and their hosts.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +11,8 @@ use berth_state::state::{RegionView, State, View};
 use berth_types::core::id::{Region, TaskId};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::task::Task;
-use berth_types::logs::Position;
 use berth_types::logs::limits::LOG_EVENTS_PER_RESPONSE;
+use berth_types::logs::{LogGroup, Position};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::Status;
 
@@ -28,15 +27,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of empty polls that end the stream once the task has stopped. An agent ships logs every second.
 const FINAL_POLLS: u32 = 6;
 /// How far each poll overlaps the previous one, because log events within the same second may arrive out of order.
-const OVERLAP_MS: i64 = 1_000;
+pub(super) const OVERLAP_MS: i64 = 1_000;
 /// The maximum number of events in one read.
 const EVENTS_PER_READ: u32 = 1_000;
 
-/// The location of a container's log in the archive.
+/// The streams of one group that hold containers' logs, each with its task's id and its container's name.
+#[derive(Clone)]
 pub(super) struct LogLocation {
-    container: String,
-    group_id: u64,
-    stream: String,
+    pub(super) group_id: u64,
+    pub(super) streams: BTreeMap<String, (String, String)>,
+}
+
+/// The archive, and the state that says whether a task has ended.
+#[derive(Clone)]
+pub(super) struct Archive {
+    pub(super) events: Arc<dyn LogArchive>,
+    pub(super) consensus: Arc<dyn Consensus>,
+    pub(super) region: Option<Region>,
 }
 
 /// The part of a log that the caller requested.
@@ -45,16 +52,13 @@ pub(super) struct LogRange {
     pub(super) follow: bool,
     pub(super) tail: Option<u32>,
     pub(super) since: Option<Timestamp>,
-    /// The time of the request. Unless the log is followed, reading ends at this time, however fast the log grows.
-    pub(super) now: Timestamp,
+    /// Unless the log is followed, reading ends before this time, however fast the log grows.
+    pub(super) until: Timestamp,
 }
 
-/// Reads one container's log from the archive, and polls for new events when following.
+/// Reads logs from the archive in order of time, and polls for new events when following.
 struct Reader {
-    archive: Arc<dyn LogArchive>,
-    consensus: Arc<dyn Consensus>,
-    region: Option<Region>,
-    task: TaskId,
+    archive: Archive,
     location: LogLocation,
     range: LogRange,
     from: Position,
@@ -76,38 +80,49 @@ pub(super) fn locate(
     view: &RegionView,
     whole: &View,
 ) -> Option<LogLocation> {
-    let log = container.log_configuration.as_ref()?;
-    if log.log_driver() != ecs::LogDriver::Awslogs {
-        return None;
-    }
-    let option = |name: &str| log.options.get(name).map(String::as_str).filter(|value| !value.is_empty());
-    let home: RegionView = match regions.choose(option("awslogs-region").unwrap_or_default()) {
-        Some(SelectedRegion(region)) => whole.in_region(region.as_ref()),
-        None => Arc::clone(view),
-    };
-    let group_id = home.log_group(option("awslogs-group")?)?.id;
+    let group_id = group_of(container, regions, view, whole)?.id;
     let name = container.name();
-    let stream = match option("awslogs-stream-prefix") {
+    let stream = match option(container, "awslogs-stream-prefix") {
         Some(prefix) => format!("{prefix}/{name}/{}", task.id),
         None => task.observed.containers.iter().find(|seen| seen.name == name)?.runtime_id.clone(),
     };
-    Some(LogLocation { container: name.to_owned(), group_id, stream })
+    Some(LogLocation { group_id, streams: [(stream, (task.id.to_string(), name.to_owned()))].into() })
 }
 
-/// Returns a stream of the archived log at `place`, including future events if `part.follow` is set.
+/// Returns the log group of a container. Returns `None` if it does not use `awslogs`, or if the group does not exist.
+pub(super) fn group_of(
+    container: &ecs::ContainerDefinition,
+    regions: &Regions,
+    view: &RegionView,
+    whole: &View,
+) -> Option<Arc<LogGroup>> {
+    let name = option(container, "awslogs-group")?;
+    let home: RegionView = match regions.choose(option(container, "awslogs-region").unwrap_or_default()) {
+        Some(SelectedRegion(region)) => whole.in_region(region.as_ref()),
+        None => Arc::clone(view),
+    };
+    home.log_group(name).cloned()
+}
+
+/// Returns an option of `awslogs`, if the container uses that driver.
+pub(in crate::services::admin) fn option<'a>(
+    container: &'a ecs::ContainerDefinition,
+    name: &str,
+) -> Option<&'a str> {
+    let log =
+        container.log_configuration.as_ref().filter(|log| log.log_driver() == ecs::LogDriver::Awslogs)?;
+    log.options.get(name).map(String::as_str).filter(|value| !value.is_empty())
+}
+
+/// Returns a stream of the archived logs at `location`, including future events if `range.follow` is set.
 pub(super) fn read(
-    archive: Arc<dyn LogArchive>,
-    consensus: Arc<dyn Consensus>,
-    (region, task): (Option<Region>, TaskId),
+    archive: Archive,
     location: LogLocation,
     range: LogRange,
 ) -> BoxStream<'static, Result<LogChunk, Status>> {
     let from = range.since.map_or_else(Position::default, |since| Position::at(since.unix_ms()));
     let reader = Reader {
         archive,
-        consensus,
-        region,
-        task,
         location,
         range,
         from,
@@ -124,8 +139,13 @@ pub(super) fn read(
 // === impl LogRange ===
 
 impl LogRange {
+    /// Returns the part of the range that is not older than `cutoff`.
+    pub(super) fn not_before(self, cutoff: Timestamp) -> Self {
+        Self { since: self.since.max(Some(cutoff)), ..self }
+    }
+
     fn until(&self) -> Option<Position> {
-        (!self.follow).then(|| Position::at(self.now.unix_ms().saturating_add(OVERLAP_MS)))
+        (!self.follow).then(|| Position::at(self.until.unix_ms()))
     }
 }
 
@@ -205,21 +225,21 @@ impl Reader {
     ) -> Result<peer::ReadLogEventsResponse, Status> {
         let request = peer::ReadLogEventsRequest {
             group_id: self.location.group_id,
-            streams: vec![self.location.stream.clone()],
+            streams: self.location.streams.keys().cloned().collect(),
             from: Some(self.from.to_message()),
             until: before.or_else(|| self.range.until()).map(Position::to_message),
             descending: before.is_some(),
             limit,
             ..Default::default()
         };
-        Ok(self.archive.read(request).await.map_err(Error::from)?)
+        Ok(self.archive.events.read(request).await.map_err(Error::from)?)
     }
 
     fn enqueue(&mut self, found: peer::ReadLogEventsResponse) {
-        for event in found.events.into_iter().filter_map(|found| found.event) {
+        for (stream, event) in found.events.into_iter().filter_map(|it| Some((it.stream, it.event?))) {
             let at = event.key.as_ref().map(Position::from_message).unwrap_or_default();
             if self.sent.insert(at) {
-                self.chunks.push_back(self.chunk(at, event.message));
+                self.chunks.push_back(self.chunk(&stream, at, event.message));
             }
         }
         if let Some(last) = self.sent.last().copied() {
@@ -231,12 +251,13 @@ impl Reader {
         }
     }
 
-    fn chunk(&self, at: Position, message: String) -> LogChunk {
+    fn chunk(&self, stream: &str, at: Position, message: String) -> LogChunk {
+        let (task_id, container) = self.location.streams.get(stream).cloned().unwrap_or_default();
         let mut bytes = message.into_bytes();
         bytes.push(b'\n');
         LogChunk {
-            task_id: self.task.to_string(),
-            container: self.location.container.clone(),
+            task_id,
+            container,
             time: Some(Timestamp::from_unix_ms(at.timestamp_ms).to_message()),
             bytes,
             ..LogChunk::default()
@@ -244,7 +265,8 @@ impl Reader {
     }
 
     fn has_ended(&self) -> bool {
-        let view = self.consensus.view().in_region(self.region.as_ref());
-        State::task(&view, self.task).is_none_or(|task| task.is_stopped())
+        let view = self.archive.consensus.view().in_region(self.archive.region.as_ref());
+        let mut ids = self.location.streams.values().filter_map(|(task, _)| task.parse::<TaskId>().ok());
+        !self.range.follow || ids.all(|id| State::task(&view, id).is_none_or(|task| task.is_stopped()))
     }
 }
