@@ -20,6 +20,7 @@ mod server_flags;
 mod ssh;
 mod table;
 mod terminal;
+mod time_spec;
 mod trace;
 mod view;
 

@@ -60,6 +60,7 @@ mod names;
 mod operator;
 mod placement;
 mod ports;
+mod project_logs;
 mod pull;
 mod quarantine;
 mod queue;

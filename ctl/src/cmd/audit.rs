@@ -1,16 +1,13 @@
 //! `berth audit`: shows the audit trail of changes, reads and denied calls.
 
-use std::time::Duration;
-
 use berth_proto::cloudtrail::v1::{LookupAttribute, LookupEventsRequest};
 use clap::Args;
-use prost_types::Timestamp;
 use serde_json::Value;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::table::{Cell, Table, Tone, Visibility};
-use crate::time::parse_duration;
+use crate::time_spec::{TimeSpec, parse_time_spec};
 
 pub(crate) mod activity;
 pub(crate) mod suggest;
@@ -53,21 +50,6 @@ pub(crate) struct Audit {
     /// Maximum number of events; 0 for all
     #[arg(short = 'n', long, default_value_t = 50, value_name = "COUNT")]
     limit: usize,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum TimeSpec {
-    Ago(Duration),
-    At(Timestamp),
-}
-
-fn parse_time_spec(text: &str) -> Result<TimeSpec, String> {
-    let at = || {
-        text.parse()
-            .map(TimeSpec::At)
-            .map_err(|_| "expected an age such as 2h, or an RFC 3339 time".to_owned())
-    };
-    parse_duration(text).map(TimeSpec::Ago).or_else(|_| at())
 }
 
 // === impl Audit ===
@@ -116,13 +98,7 @@ impl Audit {
         let attribute = |(key, value): (&str, Option<String>)| {
             Some(LookupAttribute { attribute_key: Some(key.to_owned()), attribute_value: Some(value?) })
         };
-        let time = |moment| match moment {
-            TimeSpec::At(time) => time,
-            TimeSpec::Ago(age) => {
-                let seconds = (now_unix_ms / 1_000).saturating_sub_unsigned(age.as_secs()).max(0);
-                Timestamp { seconds, nanos: 0 }
-            }
-        };
+        let time = |moment: TimeSpec| moment.at(now_unix_ms / 1_000 * 1_000);
         LookupEventsRequest {
             lookup_attributes: attributes.into_iter().filter_map(attribute).collect(),
             start_time: self.since.map(time),

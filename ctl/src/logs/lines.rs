@@ -29,10 +29,16 @@ pub(crate) struct LinePrinter {
     output: Output,
     prefix: Prefix,
     timestamps: bool,
-    /// The unfinished last line of each container's standard output and standard error.
-    partial: BTreeMap<StreamKey, Vec<u8>>,
+    splitter: Splitter,
     /// The colour index of each container, assigned in order of appearance.
     color_indexes: BTreeMap<String, usize>,
+}
+
+/// Turns log chunks into chunks of one line each, without its newline.
+#[derive(Debug, Default)]
+pub(super) struct Splitter {
+    /// The unfinished last line of each container's standard output and standard error.
+    partial: BTreeMap<StreamKey, LogChunk>,
 }
 
 type StreamKey = (String, String, i32);
@@ -59,7 +65,7 @@ impl LinePrinter {
             output: output.verbatim(),
             prefix,
             timestamps,
-            partial: BTreeMap::new(),
+            splitter: Splitter::default(),
             color_indexes: BTreeMap::new(),
         }
     }
@@ -78,35 +84,17 @@ impl LinePrinter {
                 _ => Failure::usage(format!("writing the output: {error}")),
             });
         }
-        let place = (chunk.task_id.clone(), chunk.container.clone(), chunk.source);
-        let mut bytes = self.partial.remove(&place).unwrap_or_default();
-        bytes.extend_from_slice(&chunk.bytes);
-        let mut rest = bytes.as_slice();
-        while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-            self.line(chunk, &rest[..end])?;
-            rest = &rest[end + 1..];
-        }
-        if rest.len() > MAX_LINE_BYTES {
-            self.line(chunk, rest)?;
-            rest = &[];
-        }
-        if !rest.is_empty() {
-            self.partial.insert(place, rest.to_vec());
-        }
-        Ok(())
+        self.splitter.split(chunk).iter().try_for_each(|line| self.line(line))
     }
 
     /// Prints the remaining unterminated lines.
     pub(crate) fn finish(&mut self) -> Result<(), Failure> {
-        for ((task_id, container, source), bytes) in std::mem::take(&mut self.partial) {
-            let chunk = LogChunk { task_id, container, source, ..LogChunk::default() };
-            self.line(&chunk, &bytes)?;
-        }
-        Ok(())
+        self.splitter.finish().iter().try_for_each(|line| self.line(line))
     }
 
-    fn line(&mut self, chunk: &LogChunk, bytes: &[u8]) -> Result<(), Failure> {
-        let text = String::from_utf8_lossy(bytes);
+    /// Prints a chunk that is one line without its newline.
+    pub(crate) fn line(&mut self, chunk: &LogChunk) -> Result<(), Failure> {
+        let text = String::from_utf8_lossy(&chunk.bytes);
         let text = text.strip_suffix('\r').unwrap_or(&text);
         let time = chunk.time.as_ref().map(ToString::to_string);
         if matches!(self.output.format, Format::Json | Format::Yaml) {
@@ -132,5 +120,38 @@ impl LinePrinter {
             line.push(' ');
         }
         self.output.log_line(&line, text)
+    }
+}
+
+// === impl Splitter ===
+
+impl Splitter {
+    /// Returns the lines that this chunk completes.
+    pub(super) fn split(&mut self, chunk: &LogChunk) -> Vec<LogChunk> {
+        let place = (chunk.task_id.clone(), chunk.container.clone(), chunk.source);
+        let mut bytes = self.partial.remove(&place).map(|it| it.bytes).unwrap_or_default();
+        bytes.extend_from_slice(&chunk.bytes);
+        let line = |bytes: &[u8]| LogChunk {
+            task_id: chunk.task_id.clone(),
+            container: chunk.container.clone(),
+            source: chunk.source,
+            time: chunk.time,
+            bytes: bytes.to_vec(),
+            ..LogChunk::default()
+        };
+        let mut lines = Vec::new();
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            match piece.strip_suffix(b"\n") {
+                Some(whole) => lines.push(line(whole)),
+                None if piece.len() > MAX_LINE_BYTES => lines.push(line(piece)),
+                None => drop(self.partial.insert(place.clone(), line(piece))),
+            }
+        }
+        lines
+    }
+
+    /// Returns the remaining unterminated lines.
+    pub(super) fn finish(&mut self) -> Vec<LogChunk> {
+        std::mem::take(&mut self.partial).into_values().collect()
     }
 }

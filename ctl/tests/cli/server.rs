@@ -356,10 +356,11 @@ impl Admin for Server {
 
     async fn read_logs(
         &self,
-        _request: Request<ReadLogsRequest>,
+        request: Request<ReadLogsRequest>,
     ) -> Result<Response<Self::ReadLogsStream>, Status> {
         let script = self.record_call("ReadLogs".to_owned()).await?;
-        let chunks: Vec<Result<LogChunk, Status>> = script.log.iter().cloned().map(Ok).collect();
+        let own = script.log.iter().filter(|chunk| chunk.task_id == request.get_ref().task);
+        let chunks: Vec<Result<LogChunk, Status>> = own.cloned().map(Ok).collect();
         Ok(Response::new(Box::pin(futures::stream::iter(chunks))))
     }
 

@@ -1,19 +1,17 @@
 //! `berth compose logs`.
 
-use std::time::Duration;
-
 use berth_proto::ecs::v1 as ecs;
 use clap::Args;
 
 use super::Files;
 use super::members::Members;
+use crate::cmd::logs::Filter;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::logs::{Prefix, Start};
+use crate::logs::Prefix;
 use crate::names::short;
 use crate::output::{ColorChoice, Output};
 use crate::service_tasks;
-use crate::time::parse_duration;
 
 /// The number of earlier lines of each container that `up` shows. An unchanged service may have run for months.
 const LINES_BEFORE_UP: u32 = 100;
@@ -32,9 +30,8 @@ pub(super) struct Logs {
     /// Number of most recent lines per container
     #[arg(short = 'n', long, value_parser = tail, default_value = "all", value_name = "LINES")]
     tail: Tail,
-    /// Only lines newer than this, such as 90s, 5m or 1h30m
-    #[arg(long, value_parser = parse_duration, value_name = "TIME")]
-    since: Option<Duration>,
+    #[command(flatten)]
+    filter: Filter,
     /// Show timestamps
     #[arg(short, long)]
     timestamps: bool,
@@ -44,6 +41,8 @@ pub(super) struct Logs {
     /// Use no colours
     #[arg(long)]
     no_color: bool,
+    #[arg(skip)]
+    skips_stopped: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,7 +52,7 @@ struct Tail(Option<u32>);
 
 impl Logs {
     pub(super) fn following() -> Self {
-        Self { follow: true, tail: Tail(Some(LINES_BEFORE_UP)), ..Self::default() }
+        Self { follow: true, tail: Tail(Some(LINES_BEFORE_UP)), skips_stopped: true, ..Self::default() }
     }
 
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
@@ -82,8 +81,16 @@ impl Logs {
             output: Output::new(context.output.format, ColorChoice::Never, context.output.is_quiet()),
             ..context.clone()
         });
-        let start = Start { tail: self.tail.0, since: self.since };
-        let logs = crate::cmd::logs::Logs::of(targets, self.follow, start, self.timestamps, prefix);
+        let logs = crate::cmd::logs::Logs {
+            targets,
+            follow: self.follow,
+            tail: self.tail.0,
+            filter: self.filter.clone(),
+            container: None,
+            timestamps: self.timestamps,
+            prefix: Some(prefix),
+            skips_stopped: self.skips_stopped,
+        };
         Box::pin(logs.run(plain.as_ref().unwrap_or(context))).await.map(drop)
     }
 }
