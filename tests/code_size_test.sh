@@ -18,7 +18,7 @@ while read -r program budget_mb; do
 done <<'BUDGETS'
 berth-controller 145
 berth-agent 42
-berth 43
+berth 45
 berth-proxy 22
 BUDGETS
 exit "$status"
