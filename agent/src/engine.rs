@@ -296,6 +296,9 @@ impl EventLoop {
                 self.advance_with(&id, |task, now| task.started(at, bindings, now));
             }
             Outcome::Listening(id) => self.advance_with(&id, Task::end_port_wait),
+            Outcome::Examined { id, at, evidence, is_well } => {
+                self.advance_with(&id, |task, _| task.end_examination(at, evidence, is_well));
+            }
             Outcome::PortsLost { id, at, runtime_id } => {
                 tracing::info!(
                     task = id,
@@ -403,6 +406,7 @@ impl EventLoop {
             }
         }
         self.await_ports(id);
+        self.examine(id);
         self.timers.extend(wake);
         self.release_pause(id);
         self.dirty.insert(id.to_owned());

@@ -86,6 +86,8 @@ pub struct Image {
     pub is_builtin: bool,
     /// Whether the image is known to have a HEALTHCHECK.
     pub has_health_check: bool,
+    /// The image's architecture, if it is not this host's.
+    pub foreign_architecture: Option<&'static str>,
 }
 
 /// A directory or volume that is mounted into a container.

@@ -16,6 +16,7 @@ use crate::manifest::DesiredTask;
 use crate::runtime;
 
 pub mod container;
+mod evidence;
 pub mod hooks;
 mod report;
 mod restore;

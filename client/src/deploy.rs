@@ -82,6 +82,8 @@ pub struct Deployment {
     pub dry_run: bool,
     /// Returns to the last good release if this one fails, or takes longer than the timeout of `wait`.
     pub rollback_on_failure: bool,
+    /// How long each new version is watched after it has become stable. The default is one minute.
+    pub bake_time: Option<std::time::Duration>,
     pub selection: Selection,
     pub volumes: VolumeArgs,
     pub wait: WaitArgs,
@@ -266,6 +268,7 @@ impl Deployment {
             volume_hosts: self.volumes.volume_host.iter().cloned().collect(),
             forced_services: wanted.services.iter().filter(|it| it.is_forced).map(name).collect(),
             one_off_service: wanted.services.iter().find(|it| it.is_one_off).map(name).unwrap_or_default(),
+            bake_seconds: self.bake_time.map(submit::seconds),
             ..submit::options(dir, self.wait.timeout, self.rollback_on_failure)
         };
         DeployProjectRequest {

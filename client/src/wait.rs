@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub(crate) mod diagnosis;
 pub mod machines;
 pub mod release;
 pub mod service;

@@ -6,7 +6,10 @@ import { Age, brief, to } from './ui.js';
 /** @typedef {Record<string, any>} Condition */
 
 /** @type {(condition: Condition) => Record<string, any>} */
-function subjectOf({ kind, section, cluster, resource }) {
+function subjectOf({ id, kind, section, cluster, resource }) {
+  // The id ends with CLUSTER/PROJECT, and a project's name may begin with `service/` or `copilot/`.
+  const release = /^release-.*[:/]([^/:]+)\/((?:service|copilot)\/[^/]+)$/.exec(id) ?? /^release-.*[:/]([^/:]+)\/([^/]+)$/.exec(id);
+  if (release) return { kind: 'Release', name: release[2], href: to('releases', release[1], release[2]) };
   if (/^(service|deployment|domain|replicas)-/.test(kind)) return { kind: 'Service', name: resource, href: to('service', cluster, resource), explain: { service: resource } };
   if (/^(host-|reboot)/.test(kind)) return { kind: 'Host', name: brief(resource), href: to('instances', { open: brief(resource) }) };
   if (kind === 'no-spare-room') return { kind: 'Host', name: brief(resource), href: to('fleet', { cluster, host: brief(resource) }) };
@@ -17,7 +20,7 @@ function subjectOf({ kind, section, cluster, resource }) {
     'schedule-failed': ['Schedule', to('schedule', resource)],
     'rule-failing': ['Rule', to('schedules')],
     alarm: ['Alarm', to('alarms')],
-  }[kind] ?? (cluster ? ['Volume', to('volumes')] : ['', section === 'controllers' ? to('controllers') : undefined]);
+  }[kind] ?? (cluster && /^(volume-|backup$|kept-copy$)/.test(kind) ? ['Volume', to('volumes')] : ['', section === 'controllers' ? to('controllers') : undefined]);
   return { kind: noun, name: resource || section, href };
 }
 

@@ -2,6 +2,7 @@
 
 import { html } from './view.js';
 import { call } from './api.js';
+import { Diagnosis, Output } from './diagnosis.js';
 import { Action, Age, Commands, Loaded, Status, berth, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 
@@ -47,7 +48,8 @@ export function Releases({ path: [cluster, project] }) {
     <${Loaded} from=${found}>${({ releases = [] }) => html`<${Table} label="Releases" rows=${releases} id=${row => row.number}
       empty="No releases. Each berth apply, berth compose up and berth up makes one." columns=${[
         { name: 'Release', cell: row => row.rollbackTo ? `${row.number}, back to ${row.rollbackTo}` : row.number },
-        { name: 'Result', cell: row => html`<${Status} of=${row.status} /> <${Lines} of=${[row.reason, row.hint].filter(Boolean)} />` },
+        { name: 'Result', cell: row => html`<${Status} of=${row.status} /> <${Lines} of=${[row.reason, row.hint].filter(Boolean)} />
+          ${(row.services ?? []).map(service => html`<${row.status === 'FAILED' ? Output : Diagnosis} of=${service.diagnosis} />`)}` },
         { name: 'Age', cell: row => html`<${Age} of=${row.createdAt} />` },
         { name: 'By', cell: row => html`<span class="text" title=${row.createdBy}>${short(row.createdBy).split(':').pop()}</span>` },
         { name: 'Commit', cell: row => row.commit && html`<code title=${row.commit}>${row.commit.replace(/^([\da-f]{12})[\da-f]+/, '$1')}</code>` },

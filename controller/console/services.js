@@ -5,6 +5,7 @@ import { all, call, described } from './api.js';
 import { moment } from './chart.js';
 import { clusters, isFailure, load, projectOf, services, stateOf, tasks } from './cluster.js';
 import { Continue, CreateService, DeleteService, Deploy, RollBack, Scale } from './actions.js';
+import { Diagnosis } from './diagnosis.js';
 import { ServiceDomains, visibleDomains } from './domains.js';
 import { Environment } from './environment.js';
 import { Explain } from './explain.js';
@@ -42,7 +43,7 @@ export function Service({ path: [cluster, name], query }) {
     <div class="head"><h1>${name}</h1> <${Status} of=${stateOf(service)} />
       <span>${service.runningCount || 0} of ${service.desiredCount || 0} running, ${short(service.taskDefinition)}</span>
       <span class="buttons"><${Scale} service=${service} /> <${RollBack} service=${service} /> <${Deploy} service=${service} /> <${DeleteService} service=${service} /></span></div>
-    <${Availability} service=${service} />
+    <${Availability} service=${service} /><${Diagnosis} of=${service.diagnosis} />
     <${Addresses} service=${service} domains=${domains.data ?? []} />
     <${Progress} service=${service} />
     <${Use} cluster=${cluster} name=${name} /><${ServiceVolumes} cluster=${cluster} name=${name} />

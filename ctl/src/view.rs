@@ -7,6 +7,7 @@ pub(crate) mod backup;
 pub(crate) mod capacity;
 pub(crate) mod chart;
 pub(crate) mod cluster;
+mod diagnosis;
 pub(crate) mod finding;
 pub(crate) mod host;
 pub(crate) mod image;

@@ -24,12 +24,28 @@ pub const SERVICE_TAG: &str = "copilot-service";
 pub const ADDONS_STACK: &str = "AddonsStack";
 /// The default health check grace period of an exposed service. `berth up` has the same default.
 pub const GRACE_PERIOD_SECONDS: i32 = 120;
+/// The health check grace period of Compose services. It is long because Compose never replaces an unhealthy container,
+/// so files give no hint of how long startup may take.
+pub const COMPOSE_GRACE_PERIOD_SECONDS: i32 = 3_600;
 /// The default time limit of a release command.
 pub const RELEASE_MINUTES: i32 = 30;
 /// Ends the family of a service's one-off tasks. In the service's own family, schedules would pick up their revisions.
 pub const ONE_OFF_SUFFIX: &str = "--run";
 /// The request metadata that limits ListServices or DescribeStacks to a project, so that its cost follows its own size.
 pub const PROJECT_FILTER: &str = "berth-project";
+
+/// The text with which Elastic Load Balancing, and therefore a proxy, reports a health check that got the wrong status.
+pub mod unexpected_status {
+    const PREFIX: &str = "Health checks failed with these codes: [";
+
+    pub fn text(status: u32) -> String {
+        format!("{PREFIX}{status}]")
+    }
+
+    pub fn parse(text: &str) -> Option<u32> {
+        text.strip_prefix(PREFIX)?.strip_suffix(']')?.parse().ok()
+    }
+}
 
 /// Returns whether a volume passes the filter `related_to` of DescribeVolumes.
 pub fn is_related(name: &str, source: &str, related_to: &[String]) -> bool {

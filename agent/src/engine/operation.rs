@@ -44,6 +44,7 @@ use crate::task_files::TaskFiles;
 use crate::volume::registry::Registry;
 
 mod archives;
+mod examination;
 mod exclusive;
 mod kind;
 mod launch;
@@ -71,6 +72,13 @@ pub(super) enum Outcome {
     },
     /// The task with this id now listens on all its service ports, or the engine has given up waiting for it.
     Listening(String),
+    /// A look at a container has ended. There is no evidence if the container no longer runs.
+    Examined {
+        id: String,
+        at: usize,
+        evidence: Option<wire::Evidence>,
+        is_well: bool,
+    },
     /// The container was created and then removed, because the host ports allocated for it were already in use.
     PortsLost {
         id: String,

@@ -1,4 +1,4 @@
-//! Starts the wait for a task to listen on its service ports, to which other tasks connect by name.
+//! Starts the operations that watch a task's start: the wait for its service ports, and the search for what is wrong.
 
 use super::EventLoop;
 
@@ -10,6 +10,14 @@ impl EventLoop {
         let Some(task) = self.tasks.get_mut(id) else { return };
         if task.begin_port_wait() {
             self.operations.push(self.operator.await_ports(task));
+        }
+    }
+
+    /// Starts looking at the task's containers that have started, or have become unhealthy.
+    pub(super) fn examine(&mut self, id: &str) {
+        let Some(task) = self.tasks.get_mut(id) else { return };
+        for at in task.begin_examinations() {
+            self.operations.extend(self.operator.examine(task, at));
         }
     }
 }

@@ -1,9 +1,11 @@
 //! The state of one container of a task, and the details that are reported about it.
 
+use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 use berth_types::core::port_range::PortRange;
 use berth_types::ecs::task::step::{Action, Health, ObservedContainer, Stage};
 
+use super::evidence::Examination;
 use crate::reserve::Eviction;
 use crate::{limits, runtime};
 
@@ -37,6 +39,8 @@ pub struct Container {
     pub reason: String,
     /// The container's last log lines, after an abnormal exit.
     pub last_log_lines: Vec<String>,
+    pub evidence: wire::Evidence,
+    pub(super) examination: Examination,
     /// The host ports that are bound to the container's ports.
     pub network_bindings: Vec<ecs::NetworkBinding>,
     /// The number of times the container was restarted in place.
@@ -188,6 +192,7 @@ impl Container {
             // A failed restart is not a launch failure: the container still counts as having run and exited.
             self.observed.failed = self.observed.started_at_ms.is_none();
             self.set_reason(reason);
+            self.note_failure(false);
         }
     }
 
@@ -216,6 +221,9 @@ impl Container {
         self.observed.exited_at_ms = Some(exit.at_ms);
         self.last_log_lines.clone_from(&exit.last_log_lines);
         self.set_reason(exit.reason(was_asked));
+        if !was_asked {
+            self.note_failure(exit.out_of_memory);
+        }
     }
 
     fn prepare_restart(&mut self) {
@@ -226,6 +234,7 @@ impl Container {
         self.observed.health = Health::Unknown;
         self.reason.clear();
         self.last_log_lines.clear();
+        self.evidence = wire::Evidence::default();
     }
 
     fn completes(&mut self, action: Action) -> bool {

@@ -132,6 +132,7 @@ fn container_report(definition: &ecs::ContainerDefinition, container: &Container
         last_log_lines: container.last_log_lines.clone(),
         restart_count: container.restarts,
         last_exit_code: container.last_exit_code,
+        evidence: Some(container.evidence.clone()).filter(|evidence| *evidence != wire::Evidence::default()),
     }
 }
 

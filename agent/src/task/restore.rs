@@ -116,6 +116,7 @@ impl Container {
         self.reason.clone_from(&reported.reason);
         self.last_log_lines.clone_from(&reported.last_log_lines);
         self.network_bindings.clone_from(&reported.network_bindings);
+        self.evidence = reported.evidence.clone().unwrap_or_default();
         self.restarts = reported.restart_count;
         self.last_exit_code = reported.last_exit_code;
         self.observed.exit_code = reported.exit_code;

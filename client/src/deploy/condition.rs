@@ -15,10 +15,10 @@ use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::report::Activity;
 use crate::time::unix_ms;
-use crate::wait::POLL;
 use crate::wait::machines::ScalingProgress;
 use crate::wait::release::until_released;
-use crate::wait::service::{OBSTRUCTED_FOR, until_deployed};
+use crate::wait::service::{OBSTRUCTED_FOR, until_all_released, until_deployed};
+use crate::wait::{POLL, diagnosis};
 
 /// If it is unclear whether a service is a one-off job or a server, it is assumed to be a server once it has run this
 /// long.
@@ -88,7 +88,15 @@ impl<'a> Waiter<'a> {
             return Err(Failure::wait_failed(text).hint(format!("see `berth service events {name}`")));
         }
         loop {
-            let Err(failure) = Box::pin(self.until(name, condition)).await else { return Ok(()) };
+            let result = if condition == Condition::Stable && own.is_none() {
+                let unchanged = vec![(name.to_owned(), None)];
+                Box::pin(until_all_released(self.context, &self.session, unchanged, self.remaining()))
+                    .await
+                    .map(drop)
+            } else {
+                Box::pin(self.until(name, condition)).await
+            };
+            let Err(failure) = result else { return Ok(()) };
             awaited = self.successor(name, &awaited).await?.ok_or(failure)?;
         }
     }
@@ -145,7 +153,10 @@ impl<'a> Waiter<'a> {
             let is_current = service.status() == "ACTIVE" && service.task_definition == first.task_definition;
             let deployment = primary(&service)
                 .filter(|it| is_current && !it.rollout_state_reason().contains("rolling back"));
-            let deployment = deployment.ok_or_else(|| failed("it was rolled back, changed or deleted"))?;
+            let deployment = deployment.ok_or_else(|| {
+                let awaited = primary(&first).and_then(|deployment| deployment.id.as_deref());
+                diagnosis::explain(failed("it was rolled back, changed or deleted"), &service, awaited)
+            })?;
             let filter = ecs::ListTasksRequest { started_by: deployment.id.clone(), ..Default::default() };
             let arns = api::task_arns(&self.session, filter, false).await?;
             let tasks = api::tasks(&self.session, &arns).await?.tasks;
@@ -156,7 +167,16 @@ impl<'a> Waiter<'a> {
                 false => ImageCheck::Ignored,
             };
             let now_ms = self.context.now_unix_ms();
-            let status = Status { deployment, tasks: &tasks, has_health_check, image_check, now_ms };
+            let status = Status {
+                deployment,
+                tasks: &tasks,
+                has_health_check,
+                image_check,
+                is_on_trial: service.on_trial(),
+                now_ms,
+            };
+            let failed =
+                |reason: &str| diagnosis::explain(failed(reason), &service, deployment.id.as_deref());
             if let Some(outcome) = status.evaluate(condition).map_err(failed)? {
                 progress.done(&format!("{name} {outcome}"));
                 if condition == Condition::Healthy && status.has_image_health(ecs::HealthStatus::Unhealthy) {
@@ -171,7 +191,10 @@ impl<'a> Waiter<'a> {
             let wanted = usize::try_from(deployment.desired_count() + deployment.completed_count())
                 .unwrap_or(0)
                 .max(1);
-            if !is_limited && seen.len().saturating_sub(tasks.len()) >= ATTEMPTS * wanted {
+            if !is_limited
+                && !service.on_trial()
+                && seen.len().saturating_sub(tasks.len()) >= ATTEMPTS * wanted
+            {
                 return Err(failed(&format!("its tasks keep failing: {}", deployment.last_failure_reason())));
             }
             if service.capacity_obstacle.is_none() || self.may_get_room().await? {
@@ -199,11 +222,12 @@ impl<'a> Waiter<'a> {
     async fn pause(&self, service: &ecs::Service, goal: &str) -> Result<(), Failure> {
         if Instant::now() >= self.deadline {
             let event = service.events.first().map_or("none", ecs::ServiceEvent::message);
-            return Err(Failure::timed_out(format!(
-                "timed out waiting for {} to {goal}",
-                service.service_name()
-            ))
-            .hint(format!("the deployment goes on; raise --timeout to wait longer. Last event: {event}")));
+            let failure =
+                Failure::timed_out(format!("timed out waiting for {} to {goal}", service.service_name()))
+                    .hint(format!(
+                        "the deployment goes on; raise --timeout to wait longer. Last event: {event}"
+                    ));
+            return Err(diagnosis::explain(failure, service, None));
         }
         sleep(POLL).await;
         Ok(())
@@ -229,6 +253,8 @@ struct Status<'a> {
     tasks: &'a [ecs::Task],
     has_health_check: bool,
     image_check: ImageCheck,
+    /// Whether the controllers judge this version. They tell a failing check from a slow start, so a wait leaves that to them.
+    is_on_trial: bool,
     now_ms: i64,
 }
 
@@ -279,7 +305,11 @@ impl Status<'_> {
             Condition::Healthy
                 if self.tasks.iter().any(|task| task.health_status() == ecs::HealthStatus::Unhealthy) =>
             {
-                Err("its health check fails")
+                if self.is_on_trial {
+                    Ok(None)
+                } else {
+                    Err("its health check fails")
+                }
             }
             Condition::Healthy if self.has_health_check => {
                 Ok(all(&|task| task.health_status() == ecs::HealthStatus::Healthy).then_some("is healthy"))
@@ -287,6 +317,11 @@ impl Status<'_> {
             Condition::Healthy => {
                 let is_pending = self.has_image_health(ecs::HealthStatus::Unknown);
                 match self.image_check {
+                    ImageCheck::Binding
+                        if self.is_on_trial && self.has_image_health(ecs::HealthStatus::Unhealthy) =>
+                    {
+                        Ok(None)
+                    }
                     ImageCheck::Binding if self.has_image_health(ecs::HealthStatus::Unhealthy) => Err(
                         "it is unhealthy: its image's HEALTHCHECK fails, which the service has passed before",
                     ),
@@ -331,8 +366,14 @@ mod tests {
                 image_health_status: health.map(Into::into),
                 ..Default::default()
             }];
-            let status =
-                Status { deployment: &deployment, tasks, has_health_check: false, image_check, now_ms };
+            let status = Status {
+                deployment: &deployment,
+                tasks,
+                has_health_check: false,
+                image_check,
+                is_on_trial: false,
+                now_ms,
+            };
             let result = status.evaluate(Condition::Healthy).ok().map(|it| it.is_some());
             assert_eq!(result, expected, "{image_check:?} {health:?} {now_ms}");
         }
@@ -355,8 +396,14 @@ mod tests {
                 ..Default::default()
             };
             let (tasks, image_check) = (&[task], ImageCheck::Awaited);
-            let status =
-                Status { deployment: &deployment, tasks, has_health_check: true, image_check, now_ms: 0 };
+            let status = Status {
+                deployment: &deployment,
+                tasks,
+                has_health_check: true,
+                image_check,
+                is_on_trial: false,
+                now_ms: 0,
+            };
             assert_eq!(
                 status.evaluate(condition).ok().map(|it| it.is_some()),
                 expected,

@@ -98,6 +98,8 @@ pub struct DesiredService {
     pub(super) depends_on: Vec<Dependency>,
     /// Whether the service is expected to exit, and is not run again once it has completed.
     pub(super) is_one_shot: bool,
+    /// Whether a version that fails stays, as with `failure_action: continue`.
+    pub(super) keeps_failed_version: bool,
     /// Whether the project has other services, which may connect to it by name.
     pub(super) may_be_called: bool,
     /// Whether it gets a new deployment even if nothing has changed.
@@ -332,6 +334,7 @@ fn service_message(service: &DesiredService) -> pb::ProjectService {
         }),
         depends_on: service.depends_on.iter().map(dependency).collect(),
         one_shot: service.is_one_shot,
+        keeps_failed_version: service.keeps_failed_version,
     }
 }
 

@@ -13,7 +13,8 @@ use crate::client::Operation;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::report::{Activity, Event};
-use crate::wait::service::until_all_deployed;
+use crate::wait::diagnosis::Narrator;
+use crate::wait::service::until_all_released;
 
 const IN_PROGRESS: &str = "IN_PROGRESS";
 /// The default and the longest timeout of a release. Source: `ReleaseOptions.timeout_seconds`.
@@ -22,6 +23,9 @@ const RELEASE_TIMES: (Duration, Duration) = (Duration::from_hours(1), Duration::
 const RESULT_DELAY: Duration = Duration::from_secs(5);
 /// A timeout limits the waiting for tasks. The calls between two waits get this long in any case.
 const STEP_TIME: Duration = Duration::from_secs(30);
+
+/// How often the diagnoses of a release are read.
+const DIAGNOSIS_POLL: Duration = Duration::from_secs(1);
 
 /// How far to follow a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +74,11 @@ pub fn options(dir: Option<&Path>, timeout: Duration, rollback_on_failure: bool)
     }
 }
 
+/// Converts a time for a request. The controllers reject one that is too long.
+pub fn seconds(time: Duration) -> i32 {
+    time.as_secs().try_into().unwrap_or(i32::MAX)
+}
+
 /// Calls an operation of projects, and explains it if the controllers lack them.
 pub async fn send<R: Operation>(session: &Session, request: R) -> Result<R::Response, Failure> {
     session.client.for_long_calls().call(request).await.map_err(explained)
@@ -112,12 +121,72 @@ pub async fn follow(
     let mut follower =
         Follower { context, session, release, deadline, shown_notes: 0, released: BTreeSet::new() };
     context.reporter.send(Event::Release(Some(&follower.release).filter(|it| it.status == IN_PROGRESS)));
-    let result = match Box::pin(follower.run(until)).await {
+    let (session, first, mut narrator) =
+        (follower.session.clone(), follower.release.clone(), Narrator::default());
+    let result = tokio::select! {
+        biased;
+        // Neither future is resumed, and a follower changes nothing.
+        result = Box::pin(follower.run(until)) => result,
+        failure = Box::pin(until_verdict(context, &session, &first, &mut narrator)) => Err(failure),
+    };
+    let result = match result {
         Ok(()) => Ok(follower.release),
-        Err(failure) => Err(Box::pin(follower.after_failure(failure, timeout)).await),
+        Err(failure) => {
+            let verdict = diagnose(context, &session, &first, &mut narrator).await;
+            Err(Box::pin(follower.after_failure(verdict.unwrap_or(failure), timeout)).await)
+        }
     };
     context.reporter.send(Event::Release(None));
     result
+}
+
+/// Reports the diagnoses of a release's services, whichever of them the follower waits for. Returns when a version has failed.
+async fn until_verdict(
+    context: &Context,
+    session: &Session,
+    release: &Release,
+    narrator: &mut Narrator,
+) -> Failure {
+    loop {
+        tokio::time::sleep(DIAGNOSIS_POLL).await;
+        if let Some(failure) = diagnose(context, session, release, narrator).await {
+            return failure;
+        }
+    }
+}
+
+/// Reports new diagnoses, and returns the failure if a version has failed. An error is left for the follower to find.
+async fn diagnose(
+    context: &Context,
+    session: &Session,
+    release: &Release,
+    narrator: &mut Narrator,
+) -> Option<Failure> {
+    // A release that has ended is one that changed nothing now.
+    let number = Some(release.number).filter(|_| release.status == IN_PROGRESS)?;
+    let mut failure = None;
+    for service in read(session, release, number, 0).await.ok()?.services {
+        let Some(diagnosis) = service.diagnosis else { continue };
+        narrator.tell(context, session, &service.name, &diagnosis);
+        if !diagnosis.outcome.is_empty() {
+            let message = format!("service {}: {}", service.name, diagnosis.message);
+            failure.get_or_insert_with(|| Failure::wait_failed(message).hint(diagnosis.cure));
+        }
+    }
+    failure
+}
+
+/// Reads a release of the same project as `known`.
+async fn read(
+    session: &Session,
+    known: &Release,
+    release: i32,
+    after_generation: i64,
+) -> Result<Release, Failure> {
+    let (cluster, project) = (known.cluster.clone(), known.project.clone());
+    let response =
+        session.client.call(pb::DescribeReleaseRequest { cluster, project, release, after_generation });
+    Ok(response.await?.release.unwrap_or_default())
 }
 
 // === impl Follower ===
@@ -145,10 +214,13 @@ impl Follower<'_> {
             }
         }
         if !servers.is_empty() {
-            until_all_deployed(context, &self.session, servers, self.remaining()).await?;
+            until_all_released(context, &self.session, servers, self.remaining()).await?;
         }
         if until == Until::Stable {
             // The next command may roll back to this release, which must have succeeded for that.
+            if self.release.rollback_on_failure {
+                self.until_baked().await?;
+            }
             self.until_ended(Instant::now() + RESULT_DELAY).await?;
             if self.release.status == "FAILED" {
                 return Err(self.failure());
@@ -237,10 +309,12 @@ impl Follower<'_> {
             self.show_notes();
         }
         let number = self.release.number;
-        if self.release.status != "FAILED"
-            || self.release.successor == 0
-            || self.turn_to_successor().await.is_err()
-        {
+        if self.release.status != "FAILED" || self.release.successor == 0 {
+            return failure;
+        }
+        // The rollback may have replaced the service's diagnosis before it was read.
+        let failure = if failure.exit == Exit::WaitFailed { self.failure() } else { failure };
+        if self.turn_to_successor().await.is_err() {
             return failure;
         }
         let target = self.release.rollback_to;
@@ -270,6 +344,24 @@ impl Follower<'_> {
         Ok(())
     }
 
+    /// Waits for the end of a release that includes its bake time. The controllers end it by its own deadline.
+    async fn until_baked(&mut self) -> Result<(), Failure> {
+        let mut activity = None;
+        while self.release.status == IN_PROGRESS {
+            if self.release.baking && activity.is_none() {
+                activity = Some(Activity::start(
+                    &self.context.reporter,
+                    "watching the new version for its bake time",
+                ));
+            }
+            self.advance(Instant::now() + STEP_TIME).await?;
+        }
+        if let Some(activity) = activity.filter(|_| self.release.status == "SUCCEEDED") {
+            activity.done("the bake time has ended");
+        }
+        Ok(())
+    }
+
     /// Waits for a change of the release. Returns false at the deadline.
     async fn advance(&mut self, deadline: Instant) -> Result<bool, Failure> {
         let Release { number, generation, .. } = self.release;
@@ -283,14 +375,7 @@ impl Follower<'_> {
     }
 
     async fn read(&self, release: i32, after_generation: i64) -> Result<Release, Failure> {
-        let (cluster, project) = (self.release.cluster.clone(), self.release.project.clone());
-        let response = self.session.client.call(pb::DescribeReleaseRequest {
-            cluster,
-            project,
-            release,
-            after_generation,
-        });
-        Ok(response.await?.release.unwrap_or_default())
+        read(&self.session, &self.release, release, after_generation).await
     }
 
     fn remaining(&self) -> Duration {

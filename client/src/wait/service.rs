@@ -10,6 +10,7 @@ use berth_proto::ecs::v1::{Deployment, DeploymentRolloutState, Service, ServiceE
 use tokio::time::Instant;
 
 use super::POLL;
+use super::diagnosis::{self, Narrator};
 use super::machines::ScalingProgress;
 use crate::api;
 use crate::context::{Context, Session};
@@ -74,7 +75,7 @@ pub async fn until_stable(
     event_scope: EventScope,
 ) -> Result<Vec<Service>, Failure> {
     let watches = names.iter().map(|_| Watch::new(context.now_unix_ms(), event_scope)).collect();
-    follow(context, session, names, timeout, watches).await
+    follow(context, session, names, timeout, watches, Some(Narrator::default())).await
 }
 
 /// Waits for the deployment that a request returned. The deployment may already have been rolled back before the first
@@ -96,10 +97,33 @@ pub async fn until_all_deployed(
     services: Vec<(String, Option<Deployment>)>,
     timeout: Duration,
 ) -> Result<Vec<Service>, Failure> {
-    let watch = |awaited| Watch { awaited, ..Watch::new(context.now_unix_ms(), EventScope::SinceNow) };
-    let (names, watches): (Vec<_>, Vec<_>) =
-        services.into_iter().map(|(name, awaited)| (name, watch(awaited))).unzip();
-    follow(context, session, &names, timeout, watches).await
+    let (names, watches) = watch_each(context, services, EventScope::SinceNow);
+    follow(context, session, &names, timeout, watches, Some(Narrator::default())).await
+}
+
+/// Like [`until_all_deployed`], for a release, whose follower reports the diagnoses itself. A service that the release has not
+/// changed may be rolling back, because it then returns to just what the release wants.
+pub(crate) async fn until_all_released(
+    context: &Context,
+    session: &Session,
+    services: Vec<(String, Option<Deployment>)>,
+    timeout: Duration,
+) -> Result<Vec<Service>, Failure> {
+    let (names, watches) = watch_each(context, services, EventScope::Rollback);
+    follow(context, session, &names, timeout, watches, None).await
+}
+
+/// Returns the names and their watches. `unchanged` is the scope for a service that has no deployment to wait for.
+fn watch_each(
+    context: &Context,
+    services: Vec<(String, Option<Deployment>)>,
+    unchanged: EventScope,
+) -> (Vec<String>, Vec<Watch>) {
+    let watch = |awaited: Option<Deployment>| {
+        let scope = if awaited.is_some() { EventScope::SinceNow } else { unchanged };
+        Watch { awaited, ..Watch::new(context.now_unix_ms(), scope) }
+    };
+    services.into_iter().map(|(name, awaited)| (name, watch(awaited))).unzip()
 }
 
 async fn follow(
@@ -108,6 +132,7 @@ async fn follow(
     names: &[String],
     timeout: Duration,
     mut watches: Vec<Watch>,
+    mut narrator: Option<Narrator>,
 ) -> Result<Vec<Service>, Failure> {
     let session = session.for_waits();
     let deadline = Instant::now() + timeout;
@@ -135,8 +160,15 @@ async fn follow(
                 verdict
             })
             .collect();
-        if let Some(failure) = verdicts.iter().zip(&response.services).find_map(failed) {
-            return Err(failure);
+        let watched = || response.services.iter().zip(&watches);
+        for ((service, watch), verdict) in watched().zip(&verdicts) {
+            if let Some((narrator, found)) = narrator.as_mut().zip(diagnosis::of(service, watch.awaited_id()))
+            {
+                narrator.tell(context, &session, service.service_name(), found);
+            }
+            if let Some(failure) = failed(verdict, service) {
+                return Err(diagnosis::explain(failure, service, watch.awaited_id()));
+            }
         }
         if !verdicts.is_empty() && verdicts.iter().all(|verdict| *verdict == Verdict::Stable) {
             progress.done(&stable(&response.services));
@@ -150,13 +182,11 @@ async fn follow(
         progress.update_all(&lines);
         if Instant::now() >= deadline {
             let failure = Failure::timed_out(format!("not stable after {timeout:?}: {}", lines.join("; ")));
-            let is_closed =
-                response.services.iter().any(|it| it.failing_check().contains("Connection refused"));
+            if let Some((service, _)) = watched().find(|(service, _)| diagnosis::of(service, None).is_some())
+            {
+                return Err(diagnosis::explain(failure, service, None));
+            }
             return Err(match last_event {
-                _ if is_closed => failure.hint(
-                    "nothing listens on that port, or only on 127.0.0.1: publish the port that the application uses, or \
-                     give that port a domain",
-                ),
                 Some(event) => failure.hint(format!("its last event: {}", event.message())),
                 None => failure
                     .hint(format!("`berth service events {}` shows what is blocking it", names.join(" "))),
@@ -166,7 +196,7 @@ async fn follow(
     }
 }
 
-fn failed((verdict, service): (&Verdict, &Service)) -> Option<Failure> {
+fn failed(verdict: &Verdict, service: &Service) -> Option<Failure> {
     let Verdict::Failed(reason) = verdict else {
         return None;
     };
@@ -213,6 +243,9 @@ fn line(service: &Service) -> String {
     } else if service.running_count() == service.desired_count() && !is_stable(service) {
         line.push_str(", waiting for tasks to be healthy");
     }
+    if let Some(found) = diagnosis::of(service, None) {
+        return format!("{line}, {}", found.message);
+    }
     for cause in [&service.placement_failure, &service.failing_check].into_iter().flatten() {
         line.push_str(&format!(", {cause}"));
     }
@@ -227,6 +260,10 @@ fn line(service: &Service) -> String {
 impl Watch {
     pub(crate) fn new(began_unix_ms: i64, event_scope: EventScope) -> Self {
         Self { event_scope, began_unix_ms, ..Self::default() }
+    }
+
+    fn awaited_id(&self) -> Option<&str> {
+        self.awaited.as_ref()?.id.as_deref()
     }
 
     /// Decides from the latest description of the service whether it is stable, has failed or is still deploying.
@@ -279,8 +316,12 @@ impl Watch {
         let has_breaker = breaker.is_some_and(|breaker| breaker.enable()) && !is_complete(primary);
         let attempts = primary.failed_attempts();
         // Give up only if at least one attempt has failed during the wait, because the cause of earlier failures may
-        // have been fixed.
-        if !has_breaker && attempts >= FAILED_ATTEMPTS && attempts > wanted.failed_attempts() {
+        // have been fixed. A version on trial is left to the controllers, which know whether a dependency was away.
+        if !has_breaker
+            && !service.on_trial()
+            && attempts >= FAILED_ATTEMPTS
+            && attempts > wanted.failed_attempts()
+        {
             let reason = primary.last_failure_reason();
             return Verdict::Failed(format!("its tasks failed {attempts} times in a row: {reason}"));
         }
@@ -330,149 +371,4 @@ fn has_failed(deployment: &Deployment) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn deployment(id: &str, status: &str, task_definition: &str) -> Deployment {
-        Deployment {
-            id: Some(id.to_owned()),
-            status: Some(status.to_owned()),
-            task_definition: Some(format!("arn:aws:ecs:r:0:task-definition/{task_definition}")),
-            desired_count: Some(3),
-            running_count: Some(1),
-            created_at: Some(prost_types::Timestamp { seconds: 100, nanos: 0 }),
-            ..Deployment::default()
-        }
-    }
-
-    fn service(running: i32, deployments: Vec<Deployment>) -> Service {
-        Service {
-            service_name: Some("web".to_owned()),
-            status: Some("ACTIVE".to_owned()),
-            desired_count: Some(3),
-            running_count: Some(running),
-            pending_count: Some(3 - running),
-            deployments,
-            ..Service::default()
-        }
-    }
-
-    #[test]
-    fn a_service_is_stable_with_one_deployment_and_all_tasks_running() {
-        let new = deployment("ecs-svc/2", "PRIMARY", "web:2");
-        let old = deployment("ecs-svc/1", "ACTIVE", "web:1");
-        let mut watch = Watch::default();
-        assert_eq!(watch.evaluate(&service(3, vec![new.clone(), old])), Verdict::Waiting);
-        assert_eq!(watch.evaluate(&service(2, vec![new.clone()])), Verdict::Waiting);
-        assert_eq!(watch.evaluate(&service(3, vec![new])), Verdict::Stable);
-    }
-
-    #[test]
-    fn running_tasks_are_not_stable_until_they_are_healthy() {
-        use DeploymentRolloutState::{Completed, InProgress};
-        for (steady, state, expected) in [
-            (Some(false), InProgress, Verdict::Waiting),
-            (Some(false), Completed, Verdict::Waiting),
-            (Some(true), Completed, Verdict::Stable),
-            (None, InProgress, Verdict::Waiting),
-            (None, Completed, Verdict::Stable),
-        ] {
-            let mut only = deployment("ecs-svc/1", "PRIMARY", "web:1");
-            only.set_rollout_state(state);
-            assert_eq!(Watch::default().evaluate(&Service { steady, ..service(3, vec![only]) }), expected);
-        }
-    }
-
-    #[test]
-    fn earlier_failures_and_requested_rollbacks_do_not_end_the_wait() {
-        let mut old = deployment("ecs-svc/1", "ACTIVE", "web:1");
-        old.set_rollout_state(DeploymentRolloutState::Failed);
-        let mut service = service(3, vec![deployment("ecs-svc/2", "PRIMARY", "web:2"), old]);
-        assert_eq!(Watch::default().evaluate(&service), Verdict::Waiting);
-        service.deployments[0].rollout_state_reason = Some("Rolling back to deploymentId 2.".to_owned());
-        assert_eq!(Watch::new(0, EventScope::Rollback).evaluate(&service), Verdict::Waiting);
-        assert!(matches!(Watch::default().evaluate(&service), Verdict::Failed(_)));
-    }
-
-    #[test]
-    fn a_forced_deployment_rolled_back_before_the_first_poll_fails() {
-        let mut forced = deployment("ecs-svc/2", "PRIMARY", "web:1");
-        forced.created_at = Some(prost_types::Timestamp { seconds: 200, nanos: 0 });
-        let mut watch = Watch { awaited: Some(forced), ..Watch::default() };
-        let back = service(3, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
-        assert!(matches!(watch.evaluate(&back), Verdict::Failed(_)));
-    }
-
-    #[test]
-    fn a_crash_loop_ends_the_wait_if_it_continues() {
-        let mut service = service(0, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
-        let mut watch = Watch::default();
-        service.deployments[0].failed_attempts = Some(FAILED_ATTEMPTS);
-        assert_eq!(watch.evaluate(&service), Verdict::Waiting);
-        service.deployments[0].failed_attempts = Some(FAILED_ATTEMPTS + 1);
-        assert!(matches!(watch.evaluate(&service), Verdict::Failed(_)));
-    }
-
-    #[test]
-    fn a_failed_deployment_ends_the_wait() {
-        let mut failed = deployment("ecs-svc/2", "PRIMARY", "web:2");
-        failed.rollout_state = Some(DeploymentRolloutState::Failed.into());
-        failed.rollout_state_reason =
-            Some("ECS deployment circuit breaker: tasks failed to start.".to_owned());
-        let expected = "deployment of web:2: ECS deployment circuit breaker: tasks failed to start.";
-        let verdict = Watch::default().evaluate(&service(0, vec![failed]));
-        assert_eq!(verdict, Verdict::Failed(expected.to_owned()));
-    }
-
-    #[test]
-    fn stabilising_on_the_old_revision_fails_the_wait() {
-        let mut watch = Watch::default();
-        let new = deployment("ecs-svc/2", "PRIMARY", "web:2");
-        assert_eq!(watch.evaluate(&service(1, vec![new])), Verdict::Waiting);
-        let back = deployment("ecs-svc/3", "PRIMARY", "web:1");
-        assert!(
-            matches!(watch.evaluate(&service(3, vec![back])), Verdict::Failed(reason) if reason.contains("web:1 instead of web:2"))
-        );
-    }
-
-    #[test]
-    fn deleting_the_service_fails_the_wait() {
-        let mut gone = service(3, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
-        gone.status = Some("DRAINING".to_owned());
-        assert!(matches!(Watch::default().evaluate(&gone), Verdict::Failed(_)));
-    }
-
-    #[test]
-    fn only_events_of_this_deployment_are_shown_and_only_once() {
-        let event = |id: &str, seconds| ServiceEvent {
-            id: Some(id.to_owned()),
-            created_at: Some(prost_types::Timestamp { seconds, nanos: 0 }),
-            message: Some(id.to_owned()),
-        };
-        let mut watch = Watch::default();
-        let mut service = service(1, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
-        service.events = vec![event("b", 101), event("a", 100), event("before", 99)];
-        let ids =
-            |events: Vec<ServiceEvent>| events.iter().map(|event| event.id().to_owned()).collect::<Vec<_>>();
-        assert_eq!(ids(watch.new_events(&service)), ["a", "b"]);
-        service.events.insert(0, event("c", 102));
-        assert_eq!(ids(watch.new_events(&service)), ["c"]);
-        assert!(watch.new_events(&service).is_empty());
-        let mut watch = Watch::new(103_500, EventScope::SinceNow);
-        service.events.insert(0, event("d", 103));
-        assert_eq!(ids(watch.new_events(&service)), ["d"]);
-    }
-
-    #[test]
-    fn the_progress_line_shows_task_counts_and_the_deployment() {
-        let new = deployment("ecs-svc/2", "PRIMARY", "web:2");
-        let old = deployment("ecs-svc/1", "ACTIVE", "web:1");
-        assert_eq!(
-            line(&service(2, vec![new.clone(), old])),
-            "web: 2/3 running, 1 pending, deploying web:2 (1/3)"
-        );
-        assert_eq!(line(&service(3, vec![new.clone()])), "web: 3/3 running");
-        let after_a_loss = Service { lost_count: Some(1), ..service(2, vec![new]) };
-        assert_eq!(line(&after_a_loss), "web: 2/3 running, 1 pending, 1 lost");
-    }
-}
+mod tests;

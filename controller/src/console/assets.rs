@@ -42,6 +42,7 @@ const FILES: &[(&str, &[u8])] = &files![
     "clusters.js",
     "conditions.js",
     "definitions.js",
+    "diagnosis.js",
     "domains.js",
     "environment.js",
     "explain.js",

@@ -6,6 +6,7 @@ mod cluster;
 mod container_instance;
 mod daemon;
 pub(super) mod definition;
+pub(crate) mod diagnosis;
 pub(super) mod execute_command;
 mod express_gateway_service;
 mod gateway;

@@ -16,8 +16,10 @@ use tonic::{Request, Response};
 use self::access::{Access, invalid};
 use self::submission::{Mode, Submission};
 use crate::api::handlers::{Handlers, RpcResult};
+use crate::services::ecs::diagnosis::Reader;
 
 mod access;
+mod bake;
 mod calls;
 mod journal;
 mod record;
@@ -101,6 +103,7 @@ impl Projects for Handlers {
         &self,
         request: Request<pb::DescribeReleaseRequest>,
     ) -> RpcResult<pb::DescribeReleaseResponse> {
+        let reader = Reader::of(&request);
         let (_, extensions, request) = request.into_parts();
         let access = Access::new(self, &extensions, &request.cluster)?;
         let view = access.view().await?;
@@ -116,22 +119,25 @@ impl Projects for Handlers {
         };
         // Without a change, the response is the release as it is.
         drop(tokio::time::timeout(WAIT_FOR_CHANGE, views.wait_for(has_changed)).await);
-        Ok(Response::new(pb::DescribeReleaseResponse {
-            release: Some(render::release(key, &release, &view)),
-        }))
+        let release = Some(render::diagnosed(key, &release, &access.calls.view(), &reader));
+        Ok(Response::new(pb::DescribeReleaseResponse { release }))
     }
 
     async fn list_releases(
         &self,
         request: Request<pb::ListReleasesRequest>,
     ) -> RpcResult<pb::ListReleasesResponse> {
+        let reader = Reader::of(&request);
         let (_, extensions, request) = request.into_parts();
         let access = Access::new(self, &extensions, &request.cluster)?;
         let (view, mut releases) = (access.view().await?, Vec::new());
         if let Some((key, project)) = access.project(&view, &request.project)? {
             let visible = project.releases.iter().rev().filter(|it| access.may_read(it));
             releases.extend(
-                visible.map(|it| pb::Release { notes: Vec::new(), ..render::release(key, it, &view) }),
+                visible.map(|it| pb::Release {
+                    notes: Vec::new(),
+                    ..render::diagnosed(key, it, &view, &reader)
+                }),
             );
         }
         Ok(Response::new(pb::ListReleasesResponse { releases }))

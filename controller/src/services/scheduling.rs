@@ -13,6 +13,7 @@ use tonic::{Request, Response};
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply, RpcResult, ScopedRequest as _, note_cluster};
 use crate::config::region::SelectedRegion;
+use crate::services::ecs::diagnosis::{self, Reader};
 use crate::services::ecs::render::container_instance::{self as instance, Include};
 
 pub(super) mod definition;
@@ -24,10 +25,15 @@ pub(super) mod what_if;
 
 impl Scheduler for Handlers {
     fn explain(&self, request: Request<pb::ExplainRequest>) -> Reply<'_, pb::ExplainResponse> {
+        let reader = Reader::of(&request);
         self.decide(
             request,
             |request, view, admission| Ok((explain(request, view, admission)?, None)),
-            |done| Ok(render::explanation(&done.subject, &done.view)),
+            move |done| {
+                let service = done.subject.service.as_ref().and_then(|key| done.view.service(key));
+                let diagnosis = service.and_then(|service| diagnosis::render(service, &done.view, &reader));
+                Ok(pb::ExplainResponse { diagnosis, ..render::explanation(&done.subject, &done.view) })
+            },
         )
     }
 

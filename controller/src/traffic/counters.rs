@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use berth_proto::latency::BUCKETS;
 use berth_proto::traffic::v1 as pb;
 
+/// The most counts of single targets that wait for the leader, for each group. Further ones are dropped, which leaves a sample.
+const RELAYED_TARGETS: usize = 200;
+
 /// The request counters of one region's target groups and load balancers, keyed by ARN.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
@@ -19,6 +22,18 @@ impl Counters {
     /// Adds the counter increases that a proxy's report contains.
     pub(super) fn add(&mut self, report: &pb::Report) {
         self.add_since(report, &pb::Report::default());
+    }
+
+    /// Like [`Self::add`], and keeps the responses of each target for the leader, which judges versions by them.
+    pub(super) fn add_with_targets(&mut self, report: &pb::Report) {
+        self.add(report);
+        for group in report.target_groups.iter().filter(|group| !group.targets.is_empty()) {
+            let sum = self.groups.entry(group.arn.clone()).or_default();
+            sum.arn.clone_from(&group.arn);
+            sum.targets.extend(
+                group.targets.iter().take(RELAYED_TARGETS.saturating_sub(sum.targets.len())).cloned(),
+            );
+        }
     }
 
     /// Adds the counter increases between two full reports of a proxy.

@@ -109,7 +109,7 @@ impl ProxyRegistry {
             self.counters.entry(region.clone()).or_default().add_since(&report, &known.full_report);
             known.full_report = pb::Report { region, proxy_id: id.to_owned(), ..report };
         } else if !report.target_groups.is_empty() || !report.load_balancers.is_empty() {
-            self.counters.entry(region).or_default().add(&report);
+            self.counters.entry(region).or_default().add_with_targets(&report);
         }
         true
     }

@@ -134,7 +134,9 @@ impl ProxyReports {
     pub fn observe(&self, statuses: Vec<ProxyStatus>, counters: &[pb::Report]) -> Vec<String> {
         let mut reports = self.reports.lock();
         for report in counters {
-            reports.regions.entry(report.region.clone()).or_default().counters.add(report);
+            let region = reports.regions.entry(report.region.clone()).or_default();
+            region.counters.add(report);
+            report.target_groups.iter().for_each(|group| region.planner.count_responses(group));
         }
         statuses.into_iter().filter_map(|status| reports.apply_status(status).err()).collect()
     }
@@ -268,6 +270,7 @@ impl ProxyReports {
         let region = reports.regions.entry(view.scope().region.clone()).or_default();
         let plan = region.planner.plan(view, level, now);
         if region.swept.get_or_insert_with(Instant::now).elapsed() > SWEEP_INTERVAL {
+            region.planner.sweep();
             let (planner, scope) = (&region.planner, view.scope());
             region.counters.groups.retain(|arn, _| planner.is_served(arn));
             region.counters.balancers.retain(|arn, _| view.elb().balancer(arn, scope).is_some());

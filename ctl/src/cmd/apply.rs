@@ -81,6 +81,9 @@ pub(crate) struct Apply {
     /// Wait, and return to the last good release if this one fails or exceeds --timeout
     #[arg(long)]
     rollback_on_failure: bool,
+    /// How long to watch each new version after it has become stable, and roll it back if it fails [default: 1m]
+    #[arg(long, value_parser = crate::time::parse_duration, value_name = "TIME")]
+    bake_time: Option<std::time::Duration>,
     /// Print the merged configuration as JSON, without contacting a cluster
     #[arg(long)]
     print_config: bool,
@@ -159,6 +162,7 @@ impl Apply {
             no_build: self.no_build,
             dry_run: self.dry_run,
             rollback_on_failure: self.rollback_on_failure,
+            bake_time: self.bake_time,
             selection: self.selection.clone(),
             volumes: self.volumes.clone(),
             wait: self.wait.clone(),
@@ -174,6 +178,7 @@ impl Apply {
             (!self.capacity_provider.is_empty(), "--capacity-provider"),
             (self.no_build, "--no-build"),
             (self.rollback_on_failure, "--rollback-on-failure"),
+            (self.bake_time.is_some(), "--bake-time"),
         ];
         match given.iter().find(|(is_given, _)| *is_given) {
             Some((_, flag)) => Err(Failure::usage(format!("{flag} is not supported for {input}"))),

@@ -40,7 +40,7 @@ pub(crate) struct Task {
     placement_constraint: Vec<PlacementConstraint>,
 }
 
-/// Explain where the next task of a service would be placed, or why it cannot be placed
+/// Explain why a service does not work, and where its next task would be placed
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berth service explain web")]
 pub(crate) struct Service {

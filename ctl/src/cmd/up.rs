@@ -113,6 +113,9 @@ pub(crate) struct Up {
     /// If the deployment fails or times out, return to the version before it
     #[arg(long)]
     rollback_on_failure: bool,
+    /// How long to watch each new version after it has become stable, and roll it back if it fails [default: 1m]
+    #[arg(long, value_parser = parse_duration, value_name = "TIME")]
+    bake_time: Option<Duration>,
     /// Maximum time to wait; exits with 4 on timeout
     #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
     timeout: Duration,
@@ -255,7 +258,10 @@ impl Up {
             cluster: session.cluster.clone(),
             project: format!("service/{}", self.name),
             content: Some(ProjectContent { express: Some(express), ..Default::default() }),
-            options: Some(submit::options(self.folder.as_deref(), self.timeout, self.rollback_on_failure)),
+            options: Some(berth_proto::admin::v1::ReleaseOptions {
+                bake_seconds: self.bake_time.map(submit::seconds),
+                ..submit::options(self.folder.as_deref(), self.timeout, self.rollback_on_failure)
+            }),
             ..Default::default()
         })
     }

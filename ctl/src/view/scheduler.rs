@@ -9,7 +9,9 @@ use crate::time::date_time;
 
 /// Formats a placement explanation: its summary, and the number of instances that rejected the task for each reason.
 pub(crate) fn explanation(response: &ExplainResponse) -> String {
-    let mut text = terminal::one_line(&response.summary);
+    let diagnosis = response.diagnosis.iter().flat_map(super::diagnosis::lines);
+    let mut text: String = diagnosis.map(|line| line + "\n").collect();
+    text.push_str(&terminal::one_line(&response.summary));
     if !response.groups.is_empty() {
         text.push_str(&format!("\nRejected by {}.", groups(&response.groups)));
     }

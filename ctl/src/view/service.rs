@@ -122,6 +122,7 @@ pub(crate) fn details(
         .field("Tags", tags(&service.tags));
     super::scaling::sleep_fields(&mut details, service);
     details
+        .lines("Diagnosis", service.diagnosis.iter().flat_map(super::diagnosis::lines).collect())
         .table("Deployments", deployments(&service.deployments, now_unix_ms))
         .lines("Waiting", service.deployments.iter().filter_map(|one| waiting(one, now_unix_ms)).collect())
         .lines(

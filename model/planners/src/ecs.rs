@@ -11,6 +11,7 @@ use berth_types::ecs::task::{StopCode, Task};
 
 use crate::Plan;
 
+pub mod diagnosis;
 pub mod disruption;
 pub mod instance;
 pub mod reaper;

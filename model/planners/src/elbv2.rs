@@ -2,5 +2,6 @@
 
 pub mod address;
 pub mod checkers;
+pub mod responses;
 pub mod target_health;
 pub mod votes;

@@ -90,6 +90,14 @@ impl Plan {
 
 // === impl Policy ===
 
+impl Policy {
+    /// Returns how long a project's new version must run before a healthy task is stopped for it. The default of 12 s
+    /// covers a version that exits within ten seconds, and the report of that.
+    pub fn proof_time(&self) -> Duration {
+        self.healthy_after * 12 / 5
+    }
+}
+
 impl Default for Policy {
     fn default() -> Self {
         Self {

@@ -11,7 +11,7 @@ use berth_state::ecs::view::task_count::{self, TaskCounts};
 use berth_state::ecs::view::{fargate, name};
 use berth_state::state::State;
 use berth_types::core::error::ApiError;
-use berth_types::core::id::{ClusterName, InstanceId, TaskId};
+use berth_types::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::capacity_provider::{Distribution, pool};
 use berth_types::ecs::placement::rejection::{InstanceRejection, PlacementFailure};
@@ -33,6 +33,8 @@ mod holders;
 pub struct Explanation {
     /// The cluster whose instances were checked.
     pub cluster: ClusterName,
+    /// The service that is explained, if the subject is one.
+    pub service: Option<ServiceKey>,
     /// A summary in one or two sentences.
     pub summary: String,
     /// The instance on which the next identical task would be placed, if any.
@@ -61,7 +63,7 @@ pub fn explain(
         Some(explain_request::Subject::Service(reference)) => {
             let key = name::service(reference, &cluster, view)?;
             let service = view.service(&key).ok_or_else(ApiError::service_not_found)?;
-            of_service(view, service, admission.now)
+            Ok(Explanation { service: Some(key), ..of_service(view, service, admission.now)? })
         }
         Some(explain_request::Subject::Task(reference)) => {
             let id = name::task(reference, &cluster, view)?;
@@ -154,6 +156,7 @@ fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, Api
         let response =
             TrialPlacement { chosen: None, instance_results: Rejections::default(), holders: String::new() };
         return Ok(Explanation {
+            service: None,
             decision,
             ..response.explanation(&task.cluster, describe_placement(view, task), None)
         });
@@ -373,6 +376,7 @@ impl TrialPlacement {
         recorded: Option<PlacementFailure>,
     ) -> Explanation {
         Explanation {
+            service: None,
             cluster: cluster.clone(),
             summary: summary + &self.holders,
             chosen: self.chosen,

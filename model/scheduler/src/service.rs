@@ -58,12 +58,14 @@ pub mod quarantine;
 mod quota;
 mod rollout;
 mod routing;
+mod stand_in;
 mod standby;
 pub(super) mod start;
 mod stop;
 mod stop_first;
 mod task_sets;
 mod traffic_shift;
+mod trial;
 
 /// The retry interval after a task could not be placed. An instance that gains capacity wakes the service's planner
 /// regardless.
@@ -152,7 +154,7 @@ impl<'a> Planner<'a, '_> {
         let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, only);
         let counts = census.counts();
         self.stop_stray_hooks();
-        if self.plan_rollout(&census, &counts) || self.fall_back(&census) {
+        if self.plan_rollout(&census, &counts) || self.fall_back(&census) || self.start_stand_ins(&census) {
             return;
         }
         let (mut texts, steps, is_waiting) = self.start_and_stop_tasks(&census);
@@ -345,6 +347,8 @@ impl<'a> Planner<'a, '_> {
             deployment.status != DeploymentStatus::Primary
                 && deployment.id != self.primary.id
                 && !self.keeps_old()
+                && (is_done
+                    || stand_in::deployment(service).is_none_or(|earlier| earlier.id != deployment.id))
                 && (is_done || !inventory.deployments.contains(&deployment.id))
         };
         advance.ended = service.deployments.iter().filter(is_over).map(|deployment| deployment.id).collect();
@@ -384,17 +388,7 @@ fn completed(id: DeploymentId) -> (DeploymentId, Rollout, String) {
 }
 
 fn advance(service: &Service) -> AdvanceService {
-    AdvanceService {
-        key: service.key.clone(),
-        generation: service.generation,
-        rollouts: Vec::new(),
-        ended: Vec::new(),
-        steady: false,
-        retire: false,
-        events: Vec::new(),
-        desired_count: None,
-        steps: Vec::new(),
-    }
+    AdvanceService::of(service)
 }
 
 fn push_stops(plan: &mut Plan, service: &Service, tasks: &[TaskId], reason: &str) {

@@ -25,7 +25,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 32;
+pub const SUPPORTED: u32 = 33;
 
 // === impl Installation ===
 
@@ -147,6 +147,11 @@ impl Command {
     /// Returns the lowest feature level at which the command may be written to the log.
     pub fn level(&self) -> u32 {
         match self {
+            Self::AdvanceService(advance)
+                if advance.steps.iter().any(|step| matches!(step, RolloutStep::Trial(..))) =>
+            {
+                berth_types::ecs::service::trial::LEVEL
+            }
             Self::RequireService(..) => berth_types::ecs::service::TRANSACTION_LEVEL,
             Self::CreateService(service) if service.spec.fellow_writers.is_some() => {
                 berth_types::volume::FELLOWS_LEVEL
@@ -166,7 +171,7 @@ impl Command {
                 room::LEVEL
             }
             // The settings that `IgnoreHardening` admits can be stored only after it.
-            Self::Project(_) => berth_types::project::LEVEL,
+            Self::Project(command) => command.level(),
             Self::Placeholder(_) | Self::Access(berth_types::access::Command::IgnoreHardening(_)) => {
                 berth_types::placeholder::LEVEL
             }

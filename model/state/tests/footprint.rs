@@ -57,6 +57,7 @@ fn observed(number: usize) -> Observed {
             bindings: Vec::new(),
             health: Health::Unknown,
             last_log_lines: Vec::new(),
+            evidence: None,
         }],
         pull_started_at: at(10),
         pull_stopped_at: at(20),

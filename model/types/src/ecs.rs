@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod command;
 pub mod container_instance;
 pub mod daemon;
+pub mod diagnosis;
 pub mod domain;
 pub mod environment_file;
 pub mod gateway;

@@ -137,6 +137,7 @@ pub fn task(number: u128, on: u128, definition: &TaskDefinition, group: &str) ->
         images: None,
         unhealthy_at: None,
         standing: None,
+        first_served_at: None,
         network: None,
     }
 }

@@ -11,6 +11,7 @@ use crate::core::id::{
     ClusterName, DeploymentId, Generation, HookId, ServiceKey, ServiceName, TaskDefinitionKey,
 };
 use crate::core::time::Timestamp;
+use crate::ecs::service::trial::{self, BakePolicy};
 
 pub mod limits;
 
@@ -67,6 +68,9 @@ pub struct Release {
     pub waiting: String,
     /// Whether it has made all its changes.
     pub is_applied: bool,
+    /// Whether its services have become stable, and it waits for their bake time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_baking: bool,
     pub ending: Option<Ending>,
 }
 
@@ -136,7 +140,28 @@ pub enum Edit {
     Notes(Vec<String>),
     Waiting(String),
     Applied,
+    /// Follows `Deployed`. Gives the service this policy, and puts its deployment on trial unless the release is a rollback.
+    Judge {
+        service: String,
+        policy: BakePolicy,
+    },
+    /// Begins the wait for the bake time, which the release's timeout does not limit.
+    Bake {
+        deadline: Timestamp,
+    },
     End(Ending),
+}
+
+// === impl Command ===
+
+impl Command {
+    pub fn level(&self) -> u32 {
+        let is_of_trial = |edit: &Edit| matches!(edit, Edit::Judge { .. } | Edit::Bake { .. });
+        match self {
+            Self::Edit { edits, .. } if edits.iter().any(is_of_trial) => trial::LEVEL,
+            Self::Begin { .. } | Self::Edit { .. } | Self::Delete { .. } => LEVEL,
+        }
+    }
 }
 
 // === impl Key ===

@@ -21,6 +21,14 @@ pub(crate) struct GroupCounters {
     latency_us: AtomicU64,
 }
 
+/// The responses of one target since they were last reported, by which the controllers judge its version.
+#[derive(Debug, Default)]
+pub(crate) struct TargetCounters {
+    /// Two separate counts, so that a report between two increments cannot split a response.
+    good: AtomicU64,
+    errors: AtomicU64,
+}
+
 /// The number of error responses that the proxy generated for a load balancer, by HTTP status.
 #[derive(Debug, Default)]
 pub(crate) struct ErrorCounters(Mutex<BTreeMap<u32, u64>>);
@@ -110,7 +118,25 @@ impl GroupCounters {
             unreachable: count(&self.unreachable),
             latencies,
             latency_us: count(&self.latency_us),
+            targets: Vec::new(),
         }
+    }
+}
+
+// === impl TargetCounters ===
+
+impl TargetCounters {
+    /// Status 503 is no error here, because an application uses it on purpose, as for maintenance.
+    pub(crate) fn count(&self, status: Option<u16>) {
+        let counter = if matches!(status, None | Some(500 | 502 | 504)) { &self.errors } else { &self.good };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the counts and starts again at zero, unless there are none.
+    pub(crate) fn take(&self, address: std::net::SocketAddr) -> Option<wire::TargetResponses> {
+        let errors = self.errors.swap(0, Ordering::Relaxed);
+        let responses = self.good.swap(0, Ordering::Relaxed) + errors;
+        (responses > 0).then(|| wire::TargetResponses { address: address.to_string(), responses, errors })
     }
 }
 
@@ -130,6 +156,16 @@ impl ErrorCounters {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_server_errors_and_missing_responses_count_against_a_target() {
+        let (counters, address) = (TargetCounters::default(), "10.0.0.1:80".parse().unwrap());
+        for status in [Some(200), Some(404), Some(503), Some(500), Some(502), Some(504), None] {
+            counters.count(status);
+        }
+        assert_eq!(counters.take(address).map(|counted| (counted.errors, counted.responses)), Some((4, 7)));
+        assert_eq!(counters.take(address), None);
+    }
 
     #[test]
     fn responses_are_counted_by_status_class_and_latency() {

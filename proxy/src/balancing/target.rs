@@ -11,6 +11,7 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::balancing::counters::TargetCounters;
 use crate::balancing::outlier::OutlierDetector;
 use crate::balancing::pool::Pool;
 use crate::balancing::signal::Signal;
@@ -36,6 +37,10 @@ pub(crate) struct Target {
     pub(crate) pool: Pool,
     /// Whether health checks start with a PROXY protocol header.
     pub(crate) expects_proxy_header: AtomicBool,
+    /// The group's settings `verifies_targets` and `reports_early`. A change of these must not replace the target.
+    pub(crate) is_verified: AtomicBool,
+    pub(crate) reports_early: AtomicBool,
+    pub(crate) counters: TargetCounters,
     /// Triggered when the target is removed, which stops its health checks.
     pub(crate) scope: Shutdown,
     signal: Arc<Signal>,
@@ -97,6 +102,9 @@ impl Target {
             is_draining: AtomicBool::new(false),
             pool: Pool::default(),
             expects_proxy_header: AtomicBool::new(false),
+            is_verified: AtomicBool::new(false),
+            reports_early: AtomicBool::new(false),
+            counters: TargetCounters::default(),
             scope,
             signal,
         }
@@ -130,12 +138,19 @@ impl Target {
         }
     }
 
+    /// Counts the end of a request, with the target's status or without a response.
+    pub(crate) fn count_response(&self, status: Option<u16>) {
+        if self.is_verified.load(Ordering::Relaxed) {
+            self.counters.count(status);
+        }
+    }
+
     /// Records the result of this proxy's health checks.
     pub(crate) fn set_health(&self, health: TargetHealth, detail: String) {
         let mut state = self.state.write();
-        state.detail = detail;
+        let has_new_detail = std::mem::replace(&mut state.detail, detail) != state.detail;
         let was_ready_early = std::mem::take(&mut state.is_ready_early);
-        if std::mem::replace(&mut state.health, health) != health || was_ready_early {
+        if std::mem::replace(&mut state.health, health) != health || was_ready_early || has_new_detail {
             self.update_eligibility(&mut state);
             self.signal.report();
         }

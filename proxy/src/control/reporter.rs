@@ -49,7 +49,7 @@ impl Reporter {
             }
             let mut before = self.targets.remove(&arn).unwrap_or_default();
             for (address, target) in &now {
-                if before.remove(address).is_none_or(|before| before.health != target.health) {
+                if before.remove(address).is_none_or(|before| before != *target) {
                     targets.push(target.clone());
                 }
             }
@@ -67,7 +67,14 @@ impl Reporter {
         let routes = traffic.routes();
         self.groups.retain(|arn, _| routes.groups.contains_key(arn));
         for (arn, group) in routes.groups.iter().filter(|(_, group)| group.counters.requests() > 0) {
-            if self.groups.get(arn).is_some_and(|before| group.counters.is_unchanged_since(before)) {
+            let mut targets = Vec::new();
+            if group.config().verifies_targets {
+                targets
+                    .extend(group.targets().iter().filter_map(|target| target.counters.take(target.address)));
+            }
+            let is_unchanged =
+                self.groups.get(arn).is_some_and(|before| group.counters.is_unchanged_since(before));
+            if is_unchanged && targets.is_empty() {
                 continue;
             }
             let now = group.counters.report(arn);
@@ -81,6 +88,7 @@ impl Reporter {
                 latencies: increases(&now.latencies, &before.latencies),
                 latency_us: now.latency_us.saturating_sub(before.latency_us),
                 arn: now.arn,
+                targets,
             });
         }
         self.balancers.retain(|arn, _| routes.error_counters.contains_key(arn));

@@ -2,17 +2,20 @@
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use berth_process::shutdown::Shutdown;
+use berth_proto::convention::unexpected_status;
 use berth_proto::traffic::v1::{HealthCheck, Protocol, TargetHealth};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::balancing::target::Target;
@@ -34,6 +37,12 @@ const NO_MESSAGE: &[u8] = &[0; 5];
 /// The maximum number of body bytes that are read to reach a gRPC response's trailers.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
+/// How long after its port has opened a target passes without showing that it accepts connections. A few servers never close one.
+const ACCEPT_WAIT: Duration = Duration::from_secs(60);
+
+/// How long a new target may fail its checks before that is reported, in a group that `reports_early`.
+const EARLY_REPORT: Duration = Duration::from_secs(4);
+
 /// The initial timing of a target's health checks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Start {
@@ -45,12 +54,34 @@ pub(crate) struct Start {
 
 /// Checks a target until the future is dropped. A simulated proxy opens no connection, and every check passes.
 pub(crate) async fn watch(target: &Target, start: Start, is_simulated: bool) {
+    if target.check.path.is_empty() && !start.is_established && !is_simulated {
+        return Box::pin(watch_port(target, start)).await;
+    }
     schedule(
         target,
         start,
         || async move { if is_simulated { Ok(()) } else { check_once(target, None).await } },
     )
     .await;
+}
+
+/// Checks a new target whose check only connects. The kernel completes a connection for a server that is still loading its
+/// application, and may fail to. So a project's target must first show that it accepts connections.
+async fn watch_port(target: &Target, start: Start) {
+    let (has_accepted, opened_at) = (AtomicBool::new(false), OnceLock::new());
+    let probe = || async {
+        let mut stream = connect(target, None).await?;
+        let is_overdue = opened_at.get_or_init(Instant::now).elapsed() >= ACCEPT_WAIT;
+        if has_accepted.load(Ordering::Relaxed) || is_overdue || !target.is_verified.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        // A server that has accepted the connection reads its end, and then closes it or sends an error.
+        stream.shutdown().await.map_err(failed)?;
+        stream.read(&mut [0]).await.map(drop).map_err(failed)?;
+        has_accepted.store(true, Ordering::Relaxed);
+        Ok(())
+    };
+    schedule(target, start, probe).await;
 }
 
 /// Runs the health checks of a target. A new target is checked more often than the group's interval, and its first
@@ -71,7 +102,9 @@ async fn schedule<F: Future<Output = Result<(), String>>>(
     }
     loop {
         let is_new = is_starting && !start.is_established;
-        let may_fail = is_new && registered.elapsed() < start_period;
+        let reports_early = target.reports_early.load(Ordering::Relaxed);
+        let may_fail =
+            is_new && registered.elapsed() < if reports_early { EARLY_REPORT } else { start_period };
         let requested = timeout(millis(check.timeout_ms), probe()).await;
         let seen = requested.unwrap_or_else(|_| Err("Request timed out".to_owned()));
         (good, bad) = if seen.is_ok() { (good.saturating_add(1), 0) } else { (0, bad.saturating_add(1)) };
@@ -107,11 +140,13 @@ pub(crate) async fn passes(target: &Target, connect_timeout: Duration) -> bool {
     )
 }
 
-async fn check_once(target: &Target, connect_timeout: Option<Duration>) -> Result<(), String> {
-    let (check, scope, mut address) = (&target.check, &target.scope, target.address);
-    if let Ok(port @ 1..) = u16::try_from(check.port) {
-        address.set_port(port);
-    }
+fn checked_address(target: &Target) -> SocketAddr {
+    let port = u16::try_from(target.check.port).ok().filter(|port| *port > 0);
+    port.map_or(target.address, |port| SocketAddr::new(target.address.ip(), port))
+}
+
+async fn connect(target: &Target, connect_timeout: Option<Duration>) -> Result<TcpStream, String> {
+    let address = checked_address(target);
     let connected = match connect_timeout {
         Some(limit) => timeout(limit, connect_tcp(address)).await.map_err(failed)?,
         None => connect_tcp(address).await,
@@ -120,6 +155,12 @@ async fn check_once(target: &Target, connect_timeout: Option<Duration>) -> Resul
     if target.expects_proxy_header.load(Ordering::Relaxed) {
         stream.write_all(proxy_protocol::LOCAL).await.map_err(failed)?;
     }
+    Ok(stream)
+}
+
+async fn check_once(target: &Target, connect_timeout: Option<Duration>) -> Result<(), String> {
+    let (check, scope, address) = (&target.check, &target.scope, checked_address(target));
+    let stream = connect(target, connect_timeout).await?;
     if check.path.is_empty() {
         return Ok(());
     }
@@ -188,7 +229,7 @@ async fn check_status(response: Response<Incoming>, check: &HealthCheck) -> Resu
         }
     };
     let is_expected = check.expected.iter().any(|codes| (codes.first..=codes.last).contains(&code));
-    if is_expected { Ok(()) } else { Err(format!("Health checks failed with these codes: [{code}]")) }
+    if is_expected { Ok(()) } else { Err(unexpected_status::text(code)) }
 }
 
 /// Returns the gRPC status of a response. It is in the headers if the response has no message, and otherwise in the

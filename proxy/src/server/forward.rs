@@ -255,10 +255,12 @@ async fn forward(
         if let Some(record) = record {
             record.set_target(target);
         }
+        let is_bare = body.is_end_stream();
         let began = Instant::now();
         match attempt((sent, spelling), body, connection, (busy, &pace), interim).await {
             Attempt::Responded(response, busy) => {
                 group.counters.count_response(response.status().as_u16(), began.elapsed());
+                target.count_response(Some(response.status().as_u16()));
                 if let Some(judge) = &target.passive_health {
                     judge.record_outcome(!response.status().is_server_error());
                 }
@@ -270,15 +272,25 @@ async fn forward(
                 ties.write(response.headers_mut());
                 return Ok(response);
             }
-            Attempt::Failed(fault) => return Err(fault),
+            Attempt::Failed(fault) => {
+                // A client that abandons its upload also fails an attempt, which says nothing about the target.
+                if is_bare {
+                    target.count_response(None);
+                }
+                return Err(fault);
+            }
             Attempt::NotSent(whole) => body = whole,
             // Do not retry a second time: a request that has crashed two targets would crash all the others too.
-            Attempt::NoResponse { .. } if is_repeated => return Err(ProxyError::BadGateway),
+            Attempt::NoResponse { .. } if is_repeated => {
+                target.count_response(None);
+                return Err(ProxyError::BadGateway);
+            }
             Attempt::NoResponse { body: whole, was_reused } => {
                 if was_reused {
                     suspect = Some(Arc::clone(target));
-                } else if let Some(judge) = &target.passive_health {
-                    judge.record_outcome(false);
+                } else {
+                    target.count_response(None);
+                    target.passive_health.iter().for_each(|judge| judge.record_outcome(false));
                 }
                 (body, is_repeated) = (whole, true);
                 tried.push(target.address);

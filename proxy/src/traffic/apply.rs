@@ -125,6 +125,8 @@ impl Traffic {
                 }
             };
             target.expects_proxy_header.store(reported.tells_client, Ordering::Relaxed);
+            target.is_verified.store(reported.verifies_targets, Ordering::Relaxed);
+            target.reports_early.store(reported.reports_early, Ordering::Relaxed);
             target.set_verdict(reported.has_verdicts && !not_healthy.contains(text));
             // If the health check settings have just changed, the target health that the controller reports comes from
             // the old check, so it is not trusted.

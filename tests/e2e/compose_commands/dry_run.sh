@@ -43,7 +43,7 @@ project 'mem_reservation: 64g'
 says 5 'A new task needs 65536 MiB' compose up --wait
 project 'platform: linux/arm64'
 says 5 'no host has that architecture' compose up --wait
-says 4 'not stable.*no host can take a task.*arm64' berth service wait shop-web --timeout 1s
+says 4 'not stable.*its image is built for arm64' berth service wait shop-web --timeout 1s
 
 says 1 'nothing was deleted' as "$deployer" compose down --volumes
 says 0 'shop-db +ACTIVE' berth service list

@@ -25,8 +25,9 @@ prints unhealthy health worker
 good=$(compose ps -q web)
 
 project broken 2
-says 5 'shop-web did not become healthy: it is unhealthy' compose up --wait
-prints 'healthy unhealthy' health web
+says 5 'web fails its image.s HEALTHCHECK.*rolled back to shop-web:1' compose up --wait
+for _ in $(seq 60); do [ "$(health web)" = healthy ] || sleep 1; done
+prints healthy health web
 compose ps -q --status running web | grep -qF "$good" || fail 'the broken version has replaced the good one'
 
 project broken 2 'healthcheck: {disable: true}'

@@ -58,8 +58,8 @@ wait
 volume=$(berth volume list -o name | grep ^shop)
 
 echo 'services: {db: {x-berth: {backup: {command: "echo hunter$$((1+1)) >&2; exit 1"}}}, web: {x-berth: {domain_port: 81}}}' >compose.override.yaml
-says 4 'health check of port 81 fails' as "$deployer" compose up --wait --wait-timeout 60
-says 4 'nothing listens on that port' berth service wait shop-web --timeout 1s
+says 4 'listens on 0.0.0.0:8080, but requests go to port 81' as "$deployer" compose up --wait --wait-timeout 60
+says 4 'make the application listen on 0.0.0.0:81' berth service wait shop-web --timeout 1s
 says 5 hunter2 as "$deployer" berth backup run "$volume"
 ok as "$stranger" berth --cluster other backup list -o json 2>seen
 ! grep -E 'hunter2|"default"' seen || fail 'another team sees the backup'

@@ -22,6 +22,13 @@ pub(super) async fn read(runtime: &dyn Runtime, runtime_id: &str) -> Vec<String>
     tokio::time::timeout(LAST_LOG_LINES_TIMEOUT, lines).await.unwrap_or_default()
 }
 
+/// Returns the end of some output, within the same limits.
+pub(super) fn last_lines(text: &str) -> Vec<String> {
+    let mut lines = Vec::from_iter(text.trim().lines().rev().take(LAST_LOG_LINES as usize).map(line));
+    lines.reverse();
+    lines
+}
+
 fn line(text: &str) -> String {
     let text = text.trim_end();
     let mut end = text.len().min(LAST_LOG_LINE_BYTES);

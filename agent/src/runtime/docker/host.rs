@@ -69,7 +69,7 @@ pub(super) fn image_directories(about: &SystemInfo) -> Vec<PathBuf> {
     places
 }
 
-fn architecture(name: &str) -> String {
+pub(super) fn architecture(name: &str) -> String {
     match name {
         "aarch64" | "arm64" => "arm64",
         "amd64" => "x86_64",

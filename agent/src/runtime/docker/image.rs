@@ -27,6 +27,8 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
         Err(error) => return Err(to_runtime_error(error)),
     };
     let has_health_check = has_health_check(&found);
+    let host = super::host::architecture(std::env::consts::ARCH);
+    let architecture = found.architecture.as_deref().and_then(berth_types::ecr::platform::host_of);
     let digests = found.repo_digests.unwrap_or_default();
     let repository = repository(reference);
     // A digest of another repository, as after `docker tag`, cannot be pulled under this name.
@@ -41,6 +43,7 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
         digest: builtin.or_else(|| digest.map(|(_, digest)| digest.to_owned())).unwrap_or_default(),
         is_builtin: !recorded.is_empty(),
         has_health_check,
+        foreign_architecture: architecture.filter(|own| *own != host),
     }))
 }
 

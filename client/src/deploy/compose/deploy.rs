@@ -8,9 +8,6 @@ use super::super::manifest::DesiredService;
 use super::dependencies::must_complete;
 use super::{Scope, entries, items, text};
 
-/// The health check grace period of Compose services. It is long because Compose never replaces an unhealthy container,
-/// so files give no hint of how long startup may take.
-const GRACE_PERIOD_S: i32 = 3_600;
 /// The maximum number of replicas. Source: ECS quotas, "Tasks per service".
 const MAX_REPLICAS: i32 = 5_000;
 
@@ -37,12 +34,13 @@ pub(super) fn map(scope: &mut Scope<'_>, desired_service: &mut DesiredService) {
     if replicas(service).is_none() {
         scope.error(format!("the number of replicas must be between 0 and {MAX_REPLICAS}"));
     }
-    request.health_check_grace_period_seconds = Some(GRACE_PERIOD_S);
+    request.health_check_grace_period_seconds = Some(berth_proto::convention::COMPOSE_GRACE_PERIOD_SECONDS);
     request.restart_policy = restart(scope);
     desired_service.is_one_shot = request.restart_policy.is_some()
         && (is_job(scope.services(), scope.key) || !is_server(scope.services(), scope.key));
     // The result must not change with the active profiles.
     desired_service.may_be_called = entries(scope.services()).count() + scope.project.disabled.len() > 1;
+    desired_service.keeps_failed_version = service["deploy"]["update_config"]["failure_action"] == "continue";
     request.placement_constraints = placement(scope);
     request.deployment_configuration = super::update_config::map(scope, desired_service.is_one_shot);
 }

@@ -232,7 +232,10 @@ fn assert_round_trip(name: &str, seed: u64) {
     let back = read(index, &document).unwrap_or_else(|error| {
         panic!("{name} with seed {seed}: {error} in {}", String::from_utf8_lossy(&document));
     });
-    let back = DynamicMessage::decode(descriptor, &*back).expect("the reader produces valid protobuf");
+    let decode =
+        |bytes: &[u8]| DynamicMessage::decode(descriptor.clone(), bytes).expect("the protobuf is valid");
+    // Protobuf does not tell an empty field from an absent one, unless the field is optional.
+    let (back, message) = (decode(&back), decode(&message.encode_to_vec()));
     assert_eq!(back, message, "{name} with seed {seed}: {}", String::from_utf8_lossy(&document));
 }
 

@@ -6,6 +6,7 @@ use berth_proto::ecs::v1::services_server::Services;
 use berth_validation::ecs::service as validate;
 use tonic::Request;
 
+use super::diagnosis::{self, Reader};
 use super::render::{Tags, service as render};
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply};
@@ -29,10 +30,17 @@ impl Services for Handlers {
         &self,
         request: Request<pb::DescribeServicesRequest>,
     ) -> Reply<'_, pb::DescribeServicesResponse> {
-        self.read(request, |request, view| {
+        let reader = Reader::of(&request);
+        self.read(request, move |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::ServiceField::Tags)?;
-            let services = found.into_iter().map(|service| render::service(service, view, tags)).collect();
+            let services = found
+                .into_iter()
+                .map(|service| pb::Service {
+                    diagnosis: diagnosis::render(service, view, &reader),
+                    ..render::service(service, view, tags)
+                })
+                .collect();
             Ok(pb::DescribeServicesResponse { services, failures })
         })
     }

@@ -5,9 +5,11 @@ use berth_proto::ecs::v1::service_deployments_server::ServiceDeployments;
 use berth_state::state::State;
 use berth_types::core::error::ApiError;
 use berth_types::core::id::{ServiceDeploymentId, ServiceKey};
+use berth_types::ecs::service::rollout::ServiceDeployment;
 use berth_validation::ecs::service_deployment as validate;
 use tonic::Request;
 
+use super::diagnosis::Reader;
 use super::render::service_deployment as render;
 use crate::api::handlers::{Handlers, Reply, RpcResult};
 
@@ -28,10 +30,19 @@ impl ServiceDeployments for Handlers {
         &self,
         request: Request<pb::DescribeServiceDeploymentsRequest>,
     ) -> Reply<'_, pb::DescribeServiceDeploymentsResponse> {
-        self.read(request, |request, view| {
+        let reader = Reader::of(&request);
+        self.read(request, move |request, view| {
             let (found, failures) = validate::describe(request, view)?;
-            let deployment =
-                |found: validate::ServiceItem<'_, _>| render::deployment(found.service, found.item, view);
+            let deployment = |found: validate::ServiceItem<'_, ServiceDeployment>| {
+                let mut message = render::deployment(found.service, found.item, view);
+                let failures = message.first_failure.as_mut().zip(found.item.first_failure.as_ref());
+                if let Some((shown, failure)) = failures
+                    && !reader.may_read(&found.service.key.cluster, &failure.task.to_string(), "")
+                {
+                    shown.last_log_lines.clear();
+                }
+                message
+            };
             let service_deployments = found.into_iter().map(deployment).collect();
             Ok(pb::DescribeServiceDeploymentsResponse { service_deployments, failures })
         })

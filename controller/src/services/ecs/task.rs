@@ -10,6 +10,7 @@ use berth_validation::MaybeAccepted;
 use berth_validation::ecs::task as validate;
 use tonic::Request;
 
+use super::diagnosis::Reader;
 use super::render::{Tags, task as render};
 use crate::api::error::Error;
 use crate::api::handlers::{Handlers, Reply, WriteResult};
@@ -52,10 +53,20 @@ impl Tasks for Handlers {
         &self,
         request: Request<pb::DescribeTasksRequest>,
     ) -> Reply<'_, pb::DescribeTasksResponse> {
-        self.read(request, |request, view| {
+        let reader = Reader::of(&request);
+        self.read(request, move |request, view| {
             let (found, failures) = validate::describe(request, view)?;
             let tags = Tags::if_included(&request.include, pb::TaskField::Tags)?;
-            let tasks = found.into_iter().map(|task| render::task(task, view, tags)).collect();
+            let mut tasks = Vec::new();
+            for task in found {
+                let mut message = render::task(task, view, tags);
+                for container in message.containers.iter_mut().filter(|it| !it.last_log_lines.is_empty()) {
+                    if !reader.may_read(&task.cluster, &task.id.to_string(), container.name()) {
+                        container.last_log_lines.clear();
+                    }
+                }
+                tasks.push(message);
+            }
             Ok(pb::DescribeTasksResponse { tasks, failures })
         })
     }

@@ -8,6 +8,7 @@ use berth_release::{Committed, Entry, Journal, Progress, Wait};
 use berth_state::ecs::view::name;
 use berth_state::project::view::touched_volumes;
 use berth_types::core::id::{Ids, TaskDefinitionKey};
+use berth_types::ecs::service::trial::{self, BakePolicy};
 use berth_types::project::{Edit, Key, Planned, Release};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -33,6 +34,8 @@ pub(super) struct Unstored {
     pub(super) awaited: String,
     pub(super) definitions: BTreeMap<String, TaskDefinitionKey>,
     pub(super) has_changed_service: bool,
+    /// What the services get when the release changes them.
+    pub(super) policies: BTreeMap<String, BakePolicy>,
     /// These go into the next entry, which saves them one of their own.
     edits: Vec<Edit>,
 }
@@ -176,10 +179,13 @@ impl berth_release::Transaction for Change {
             let (key, earlier, notes) =
                 (recorder.key.service(&service), recorder.take_edits(), calls.take_notes());
             let mut edits = [earlier.clone(), vec![Edit::Notes(notes.clone())]].concat();
-            edits.extend(is_deployed.then(|| Edit::Deployed {
-                service,
-                hook: Ids::from_seed(calls.shared.parts.entropy.u128()).hook(),
-            }));
+            if is_deployed {
+                let hook = Ids::from_seed(calls.shared.parts.entropy.u128()).hook();
+                edits.push(Edit::Deployed { service: service.clone(), hook });
+                let has_trials = calls.shared.parts.consensus.view().level() >= trial::LEVEL;
+                let policy = recorder.unstored.lock().policies.get(&service).copied().filter(|_| has_trials);
+                edits.extend(policy.map(|policy| Edit::Judge { service, policy }));
+            }
             let further = recorder.number.map(|number| record::edit(&recorder.key, number, edits));
             match transaction
                 .commit(&calls.shared, calls.region.as_ref(), &key, further)

@@ -2,8 +2,11 @@
 
 use berth_proto::admin::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
+use berth_state::project::view::active;
 use berth_state::state::State;
 use berth_types::project::{Deployed, Key, Release};
+
+use crate::services::ecs::diagnosis::{self, Reader};
 
 pub(super) fn release(key: &Key, release: &Release, view: &State) -> pb::Release {
     let service = |(name, goal): &(String, i32)| pb::ReleaseService {
@@ -15,6 +18,7 @@ pub(super) fn release(key: &Key, release: &Release, view: &State) -> pb::Release
             .get(name)
             .map(|it| view.scope().task_definition(it))
             .unwrap_or_default(),
+        diagnosis: None,
     };
     let ending = release.ending.as_ref();
     pb::Release {
@@ -38,7 +42,21 @@ pub(super) fn release(key: &Key, release: &Release, view: &State) -> pb::Release
         notes: release.notes.clone(),
         services: release.services.iter().map(service).collect(),
         rollback_on_failure: release.rolls_back_on_failure,
+        baking: release.is_baking && ending.is_none(),
     }
+}
+
+/// Like [`release`], with the diagnoses of the deployments that it began.
+pub(super) fn diagnosed(key: &Key, stored: &Release, view: &State, reader: &Reader) -> pb::Release {
+    let mut message = release(key, stored, view);
+    for shown in &mut message.services {
+        let Some((own, service)) = shown.deployment.as_ref().zip(active(view, key, &shown.name)) else {
+            continue;
+        };
+        shown.diagnosis =
+            diagnosis::render(service, view, reader).filter(|found| found.deployment == own.id());
+    }
+    message
 }
 
 pub(super) fn deployment(deployed: &Deployed, view: &State) -> ecs::Deployment {

@@ -7,7 +7,7 @@ use berth_client::deploy::Step;
 use berth_client::failure::to_status;
 use berth_proto::admin::v1 as pb;
 use berth_release::{Desired, Plan, Run, rehearsal};
-use berth_types::project::limits::LONGEST_TIME;
+use berth_types::project::limits::{LONGEST_BAKE_TIME, LONGEST_TIME};
 use berth_types::project::{self, Ending, Key, Project, Release, Status as ReleaseStatus};
 use tonic::Status;
 
@@ -147,6 +147,8 @@ impl Submission {
             "Projects need every controller to be newer than 0.5.0. Finish the upgrade with `berth upgrade`, or deploy with the older CLI.".to_owned()
         } else if !u64::try_from(options.timeout_seconds).is_ok_and(|it| it <= LONGEST_TIME.as_secs()) {
             format!("timeoutSeconds must be between 0 and {}.", LONGEST_TIME.as_secs())
+        } else if !u64::try_from(options.bake_seconds()).is_ok_and(|it| it <= LONGEST_BAKE_TIME.as_secs()) {
+            format!("The bake time must be between 0 and {} seconds.", LONGEST_BAKE_TIME.as_secs())
         } else if self.token.len() > TOKEN_LENGTH {
             format!("clientToken may have up to {TOKEN_LENGTH} characters.")
         } else if options.rollback_on_failure && self.desired.content.stacks.is_some() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use berth_client::Failure;
 use berth_client::deploy::submit;
 use berth_process::telemetry::{self, Span};
-use berth_release::{Entry, Journal as _, Run};
+use berth_release::{Entry, Journal as _, Run, Wait};
 use berth_state::command::Command;
 use berth_state::project::view::{active, is_abandoned};
 use berth_state::state::View;
@@ -19,7 +19,7 @@ use berth_types::project::{self, Edit, Ending, Key, Release, Status};
 use super::calls::Calls;
 use super::journal::Recorder;
 use super::record::{self, Opened};
-use super::{render, rollback};
+use super::{bake, render, rollback};
 use crate::api::client::stored_traceparent;
 use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
 
@@ -134,6 +134,8 @@ impl Runner<'_> {
             result = Box::pin(self.execute(&recorder)) => result,
             result = Box::pin(self.supervise(&recorder)) => result,
         };
+        // A wait fails as soon as a service has been rolled back, but only the verdict says why.
+        let result = self.verdict().map_or(result, Err);
         let ending = match result {
             Ok(ending) => ending,
             Err(failure) if recorder.calls.is_disturbed.load(Ordering::Relaxed) => return Err(failure),
@@ -145,21 +147,28 @@ impl Runner<'_> {
                 if was_there && active(&view, &self.at.key, &awaited).is_none() {
                     self.ending(Status::Cancelled, format!("service {awaited} was deleted"))
                 } else {
-                    self.failed(self.check().err().unwrap_or(failure))
+                    self.failed(self.verdict().or_else(|| self.check().err()).unwrap_or(failure))
                 }
             }
         };
         Ok(self.end(ending, recorder.take_edits()))
     }
 
+    /// Returns the failure of the release if one of its versions has failed its trial.
+    fn verdict(&self) -> Option<Failure> {
+        let view = self.job.feed.view().in_region(self.at.region.as_ref());
+        bake::failure(&view, &self.at.key, view.projects.get(&self.at.key)?.release(self.release.number)?)
+    }
+
     /// Fails if the release has lost its caller, or has run out of time.
     fn check(&self) -> Result<Calls, Failure> {
         let (RegionalKey { region, key }, number) = (self.at, self.release.number);
-        if self.job.now() >= self.release.deadline {
-            let view = self.job.feed.view().in_region(region.as_ref());
-            let waiting =
-                view.projects.get(key).and_then(|it| it.release(number)).map_or("", |it| &it.waiting);
-            return Err(Failure::timed_out(format!("release {number} timed out {waiting}").trim_end()));
+        let view = self.job.feed.view().in_region(region.as_ref());
+        let release = view.projects.get(key).and_then(|it| it.release(number)).unwrap_or(&self.release);
+        if self.job.now() >= release.deadline {
+            let failure =
+                Failure::timed_out(format!("release {number} timed out {}", release.waiting).trim_end());
+            return Err(bake::explain(failure, &view, key, release));
         }
         let principal = self.job.client.stored_principal(&self.release.actor).map_err(|denial| {
             Failure::rejected(format!(
@@ -183,13 +192,19 @@ impl Runner<'_> {
             let opened = Opened::new(&self.at.key, &recorder.calls.view(), self.job.handlers.shared())
                 .and_then(|it| it.open(&release.request));
             let desired = opened.map_err(|error| Failure::rejected(error.to_string()))?;
+            recorder.unstored.lock().policies = bake::policies(&desired);
             let plan = recorder.calls.plan(&desired, release.plan.is_some()).await?;
             recorder.record(Entry::Planned { due: plan.due(), forced: plan.forced() }).await?;
             berth_release::execute(&run, &desired, plan).await?;
             recorder.write(vec![Edit::Applied]).await?;
         }
         let shown = render::release(&self.at.key, release, &recorder.calls.view());
-        run.verify(&shown.services).await?;
+        if !release.is_baking {
+            run.verify(&shown.services).await?;
+        }
+        if release.rolls_back_on_failure {
+            self.await_bake_time(recorder).await?;
+        }
         Ok(match release.rollback.as_ref().filter(|it| !it.held.is_empty()) {
             Some(partial) => {
                 let hint = format!(
@@ -202,6 +217,26 @@ impl Runner<'_> {
         })
     }
 
+    /// Waits until the versions of the release have passed their trials, or until a newer release has come.
+    async fn await_bake_time(&self, recorder: &Recorder) -> Result<(), Failure> {
+        let key = &self.at.key;
+        while let Some(release) = recorder.release() {
+            let view = recorder.calls.view();
+            let awaited = bake::awaited(&view, key, &release);
+            let is_newest = view.projects.get(key).is_some_and(|it| it.newest_number() == release.number);
+            let deadline = bake::deadline(&view, key, &release, self.job.now());
+            drop(view);
+            let Some(subject) = awaited.first().filter(|_| is_newest) else { break };
+            if let Some(deadline) = deadline.filter(|_| !release.is_baking) {
+                recorder.write(vec![Edit::Bake { deadline }]).await?;
+            }
+            let text = format!("waiting for the bake time of {subject}");
+            recorder.set_wait(Some(Wait { subject: subject.clone(), text, is_safe_step: false }));
+            tokio::time::sleep(TICK).await;
+        }
+        Ok(())
+    }
+
     /// Records what the release waits for. Returns when the release must end early.
     async fn supervise(&self, recorder: &Recorder) -> Result<Ending, Failure> {
         let mut last_text = String::new();
@@ -209,6 +244,7 @@ impl Runner<'_> {
             tokio::time::sleep(TICK).await;
             job::progress();
             self.check()?;
+            self.verdict().map_or(Ok(()), Err)?;
             let Some(release) = recorder.release().filter(|it| it.ending.is_none()) else {
                 return Ok(self.ending(Status::Cancelled, String::new()));
             };
@@ -247,10 +283,13 @@ impl Runner<'_> {
             (self.job.feed.view().in_region(self.at.region.as_ref()), &self.at.key, self.release.number);
         let stored = |number| view.projects.get(key)?.release(number);
         let mut further = None;
-        if ending.status == Status::Failed && self.release.rolls_back_on_failure {
-            let opened =
-                Opened::new(key, &view, self.job.handlers.shared()).map_err(|error| error.to_string());
-            match opened.and_then(|it| Ok(it.begin(rollback::automatic(&it, &self.release)?))) {
+        let open = || Opened::new(key, &view, self.job.handlers.shared()).map_err(|error| error.to_string());
+        let rolls_back = || {
+            self.release.rolls_back_on_failure
+                || open().is_ok_and(|opened| bake::needs_project_rollback(&opened, number))
+        };
+        if ending.status == Status::Failed && rolls_back() {
+            match open().and_then(|it| Ok(it.begin(rollback::automatic(&it, &self.release)?))) {
                 Ok(begin) => (further, ending.successor) = (Some(begin), Some(number + 1)),
                 Err(reason) => edits.push(Edit::Notes(vec![format!(
                     "warning: release {number} is not rolled back: {reason}"

@@ -29,6 +29,7 @@ pub(crate) fn explanation(explanation: &Explanation, view: &State) -> pb::Explai
         recorded: explanation.recorded.as_ref().map(|refused| recorded(refused, arn)),
         decision: explanation.decision.as_deref().map(decision),
         queue: explanation.position.map(position),
+        diagnosis: None,
     }
 }
 

@@ -70,6 +70,7 @@ fn report(requests: u64) -> traffic::Report {
         latencies: vec![requests],
         latency_us: requests * 2_000,
         unreachable: 0,
+        targets: Vec::new(),
     };
     traffic::Report {
         proxy_id: "p".into(),

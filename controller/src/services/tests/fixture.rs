@@ -233,6 +233,7 @@ pub(super) fn standalone(id: TaskId, instance: InstanceId) -> Task {
         images: None,
         unhealthy_at: None,
         standing: None,
+        first_served_at: None,
         network: None,
     }
 }
@@ -255,6 +256,7 @@ pub(super) fn running_web() -> ContainerObservation {
         }],
         health: Health::Healthy,
         last_log_lines: Vec::new(),
+        evidence: None,
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use berth_proto::admin::v1::Controller;
 use berth_state::command::Command;
-use berth_state::ecs::view::service_group;
+use berth_state::ecs::view::{readiness, service_group};
 use berth_state::state::{Installation, State};
 use berth_types::core::id::{InstanceId, ServiceKey, TaskId};
 use berth_types::core::time::Timestamp;
@@ -13,7 +13,6 @@ use berth_types::ecs::boot::{Cause, Phase};
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{Health, Task};
-use berth_types::elbv2::TaskTargetStatus;
 
 /// How often a planner that was refused asks again. What it waits for belongs to other keys, and does not wake it.
 pub const RECHECK: Duration = Duration::from_secs(1);
@@ -206,9 +205,9 @@ fn reliable_tasks(view: &State, service: &Service, leaving: &[TaskId], now: Time
 }
 
 fn is_working(view: &State, task: &Task) -> bool {
-    let is_checked = || view.task_definition(&task.definition).is_some_and(|it| it.facts.has_health_check());
-    task.is_running()
-        && view.is_reachable(task)
-        && task.standing != Some(TaskTargetStatus::Unhealthy)
-        && (task.observed.health == Health::Healthy || !is_checked())
+    let is_ready = match task.service().and_then(|key| view.service(&key)) {
+        Some(service) => readiness::of(view, service, task).is_ready(),
+        None => task.observed.health != Health::Unhealthy,
+    };
+    task.is_running() && view.is_reachable(task) && is_ready
 }

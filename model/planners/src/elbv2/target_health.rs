@@ -12,6 +12,7 @@ use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use berth_proto::convention::unexpected_status;
 use berth_proto::traffic::v1 as wire;
 use berth_state::command::Command;
 use berth_state::elbv2::view::members::Members;
@@ -29,6 +30,7 @@ use berth_types::elbv2::{self, TargetGroup, TaskTargetStatus, TaskTargetStatusUp
 use wire::TargetHealth;
 
 use super::checkers::Rings;
+use super::responses::Responses;
 use super::votes::{Votes, majority};
 use crate::Plan;
 
@@ -46,6 +48,7 @@ pub const UPDATES_PER_COMMAND: usize = 16;
 pub struct Planner {
     /// The proxies' health reports, which are the planner's only input besides the replicated state.
     pub votes: Votes,
+    responses: Responses,
     members: Members,
     rings: Rings,
     has_verdicts: bool,
@@ -94,7 +97,18 @@ impl Planner {
         }
         let command = |notes: &[TaskTargetStatusUpdate]| Command::NoteStandings(notes.to_vec());
         plan.commands.extend(notes.chunks(TASKS_PER_COMMAND).map(command));
+        plan.commands.extend(self.responses.plan(view, now));
         plan
+    }
+
+    /// Counts the responses of a group's targets for the versions that those run.
+    pub fn count_responses(&mut self, group: &wire::TargetGroupReport) {
+        self.responses.add(&self.members, group);
+    }
+
+    /// Forgets the responses of deleted services.
+    pub fn sweep(&mut self) {
+        self.responses.sweep(&self.members.view);
     }
 
     /// Returns one report for each target that a proxy checks or drains, sorted by target group ARN. An empty `arn`
@@ -171,7 +185,8 @@ impl Planner {
         for (address, task) in &targets {
             let known = stored.and_then(|stored| stored.verdict(*address, *task));
             let decided = self.decide(&checkers, arn, *address);
-            match decided.filter(|decided| known.is_none_or(|known| known.is_healthy() != decided.is_ok())) {
+            let is_news = |decided: &Result<(), &str>| known.is_none_or(|known| is_news(known, *decided));
+            match decided.filter(is_news) {
                 Some(decided) => {
                     let failure =
                         decided.err().map(|detail| detail[..detail.floor_char_boundary(200)].to_owned());
@@ -321,6 +336,17 @@ impl<'a> Round<'a> {
         if places.iter().any(|place| self.is_healthy(place, task) == Some(true)) {
             places.retain(|place| !protocol(place).starts_with("TCP"));
         }
+    }
+}
+
+/// Returns whether a result differs from the stored one. A server that has begun to answer with a wrong status has another
+/// problem than one that refused connections, but other changes of the error are not worth a log entry.
+fn is_news(known: &Verdict, decided: Result<(), &str>) -> bool {
+    match (&known.failure, decided) {
+        (Some(before), Err(error)) => {
+            unexpected_status::parse(before).is_none() && unexpected_status::parse(error).is_some()
+        }
+        (before, decided) => before.is_none() != decided.is_ok(),
     }
 }
 

@@ -175,6 +175,7 @@ fn a_port_held_by_two_tasks_is_free_once_both_have_stopped() {
                 bindings: vec![bound.clone()],
                 health: Health::Unknown,
                 last_log_lines: Vec::new(),
+                evidence: None,
             }];
         });
     }

@@ -200,8 +200,7 @@ impl<'a> Planner<'a> {
                 daemon_inventory.is_leaving |= view.awaits_stop(task);
                 continue;
             }
-            let facts = view.task_definition(&task.definition).map(|definition| &definition.facts);
-            let verdict = examination.evaluate(task, facts, instance);
+            let verdict = examination.evaluate(task, instance);
             if let Some(at) = verdict.changes_at {
                 self.plan.wake_at(at);
             }

@@ -129,12 +129,11 @@ pub(super) fn failed(service: &Service, deployment: DeploymentId, reason: &str) 
     format!("(service {}) (deployment {deployment}) deployment failed: {reason}", service.key.name)
 }
 
-/// Returns the service event that describes a deployment's first failed task, with its last log lines.
+/// Returns the service event that describes a deployment's first failed task. It has none of the task's output, which not
+/// every reader of events may see.
 pub(super) fn first_failure(service: &Service, deployment: DeploymentId, failure: &TaskFailure) -> String {
-    let lines = failure.last_log_lines.join(" | ");
-    let lines = if lines.is_empty() { lines } else { format!(" Last log lines: {lines}") };
     let (name, task, reason) = (&service.key.name, failure.task, &failure.reason);
-    format!("(service {name}) (deployment {deployment}) first failure: (task {task}) {reason}.{lines}")
+    format!("(service {name}) (deployment {deployment}) first failure: (task {task}) {reason}.")
 }
 
 pub(super) fn rollback_failed(service: &Service, to: DeploymentId, reason: &str) -> String {

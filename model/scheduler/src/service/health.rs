@@ -5,18 +5,19 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use berth_planners::Policy;
+use berth_state::ecs::view::readiness::{self, Checks};
 use berth_state::state::State;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::container_instance::ContainerInstance;
-use berth_types::ecs::image_health;
 use berth_types::ecs::service::Service;
-use berth_types::ecs::task::{Health, Task, TaskStatus};
-use berth_types::ecs::task_definition::Facts;
-use berth_types::elbv2::TaskTargetStatus;
+use berth_types::ecs::task::{Health, Task};
 
 /// How long after a fault of the network failed load balancer checks are still blamed on it. With ELB's defaults, a
 /// target is healthy again after five checks that are 30 seconds apart.
 const NETWORK_RECOVERY: Duration = Duration::from_secs(180);
+
+/// How long a project's task may take to start, unless the user has set a grace period.
+const SLOWEST_START: Duration = Duration::from_mins(5);
 
 /// How often the blame is reconsidered. It depends on other hosts, whose changes do not wake the service.
 const BLAME_RECHECK: Duration = Duration::from_secs(15);
@@ -39,8 +40,6 @@ pub(super) struct HealthEvaluator<'a> {
     view: &'a State,
     pub(super) now: Timestamp,
     policy: &'a Policy,
-    /// The health check grace period: the time after a task's start during which failed health checks are ignored.
-    grace: Duration,
     /// The tasks' service. If it has load balancers, their health checks must pass as well.
     service: &'a Service,
     /// Whether at least half of the cluster's hosts have a fault of the network. Computed when first needed.
@@ -61,24 +60,14 @@ pub(super) struct Verdict {
 
 impl<'a> HealthEvaluator<'a> {
     pub(super) fn new(view: &'a State, service: &'a Service, now: Timestamp, policy: &'a Policy) -> Self {
-        let grace = service.spec.health_check_grace_period_seconds.unwrap_or(0);
-        let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
-        Self { view, now, policy, grace, service, is_fault_widespread: OnceCell::new() }
+        Self { view, now, policy, service, is_fault_widespread: OnceCell::new() }
     }
 
     /// Evaluates the health of a task on a connected instance.
-    pub(super) fn evaluate(
-        &self,
-        task: &Task,
-        facts: Option<&Facts>,
-        instance: &ContainerInstance,
-    ) -> Verdict {
+    pub(super) fn evaluate(&self, task: &Task, instance: &ContainerInstance) -> Verdict {
         let settles_at = instance.connected_at.plus(self.policy.healthy_after);
         let is_settling = task.created_at < instance.connected_at && self.now < settles_at;
-        let (mut readiness, mut changes_at) = self.readiness(task, facts);
-        if readiness == Readiness::Healthy && image_health::is_awaited(self.service, task) {
-            readiness = Readiness::Warming;
-        }
+        let (mut readiness, mut changes_at) = self.readiness(task);
         let is_cut_off = readiness == Readiness::Unhealthy
             && task.observed.health != Health::Unhealthy
             && self.blames_network(instance);
@@ -131,31 +120,22 @@ impl<'a> HealthEvaluator<'a> {
     }
 
     /// Returns what the task's own checks say, whatever the state of its host.
-    pub(super) fn readiness(&self, task: &Task, facts: Option<&Facts>) -> (Readiness, Option<Timestamp>) {
-        if task.observed.last_status != TaskStatus::Running {
-            return (Readiness::Pending, None);
-        }
+    pub(super) fn readiness(&self, task: &Task) -> (Readiness, Option<Timestamp>) {
         let started_at = started_at(task);
-        let is_checked = facts.is_some_and(Facts::has_health_check);
-        let is_ill = task.observed.health == Health::Unhealthy;
-        let is_balanced = self.service.balancers_of(task).next().is_some();
-        match task.standing.filter(|_| is_balanced) {
-            None | Some(TaskTargetStatus::Released) if is_balanced && !is_ill => {
-                return (Readiness::Warming, None);
-            }
-            Some(TaskTargetStatus::Unhealthy) => {
-                return self.until(started_at.plus(self.grace), Readiness::Unhealthy);
-            }
-            // Without a container health check, passing the load balancer's health check is enough.
-            Some(TaskTargetStatus::Healthy) if !is_checked => return (Readiness::Healthy, None),
-            None | Some(TaskTargetStatus::Healthy | TaskTargetStatus::Released) => {}
+        match readiness::of(self.view, self.service, task) {
+            Checks::NotRunning => (Readiness::Pending, None),
+            Checks::Failed => self.until(started_at.plus(self.grace_period(task)), Readiness::Unhealthy),
+            Checks::Awaited => (Readiness::Warming, None),
+            Checks::Unchecked => self.until(started_at.plus(self.policy.healthy_after), Readiness::Healthy),
+            Checks::Passed => (Readiness::Healthy, None),
         }
-        match task.observed.health {
-            Health::Healthy => (Readiness::Healthy, None),
-            Health::Unhealthy => self.until(started_at.plus(self.grace), Readiness::Unhealthy),
-            Health::Unknown if is_checked => (Readiness::Warming, None),
-            Health::Unknown => self.until(started_at.plus(self.policy.healthy_after), Readiness::Healthy),
-        }
+    }
+
+    /// Returns the time after a task's start during which failed health checks are ignored.
+    fn grace_period(&self, task: &Task) -> Duration {
+        let grace = readiness::grace_period(self.service);
+        let is_starting = task.first_served_at.is_none() && readiness::has_default_grace_period(self.service);
+        if is_starting { grace.max(SLOWEST_START) } else { grace }
     }
 
     /// Returns the task's readiness: `Warming` (not yet known to be healthy) until the time `at`, and `then`

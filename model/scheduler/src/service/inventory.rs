@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use berth_planners::Policy;
-use berth_state::ecs::view::quarantine;
+use berth_state::ecs::view::{quarantine, readiness};
 use berth_state::state::{EndedResource, State};
-use berth_types::core::id::{DeploymentId, TaskDefinitionKey, TaskId};
+use berth_types::core::id::{DeploymentId, TaskId};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::container_instance::InstanceStatus;
 use berth_types::ecs::interruption;
@@ -14,10 +14,9 @@ use berth_types::ecs::service::settings::RollingUpdate;
 use berth_types::ecs::service::{Deployment, STABLE_RUN, Service};
 use berth_types::ecs::task::StopCode;
 use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
-use berth_types::ecs::task_definition::TaskDefinition;
 
-use super::faults;
 use super::health::{HealthEvaluator, Readiness, started_at};
+use super::{faults, stand_in};
 use crate::deployment::Counts;
 use crate::eligibility::{Bounds, bounds};
 use crate::mobility::FLAP_WINDOW;
@@ -101,7 +100,6 @@ impl<'a> Inventory<'a> {
         only: Option<DeploymentId>,
     ) -> Self {
         let mut census = Self { bounds: bounds(view, service, primary), ..Self::default() };
-        let mut definitions = Definitions { view, cache: BTreeMap::new() };
         let examination = HealthEvaluator::new(view, service, now, policy);
         census.replaced = replaced(view, service);
         let counts = |task: &&std::sync::Arc<Task>| only.is_none_or(|id| task.deployment() == Some(id));
@@ -113,11 +111,52 @@ impl<'a> Inventory<'a> {
                 census.last_surplus_at = census.last_surplus_at.max(was_surplus.then_some(task.created_at));
                 census.crashed += u32::from(is_crash_of_last_round(view, task, primary));
             } else {
-                census.add(view, service, primary, task, &mut definitions, &examination);
+                census.add(view, service, primary, task, &examination);
             }
         }
+        census.await_proof(view, service, primary, now, policy);
         census.pace(service, primary, now);
         census
+    }
+
+    /// Keeps the healthy tasks of the earlier version until a task of the version on trial has run long enough. The new
+    /// tasks get requests meanwhile, but do not count as healthy.
+    fn await_proof(
+        &mut self,
+        view: &State,
+        service: &Service,
+        primary: &Deployment,
+        now: Timestamp,
+        policy: &Policy,
+    ) {
+        let Some(trial) = service.open_trial().filter(|trial| trial.deployment == primary.id) else { return };
+        let is_healthy = |live: &LiveTask<'_>, disposition| {
+            live.disposition == disposition && live.readiness == Readiness::Healthy
+        };
+        let time = match trial.crashes {
+            Some(_) => STABLE_RUN,
+            None if trial.has_failed_requests => STABLE_RUN,
+            None if trial.has_clean_exit => return,
+            None => policy.proof_time(),
+        };
+        if !self.live.iter().any(|live| is_healthy(live, Disposition::Old)) {
+            return;
+        }
+        // A server may open its port long after its start, and only then load what it lacks a setting for.
+        let since = |task: &Task| {
+            let opened_at =
+                task.first_served_at.filter(|_| readiness::has_only_open_port(view, service, task));
+            opened_at.unwrap_or_else(|| started_at(task))
+        };
+        let new = self.live.iter().filter(|live| is_healthy(live, Disposition::Current));
+        let Some(until) = new.map(|live| since(live.task).plus(time)).min().filter(|until| *until > now)
+        else {
+            return;
+        };
+        for live in self.live.iter_mut().filter(|live| is_healthy(live, Disposition::Current)) {
+            live.readiness = Readiness::Warming;
+        }
+        self.changes_at = earliest(self.changes_at, Some(until));
     }
 
     /// Obeys the times of `rollingUpdate`, by not counting a new task as healthy until they have passed.
@@ -140,7 +179,6 @@ impl<'a> Inventory<'a> {
         service: &Service,
         primary: &Deployment,
         task: &'a Task,
-        definitions: &mut Definitions<'a>,
         health_evaluator: &HealthEvaluator<'_>,
     ) {
         let Some(deployment) = task.deployment() else { return };
@@ -176,8 +214,7 @@ impl<'a> Inventory<'a> {
         }
         // A task on a lost instance counts as absent, and is left alone because its status is unknown.
         let Some(instance) = instance else { return };
-        let facts = definitions.get(&task.definition).map(|definition| &definition.facts);
-        let verdict = health_evaluator.evaluate(task, facts, instance);
+        let verdict = health_evaluator.evaluate(task, instance);
         self.changes_at = earliest(self.changes_at, verdict.changes_at);
         if let Some(period) = health_evaluator.brief_loss(task, instance) {
             self.returned.insert(task.id);
@@ -226,7 +263,9 @@ impl<'a> Inventory<'a> {
         }
         // A writer that is restarting is kept like a task that is taking over, because no other task serves in its
         // place.
-        let is_awaited = is_taking_over(task) || (self.bounds.is_exclusive && task.is_pending());
+        let stands_in = || stand_in::deployment(service).is_some_and(|earlier| earlier.id == deployment);
+        let is_awaited =
+            is_taking_over(task) || (task.is_pending() && (self.bounds.is_exclusive || stands_in()));
         let is_kept = disposition != Disposition::Current && !is_stuck && is_awaited;
         let (readiness, is_settling) =
             (if is_kept { Readiness::Warming } else { verdict.readiness }, verdict.is_settling);
@@ -395,20 +434,5 @@ pub(super) fn earliest(one: Option<Timestamp>, other: Option<Timestamp>) -> Opti
     match (one, other) {
         (Some(one), Some(other)) => Some(one.min(other)),
         (one, other) => one.or(other),
-    }
-}
-
-/// A cache of task definition lookups, since many tasks share few definitions.
-struct Definitions<'a> {
-    view: &'a State,
-    cache: BTreeMap<&'a TaskDefinitionKey, Option<&'a TaskDefinition>>,
-}
-
-// === impl Definitions ===
-
-impl<'a> Definitions<'a> {
-    fn get(&mut self, key: &'a TaskDefinitionKey) -> Option<&'a TaskDefinition> {
-        let view = self.view;
-        *self.cache.entry(key).or_insert_with(|| view.task_definition(key).map(|definition| &**definition))
     }
 }

@@ -105,7 +105,7 @@ impl Assessment<'_> {
         // After an upgrade, the failure may be an old one, and the service may have run and been stopped since.
         if has_given_up && view.tasks_of(&service.key).all(|task| task.created_at <= failed_at) {
             (self.next.unhealthy_since, self.next.healthy_since) = (None, None);
-            let reason = format!("Its restart policy gave up.{}", last_failure(deployment));
+            let reason = format!("Its restart policy gave up.{}", self.tasks.last_failure(deployment));
             return self.down(OutageCause::RestartsExhausted, failed_at, &reason);
         }
         let is_untouched =
@@ -140,7 +140,7 @@ impl Assessment<'_> {
             self.down(
                 OutageCause::RepeatedExits,
                 now,
-                &format!("Its tasks keep failing.{}", last_failure(deployment)),
+                &format!("Its tasks keep failing.{}", self.tasks.last_failure(deployment)),
             );
         }
         // Most starts are quick, and so need no timer in the log.
@@ -180,7 +180,7 @@ impl Assessment<'_> {
         self.report(
             ServiceAction::Degraded,
             "is degraded",
-            &format!("{problem}{}", last_failure(deployment)),
+            &format!("{problem}{}", self.tasks.last_failure(deployment)),
         );
     }
 
@@ -247,12 +247,6 @@ fn wants_tasks(view: &State, service: &Service) -> bool {
 fn timer(since: &mut Option<Timestamp>, is_running: bool, now: Timestamp) -> Option<Timestamp> {
     *since = is_running.then_some(since.unwrap_or(now).min(now));
     *since
-}
-
-/// Returns a sentence with a leading space, or nothing. Log lines stay out, because it is sent to chats.
-fn last_failure(deployment: &Deployment) -> String {
-    let failure = deployment.trouble.last_failure.as_ref();
-    failure.map(|it| format!("{LAST_FAILURE}{}.", it.reason.trim_end_matches('.'))).unwrap_or_default()
 }
 
 fn one_line(reason: &str) -> String {

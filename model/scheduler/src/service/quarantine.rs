@@ -148,15 +148,13 @@ impl Case<'_> {
     /// deployment do not count, because they may get no traffic.
     fn survivors(&self, accepted: &[Readiness]) -> Option<Vec<TaskId>> {
         let evaluator = HealthEvaluator::new(self.view, self.service, self.now, self.policy);
-        let facts = self.view.task_definition(&self.task.definition).map(|definition| &definition.facts);
         let others = self.view.tasks_of(&self.service.key).filter(|other| {
             let host = self.view.instance(other.instance);
             let host = host.filter(|host| host.has_agent() && !self.silent.contains_key(&host.id));
             other.id != self.task.id
                 && other.deployment() == self.task.deployment()
                 && is_wanted(other)
-                && host
-                    .is_some_and(|host| accepted.contains(&evaluator.evaluate(other, facts, host).readiness))
+                && host.is_some_and(|host| accepted.contains(&evaluator.evaluate(other, host).readiness))
         });
         let needed = usize::try_from(self.service.desired_count.div_ceil(2).max(1)).unwrap_or(usize::MAX);
         let survivors: Vec<TaskId> = others.map(|other| other.id).take(needed).collect();

@@ -95,6 +95,9 @@ impl Planner<'_, '_> {
             self.plan.commands.push(Command::AdvanceService(advance));
             return true;
         }
+        if self.plan_trial(inventory) {
+            return true;
+        }
         let Some(record) = self.record().cloned() else { return self.reroute(inventory) };
         if self.assign_groups() || self.reroute(inventory) {
             return true;
@@ -133,21 +136,23 @@ impl Planner<'_, '_> {
             self.plan.commands.push(Command::AdvanceService(advance));
             return true;
         }
-        if let Some(breaker) = self.service.settings.breaker {
+        if let Some(breaker) = self.own_breaker() {
             let threshold = breaker.threshold.of(self.service.desired_count);
             if record.failures >= threshold || (record.failures > 0 && self.fits_nowhere(inventory)) {
-                return self.fail_deployment(events::BREAKER, breaker.rollback);
+                return self.trip_breaker(events::BREAKER, breaker);
             }
             // Docker has already retried the check, and no task is replaced for it, so one failure decides.
             if inventory.current().any(|task| image_health::has_failed(self.service, task)) {
-                return self.fail_deployment(events::IMAGE_HEALTH_CHECK, breaker.rollback);
+                return self.trip_breaker(events::IMAGE_HEALTH_CHECK, breaker);
             }
             if breaker.reset_on_healthy_task && record.failures > 0 && has_recovered(inventory, &record, self)
             {
                 return self.push_steps(vec![RolloutStep::ForgetFailures]);
             }
+        }
+        if let Some(breaker) = self.service.settings.breaker {
             if self.fits_nowhere(inventory) {
-                return self.fail_deployment(events::NO_SUITABLE_INSTANCE, breaker.rollback);
+                return self.trip_breaker(events::NO_SUITABLE_INSTANCE, breaker);
             }
             if let Some(reason) = self.quota_failure(inventory) {
                 return self.fail_deployment(&reason, breaker.rollback);
@@ -259,8 +264,26 @@ impl Planner<'_, '_> {
 
     /// Fails the deployment, and rolls it back if `goes_back` is set and there is an earlier revision to return to.
     pub(super) fn fail_deployment(&mut self, reason: &str, goes_back: bool) -> bool {
+        self.end_deployment(advance(self.service), reason, goes_back)
+    }
+
+    /// Returns the revision that a rollback would return to, if its task definition still exists.
+    pub(super) fn rollback_target(&self) -> Option<&ServiceRevision> {
+        self.earlier_revision().filter(|good| self.view.task_definition(&good.task_definition).is_some())
+    }
+
+    fn earlier_revision(&self) -> Option<&ServiceRevision> {
+        self.previous_revision().or_else(|| self.service.records.last_good(self.target.id))
+    }
+
+    /// Like [`Self::fail_deployment`], in the same command as `advance`.
+    pub(super) fn end_deployment(
+        &mut self,
+        mut advance: AdvanceService,
+        reason: &str,
+        goes_back: bool,
+    ) -> bool {
         let (service, target) = (self.service, self.target);
-        let mut advance = AdvanceService { steady: false, ..advance(service) };
         advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(reason)));
         advance.events.push(events::failed(service, target.id, reason).into());
         let first = self.record().and_then(|record| record.first_failure.clone());
@@ -270,13 +293,7 @@ impl Planner<'_, '_> {
         let said = self.record().and_then(|record| record.first_failure.as_ref());
         let said =
             said.map_or_else(|| reason.to_owned(), |failure| format!("{reason} First: {}", failure.reason));
-        let good = self
-            .previous_revision()
-            .or_else(|| service.records.last_good(target.id))
-            .filter(|_| goes_back)
-            .cloned();
-        let is_there = |good: &ServiceRevision| self.view.task_definition(&good.task_definition).is_some();
-        match good.as_ref().filter(|good| is_there(good)) {
+        match self.rollback_target().filter(|_| goes_back).cloned() {
             Some(good) => {
                 let text = events::rolling_back_reason(reason, good.id);
                 advance.events.push(events::rolling_back(service, good.id).into());
@@ -288,7 +305,7 @@ impl Planner<'_, '_> {
             None => {
                 let requested =
                     self.record().is_some_and(|record| record.stop_requested == Some(StopKind::RollBack));
-                let status = if good.is_some() || requested {
+                let status = if (goes_back && self.earlier_revision().is_some()) || requested {
                     ServiceDeploymentStatus::RollbackFailed
                 } else {
                     ServiceDeploymentStatus::Stopped
@@ -342,7 +359,9 @@ impl Planner<'_, '_> {
         is_waiting: bool,
     ) -> Option<(DeploymentId, Rollout, String)> {
         let deployment = self.target;
-        if deployment.trouble.halted || self.service.settings.breaker.is_some() {
+        let has_failed_trial =
+            self.service.verdict().is_some_and(|it| it.diagnosis.deployment == deployment.id);
+        if deployment.trouble.halted || has_failed_trial || self.service.settings.breaker.is_some() {
             return None;
         }
         let reason = self.failure_reason(inventory);
@@ -430,9 +449,7 @@ pub(super) fn outcome(task: &berth_types::ecs::task::Task, facts: &Facts) -> Res
             let reason = task.stop_reason().map(|stop| stop.reason.to_string()).unwrap_or_default();
             let code =
                 seen.exit_code.map_or_else(|| "no exit code".to_owned(), |code| format!("exit code {code}"));
-            let said = seen.last_log_lines.join(" | ");
-            let said = if said.is_empty() { said } else { format!("; last output: {said}") };
-            Err(format!("container {} exited with {code}: {reason}{said}", seen.name))
+            Err(format!("container {} exited with {code}: {reason}", seen.name))
         }
     }
 }

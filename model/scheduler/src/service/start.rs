@@ -71,6 +71,7 @@ impl Template {
             images: images.cloned().map(Arc::new),
             unhealthy_at: None,
             standing: None,
+            first_served_at: None,
             network: membership(service, deployment).map(Arc::new),
         };
         Self { task, needs }

@@ -41,6 +41,7 @@ mod routing;
 mod standby;
 mod task_sets;
 mod traffic_shift;
+mod trial;
 
 /// A test state with the service `web`, its planner, and simulated agents that act only when the test calls `obey`.
 struct World {

@@ -43,7 +43,7 @@ enum Traffic {
 }
 
 /// Plans the tasks of the previous deployment, which keeps serving at the desired count while the new one is prepared.
-fn plan_retained_deployment(
+pub(super) fn plan_retained_deployment(
     (view, service): (&State, &Service),
     deployment: &Deployment,
     now: Timestamp,

@@ -118,6 +118,7 @@ impl Fixture {
             bindings: Vec::new(),
             health: Health::Unknown,
             last_log_lines: Vec::new(),
+            evidence: None,
         };
         let observed = Observed {
             report_version: 1,

@@ -280,5 +280,6 @@ fn container(port: u16) -> ContainerObservation {
         bindings: vec![binding],
         health: Health::Unknown,
         last_log_lines: Vec::new(),
+        evidence: None,
     }
 }

@@ -14,7 +14,12 @@ use berth_state::command::{Command, Envelope};
 use berth_state::fixture::{START, cluster};
 use berth_state::state::{Installation, invariant};
 use berth_types::core::id::{Ids, InstanceId};
+use berth_types::ecs::command::{AdvanceService, RolloutStep};
+use berth_types::ecs::diagnosis::{Cause, Diagnosis};
 use berth_types::ecs::instance_health::{FailedCheck, Verdict, Withdrawal};
+use berth_types::ecs::service::Service;
+use berth_types::ecs::service::trial::{self, TrialStep};
+use berth_types::fixture;
 use berth_types::project::{self, Edit};
 use serde::Deserialize as _;
 use serde::de::IgnoredAny;
@@ -52,7 +57,12 @@ fn record_room() -> Vec<u8> {
     world.pass(120);
     let first = Envelope { command: Command::CreateCluster(cluster()), issued_at: START, traceparent: None };
     let issued_at = world.log.last().map_or(START, |entry| entry.issued_at);
-    let last = of_jobs().map(|command| Envelope { command, issued_at, traceparent: None });
+    let trial = of_trial(world.state.service(&fixture::service_key("shop0")).expect("the shop exists"));
+    let last = of_jobs().into_iter().chain([trial]).map(|command| Envelope {
+        command,
+        issued_at,
+        traceparent: None,
+    });
     std::iter::once(first).chain(world.log).chain(last).flat_map(|entry| entry.encode()).collect()
 }
 
@@ -66,7 +76,9 @@ fn of_jobs() -> [Command; 4] {
         Edit::Plan(Default::default()),
         Edit::Deployed { service: "shop0".to_owned(), hook: Ids::from_seed(1).hook() },
         Edit::Notes(vec!["a note".to_owned()]),
+        Edit::Judge { service: "shop0".to_owned(), policy: Default::default() },
         Edit::Applied,
+        Edit::Bake { deadline: START },
         Edit::End(Default::default()),
     ];
     [
@@ -79,6 +91,25 @@ fn of_jobs() -> [Command; 4] {
         })),
         Command::Project(Box::new(project::Command::Edit { project: key, release: 1, edits })),
     ]
+}
+
+/// Every step of a trial.
+fn of_trial(service: &Service) -> Command {
+    let (deployment, cause) = (service.deployments[0].id, Cause::OutOfMemory { limit_mib: Some(16) });
+    let diagnosis = Diagnosis { deployment, task: None, container: "app".to_owned(), cause: cause.clone() };
+    let outcome = trial::Outcome::RolledBack(service.task_definition.clone());
+    let verdict = trial::Verdict { diagnosis, outcome, at: START };
+    let steps = [
+        TrialStep::Suspect(Some(cause)),
+        TrialStep::NotePredecessorErrors(20),
+        TrialStep::NoteFailedRequests,
+        TrialStep::NoteServerErrors(Cause::ServerErrors { errors: 10, responses: 11 }),
+        TrialStep::Fail { verdict, reason: "a reason".to_owned(), hint: "a hint".to_owned() },
+        TrialStep::Reopen,
+        TrialStep::End,
+    ];
+    let steps = steps.map(|step| RolloutStep::Trial(deployment, Box::new(step))).into();
+    Command::AdvanceService(AdvanceService { steps, ..AdvanceService::of(service) })
 }
 
 /// Decodes a recording, whose entries follow each other without a separator.

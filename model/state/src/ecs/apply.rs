@@ -30,6 +30,7 @@ pub(crate) mod tag;
 pub(crate) mod task;
 pub(crate) mod task_definition;
 pub(crate) mod task_set;
+mod trial;
 
 // === impl Context ===
 

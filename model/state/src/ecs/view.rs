@@ -18,6 +18,7 @@ pub mod launch;
 pub mod name;
 pub mod placement;
 pub mod quarantine;
+pub mod readiness;
 pub mod room;
 pub mod service_group;
 pub mod strategy;

@@ -223,6 +223,8 @@ fn delete_trust_store(context: &mut Context<'_>, arn: &str) -> Reply {
 pub(crate) fn record_target_statuses(context: &mut Context<'_>, notes: &[TaskTargetStatusUpdate]) -> Reply {
     let mut any = false;
     for note in notes {
+        let service = context.state.task(note.task).and_then(|task| context.state.service(&task.service()?));
+        let is_of_project = service.is_some_and(|service| service.has_project_defaults());
         let known = context.state.tasks.get_mut(&note.task);
         // Ignore a load balancer status update that is inconsistent with the task's desired status. A health check
         // result from before the stop request may arrive late, and must not overwrite the status that allows the task
@@ -234,6 +236,9 @@ pub(crate) fn record_target_statuses(context: &mut Context<'_>, notes: &[TaskTar
         let Some(task) = known.filter(|task| is_news(task) && !is_late(task)) else { continue };
         let task = Arc::make_mut(task);
         task.standing = Some(note.standing);
+        if is_of_project && note.standing == TaskTargetStatus::Healthy {
+            task.first_served_at.get_or_insert(context.now);
+        }
         if note.standing == TaskTargetStatus::Healthy && task.observed.health != Health::Unhealthy {
             task.unhealthy_at = None;
         }

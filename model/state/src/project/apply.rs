@@ -4,15 +4,21 @@ use std::sync::Arc;
 
 use berth_proto::convention;
 use berth_types::core::error::ApiError;
-use berth_types::core::id::{HookId, ServiceKey};
+use berth_types::core::id::{ClusterName, HookId, ServiceKey};
 use berth_types::ecs::service::rollout::{HookRun, HookStatus, Stage};
+use berth_types::ecs::service::task_set::Controller;
+use berth_types::ecs::service::trial::{BakePolicy, Outcome};
 use berth_types::project::limits::{KEPT_RELEASES, LINES, OPEN_RELEASES};
-use berth_types::project::{Command, Deployed, Edit, Key, Project, Release, Status};
+use berth_types::project::{Command, Deployed, Edit, Ending, Key, Project, Release, Status};
 
-use super::view::images;
+use super::view::{failed_service, images};
 use crate::apply::{APPLIED, Context, gone};
+use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::state::State;
+
+/// The exit code of the CLI for a deployment that has failed.
+const FAILED_EXIT_CODE: u8 = 5;
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     let (Command::Begin { project: key, .. }
@@ -45,6 +51,16 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
                 if let Edit::Deployed { service, hook } = one {
                     skip_release_command(context, &key.service(service), *hook);
                 }
+            }
+            for one in edits {
+                if let Edit::Judge { service, policy } = one {
+                    judge(context, key, release, service, *policy);
+                }
+            }
+            if release.has(Status::Succeeded)
+                && release.rollback.as_ref().is_none_or(|it| it.after_failure_of.is_none())
+            {
+                release.members().for_each(|service| forget_rollback(context, key.service(service)));
             }
             trim(&mut project);
         }
@@ -88,6 +104,17 @@ fn edit(release: &mut Release, edit: &Edit, key: &Key, state: &State) -> Result<
         }
         Edit::Waiting(text) => release.waiting.clone_from(text),
         Edit::Applied => release.is_applied = true,
+        Edit::Judge { .. } => {}
+        Edit::Bake { deadline } => {
+            release.is_baking = true;
+            release.deadline = release.deadline.max(*deadline);
+        }
+        // The verdict came after the leader's last look, so it has to look again.
+        Edit::End(ending)
+            if ending.status == Status::Succeeded && failed_service(state, key, release).is_some() =>
+        {
+            return Err(Rejection::Stale { seen: release.generation, current: release.generation + 1 });
+        }
         Edit::End(ending) => {
             (release.actor, release.request, release.waiting) = Default::default();
             release.ending = Some(ending.clone());
@@ -101,6 +128,69 @@ fn edit(release: &mut Release, edit: &Edit, key: &Key, state: &State) -> Result<
         }
     }
     Ok(())
+}
+
+fn judge(context: &mut Context<'_>, project: &Key, release: &Release, name: &str, policy: BakePolicy) {
+    let (now, key) = (context.now, project.service(name));
+    let Ok(service) = context.service_mut(&key) else { return };
+    if service.controller != Controller::Ecs || service.uses_codedeploy() {
+        return;
+    }
+    if release.rollback.is_some() {
+        // A failed trial would bring back the version that the rollback takes away.
+        service.records.trial.take_if(|trial| trial.verdict.is_none());
+        return;
+    }
+    service.records.bake_policy = Some(policy);
+    if let Some(target) =
+        service.records.current().filter(|record| record.is_forward()).map(|record| record.target)
+    {
+        if service.records.trial.as_ref().is_none_or(|trial| trial.deployment != target) {
+            service.begin_trial(now);
+        }
+        if let Some(trial) = service.records.trial.as_mut().filter(|trial| trial.verdict.is_none()) {
+            trial.release = Some((project.name.clone(), release.number));
+        }
+    }
+    context.changed(Change::Service(key));
+}
+
+/// Ends the notice that a service has been rolled back, because the user has since chosen the version that it runs.
+fn forget_rollback(context: &mut Context<'_>, key: ServiceKey) {
+    let verdict = context.state.service(&key).and_then(|service| service.verdict());
+    if verdict.is_some_and(|verdict| matches!(verdict.outcome, Outcome::RolledBack(_)))
+        && let Ok(service) = context.service_mut(&key)
+    {
+        service.records.trial = None;
+        context.changed(Change::Service(key));
+    }
+}
+
+/// Fails a release that has succeeded, because one of its versions has failed in its bake time.
+pub(crate) fn fail_after_success(
+    context: &mut Context<'_>,
+    cluster: &ClusterName,
+    (name, number): (String, i32),
+    (reason, hint): (&str, &str),
+) {
+    let Some(project) = context.state.projects.get_mut(&Key { cluster: cluster.clone(), name }) else {
+        return;
+    };
+    let mut releases = Arc::make_mut(project).releases.iter_mut();
+    let Some(release) = releases.find(|release| release.number == number && release.has(Status::Succeeded))
+    else {
+        return;
+    };
+    let release = Arc::make_mut(release);
+    release.generation += 1;
+    release.ending = Some(Ending {
+        status: Status::Failed,
+        at: context.now,
+        reason: reason.to_owned(),
+        hint: hint.to_owned(),
+        exit_code: FAILED_EXIT_CODE,
+        successor: None,
+    });
 }
 
 /// Records the release command of a rollback as skipped. A rollback never touches data, and the migrations of an

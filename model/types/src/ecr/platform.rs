@@ -33,6 +33,11 @@ pub fn of_configuration(bytes: &[u8]) -> BTreeSet<String> {
     serde_json::from_slice::<Platform>(bytes).ok().and_then(Platform::host).into_iter().collect()
 }
 
+/// Returns the architecture of the hosts that run an image of this OCI architecture.
+pub fn host_of(image: &str) -> Option<&'static str> {
+    HOSTS.into_iter().find(|(own, _)| *own == image).map(|(_, host)| host)
+}
+
 /// Returns whether images can be recorded for hosts of this architecture.
 pub fn is_known(architecture: &str) -> bool {
     HOSTS.iter().any(|(_, host)| *host == architecture)
@@ -49,9 +54,7 @@ pub(super) fn of_index<'a>(platforms: impl Iterator<Item = Option<&'a Value>>) -
 
 impl Platform {
     fn host(self) -> Option<String> {
-        let (_, host) =
-            HOSTS.into_iter().find(|(image, _)| self.os == "linux" && *image == self.architecture)?;
-        Some(host.to_owned())
+        host_of(&self.architecture).filter(|_| self.os == "linux").map(str::to_owned)
     }
 }
 

@@ -17,6 +17,9 @@ pub const ALARMS_PER_DAEMON: usize = 100;
 /// The maximum number of lifecycle hooks of one service; more are rejected.
 pub const HOOKS: usize = 20;
 
+/// The number of listening addresses that are retained for the diagnosis of a container.
+pub const DIAGNOSED_LISTENERS: usize = 8;
+
 /// The number of final log lines that are retained from a failed container.
 pub const LAST_LOG_LINES: usize = 10;
 

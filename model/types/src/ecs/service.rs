@@ -21,6 +21,7 @@ pub mod settings;
 pub mod shifting;
 pub mod task_set;
 pub mod trace;
+pub mod trial;
 
 use availability::Availability;
 pub use event::{NewEvent, ServiceAction, ServiceEvent};

@@ -17,6 +17,7 @@ use crate::core::tag::Tag;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ec2::network::AwsvpcConfig;
+use crate::ecs::diagnosis::Evidence;
 use crate::ecs::resource::Requirements;
 use crate::ecs::task_definition::Facts;
 use crate::elbv2::TaskTargetStatus;
@@ -80,6 +81,9 @@ pub struct Task {
     /// The task's target health in its service's load balancers. `None` until the proxies have reported on the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standing: Option<TaskTargetStatus>,
+    /// When `standing` first became healthy. Recorded only for the tasks of projects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_served_at: Option<Timestamp>,
 }
 
 /// The owner of a task: a service, a direct API call or a deployment hook.
@@ -191,6 +195,9 @@ pub struct ContainerObservation {
     /// The container's last lines of output, if it exited abnormally.
     #[serde(default)]
     pub last_log_lines: Vec<String>,
+    /// `None` unless something about the container looks wrong.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<Box<Evidence>>,
 }
 
 /// A mapping of a container port, or a range of ports, to the host.

@@ -26,5 +26,11 @@ pub const DEFAULT_TIME: Duration = Duration::from_hours(1);
 /// How long a release may take at most. Its rollback must still end within the day for which a stored caller is valid.
 pub const LONGEST_TIME: Duration = Duration::from_hours(20);
 
+/// How long a new version is watched by default, after it has become stable.
+pub const DEFAULT_BAKE_TIME: Duration = Duration::from_secs(60);
+
+/// How long a new version is watched at most, after it has become stable.
+pub const LONGEST_BAKE_TIME: Duration = Duration::from_hours(1);
+
 /// How long after its last release a project without services or stacks is kept.
 pub const EMPTY_RETENTION: Duration = Duration::from_hours(1);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_state::project::view::active;
+use berth_state::project::view::{active, failed_service};
 use berth_state::state::State;
 use berth_types::condition::{Kind, Resource};
 use berth_types::project::{Ending, Key, Project, Release, Status};
@@ -51,7 +51,10 @@ impl Judge<'_> {
             let cause =
                 format!("release {} of project {} {text}", release.number, self.qualified(region, &subject));
             let condition = self.warn(kind, region, &subject, resource, &cause);
-            if release.has(Status::Succeeded) {
+            let judged = release.ending.as_ref().filter(|_| failed_service(region, key, release).is_some());
+            if let Some(ending) = judged.filter(|ending| !ending.hint.is_empty()) {
+                condition.cure.clone_from(&ending.hint);
+            } else if release.has(Status::Succeeded) {
                 "deploy a corrected version. This notice ends after an hour".clone_into(&mut condition.cure);
             } else if kind == Kind::ReleaseFailed && project.good().is_empty() {
                 "deploy a corrected version".clone_into(&mut condition.cure);
@@ -92,6 +95,7 @@ fn has_recovered(region: &State, key: &Key, release: &Release) -> bool {
     let is_well = |name: &str, since| {
         active(region, key, name).is_some_and(|service| {
             service.steady
+                && service.verdict().is_none()
                 && service
                     .primary()
                     .is_some_and(|it| it.created_at >= since && it.trouble.abandoned_count.unwrap_or(0) == 0)

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use berth_planners::ecs::diagnosis;
 use berth_state::ecs::view::room;
 use berth_state::ecs::view::task_count::{self, TaskCounts};
 use berth_state::state::State;
 use berth_types::condition::{Kind, Resource, kind_of};
 use berth_types::ecs::container_instance::ContainerInstance;
+use berth_types::ecs::diagnosis::{Cause, Diagnosis};
 use berth_types::ecs::placement::rejection::PlacementFailure;
+use berth_types::ecs::service::trial::Outcome;
 use berth_types::ecs::service::{Rollout, Service, ServiceStatus};
 use berth_types::ecs::task::DesiredStatus;
 
@@ -53,6 +56,7 @@ impl Judge<'_> {
         let has_failed_rollout = primary.is_some_and(|it| it.rollout == Rollout::Failed);
         let of_deployment =
             if has_failed_rollout { Kind::DeploymentFailed } else { Kind::DeploymentStuck }.delay();
+        let verdict = service.verdict();
         let stranded_on = withdrawn_host(region, service);
         let (kind, has_failed, delay, problem) = match running {
             1.. if is_down && availability.healthy_since.is_some() => {
@@ -76,6 +80,9 @@ impl Judge<'_> {
             _ if has_failed_rollout => {
                 (Kind::DeploymentFailed, false, of_deployment, "has a failed deployment")
             }
+            _ if verdict.is_some() => {
+                (Kind::DeploymentFailed, false, Duration::ZERO, "has a failed deployment")
+            }
             _ => return true,
         };
         let subject = format!("{}/{}", service.key.cluster, service.key.name);
@@ -84,15 +91,33 @@ impl Judge<'_> {
                 [Kind::DeploymentFailed, Kind::DeploymentStuck].map(|kind| id(kind, region, &subject)),
             );
         }
+        let name = self.qualified(region, &subject);
+        let is_recovering = availability.healthy_since.is_some();
+        // Once the service is back at its earlier version, the verdict does not explain a new problem.
+        let verdict = verdict.filter(|verdict| {
+            kind == Kind::DeploymentFailed || !matches!(verdict.outcome, Outcome::RolledBack(_))
+        });
+        let found = match verdict {
+            Some(verdict) => Some((verdict.message(), Some(verdict.cure()))),
+            None if is_recovering || lost > 0 => None,
+            None => diagnosis::of_primary(region, service)
+                .map(|found| (found.summary(), own_cure(&found, service))),
+        };
+        let reason = match &found {
+            Some((message, _)) => format!(". Cause: {message}"),
+            None => reason(service).map(|it| format!(". {it}")).unwrap_or_default(),
+        };
         let lost = if lost > 0 { format!(", {lost} on lost hosts") } else { String::new() };
-        let (name, reason) = (
-            self.qualified(region, &subject),
-            reason(service).map(|it| format!(". {it}")).unwrap_or_default(),
-        );
         let cause = format!("service {name} {problem}: {running} of {desired} running{lost}{reason}");
         let cover = self
             .absent_host_of(region, service)
             .or_else(|| stranded_on.map(|host| id(Kind::HostImpaired, region, &hosts::subject(host))));
+        // The release's own message has the verdict.
+        let release = service.records.trial.as_ref().and_then(|trial| trial.release.as_ref());
+        let cover = cover.or_else(|| {
+            let (project, _) = release.filter(|_| verdict.is_some() && kind == Kind::DeploymentFailed)?;
+            Some(id(Kind::ReleaseFailed, region, &format!("{}/{project}", service.key.cluster)))
+        });
         let condition = self.warn(kind, region, &subject, Resource::Service(service.key.clone()), &cause);
         condition
             .fails_if(has_failed)
@@ -102,6 +127,8 @@ impl Judge<'_> {
             .with("SERVICE", service.key.name.as_str());
         if let Some(obstacle) = room::obstacle(region, service, staying) {
             condition.cured_by(&obstacle.cure);
+        } else if let Some((_, Some(cure))) = found {
+            condition.cured_by(&cure);
         }
         running >= desired && !is_down
     }
@@ -158,6 +185,13 @@ fn withdrawn_host<'a>(region: &'a State, service: &Service) -> Option<&'a Contai
         found = Some(region.instance(task.instance).filter(|host| host.are_tasks_withdrawn())?.as_ref());
     }
     found
+}
+
+/// Returns the cure for a cause that has a setting to change. For other causes, the condition's own cure says where to look.
+fn own_cure(found: &Diagnosis, service: &Service) -> Option<String> {
+    let name = service.key.name.as_str();
+    let is_general = matches!(found.cause, Cause::Exited { .. } | Cause::FailedToStart { .. });
+    (!is_general).then(|| format!("{}, or run `berth service rollback {name}`", found.lasting_cure(name)))
 }
 
 fn reason(service: &Service) -> Option<String> {

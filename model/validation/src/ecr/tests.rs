@@ -203,6 +203,7 @@ fn a_running_task_keeps_its_image_through_a_moved_tag_a_policy_and_a_deletion() 
             bindings: Vec::new(),
             health: Health::Unknown,
             last_log_lines: Vec::new(),
+            evidence: None,
         };
         observed.containers = vec![container];
     });

@@ -7,8 +7,10 @@ use berth_proto::agent::v1 as agent;
 use berth_proto::ecs::v1 as pb;
 use berth_types::core::port_range::PortRange;
 use berth_types::core::time::Timestamp;
+use berth_types::ecr::platform;
 use berth_types::ecs::command::TaskReport;
-use berth_types::ecs::limits::{LAST_LOG_LINE_BYTES, LAST_LOG_LINES};
+use berth_types::ecs::diagnosis::{Evidence, FailedCheck};
+use berth_types::ecs::limits::{DIAGNOSED_LISTENERS, LAST_LOG_LINE_BYTES, LAST_LOG_LINES};
 use berth_types::ecs::task::{
     ContainerObservation, ContainerStatus, Health, Observed, PortBinding, Stop, StopCode, TaskStatus,
 };
@@ -94,12 +96,31 @@ fn container(report: &agent::ContainerReport) -> Result<ContainerObservation, St
             .map(|binding| self::binding(name, binding))
             .collect::<Result<_, _>>()?,
         health: health(report.health_status)?,
-        last_log_lines: last_log_lines(report),
+        last_log_lines: last_lines(&report.last_log_lines),
+        evidence: report.evidence.as_ref().map(|reported| Box::new(evidence(reported))),
     })
 }
 
-/// Returns a container's last log lines, with long lines truncated and the oldest lines dropped to fit the limits.
-fn last_log_lines(report: &agent::ContainerReport) -> Vec<String> {
+/// Keeps what can be read, because a report must not be lost for what only explains it.
+fn evidence(reported: &agent::Evidence) -> Evidence {
+    let listeners = reported.listeners.as_ref().map(|listeners| {
+        listeners.addresses.iter().filter_map(|text| text.parse().ok()).take(DIAGNOSED_LISTENERS).collect()
+    });
+    Evidence {
+        is_out_of_memory: reported.out_of_memory,
+        foreign_architecture: Some(reported.foreign_architecture.clone())
+            .filter(|name| platform::is_known(name)),
+        listeners,
+        failed_check: reported.failed_check.as_ref().map(|check| FailedCheck {
+            exit_code: check.exit_code,
+            cannot_run: check.cannot_run,
+            output: last_lines(&check.output),
+        }),
+    }
+}
+
+/// Returns the last lines of some output, with long lines truncated and the oldest lines dropped to fit the limits.
+fn last_lines(lines: &[String]) -> Vec<String> {
     let cut = |line: &String| {
         let mut line = line.clone();
         let fits = |at: &usize| line.is_char_boundary(*at);
@@ -107,8 +128,8 @@ fn last_log_lines(report: &agent::ContainerReport) -> Vec<String> {
         line.truncate(end);
         line
     };
-    let skipped = report.last_log_lines.len().saturating_sub(LAST_LOG_LINES);
-    report.last_log_lines.iter().skip(skipped).map(cut).collect()
+    let skipped = lines.len().saturating_sub(LAST_LOG_LINES);
+    lines.iter().skip(skipped).map(cut).collect()
 }
 
 fn binding(container: &str, binding: &pb::NetworkBinding) -> Result<PortBinding, String> {

@@ -277,7 +277,7 @@ impl Health {
     fn unhealthy(detail: &str) -> Self {
         let reason = match detail {
             "Request timed out" => "Target.Timeout",
-            codes if codes.starts_with("Health checks failed with these codes") => {
+            codes if berth_proto::convention::unexpected_status::parse(codes).is_some() => {
                 "Target.ResponseCodeMismatch"
             }
             _ => "Target.FailedHealthChecks",

@@ -56,6 +56,7 @@ pub(crate) fn summary(service: &Service, view: &State, shown: Tags) -> pb::Servi
         pending_count: Some(count(total.pending)),
         steady: Some(service.steady),
         passed_image_health_check: service.records.has_passed_image_check.then_some(true),
+        on_trial: service.open_trial().map(|_| true),
         generation: i64::try_from(service.generation).ok(),
         priority: Some(berth_types::ecs::priority::of_service(service)).filter(|it| *it != 0),
         idle_seconds: lifetime.idle_s.map(count),

@@ -45,6 +45,9 @@ pub(super) struct Up {
     /// Wait, and return to the last good release if this one fails or exceeds --wait-timeout
     #[arg(long)]
     rollback_on_failure: bool,
+    /// How long to watch each new version after it has become stable, and roll it back if it fails [default: 1m]
+    #[arg(long, value_parser = crate::time::parse_duration, value_name = "TIME")]
+    bake_time: Option<std::time::Duration>,
     /// Show no progress of pulls, which is the default
     #[arg(long = "quiet-pull")]
     _quiet_pull: bool,
@@ -189,6 +192,7 @@ impl Up {
             no_build: self.no_build,
             dry_run: self.dry_run,
             rollback_on_failure: self.rollback_on_failure,
+            bake_time: self.bake_time,
             volumes: self.volumes,
             wait: WaitArgs { wait: self.wait, timeout: self.limit.wait_timeout },
             ..files.apply(&[])

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_planners::Policy;
+use berth_planners::ecs::diagnosis;
 use berth_state::state::State;
 use berth_types::core::id::InstanceId;
 use berth_types::core::time::Timestamp;
@@ -15,7 +16,7 @@ use berth_types::elbv2::TaskTargetStatus;
 
 use super::super::health::{HealthEvaluator, Readiness, started_at};
 use super::super::routing::is_wanted;
-use super::last_failure;
+use super::LAST_FAILURE;
 
 /// How long a service may have no healthy task because of a fault. An ordinary replacement takes less.
 const FAULT_TOLERANCE: Duration = Duration::from_secs(30);
@@ -77,7 +78,7 @@ impl Tasks<'_> {
             }
         }
         if deployment.trouble.last_failure.as_ref().is_some_and(|failure| failure.at >= began) {
-            return Some(last_failure(deployment));
+            return Some(self.last_failure(deployment));
         }
         if let Some(task) = self.wanted().find(|task| self.is_cut_off(task)) {
             return Some(format!(" Its host does not respond (container instance {}).", task.instance));
@@ -125,8 +126,19 @@ impl Tasks<'_> {
             && (!self.view.is_reachable(task) || self.silent.get(&task.instance).is_some_and(is_long))
     }
 
+    /// Returns a sentence with a leading space, or nothing. Log lines stay out, because it is sent to chats.
+    pub(super) fn last_failure(&self, deployment: &Deployment) -> String {
+        let Some(failure) = &deployment.trouble.last_failure else { return String::new() };
+        match diagnosis::of_last_failure(self.view, self.service, deployment) {
+            Some(found) => {
+                let cure = found.lasting_cure(self.service.key.name.as_str());
+                format!("{LAST_FAILURE}{}. Cure: {cure}.", found.summary())
+            }
+            None => format!("{LAST_FAILURE}{}.", failure.reason.trim_end_matches('.')),
+        }
+    }
+
     fn readiness(&self, task: &Task) -> Readiness {
-        let facts = self.view.task_definition(&task.definition).map(|definition| &definition.facts);
-        HealthEvaluator::new(self.view, self.service, self.now, self.policy).readiness(task, facts).0
+        HealthEvaluator::new(self.view, self.service, self.now, self.policy).readiness(task).0
     }
 }

@@ -302,6 +302,7 @@ fn the_first_task_of_a_revision_pins_its_image_digest() {
             bindings: Vec::new(),
             health: Health::Unknown,
             last_log_lines: Vec::new(),
+            evidence: None,
         }];
     });
     world.scale(2);

@@ -348,6 +348,7 @@ impl Site {
             bindings: Vec::new(),
             health: Health::Unknown,
             last_log_lines: Vec::new(),
+            evidence: None,
         };
         let now = self.now;
         self.observe(task.id, |observed| {

@@ -468,6 +468,7 @@ fn container(name: &str, seeded_rng: &mut SeededRng) -> ContainerObservation {
         bindings: if seeded_rng.percent(40) { vec![binding] } else { Vec::new() },
         health: Health::Unknown,
         last_log_lines: Vec::new(),
+        evidence: None,
     }
 }
 

@@ -145,6 +145,7 @@ fn overridden_resources_are_held_until_their_container_stops() {
         bindings: Vec::new(),
         health: Health::Unknown,
         last_log_lines: Vec::new(),
+        evidence: None,
     };
     let mut held_after = |app: bool, sidecar: bool| {
         machine.observe(TaskId::new(1), |observed| {

@@ -59,6 +59,9 @@ fn observe(
     let mut task = (*known).clone();
     task.observed = merged(&known, &report.observed, context.now);
     task.observed.image_health.take_if(|_| context.shared.level < image_health::LEVEL);
+    if context.shared.level < berth_types::ecs::diagnosis::LEVEL {
+        task.observed.containers.iter_mut().for_each(|container| container.evidence = None);
+    }
     if queue::retry(context, &known, &task.observed) {
         return true;
     }

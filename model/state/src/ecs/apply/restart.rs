@@ -63,15 +63,17 @@ pub(super) fn record_exit(context: &mut Context<'_>, before: &Task, after: &Task
     context.changed(Change::Service(key));
 }
 
-/// Returns whether a task's end uses up no attempt. If a new version that cannot start lowered the desired count, the
+/// Returns whether a task's end uses up no attempt. If a new version that fails lowered the desired count, the
 /// version that still serves would be stopped. A host's crash counts only for a task that must never run twice.
 fn is_exempt(state: &State, key: &ServiceKey, task: &Task) -> bool {
     let attempts = state.service(key).and_then(|service| service.spec.restart_policy?.max_attempts);
     let is_older_running =
         || state.tasks_of(key).any(|it| it.is_running() && it.deployment() != task.deployment());
+    let is_on_trial = state.service(key).is_some_and(|service| service.open_trial().is_some());
+    let has_failed_trial = is_on_trial && exit(state, task) == Some(Exit::Failure);
     task.scheduling.is_standby
         || (task.was_ended_by_host() && attempts != Some(0))
-        || (!task.observed.has_run() && is_older_running())
+        || ((has_failed_trial || !task.observed.has_run()) && is_older_running())
 }
 
 /// Classifies the unrequested exit of a task whose service has a restart policy. Returns `None` if the container

@@ -26,11 +26,12 @@ use berth_types::ecs::task::{ContainerStatus, Health, Task, TaskStatus};
 use berth_types::ecs::task_definition::TaskDefinition;
 use berth_types::elbv2::TaskTargetStatus;
 
-use super::service;
+use super::{service, trial};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::ecs::view::launch::reverted_rules;
+use crate::project::view::lacks_peer;
 
 /// Applies the planner's rollout steps in order.
 pub(super) fn advance(context: &mut Context<'_>, key: &ServiceKey, steps: &[RolloutStep]) {
@@ -39,9 +40,16 @@ pub(super) fn advance(context: &mut Context<'_>, key: &ServiceKey, steps: &[Roll
             tasks.iter().for_each(|id| record_unhealthy(context, *id, step));
             continue;
         }
+        if let RolloutStep::Trial(deployment, step) = step {
+            trial::advance(context, key, *deployment, step);
+            continue;
+        }
         let now = context.now;
         let Ok(service) = context.service_mut(key) else { return };
         apply_step(service, step, now);
+        if matches!(step, RolloutStep::End { status: ServiceDeploymentStatus::Successful, .. }) {
+            trial::note_completion(service);
+        }
     }
 }
 
@@ -71,6 +79,7 @@ fn apply_step(service: &mut Service, step: &RolloutStep, now: Timestamp) {
         }
         RolloutStep::Unhealthy(_)
         | RolloutStep::UnhealthyLate(_)
+        | RolloutStep::Trial(..)
         | RolloutStep::ForgetFailures
         | RolloutStep::Enter(_)
         | RolloutStep::BeginHook(_)
@@ -113,6 +122,7 @@ fn apply_step_to_record(record: &mut ServiceDeployment, step: &RolloutStep, now:
         RolloutStep::Say(reason) => record.status_reason.clone_from(reason),
         RolloutStep::Unhealthy(_)
         | RolloutStep::UnhealthyLate(_)
+        | RolloutStep::Trial(..)
         | RolloutStep::RetryAt(..)
         | RolloutStep::Halt(_)
         | RolloutStep::Assign { .. }
@@ -253,6 +263,8 @@ pub(crate) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Re
         record: Some(back.record.clone()),
     };
     service::begin_deployment(service, &new, now);
+    // The user has chosen this version over the one that a failed trial would return to.
+    service.records.trial = None;
     service::wake(context, &back.key)?;
     context.changed(Change::Service(back.key.clone()));
     APPLIED
@@ -260,6 +272,9 @@ pub(crate) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Re
 
 /// Records a crash: a task that stopped without a stop request.
 pub(super) fn record_crash(context: &mut Context<'_>, task: &Task) {
+    if trial::note_clean_exit(context, task) {
+        return;
+    }
     let observed = &task.observed;
     let ran = observed.started_at.zip(observed.stopped_at).map(|(from, to)| to.since(from));
     let failure = failure_of(task, context.now);
@@ -304,8 +319,12 @@ fn record_failure(
 ) {
     let Some((key, id)) = task.service().zip(task.deployment()) else { return };
     let now = context.now;
+    let is_excused = context.state.service(&key).is_some_and(|service| lacks_peer(context.state, service));
     let Ok(service) = context.service_mut(&key) else { return };
     service.steady = false;
+    if !is_excused {
+        trial::note_crash(service, task, now);
+    }
     with_deployment(service, id, |deployment| {
         deployment.count_crash(task.created_at, ran, now);
         deployment.trouble.last_failure = Some(failure.clone());

@@ -129,6 +129,7 @@ pub(super) fn begin_deployment(
     if let Some(record) = &new.record {
         service.begin_record(record, now);
     }
+    service.begin_trial(now);
 }
 
 pub(crate) fn delete(context: &mut Context<'_>, key: &ServiceKey) -> Reply {

@@ -198,6 +198,16 @@ impl<'a> Conditions<'a> {
             && !self.lacks_vpcs(&situation)
     }
 
+    /// Returns the architectures that the task is built for, if the instance has another one.
+    pub fn foreign_architecture(&self, instance: &ContainerInstance) -> Option<String> {
+        if let Some(Reason::ImagePlatform { built_for, .. }) = self.image_obstacle(instance) {
+            return Some(built_for);
+        }
+        self.architecture
+            .filter(|needed| instance.attribute(CPU_ARCHITECTURE) != Some(needed))
+            .map(str::to_owned)
+    }
+
     /// Returns the first image that is not built for the instance's architecture, as a reason.
     fn image_obstacle(&self, instance: &ContainerInstance) -> Option<Reason> {
         if self.images.is_empty() {

@@ -14,7 +14,7 @@ use berth_types::ecs::task::Task;
 use berth_types::elbv2::{LoadBalancer, TargetGroup};
 
 use super::hosts::{Hosts, Identity};
-use super::target::{registered, target_endpoints};
+use super::target::{registered, routed_tasks};
 use crate::state::State;
 
 /// An incrementally updated index from target groups to their targets.
@@ -86,7 +86,7 @@ impl Members {
     }
 
     /// Returns the address and id of each running task in the target group `arn`.
-    pub(super) fn tasks(&self, arn: &str) -> impl Iterator<Item = (SocketAddr, TaskId)> {
+    pub fn tasks(&self, arn: &str) -> impl Iterator<Item = (SocketAddr, TaskId)> {
         self.groups.get(arn).into_iter().flat_map(BTreeMap::values).flatten().copied()
     }
 
@@ -168,15 +168,11 @@ impl Members {
         let service =
             view.service(key).filter(|service| service.is_balanced() || service.has_connect_ports());
         let Some(service) = service else { return };
-        let mut groups: BTreeMap<String, Vec<_>> = BTreeMap::new();
-        for task in view.tasks_of(key).filter(|task| view.gets_requests(task)) {
-            for (arn, address) in target_endpoints(view, service, task) {
-                groups.entry(arn).or_default().push((address, task.id));
-            }
-        }
+        let groups = routed_tasks(view, service);
         touched.extend(groups.keys().cloned());
         self.services.insert(key.clone(), groups.keys().cloned().collect());
         for (arn, tasks) in groups {
+            let tasks = tasks.into_iter().map(|(address, task)| (address, task.id)).collect();
             self.groups.entry(arn).or_default().insert(key.clone(), tasks);
         }
     }

@@ -20,6 +20,7 @@ use berth_types::elbv2::{Listener, LoadBalancer};
 
 use super::members::{DirtySet, Members};
 use super::{handover, mutual_tls, table};
+use crate::ecs::view::readiness;
 use crate::servicediscovery::view::admission::{Clients, Policy, Ports};
 use crate::servicediscovery::view::connect;
 use crate::state::State;
@@ -200,13 +201,13 @@ impl Routes {
     fn render_group(&self, view: &State, arn: &str) -> Option<Entry> {
         let group = view.elb.group(arn, view.scope()).filter(|_| self.members.is_used(arn))?;
         let targets = self.members.targets(group, arn);
-        let is_published = self
-            .members
-            .services(arn)
-            .filter_map(|key| view.service(key))
-            .any(|service| service.has_aliases());
+        let services = || self.members.services(arn).filter_map(|key| view.service(key));
+        let is_published = services().any(|service| service.has_aliases());
         let addresses = targets.keys().map(ToString::to_string).collect();
         let mut rendered = table::target_group(group, arn.to_owned(), addresses, is_published);
+        rendered.verifies_targets = services().any(|service| service.has_project_defaults());
+        rendered.reports_early =
+            rendered.verifies_targets && services().all(|service| readiness::tolerates_slow_start(service));
         rendered.holds_requests = self.holding.contains(arn);
         rendered.wakes_with = self.holding.companions(view, arn);
         let health = view.elb.health(&group.name);

@@ -1,12 +1,14 @@
 //! Resolves the addresses of targets: the tasks of services, and manually registered targets.
 
 use core::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::collections::BTreeMap;
 
 use berth_proto::ecs::v1 as ecs;
 use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{PortBinding, Task};
 use berth_types::elbv2::{LoadBalancer, Target, TargetGroup};
 
+use crate::ecs::view::readiness;
 use crate::servicediscovery::view::connect;
 use crate::state::State;
 
@@ -30,6 +32,21 @@ pub fn target_endpoints(view: &State, service: &Service, task: &Task) -> Vec<Tar
         service.balancers_of(task).filter_map(|(given, _)| view.elb().classic(given.load_balancer_name()));
     let classic = classic.flat_map(|balancer| classic_endpoints(view, balancer, task));
     balanced.chain(classic).chain(connect::task_targets(view, service, task)).collect()
+}
+
+/// Returns the tasks of a service that are in the routing table, with their addresses, by target group.
+pub(super) fn routed_tasks<'a>(
+    view: &'a State,
+    service: &'a Service,
+) -> BTreeMap<String, Vec<(SocketAddr, &'a Task)>> {
+    let mut groups: BTreeMap<String, Vec<(SocketAddr, &Task)>> = BTreeMap::new();
+    for task in view.tasks_of(&service.key).filter(|task| view.gets_requests(task)) {
+        for (arn, address) in target_endpoints(view, service, task) {
+            groups.entry(arn).or_default().push((address, task));
+        }
+    }
+    groups.values_mut().for_each(|targets| readiness::retain_routed(view, service, targets));
+    groups
 }
 
 /// Returns a task's targets behind a Classic Load Balancer: one for each listener whose instance port the task has

@@ -9,15 +9,15 @@ use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 use berth_types::core::id::ServiceKey;
 use berth_types::ec2::security_group::SecurityGroup;
-use berth_types::ecs::image_health;
 use berth_types::ecs::service::endpoints::network_aliases;
 use berth_types::ecs::service::shifting::ALL;
 use berth_types::ecs::service::{Service, ServiceStatus};
-use berth_types::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
+use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
 use berth_types::elbv2::TaskTargetStatus;
 use berth_types::servicediscovery::CloudMapService;
 
 use super::dns::{canonical, max_ttls};
+use crate::ecs::view::readiness;
 use crate::state::State;
 
 /// The feature level of `roundRobin`, which an older controller would drop.
@@ -171,17 +171,18 @@ fn address(task: &Task) -> Option<String> {
 /// that is still starting is reachable if there is no other task.
 fn targets<'a>(view: &'a State, service: &'a Service) -> Vec<&'a Task> {
     let rank = |task: &Task| {
-        let is_checked = view.task_definition(&task.definition).is_some_and(|it| it.facts.has_health_check());
-        let is_ready = task.observed.last_status == TaskStatus::Running
-            && (!is_checked || task.observed.health == Health::Healthy)
-            && !image_health::is_awaited(service, task)
-            && task.standing == Some(TaskTargetStatus::Healthy);
+        // A task drains only once it has a standing, which a task without a load balancer gets too.
+        let has_standing = task.standing == Some(TaskTargetStatus::Healthy);
+        let is_ready = has_standing && readiness::of(view, service, task).is_ready();
         // Network aliases switch to a new service revision only after all other traffic has shifted to that revision.
         let is_live = service
             .traffic_split()
             .is_none_or(|it| (task.deployment() == Some(it.next)) == (it.share == ALL));
         let is_reached = view.is_reachable(task) && !view.is_bypassed(task);
-        (is_reached, is_ready, task.desired == DesiredStatus::Running, is_live)
+        // If no task is ready, the version that has served comes before the one on trial.
+        let is_proven =
+            is_ready || service.open_trial().is_none_or(|trial| Some(trial.deployment) != task.deployment());
+        (is_reached, is_ready, task.desired == DesiredStatus::Running, is_live, is_proven)
     };
     let tasks = view.tasks_of(&service.key).map(AsRef::as_ref);
     let mut tasks: Vec<&Task> = tasks

@@ -8,7 +8,7 @@ use berth_proto::ecs::v1 as ecs;
 use berth_types::core::id::TaskId;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::service::{Service, ServiceStatus};
-use berth_types::ecs::task::{Health, Task};
+use berth_types::ecs::task::Task;
 use berth_types::servicediscovery::{CloudMapService, Instance};
 
 use super::connect;
@@ -170,13 +170,7 @@ fn of_task<'a>(
     address: Ipv4Addr,
     port: Option<u16>,
 ) -> DiscoveredInstance<'a> {
-    let definition = view.task_definition(&task.definition);
-    let is_checked = definition.is_some_and(|definition| definition.facts.has_health_check());
-    let is_unhealthy = match task.observed.health {
-        Health::Healthy => false,
-        Health::Unhealthy => true,
-        Health::Unknown => is_checked,
-    };
+    let is_unhealthy = !crate::ecs::view::readiness::of_containers(view, service, task).is_ready();
     let source = Source::Task(service, task);
     DiscoveredInstance {
         id: task.id.to_string(),

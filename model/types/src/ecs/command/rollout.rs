@@ -9,6 +9,7 @@ use crate::ecs::service::rollout::{
 };
 use crate::ecs::service::settings::HookAction;
 use crate::ecs::service::task_set::TaskSet;
+use crate::ecs::service::trial::TrialStep;
 
 /// One of the planner's decisions about a service deployment. Steps that concern the current service deployment are
 /// ignored if none is in progress.
@@ -64,6 +65,8 @@ pub enum RolloutStep {
     },
     /// Sets the target revision's share of the traffic, in thousandths.
     Shift(u32),
+    /// Changes the trial of this deployment.
+    Trial(DeploymentId, Box<TrialStep>),
 }
 
 /// A user's request to stop a service deployment.

@@ -9,7 +9,7 @@ use crate::ecs::placement::PlacementRules;
 use crate::ecs::service::availability::Availability;
 use crate::ecs::service::rollout::{NewRecord, ServiceDeploymentStatus};
 use crate::ecs::service::settings::DeploymentSettings;
-use crate::ecs::service::{DeploymentBounds, NewEvent, Rollout};
+use crate::ecs::service::{DeploymentBounds, NewEvent, Rollout, Service};
 
 /// A change to a service's desired state. Fields that are `None` are left unchanged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -82,6 +82,21 @@ pub struct RecordAvailability {
 // === impl AdvanceService ===
 
 impl AdvanceService {
+    /// Returns a command that changes nothing, except that the service is not steady.
+    pub fn of(service: &Service) -> Self {
+        Self {
+            key: service.key.clone(),
+            generation: service.generation,
+            rollouts: Vec::new(),
+            ended: Vec::new(),
+            steady: false,
+            retire: false,
+            events: Vec::new(),
+            desired_count: None,
+            steps: Vec::new(),
+        }
+    }
+
     /// Returns the reason if this ends the service deployment without its target, by a halt or a finished rollback.
     pub fn failure(&self) -> Option<&str> {
         self.steps.iter().find_map(|step| {

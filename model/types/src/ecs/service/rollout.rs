@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::settings::HookAction;
 use super::shifting::ShiftStrategy;
+use super::trial::{BakePolicy, Trial};
 use super::{Deployment, Service};
 use crate::core::id::{DeploymentId, HookId, ServiceDeploymentId, TaskDefinitionKey, TaskId};
 use crate::core::limits::SERVICE_DEPLOYMENTS;
@@ -33,6 +34,12 @@ pub struct Records {
     /// Whether any task of the service has passed its image's HEALTHCHECK.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_passed_image_check: bool,
+    /// Set by the first release that changes the service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bake_policy: Option<BakePolicy>,
+    /// The trial of the newest version, until that has passed it, or for a while after it has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<Box<Trial>>,
 }
 
 /// A snapshot of what a service should run. Only its image digests and target groups are filled in later, as they

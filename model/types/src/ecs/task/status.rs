@@ -60,6 +60,7 @@ mod tests {
             bindings: Vec::new(),
             health: Health::Unknown,
             last_log_lines: Vec::new(),
+            evidence: None,
         }
     }
 

@@ -230,6 +230,7 @@ impl Template<'_> {
             images: None,
             unhealthy_at: None,
             standing: None,
+            first_served_at: None,
             network: self.network.clone(),
         }
     }

@@ -162,6 +162,7 @@ fn a_task_is_behind_the_listeners_of_its_host_ports() {
         bindings,
         health: Health::Unknown,
         last_log_lines: Vec::new(),
+        evidence: None,
     }];
     let places = berth_state::elbv2::view::target::target_endpoints(&world.state, &service, &task);
     let [(group, address)] = places.as_slice() else { panic!("{places:?}") };

@@ -44,6 +44,7 @@ fn finish_hook(world: &mut World, exit_code: i32) -> TaskId {
             bindings: Vec::new(),
             health: Health::Unknown,
             last_log_lines: vec!["relation users does not exist".into()],
+            evidence: None,
         }];
     });
     task
@@ -92,7 +93,7 @@ fn a_failed_migration_rolls_back_before_any_task_starts() {
     let record = world.record();
     assert_eq!(record.status, ServiceDeploymentStatus::RollbackSuccessful);
     assert!(record.hooks[0].reason.contains("exit code 1"), "{:?}", record.hooks);
-    assert!(record.hooks[0].reason.contains("relation users does not exist"), "{:?}", record.hooks);
+    assert!(!record.hooks[0].reason.contains("relation users"), "not every reader may see the output");
 }
 
 #[test]
