@@ -20,6 +20,7 @@ use tonic::{Status, Streaming};
 use crate::world::World;
 
 mod boot;
+pub(crate) mod version;
 
 /// A container with this image exits with 0 as soon as it has started.
 pub(crate) const EXITING_IMAGE: &str = "exit";
@@ -56,6 +57,8 @@ struct Host {
     stops_slowly: bool,
     stopping: Vec<String>,
     starts: Vec<Start>,
+    /// The containers whose image names a version, by task id.
+    containers: BTreeMap<String, version::Container>,
 }
 
 /// A task that has started, with the ids of those that were running on its host at that moment.
@@ -193,6 +196,7 @@ impl Agent {
                 Err(_) => {
                     heartbeat = Instant::now() + HEARTBEAT;
                     self.host.borrow_mut().finish_stops();
+                    self.host.borrow_mut().run_containers();
                     self.host.borrow().report_boot();
                     self.host.borrow().send(Up::Heartbeat(pb::Heartbeat {}));
                 }
@@ -333,6 +337,8 @@ impl Host {
                 .map(|(id, _)| id.clone())
                 .collect();
             self.starts.push(Start { task: task.clone(), beside });
+            self.containers
+                .extend(version::Container::of(task).map(|container| (task.task_id.clone(), container)));
         }
         // A task with a command of its own, such as a release command, ends by itself.
         if self.stops_slowly && ((must_stop && !is_new) || has_command(task)) {

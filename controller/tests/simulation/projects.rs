@@ -14,6 +14,7 @@ use crate::world::{SECOND_REGION, World, scenario};
 
 mod sequences;
 mod shop;
+mod versions;
 
 const MOMENT: Duration = Duration::from_secs(2);
 

@@ -1,4 +1,4 @@
-//! A simulated proxy. It applies routing table updates, and reports every target as healthy.
+//! A simulated proxy. It applies routing table updates, and reports every target as healthy unless it has clients.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,9 +10,12 @@ use berth_proto::traffic::v1::proxies_client::ProxiesClient;
 use berth_types::elbv2::compatibility::WITH_UPDATES;
 use futures::channel::mpsc;
 use prost::Message as _;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::clients::Clients;
 use crate::world::World;
+
+pub(crate) mod clients;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
@@ -26,6 +29,7 @@ pub(crate) struct Proxy {
     groups: Rc<RefCell<BTreeMap<u64, pb::TargetGroup>>>,
     has_session: Rc<Cell<bool>>,
     load: Rc<Cell<Load>>,
+    clients: Rc<RefCell<Option<Rc<Clients>>>>,
 }
 
 /// What a proxy reports about the target groups of services that can sleep.
@@ -50,6 +54,7 @@ impl Proxy {
             groups: Rc::default(),
             has_session: Rc::default(),
             load: Rc::default(),
+            clients: Rc::default(),
         };
         let running = proxy.clone();
         tokio::task::spawn_local(async move {
@@ -60,6 +65,11 @@ impl Proxy {
             }
         });
         proxy
+    }
+
+    /// Checks the real containers of the targets from now on, and sends them requests.
+    pub(crate) fn serve(&self, clients: &Rc<Clients>) {
+        self.clients.replace(Some(Rc::clone(clients)));
     }
 
     pub(crate) fn has_session(&self) -> bool {
@@ -91,7 +101,22 @@ impl Proxy {
         self.has_session.set(true);
         // The proxy has sent no digests, so the first update contains every routing entry.
         let (mut groups, mut revision) = (BTreeMap::new(), 0);
+        let mut served_at = Instant::now();
         while self.load.get() != Load::Silent {
+            let clients = self.clients.borrow().clone();
+            if let Some(clients) = clients.filter(|_| served_at.elapsed() >= HEARTBEAT) {
+                served_at = Instant::now();
+                let target_groups = self.groups.borrow().values().map(|group| clients.send(group)).collect();
+                outbound
+                    .unbounded_send(pb::Report {
+                        is_delta: true,
+                        revision,
+                        target_groups,
+                        ..Default::default()
+                    })
+                    .ok()?;
+                outbound.unbounded_send(self.report(revision)).ok()?;
+            }
             let Ok(table) = timeout(HEARTBEAT, tables.message()).await else {
                 let beat = pb::Report { is_beat: true, ..Default::default() };
                 let has_activity = self.holds_requests() || self.load.get() == Load::Requests;
@@ -112,13 +137,18 @@ impl Proxy {
         None
     }
 
+    fn health(&self, address: &str) -> pb::TargetHealth {
+        let passes = self.clients.borrow().as_ref().is_none_or(|clients| clients.listener(address).is_some());
+        if passes { pb::TargetHealth::Healthy } else { pb::TargetHealth::Unhealthy }
+    }
+
     fn report(&self, revision: u64) -> pb::Report {
         let mut targets = Vec::new();
         for group in self.groups.borrow().values() {
             targets.extend(group.targets.iter().map(|address| pb::TargetReport {
                 target_group: group.arn.clone(),
                 address: address.clone(),
-                health: pb::TargetHealth::Healthy.into(),
+                health: self.health(address).into(),
                 detail: String::new(),
             }));
         }

@@ -46,10 +46,11 @@ pub(super) fn request(project: &str, database: &str, images: [&str; 3]) -> Value
 
 impl Shop {
     pub(super) async fn new(world: &World) -> Self {
-        let shop = Self {
-            api: world.api(),
-            agent: Agent::new(world, HOME, 1).with_volumes().stopping_slowly().start(0),
-        };
+        Self::on(world, Agent::new(world, HOME, 1).with_volumes().stopping_slowly().start(0)).await
+    }
+
+    pub(super) async fn on(world: &World, agent: Agent) -> Self {
+        let shop = Self { api: world.api(), agent };
         until("projects can be deployed", async || {
             anyhow::ensure!(shop.agent.has_session());
             Ok(shop

@@ -1,0 +1,55 @@
+//! Clients that send requests through a simulated proxy to the containers of one agent.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+
+use berth_proto::traffic::v1 as pb;
+
+use crate::agent::Agent;
+use crate::agent::version::{Container, Version};
+
+/// The requests that each target gets in a second.
+const REQUESTS: u64 = 3;
+
+pub(crate) struct Clients {
+    agent: Agent,
+    /// The target group and the version of every container that has had requests.
+    reached: RefCell<Vec<(String, Version)>>,
+}
+
+// === impl Clients ===
+
+impl Clients {
+    pub(crate) fn of(agent: &Agent) -> Self {
+        Self { agent: agent.clone(), reached: RefCell::default() }
+    }
+
+    /// Returns whether a request to a target group whose name contains `name` has reached a container of `version`.
+    pub(crate) fn have_reached(&self, name: &str, version: Version) -> bool {
+        self.reached.borrow().iter().any(|(arn, own)| arn.contains(name) && *own == version)
+    }
+
+    /// Returns the container that accepts connections at an address.
+    pub(super) fn listener(&self, address: &str) -> Option<Container> {
+        let port = i32::from(address.parse::<SocketAddr>().ok()?.port());
+        let found = self.agent.containers(None).into_iter().find(|(_, own)| *own == Some(port));
+        found.map(|(container, _)| container).filter(|container| container.is_listening())
+    }
+
+    /// Sends the requests of one second to the targets of a group that pass the proxy's check.
+    pub(super) fn send(&self, group: &pb::TargetGroup) -> pb::TargetGroupReport {
+        let mut report = pb::TargetGroupReport { arn: group.arn.clone(), ..Default::default() };
+        for address in &group.targets {
+            let Some(container) = self.listener(address) else { continue };
+            let entry = (group.arn.clone(), container.version);
+            if !self.reached.borrow().contains(&entry) {
+                self.reached.borrow_mut().push(entry);
+            }
+            let errors = if container.status() == 500 { REQUESTS } else { 0 };
+            let counted = pb::TargetResponses { address: address.clone(), responses: REQUESTS, errors };
+            report.requests += REQUESTS;
+            report.targets.extend(group.verifies_targets.then_some(counted));
+        }
+        report
+    }
+}
