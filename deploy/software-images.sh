@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds images of real software from the distribution's packages, without a registry and without installing anything:
-#   software-images.sh [NAME...]   berth-NAME:1 for postgres, redis, nginx, shop and patroni (default: all), unless up to date
+#   software-images.sh [NAME...]   berth-NAME:1 for postgres, redis, nginx, shop, gunicorn and patroni (default: all), unless up to date
 #   software-images.sh remove      removes them
 # shop is the Python application of deploy/examples/shop. patroni is the image of deploy/examples/patroni, and needs mmdebstrap.
 set -euo pipefail
@@ -8,7 +8,7 @@ shopt -s inherit_errexit extglob
 cd "$(dirname "$0")/.."
 umask 022
 
-ALL=(postgres redis nginx shop patroni)
+ALL=(postgres redis nginx shop gunicorn patroni)
 CACHE=$(realpath -m "${BERTH_CACHE:-${CARGO_TARGET_DIR:-target}}/software-images")
 DIGEST=$(cat deploy/software-images.sh deploy/software-images/* deploy/examples/shop/*.py deploy/examples/patroni/Dockerfile | sha256sum | cut -d' ' -f1)
 LIB=lib/$(uname -m)-linux-gnu
@@ -99,14 +99,30 @@ image_nginx() {
     CONFIG='"Cmd": ["nginx", "-g", "daemon off;"], "StopSignal": "SIGQUIT", "ExposedPorts": {"80/tcp": {}}'
 }
 
-image_shop() {
-    local python modules
+# Adds Python with these packages of modules.
+add_python() {
+    local python
     python=$(dependencies python3 '^python3\.[0-9]+$')
-    mapfile -t modules < <(dependencies python3-redis '^python3-')
-    extract "$python-minimal" "lib$python"-{minimal,stdlib} python3-{psycopg2,redis,wrapt} "${modules[@]}"
+    extract "$python-minimal" "lib$python"-{minimal,stdlib} "$@"
     copy "usr/bin/$python" "usr/lib/$python" usr/lib/python3
     rm -rf "$ROOT/usr/lib/$python"/{test,pydoc_data,sitecustomize.py,lib-dynload/@(_curses|_dbm|_test|_codecs|nis|readline)*}
     ln -s "$python" "$ROOT/usr/bin/python3"
+}
+
+image_gunicorn() {
+    local modules
+    mapfile -t modules < <(for package in flask gunicorn jinja2; do dependencies "python3-$package" '^python3-'; done | sort -u)
+    add_python gunicorn python3-{flask,gunicorn} "${modules[@]}"
+    copy usr/bin/gunicorn
+    mkdir "$ROOT/app"
+    CONFIG='"WorkingDir": "/app"'
+    VARIABLE=PYTHONUNBUFFERED=1
+}
+
+image_shop() {
+    local modules
+    mapfile -t modules < <(dependencies python3-redis '^python3-')
+    add_python python3-{psycopg2,redis,wrapt} "${modules[@]}"
     install -D -m 644 -t "$ROOT/app" deploy/examples/shop/*.py
     CONFIG='"Cmd": ["python3", "web.py"], "WorkingDir": "/app", "User": "nobody", "ExposedPorts": {"8000/tcp": {}}'
     VARIABLE=PYTHONUNBUFFERED=1

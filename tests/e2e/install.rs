@@ -9,6 +9,7 @@ mod drill;
 mod earlier;
 mod hosts;
 mod ipv6;
+mod mistakes;
 mod preflight;
 mod release;
 mod restarts;

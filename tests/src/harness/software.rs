@@ -16,6 +16,8 @@ pub const NGINX: &str = "berth-nginx:1";
 /// The Python application of `deploy/examples/shop`. Listens on port 8000 after `START_SECONDS`, by default 20.
 /// `GET /` needs no database.
 pub const SHOP: &str = "berth-shop:1";
+/// gunicorn and Flask, without an application. It starts in `/app`.
+pub const GUNICORN: &str = "berth-gunicorn:1";
 /// PostgreSQL, Patroni, etcd and HAProxy, for `deploy/examples/patroni`.
 pub const PATRONI: &str = "berth-patroni:1";
 
