@@ -28,7 +28,7 @@ build: build-tools ## build all binaries
 images: setup ## build the test application and import it as berth-app:1 and :2, and with a shell as berth-shell:1
 	@$(ENGINE) deploy/images.sh
 
-demo: setup build ## run three controllers, three agents and a service, and simulate two failures
+demo: setup build ## run three controllers, three agents and a service, and simulate three failures
 	@$(ENGINE) deploy/images.sh app
 	@$(ENGINE) deploy/demo.sh up
 

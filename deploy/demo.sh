@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The demo: three controllers and three agents on this machine, a service of six tasks in three zones behind a load balancer, then
-# a killed container and a killed leader, which nobody notices who asks for the service.
+# a killed container, a broken version and a killed leader, which nobody notices who asks for the service.
 #   demo.sh up      start it all afresh, show what it can do, leave it running
 #   demo.sh down    take every trace away: processes, containers, .demo/
 # BERTH_DEMO_DIR and BERTH_DEMO_PORT put it elsewhere than .demo/ and the ports 17401 to 17403.
@@ -14,6 +14,8 @@ PORT=${BERTH_DEMO_PORT:-17401}
 CONTROLLERS=127.0.0.1:$PORT,127.0.0.1:$((PORT + 1)),127.0.0.1:$((PORT + 2))
 # Where the load balancer of the service answers.
 DOOR=$((PORT + 9))
+# The published port of the project in deploy/demo/compose.yaml.
+export SHOP_PORT=$((PORT + 8))
 TASKS=6
 PATIENCE=120
 export BERTH_HOME=$DEMO/identity
@@ -103,10 +105,13 @@ another_leads() { local new; new=$(leader) && [ -n "$new" ] && [ "$new" != "$1" 
 
 answers() { curl --silent --show-error --fail --max-time 10 "http://127.0.0.1:$DOOR/"; }
 
-# Asks for the service over and over, as the people do who use it, and notes the status of each answer.
+# Asks for the service and the project over and over, as the people do who use them, and notes the status of each answer.
 ask_on() {
+    local port
     while :; do
-        curl --silent --output /dev/null --write-out '%{http_code}\n' --max-time 10 "http://127.0.0.1:$DOOR/" || true
+        for port in "$DOOR" "$SHOP_PORT"; do
+            curl --silent --output /dev/null --write-out '%{http_code}\n' --max-time 10 "http://127.0.0.1:$port/" || true
+        done
     done >"$DEMO/answers"
 }
 
@@ -139,6 +144,11 @@ deploy_service() {
     show berth ps
     await "the load balancer responds" answers
     show answers
+}
+
+deploy_project() {
+    title "A Compose project"
+    show berth compose --file deploy/demo/compose.yaml up --wait
     ask_on &
     ASKING=$!
     disown
@@ -158,14 +168,25 @@ count_answers() {
 lose_container() {
     title "A container is killed outside Berth"
     local container task began
-    container=$(docker ps --quiet --filter "label=berth.container-instance=$(head -n 1 "$DEMO/instances")" | head -n 1)
-    task=$(docker inspect --format '{{index .Config.Labels "berth.task"}}' "$container")
+    task=$(tasks | sed -n 1p)
+    container=$(docker ps --quiet --filter "label=berth.task=$task")
     began=$(now_ms)
     show docker kill "$container"
     await "the killed task is no longer counted" is_gone "$task"
     berth service wait web >/dev/null
     say "$TASKS tasks running again after $(since "$began")"
     show berth ps
+}
+
+deploy_broken_version() {
+    title "A new version of the project needs more memory than it may use"
+    local began status=0
+    began=$(now_ms)
+    show env CACHE_MIB=64 berth compose --file deploy/demo/compose.yaml up --wait 2>&1 || status=$?
+    [ "$status" = 5 ] || die "the broken version ended with exit code $status, not 5"
+    say "rejected after $(since "$began"), while the good version kept serving"
+    berth service wait shop-web >/dev/null
+    show berth compose --project-name shop history
 }
 
 lose_leader() {
@@ -180,7 +201,7 @@ lose_leader() {
     say "$(leader) is the leader after $(since "$began")"
     show berth service wait web
     [ "$(containers)" = "$before" ] || die "containers were restarted or replaced"
-    say "the same $TASKS containers are still running"
+    say "the same containers are still running"
     began=$(now_ms)
     show berth service scale web $((TASKS + 3)) --wait
     say "$((TASKS + 3)) tasks running after $(since "$began")"
@@ -245,7 +266,9 @@ up)
     mkdir -p "$DEMO"
     bring_up
     deploy_service
+    deploy_project
     lose_container
+    deploy_broken_version
     lose_leader
     count_answers
     farewell

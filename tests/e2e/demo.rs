@@ -39,6 +39,7 @@ async fn the_demo_runs_twice_and_leaves_no_trace() {
     for _ in 0..2 {
         let printed = demo(&slot, &dir, "up");
         assert!(printed.contains("9 tasks running after"), "{printed}");
+        assert!(printed.contains("was killed at its limit of 32 MiB"), "{printed}");
         assert!(printed.contains("requests were sent meanwhile, and 0 failed"), "{printed}");
     }
     let instances = std::fs::read_to_string(dir.join("instances")).unwrap();
