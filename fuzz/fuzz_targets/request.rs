@@ -1,4 +1,4 @@
-//! Fuzzes the proxy's handling of request paths, and of arbitrary bytes on a client's HTTP/1 connection.
+//! Fuzzes the proxy's handling of request paths, and of arbitrary bytes on an HTTP/1 connection.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -8,5 +8,6 @@ fuzz_target!(|bytes: &[u8]| {
     berth_proxy::fuzz::path(rest);
     berth_proxy::fuzz::login(rest);
     berth_proxy::fuzz::forwarded_for(rest);
+    berth_proxy::fuzz::statuses(rest);
     berth_proxy::fuzz::request_stream(rest, *read_size);
 });

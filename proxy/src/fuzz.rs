@@ -13,6 +13,8 @@ use crate::http::front::{FORWARDED_FOR, Front};
 use crate::http::path::{is_plain, lenient_forms, normalize};
 use crate::http::pattern::{Case, Patterns};
 use crate::http::session::{Cipher, read_cookies};
+use crate::http::status::StatusWatcher;
+use crate::limits::{STATUS_BYTES, WATCHED_TURNS};
 use berth_proto::traffic::v1 as wire;
 pub use relay::relay;
 
@@ -99,6 +101,33 @@ pub fn forwarded_for(text: &[u8]) {
     front.client(proxy, &direct);
 }
 
+/// Checks that the statuses found in a TCP connection are final ones that httparse also reads, and that a peek finds the
+/// same as a whole read. Zero bytes separate the target's reads, and an empty one stands for a request. Returns the
+/// number of statuses.
+pub fn statuses(connection: &[u8]) -> usize {
+    let mut reading = StatusWatcher::start();
+    let mut peeking = StatusWatcher::start();
+    let mut requests = 0;
+    let mut found = 0;
+    for read in connection.split(|byte| *byte == 0) {
+        if read.is_empty() {
+            reading.record_request();
+            peeking.record_request();
+            requests += 1;
+            continue;
+        }
+        let start = &read[..read.len().min(STATUS_BYTES)];
+        let status = reading.record_reply(read);
+        assert_eq!(peeking.record_reply(start), status, "{connection:?}");
+        let Some(status) = status else { continue };
+        found += 1;
+        assert!(status >= 200 && found <= requests.min(usize::from(WATCHED_TURNS)), "{connection:?}");
+        let mut response = httparse::Response::new(&mut []);
+        assert!(response.parse(start).is_ok() && response.code == Some(status), "{connection:?}");
+    }
+    found
+}
+
 /// The reference wildcard matcher. For each pattern character, it tracks which prefixes of the text match so far.
 fn reference_match(pattern: &[u8], text: &[u8]) -> bool {
     let mut covered = vec![false; text.len() + 1];
@@ -136,6 +165,23 @@ mod tests {
         for _ in 0..200 {
             rewrite(&text(b"a.*()/"), &text(b"/$1 a\n"), &format!("/{}", text(b"ab/?")));
         }
+    }
+
+    #[test]
+    fn statuses_in_random_connections_agree_with_httparse() {
+        let entropy = Entropy::seeded(5);
+        let pick = |parts: &[&'static str]| parts[entropy.below(parts.len() as u64) as usize];
+        let read = |_| {
+            let separator = pick(&["\0\0", "\0\0", "\0", ""]);
+            let version =
+                pick(&["HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.0 ", "HTTP/1.7 ", "HTTP/", "ü"]);
+            let code = pick(&["200", "200", "404", "500", "502", "999", "100", "101", "099", "5", "5x0"]);
+            let end = pick(&[" OK\r\n", " ", "\r\n", "\n", "0", ""]);
+            [separator, version, code, end].concat()
+        };
+        let connection = || (0..entropy.below(200)).map(read).collect::<String>();
+        let found: usize = (0..2_000).map(|_| statuses(connection().as_bytes())).sum();
+        assert!(found > 1_000, "{found} statuses were found");
     }
 
     #[test]

@@ -12,5 +12,6 @@ pub(crate) mod path;
 pub(crate) mod pattern;
 pub(crate) mod relay;
 pub(crate) mod session;
+pub(crate) mod status;
 pub(crate) mod stream;
 pub(crate) mod upstream;

@@ -63,6 +63,13 @@ pub(crate) const POOL_SWEEP: Duration = Duration::from_secs(1);
 pub(crate) const PIPE_BYTES: usize = 512 << 10;
 pub(crate) const SPARE_PIPES: usize = 4;
 
+/// How many of a target's replies on a TCP connection are searched for an HTTP status. Later ones are not counted, because
+/// each look costs a system call.
+pub(crate) const WATCHED_TURNS: u8 = 32;
+
+/// How much of such a reply is read: `HTTP/1.1 200` and the byte that ends the code.
+pub(crate) const STATUS_BYTES: usize = 13;
+
 // Manual section: Load balancers.
 /// The maximum size of a request's headers.
 ///

@@ -11,6 +11,7 @@ mod login;
 mod mutual_tls;
 mod response;
 mod table;
+mod tap;
 mod tcp;
 mod tunnel;
 mod udp;

@@ -138,9 +138,13 @@ impl Target {
         }
     }
 
+    pub(crate) fn counts_responses(&self) -> bool {
+        self.is_verified.load(Ordering::Relaxed)
+    }
+
     /// Counts the end of a request, with the target's status or without a response.
     pub(crate) fn count_response(&self, status: Option<u16>) {
-        if self.is_verified.load(Ordering::Relaxed) {
+        if self.counts_responses() {
             self.counters.count(status);
         }
     }

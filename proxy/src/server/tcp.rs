@@ -27,13 +27,14 @@ use crate::balancing::rule::Action;
 use crate::balancing::target::{InFlight, Target};
 use crate::limits;
 use crate::server::access_log::connection::TlsRecord;
+use crate::server::tap::Tap;
 use crate::tls::server::HTTP2;
 use crate::tls::upstream::{self, TargetTransport};
 use crate::traffic::Traffic;
 use crate::transport::keepalive::{Activity, IdleTimer};
 use crate::transport::proxy_protocol::proxy_header;
 use crate::transport::socket::{HasSocket, Socket};
-use crate::transport::splice::Direction;
+use crate::transport::splice::{Direction, Observer as _, Source};
 use crate::transport::target::connect_tcp;
 use crate::transport::timeout::IdleTimeout;
 
@@ -45,7 +46,13 @@ enum TargetStream {
 
 /// One of the two streams of a user-space copy. It records each read as activity, counts its bytes, and shares its socket
 /// with the idle timeout check.
-struct Side<'a, E>(&'a Mutex<E>, IdleTimeout, &'a mut u64);
+struct Side<'a, 't, E> {
+    stream: &'a Mutex<E>,
+    source: Source,
+    idle_timeout: IdleTimeout,
+    bytes_read: &'a mut u64,
+    tap: &'a Mutex<Tap<'t>>,
+}
 
 /// Relays a client connection to a target until both sides have closed, or the idle timeout expires.
 pub(crate) async fn serve(
@@ -61,11 +68,12 @@ pub(crate) async fn serve(
             if listener.is_secure {
                 return Err(io::Error::other("the listener has no usable certificate"));
             }
-            let (target, _busy) = connect(traffic, (at, peer), Protocol::Tcp).await?;
+            let (target, busy) = connect(traffic, (at, peer), Protocol::Tcp).await?;
             let idle = IdleTimer::new(idle_timeout, activity);
+            let tap = Tap::new(busy.target());
             return match target {
-                TargetStream::Plain(target) => splice(Socket::new(client, None)?, target, idle).await,
-                TargetStream::Tls(target) => copy(client, *target, idle, &mut bytes).await,
+                TargetStream::Plain(target) => splice(Socket::new(client, None)?, target, idle, tap).await,
+                TargetStream::Tls(target) => copy(client, *target, idle, &mut bytes, tap).await,
             };
         };
         let (client, certificate) = secure.accept(client).await.inspect_err(|_| {
@@ -78,11 +86,12 @@ pub(crate) async fn serve(
         // If the client negotiated HTTP/2, the proxy must negotiate it with a TLS target too.
         let is_http2 = client.get_ref().1.alpn_protocol() == Some(HTTP2);
         let protocol = if is_http2 { Protocol::Http2 } else { Protocol::Tcp };
-        let (target, _busy) = connect(traffic, (at, peer), protocol).await?;
+        let (target, busy) = connect(traffic, (at, peer), protocol).await?;
         let idle = IdleTimer::new(idle_timeout, activity);
+        let tap = Tap::new(busy.target());
         match target {
-            TargetStream::Plain(target) => copy(client, target, idle, &mut bytes).await,
-            TargetStream::Tls(target) => copy(client, *target, idle, &mut bytes).await,
+            TargetStream::Plain(target) => copy(client, target, idle, &mut bytes, tap).await,
+            TargetStream::Tls(target) => copy(client, *target, idle, &mut bytes, tap).await,
         }
     };
     if let Err(error) = passed.await {
@@ -99,12 +108,24 @@ pub(crate) async fn copy(
     target: impl HasSocket,
     mut idle_timer: IdleTimer,
     [from_client, from_target]: &mut [u64; 2],
+    tap: Tap<'_>,
 ) -> io::Result<()> {
     let (client, target) = (Mutex::new(client), Mutex::new(target));
-    let (mut one, mut other) = (
-        Side(&client, idle_timer.timeout.clone(), from_client),
-        Side(&target, idle_timer.timeout.clone(), from_target),
-    );
+    let tap = Mutex::new(tap);
+    let mut one = Side {
+        stream: &client,
+        source: Source::Client,
+        idle_timeout: idle_timer.timeout.clone(),
+        bytes_read: from_client,
+        tap: &tap,
+    };
+    let mut other = Side {
+        stream: &target,
+        source: Source::Target,
+        idle_timeout: idle_timer.timeout.clone(),
+        bytes_read: from_target,
+        tap: &tap,
+    };
     let mut copying = pin!(copy_bidirectional(&mut one, &mut other));
     poll_fn(|context| match copying.as_mut().poll(context) {
         Poll::Ready(result) => Poll::Ready(result.map(drop)),
@@ -222,8 +243,14 @@ fn choose_target(
     known.or_else(|| group.next(tried, entropy))
 }
 
-async fn splice(mut client: Socket, mut target: Socket, mut idle_timer: IdleTimer) -> io::Result<()> {
-    let (mut there, mut back) = (Direction::default(), Direction::default());
+async fn splice(
+    mut client: Socket,
+    mut target: Socket,
+    mut idle_timer: IdleTimer,
+    mut tap: Tap<'_>,
+) -> io::Result<()> {
+    let mut there = Direction::new(Source::Client);
+    let mut back = Direction::new(Source::Target);
     let mut is_reversed = false;
     poll_fn(|context| {
         // Alternate which direction of the connection is copied first, because a busy direction can use up the task's
@@ -233,7 +260,7 @@ async fn splice(mut client: Socket, mut target: Socket, mut idle_timer: IdleTime
         for is_back in [is_reversed, !is_reversed] {
             let (direction, from, to) =
                 if is_back { (&mut back, &target, &mut client) } else { (&mut there, &client, &mut target) };
-            is_finished &= direction.poll_copy(context, from, to, &idle_timer.timeout)?.is_ready();
+            is_finished &= direction.poll_copy(context, from, to, &idle_timer.timeout, &mut tap)?.is_ready();
         }
         if is_finished {
             return Poll::Ready(Ok(()));
@@ -245,29 +272,36 @@ async fn splice(mut client: Socket, mut target: Socket, mut idle_timer: IdleTime
 
 // === impl Side ===
 
-impl<E: HasSocket> AsyncRead for Side<'_, E> {
+impl<E: HasSocket> AsyncRead for Side<'_, '_, E> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let (this, before) = (self.get_mut(), buffer.filled().len());
-        let read = Pin::new(&mut *this.0.lock()).poll_read(context, buffer);
-        *this.2 += (buffer.filled().len() - before) as u64;
-        read.map_ok(|()| this.1.record_activity())
+        let read = Pin::new(&mut *this.stream.lock()).poll_read(context, buffer);
+        let bytes = &buffer.filled()[before..];
+        *this.bytes_read += bytes.len() as u64;
+        if !bytes.is_empty() {
+            match this.source {
+                Source::Client => this.tap.lock().record_request(),
+                Source::Target => this.tap.lock().record_reply(bytes),
+            }
+        }
+        read.map_ok(|()| this.idle_timeout.record_activity())
     }
 }
 
-impl<E: HasSocket> AsyncWrite for Side<'_, E> {
+impl<E: HasSocket> AsyncWrite for Side<'_, '_, E> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.0.lock()).poll_write(context, bytes)
+        Pin::new(&mut *self.stream.lock()).poll_write(context, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.lock()).poll_flush(context)
+        Pin::new(&mut *self.stream.lock()).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.lock()).poll_shutdown(context)
+        Pin::new(&mut *self.stream.lock()).poll_shutdown(context)
     }
 }

@@ -12,6 +12,7 @@ use tracing::debug;
 
 use crate::balancing::target::Target;
 use crate::limits;
+use crate::server::tap::Tap;
 use crate::server::tcp;
 use crate::traffic::Traffic;
 use crate::transport::keepalive::{Activity, IdleTimer};
@@ -40,6 +41,8 @@ pub(crate) async fn serve(traffic: &Traffic, stream: TcpStream, peer: SocketAddr
             Socket::new(target, None)?,
             IdleTimer::new(IDLE_TIMEOUT, Activity::Payload),
             &mut [0; 2],
+            // The proxy at the other end counts the responses.
+            Tap::default(),
         )
         .await
     };

@@ -9,7 +9,7 @@ use berth_proto::traffic::v1 as wire;
 use super::{GET, Server, ok, send_all, start_with, table};
 use crate::tls::tunnel::Tunnel;
 
-fn tunnel_settings(
+pub(super) fn tunnel_settings(
     port: u16,
     certificate_authority: &CertificateAuthority,
     own: Certificate,

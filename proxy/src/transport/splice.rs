@@ -8,16 +8,37 @@ use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use rustix::net::{RecvFlags, recv};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use tokio::io::{AsyncWrite as _, Interest};
 
-use crate::limits::{PIPE_BYTES, SPARE_PIPES};
+use crate::limits::{PIPE_BYTES, SPARE_PIPES, STATUS_BYTES};
 use crate::transport::socket::Socket;
 use crate::transport::timeout::IdleTimeout;
 
+/// Follows the turns of a connection, without affecting its bytes.
+pub(crate) trait Observer {
+    /// Returns whether the target's next bytes are wanted. Spliced bytes stay in the kernel unless they are.
+    fn wants_reply(&self) -> bool;
+
+    /// Records that the client has sent something.
+    fn record_request(&mut self);
+
+    /// Records the start of a read from the target.
+    fn record_reply(&mut self, bytes: &[u8]);
+}
+
+/// The end of a connection from which bytes are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Client,
+    Target,
+}
+
 /// The state of copying one direction of a connection.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Direction {
+    source: Source,
     /// A pipe and the number of bytes in it.
     pending: Option<(Pipe, usize)>,
     is_finished: bool,
@@ -37,6 +58,10 @@ thread_local! {
 // === impl Direction ===
 
 impl Direction {
+    pub(crate) const fn new(source: Source) -> Self {
+        Self { source, pending: None, is_finished: false }
+    }
+
     /// Ready once `from` has closed its side and all its bytes have been written.
     pub(crate) fn poll_copy(
         &mut self,
@@ -44,6 +69,7 @@ impl Direction {
         from: &Socket,
         to: &mut Socket,
         idle_timeout: &IdleTimeout,
+        observer: &mut impl Observer,
     ) -> Poll<io::Result<()>> {
         to.check_peer(context)?;
         while !self.is_finished {
@@ -53,7 +79,7 @@ impl Direction {
                 self.drain(to)
             } else {
                 ready!(from.stream.poll_read_ready(context))?;
-                self.fill(from)
+                self.fill(from, observer)
             };
             match step {
                 Ok(0) => {
@@ -68,13 +94,23 @@ impl Direction {
         Poll::Ready(Ok(()))
     }
 
-    fn fill(&mut self, from: &Socket) -> io::Result<usize> {
+    fn fill(&mut self, from: &Socket, observer: &mut impl Observer) -> io::Result<usize> {
+        if self.source == Source::Target && observer.wants_reply() {
+            let mut start = [0; STATUS_BYTES];
+            let peek = || Ok(recv(&from.stream, &mut start, RecvFlags::PEEK | RecvFlags::DONTWAIT)?);
+            // An error must be returned, because the kernel reports a reset only once, and splice would see a normal end.
+            let (length, _) = from.stream.try_io(Interest::READABLE, peek)?;
+            observer.record_reply(&start[..length]);
+        }
         let pipe = Pipe::acquire()?;
         let read = || Ok(splice(&from.stream, None, &pipe.writer, None, PIPE_BYTES, SpliceFlags::NONBLOCK)?);
         let result = from.stream.try_io(Interest::READABLE, read);
         match result {
             Ok(length @ 1..) => self.pending = Some((pipe, length)),
             Ok(0) | Err(_) => pipe.release(),
+        }
+        if self.source == Source::Client && self.pending.is_some() {
+            observer.record_request();
         }
         result
     }

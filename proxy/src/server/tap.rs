@@ -1,0 +1,40 @@
+//! Counts the HTTP responses in a relayed TCP connection for its target, so that the controllers can judge the target's version (ADR 107).
+
+use crate::balancing::target::Target;
+use crate::http::status::StatusWatcher;
+use crate::transport::splice::Observer;
+
+/// The observer of one connection. The default counts nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Tap<'a> {
+    target: Option<&'a Target>,
+    watcher: StatusWatcher,
+}
+
+// === impl Tap ===
+
+impl<'a> Tap<'a> {
+    /// Returns a tap that counts responses if the target's group `verifies_targets`.
+    pub(crate) fn new(target: &'a Target) -> Self {
+        if !target.counts_responses() {
+            return Self::default();
+        }
+        Self { target: Some(target), watcher: StatusWatcher::start() }
+    }
+}
+
+impl Observer for Tap<'_> {
+    fn wants_reply(&self) -> bool {
+        self.watcher.is_reply_due()
+    }
+
+    fn record_request(&mut self) {
+        self.watcher.record_request();
+    }
+
+    fn record_reply(&mut self, bytes: &[u8]) {
+        if let Some((target, status)) = self.target.zip(self.watcher.record_reply(bytes)) {
+            target.count_response(Some(status));
+        }
+    }
+}
