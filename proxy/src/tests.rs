@@ -263,6 +263,23 @@ async fn a_get_is_retried_on_another_target_when_the_first_drops_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_health_check_path_that_fails_everywhere_leaves_requests_with_the_old_version() {
+    let old = Server::start(|request| if request.starts_with("GET /wrong ") { None } else { ok("old") });
+    let new = Server::start(|request| if request.starts_with("GET /wrong ") { None } else { ok("new") });
+    let project = |port, targets: &[&Server], path: &str| {
+        let mut table = table(port, targets);
+        table.target_groups[0].verifies_targets = true;
+        table.target_groups[0].health_check.as_mut().unwrap().path = path.to_owned();
+        table
+    };
+    let (traffic, port, _shutdown) = start_with(|port| project(port, &[&old], "/health")).await;
+    traffic.serve(&project(port, &[&old, &new], "/wrong"));
+    until(|| traffic.report().iter().all(|report| report.health() == TargetHealth::Unhealthy)).await;
+    let responses = send_all(port, &[GET, GET, GET, GET]).await;
+    assert!(responses.iter().all(|response| response.ends_with("old")), "{responses:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_draining_target_finishes_its_requests() {
     let slow = Server::start(|_| {
         std::thread::park_timeout(Duration::from_millis(500));

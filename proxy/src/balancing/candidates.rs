@@ -33,6 +33,8 @@ pub(super) struct Candidates {
     pub(super) same_zone: Vec<Arc<Target>>,
     /// The healthy targets that have finished slow start. Empty if slow start is disabled.
     pub(super) warm: Vec<Arc<Target>>,
+    /// The targets that have been healthy at some time, including ejected ones. Empty unless the group `verifies_targets`.
+    pub(super) proven: Vec<Arc<Target>>,
     /// How many health changes the target group had seen when these lists of targets were built.
     version: u64,
     expires: Option<Instant>,
@@ -64,6 +66,9 @@ impl Candidates {
         let (mut made, now) = (Self { version, ..Self::default() }, Instant::now());
         let mut ends = Vec::new();
         for target in members.all.iter() {
+            if target.is_proven() {
+                made.proven.push(Arc::clone(target));
+            }
             if let Some(until) = target.ejected_until() {
                 ends.push(until);
                 continue;

@@ -127,6 +127,9 @@ impl Group {
 
     /// Chooses the target for the next request, excluding the addresses in `but`. If too few targets are healthy, it
     /// chooses among all of them, because a target that only appears unhealthy can still serve some requests.
+    ///
+    /// A project's group then tries the targets that have ever been healthy first. A wrong health check fails the old
+    /// and the new version alike, but only the old one is known to work.
     pub(crate) fn next(&self, tried: &[SocketAddr], entropy: &Entropy) -> Option<Arc<Target>> {
         // A retry does not count as a new request.
         if tried.is_empty() {
@@ -139,7 +142,9 @@ impl Group {
         let draw = Selection { turn: self.turn.fetch_add(1, Ordering::Relaxed), tried, entropy };
         let preferred =
             || draw.prefer_same_zone(&candidates).or_else(|| self.choose(healthy, &candidates.warm, &draw));
-        is_enough.then(preferred).flatten().or_else(|| self.choose(all, &[], &draw)).cloned()
+        let fail_open =
+            || self.choose(&candidates.proven, &[], &draw).or_else(|| self.choose(all, &[], &draw));
+        is_enough.then(preferred).flatten().or_else(fail_open).cloned()
     }
 
     /// Returns whether a request has to wait for a target. An ejected target is tried instead, as in any other group.

@@ -61,6 +61,8 @@ struct State {
     /// Cancels this proxy's health checks of the target. `None` if it runs none.
     checks: Option<CancellationToken>,
     healthy_since: Option<Instant>,
+    /// Whether the target has been healthy at some time, also under earlier health check settings.
+    has_been_healthy: bool,
 }
 
 /// A guard that counts one request as in flight on a target until it is dropped.
@@ -88,6 +90,7 @@ impl Target {
             is_checked_elsewhere: false,
             checks: None,
             healthy_since: passive_health.is_some().then(Instant::now),
+            has_been_healthy: passive_health.is_some(),
         };
         Self {
             group: group.to_owned(),
@@ -117,6 +120,18 @@ impl Target {
     /// Returns when the target became healthy, or `None` if it is not healthy.
     pub(crate) fn healthy_since(&self) -> Option<Instant> {
         self.state.read().healthy_since
+    }
+
+    /// Returns whether the target's group `verifies_targets`, and the target has been healthy at some time.
+    pub(crate) fn is_proven(&self) -> bool {
+        self.is_verified.load(Ordering::Relaxed) && self.state.read().has_been_healthy
+    }
+
+    /// Remembers whether `replaced`, the same task under earlier settings, has been healthy. Call it before the target
+    /// joins its group.
+    pub(crate) fn inherit_history(&self, replaced: &Self) {
+        let has_been_healthy = replaced.state.read().has_been_healthy;
+        self.state.write().has_been_healthy |= has_been_healthy;
     }
 
     /// Returns when the target's outlier ejection ends, or `None` if it is not ejected.
@@ -200,6 +215,7 @@ impl Target {
             || if follows { state.has_healthy_verdict } else { state.health == TargetHealth::Healthy };
         if is_healthy != state.healthy_since.is_some() {
             state.healthy_since = is_healthy.then(Instant::now);
+            state.has_been_healthy |= is_healthy;
             self.signal.invalidate();
         }
     }

@@ -121,7 +121,12 @@ impl Traffic {
                         None if reported.is_secure => TargetTransport::Tls,
                         None => TargetTransport::Plain,
                     };
-                    self.start_target(group, (&reported.arn, address), (check.clone(), way), cookie_key)
+                    let started =
+                        self.start_target(group, (&reported.arn, address), (check.clone(), way), cookie_key);
+                    if let Some(old) = old {
+                        started.inherit_history(old);
+                    }
+                    started
                 }
             };
             target.expects_proxy_header.store(reported.tells_client, Ordering::Relaxed);

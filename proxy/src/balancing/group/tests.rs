@@ -20,7 +20,11 @@ fn group(reported: &wire::TargetGroup, count: u16, interval_ms: u32) -> Group {
         Arc::new(Target::new("g", address, check, port.to_string(), shutdown.child(), Arc::clone(&signal)))
     };
     let group = Group::new(reported, String::new(), Arc::clone(&signal), None);
-    group.set_targets((1..=count).map(target).collect(), Arc::new(reported.clone()), "a");
+    let targets: Vec<_> = (1..=count).map(target).collect();
+    for target in &targets {
+        target.is_verified.store(reported.verifies_targets, Ordering::Relaxed);
+    }
+    group.set_targets(targets, Arc::new(reported.clone()), "a");
     group
 }
 
@@ -59,6 +63,39 @@ fn round_robin_uses_healthy_targets_or_fails_open() {
     assert_eq!(request_counts(&two, &[1], 9).len(), 3);
     let half = wire::TargetGroup { least_healthy_percent: 50, ..robin };
     assert_eq!((request_counts(&half, &[1], 9).len(), request_counts(&half, &[1, 2], 9).len()), (3, 2));
+}
+
+#[test]
+fn only_a_verified_group_fails_open_to_the_targets_that_have_been_healthy() {
+    for (verifies_targets, expected) in [(true, vec![1, 3]), (false, vec![1, 2, 3])] {
+        let group = group(&wire::TargetGroup { verifies_targets, ..config(Algorithm::RoundRobin) }, 3, 1);
+        assert_eq!(counts(&group, 6).len(), 3, "no target has been healthy yet");
+        for index in [0, 2] {
+            group.targets()[index].set_health(TargetHealth::Healthy, String::new());
+            group.targets()[index].set_health(TargetHealth::Unhealthy, String::new());
+        }
+        assert_eq!(counts(&group, 6).into_keys().collect::<Vec<_>>(), expected);
+        let tried = [0, 2].map(|index| group.targets()[index].address);
+        let last_resort = group.next(&tried, &Entropy::seeded(7));
+        assert_eq!(last_resort.map(|target| target.address.port()), Some(2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn verifying_does_not_change_how_unchecked_targets_fail_open() {
+    for verifies_targets in [false, true] {
+        let reported = wire::TargetGroup {
+            verifies_targets,
+            least_healthy_percent: 50,
+            ..config(Algorithm::RoundRobin)
+        };
+        let group = group(&reported, 3, 0);
+        for target in &group.targets()[..2] {
+            (0..5).for_each(|_| target.record_connection(false));
+            assert!(!target.is_healthy());
+        }
+        assert_eq!(counts(&group, 6), BTreeMap::from([(1, 2), (2, 2), (3, 2)]));
+    }
 }
 
 #[test]
