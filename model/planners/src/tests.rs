@@ -1,4 +1,5 @@
 //! Tests of commands that planners issue, from the plan to the state.
 
 mod instances;
+mod responses;
 mod secrets;

@@ -294,6 +294,8 @@ impl Endpoint<'_> {
             algorithm: wire::Algorithm::LeastOutstandingRequests.into(),
             least_healthy_percent: MIN_HEALTHY_PERCENT,
             is_judged_by_answers: true,
+            // Without active health checks, this only makes proxies report the responses of each target.
+            verifies_targets: self.service.has_project_defaults(),
             is_secure: self.is_secure(),
             ..wire::TargetGroup::default()
         };
