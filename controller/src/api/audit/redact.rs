@@ -34,7 +34,8 @@ const SHOWN: &str = "\
     ecr_repository_prefix image_digest image_tag image_tag_mutability layer_digests lifecycle_policy_text policy_text \
     daemon_task_definition upstream_registry_url overlap schedule_expression schedule_expression_timezone \
     cidr_block cidr_ipv4 destination_cidr_block destination_ipv6_cidr_block ipv6_cidr_block public_ip rule_action \
-    adjustment_type default_version instance_type recurrence source_version time_zone versions";
+    adjustment_type default_version instance_type recurrence source_version time_zone versions \
+    commit forced_services one_off_service project replace_volumes";
 
 /// How many levels of a response are searched for identifiers: the response's own fields, and the fields of the objects
 /// in it.

@@ -1,7 +1,8 @@
 //! Identifies the client that a call comes from.
 //!
 //! The AWS endpoint and the console call the API in-process, within the tokio task that serves their client.
-//! [`add_layer`] stores that client in a task-local variable.
+//! [`add_layer`] stores that client in a task-local variable. Releases and stacks call it later, on any controller, so
+//! their client's address comes from the stored caller.
 
 use std::net::IpAddr;
 
@@ -11,6 +12,8 @@ use axum::response::Response;
 use http::{Extensions, HeaderMap, HeaderValue, header};
 use tonic::service::Routes;
 use tonic::transport::server::TcpConnectInfo;
+
+use crate::api::auth::Principal;
 
 /// The client of a call.
 #[derive(Clone, Debug, Default)]
@@ -49,11 +52,14 @@ impl Source {
         CLIENT.try_with(Self::clone).ok()
     }
 
-    /// Returns the client that the current tokio task serves, or else the client of this request.
+    /// Returns the client that the current tokio task serves, or else the client of this request. The address of the
+    /// request's principal takes precedence, because a call on behalf of a stored caller has no connection.
     pub(super) fn of(extensions: &Extensions, headers: &HeaderMap) -> Self {
-        Self::current().unwrap_or_else(|| {
+        let client = Self::current().unwrap_or_else(|| {
             let user_agent = headers.get(header::USER_AGENT).cloned();
             Self { address: extensions.get().and_then(address), user_agent, is_console: false }
-        })
+        });
+        let of_principal = extensions.get::<Principal>().and_then(|principal| principal.origin.ip);
+        Self { address: of_principal.map(|ip| ip.to_canonical()).or(client.address), ..client }
     }
 }

@@ -166,6 +166,22 @@ fn an_exec_shows_its_program_and_not_its_arguments() {
     }
 }
 
+#[test]
+fn a_release_shows_its_project_and_commit_and_not_its_manifest() {
+    use berth_proto::admin::v1::{DeployProjectRequest, ReleaseOptions};
+    let request = DeployProjectRequest {
+        project: "shop".to_owned(),
+        manifest: CANARY.to_owned(),
+        options: Some(ReleaseOptions { commit: "4e39740".to_owned(), ..Default::default() }),
+        ..Default::default()
+    };
+    let record = record_of(&Call { request: Some(request.encode_to_vec().into()), ..call("DeployProject") });
+    let parameters = &record["requestParameters"];
+    assert_eq!(parameters["project"], "shop");
+    assert_eq!(parameters["options"]["commit"], "4e39740");
+    assert_eq!(parameters["manifest"], redact::HIDDEN);
+}
+
 /// Runs `test` while the audit trail's writer task is running.
 async fn with_trail(test: impl AsyncFnOnce(&Trail, &Archive)) {
     let archive = Arc::new(Archive::default());
@@ -222,6 +238,34 @@ async fn a_change_whose_client_disconnects_is_recorded() {
         assert!(tokio::time::timeout(Duration::from_secs(1), router.oneshot(request)).await.is_err());
         trail.flush().await;
         assert_eq!(archive.events.lock()[0]["errorCode"], "RequestCancelled");
+    })
+    .await;
+}
+
+/// Makes a change as a release does: with a principal, and without a connection.
+async fn change_in_process(trail: &Trail, caller_address: &str) {
+    use tower::ServiceExt as _;
+    const PATH: &str = "/berth.ecs.v1.Clusters/DeleteCluster";
+    let state = (trail.clone(), Regions::new("home", &[]));
+    let layer = tower::layer::layer_fn(move |route| Next::to(route).wrapped_in(state.clone(), record));
+    let router = axum::Router::new().route(PATH, axum::routing::post(|| async {})).layer(layer);
+    let mut principal = Principal::of_key("BKA", Role::Admin);
+    principal.origin.ip = Some(caller_address.parse().unwrap());
+    let request = http::Request::post(PATH).extension(principal).body(Body::empty()).unwrap();
+    router.oneshot(request).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_for_a_stored_caller_shows_its_address_also_on_a_copy() {
+    with_trail(async |trail, archive| {
+        change_in_process(trail, "192.0.2.1").await;
+        let of_copy = trail.for_copy();
+        change_in_process(&of_copy, "::ffff:192.0.2.2").await;
+        trail.take_over(&of_copy);
+        trail.flush().await;
+        let addresses: Vec<_> =
+            archive.events.lock().iter().map(|event| event["sourceIPAddress"].clone()).collect();
+        assert_eq!(addresses, ["192.0.2.1", "192.0.2.2"]);
     })
     .await;
 }
