@@ -302,10 +302,11 @@ impl Records {
     }
 
     /// Returns the default rollback target for the revision `of`: the last successful revision, or the previous
-    /// revision if none has succeeded.
+    /// revision if none has succeeded. One that was rolled back itself has failed, and is never the default.
     pub fn predecessor(&self, of: DeploymentId) -> Option<&ServiceRevision> {
         let before = || {
-            let mut targets = self.deployments.iter().rev().map(|deployment| deployment.target);
+            let kept = self.deployments.iter().rev().filter(|deployment| deployment.rollback.is_none());
+            let mut targets = kept.map(|deployment| deployment.target);
             let before = targets.find(|target| *target != of)?;
             self.revisions.get(&before).map(|revision| &**revision)
         };
