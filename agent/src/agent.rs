@@ -179,7 +179,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     };
     host.capabilities.extend(secrets::CAPABILITIES.map(str::to_owned));
     host.capabilities.extend(logs::CAPABILITIES.map(str::to_owned));
-    host.capabilities.push(DOCKER_OPTIONS.to_owned());
+    host.capabilities.extend([DOCKER_OPTIONS, berth_proto::convention::IMAGE_CHECKS].map(str::to_owned));
     host.log_drivers.push(logs::DRIVER.to_owned());
     if opened.is_some() {
         host.capabilities.extend(endpoint::CAPABILITIES.map(str::to_owned));

@@ -26,6 +26,7 @@ use crate::runtime::observer::Caller;
 
 mod command;
 mod files;
+mod image_check;
 mod output;
 mod port_forward;
 mod volume;
@@ -141,6 +142,9 @@ impl ExecStreams {
         if let Some(Target::Volume(access)) = target {
             return Box::pin(self.volumes.serve(access, inputs, output_sender)).await;
         }
+        if let Some(Target::ImageCheck(check)) = target {
+            return image_check::run(check, &*self.runtime, output_sender).await;
+        }
         let located = self.engine.locate(&request.task_id, &request.container).await;
         let Some(container) = located.first() else {
             let (task, container) = (&request.task_id, &request.container);
@@ -164,7 +168,7 @@ impl ExecStreams {
             Some(Target::WriteFiles(wanted)) => files::write(&wanted.path, runtime, id, inputs).await,
             Some(Target::StatFile(wanted)) => files::stat(&wanted.path, runtime, id).await,
             Some(Target::Dial(wanted)) => port_forward::run(wanted, runtime, id, inputs, output_sender).await,
-            Some(Target::Volume(_)) | None => {
+            Some(Target::Volume(_) | Target::ImageCheck(_)) | None => {
                 Err(StreamError::Failed("The instance's agent is too old for this request.".to_owned()))
             }
         }

@@ -137,6 +137,9 @@ pub const START_TIMEOUT: Duration = Duration::from_secs(3 * 60);
 /// Timeout for a whole image pull (the ECS agent's default).
 pub const PULL_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
 // Manual section: Hosts.
+/// How long a registry may take to say whether it has an image, before a release. After that, it counts as unreachable.
+pub const IMAGE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+// Manual section: Hosts.
 /// How long an image pull may take to begin (the ECS agent's default).
 pub const PULL_BEGIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 // Manual section: Hosts.

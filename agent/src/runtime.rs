@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use berth_proto::agent::v1::RegistryCredentials;
+use berth_proto::agent::v1::{ImageAvailability, RegistryCredentials};
 use berth_proto::ecs::v1 as ecs;
 use berth_types::core::mask::Mask;
 use berth_types::ecs::resource::Requirements;
@@ -341,6 +341,12 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error>;
     /// Returns the bytes that each image takes on disk, by id. A shared layer counts for each of its images.
     async fn image_sizes(&self) -> Result<BTreeMap<String, u64>, Error>;
+    /// Asks an image's registry whether [`Self::pull`] would succeed with these credentials. It downloads no layer.
+    async fn check_registry(
+        &self,
+        reference: &str,
+        credentials: Option<&RegistryCredentials>,
+    ) -> Result<ImageAvailability, Error>;
     /// Pulls an image with the given registry credentials, and reports to `progress` while it does.
     async fn pull(
         &self,

@@ -16,6 +16,8 @@ pub const MAIN: &str = "Main";
 pub const CLUSTER_TAG: &str = "berth:cluster";
 /// The Docker label that, with the value `true`, runs the HEALTHCHECK of a container's image if it has no other check.
 pub const IMAGE_HEALTH_LABEL: &str = "berth.image-health-check";
+/// The attribute of container instances whose agent can check for an image without pulling it.
+pub const IMAGE_CHECKS: &str = "berth.capability.image-checks";
 /// The tags with which Copilot marks its stacks.
 pub const APPLICATION_TAG: &str = "copilot-application";
 pub const ENVIRONMENT_TAG: &str = "copilot-environment";
@@ -31,6 +33,8 @@ pub const COMPOSE_GRACE_PERIOD_SECONDS: i32 = 3_600;
 pub const RELEASE_MINUTES: i32 = 30;
 /// Ends the family of a service's one-off tasks. In the service's own family, schedules would pick up their revisions.
 pub const ONE_OFF_SUFFIX: &str = "--run";
+/// The services of one project. Clients refuse a larger one before they convert or build anything.
+pub const PROJECT_SERVICES: usize = 500;
 /// The request metadata that limits ListServices or DescribeStacks to a project, so that its cost follows its own size.
 pub const PROJECT_FILTER: &str = "berth-project";
 
@@ -63,6 +67,17 @@ pub fn registry_of(image: &str) -> &str {
         Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,
         Some(_) => "docker.io",
     }
+}
+
+/// Replaces an image reference's tag with `digest`, because the tag may since have moved to another image.
+pub fn pinned_image(image: &str, digest: &str) -> String {
+    let name = image.split('@').next().unwrap_or(image);
+    // A colon before the last slash belongs to the port of the registry.
+    let name = match name.rfind(':') {
+        Some(at) if !name[at..].contains('/') => &name[..at],
+        _ => name,
+    };
+    format!("{name}@{digest}")
 }
 
 /// Returns the name of the secret that holds a cluster's login for a registry. No service name has `@`, so the secrets of

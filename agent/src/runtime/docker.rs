@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use berth_process::clock::Clock;
-use berth_proto::agent::v1::RegistryCredentials;
+use berth_proto::agent::v1::{ImageAvailability, RegistryCredentials};
 use berth_types::core::mask::Mask;
 use bollard::query_parameters::{
     KillContainerOptions, ListContainersOptions, RemoveContainerOptions, StopContainerOptions,
@@ -54,6 +54,7 @@ mod observed;
 mod open_files;
 mod options;
 mod port_ranges;
+mod registry;
 mod secrets;
 mod stall;
 mod state;
@@ -233,6 +234,15 @@ impl Runtime for Docker {
         image::sizes(&self.client().await?).await
     }
 
+    async fn check_registry(
+        &self,
+        reference: &str,
+        credentials: Option<&RegistryCredentials>,
+    ) -> Result<ImageAvailability, Error> {
+        let credentials = login::for_image(self.config.clone(), reference, credentials).await;
+        registry::check(&self.client().await?, reference, credentials).await
+    }
+
     async fn pull(
         &self,
         reference: &str,
@@ -240,10 +250,7 @@ impl Runtime for Docker {
         progress: &PullProgress,
     ) -> Result<(), Error> {
         let client = self.client_with_timeout(limits::PULL_TIMEOUT).await?;
-        let credentials = match credentials {
-            Some(credentials) => Some(image::credentials(reference, credentials)),
-            None => login::find(self.config.clone(), image::registry(reference).to_owned()).await,
-        };
+        let credentials = login::for_image(self.config.clone(), reference, credentials).await;
         let pulled = image::pull(&client, reference, credentials.clone(), progress).await;
         pulled.map_err(|error| secrets::masked(error, &secrets::of_login(credentials)))
     }

@@ -12,7 +12,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
-use berth_proto::agent::v1::RegistryCredentials;
+use berth_proto::agent::v1::image_availability::Verdict;
+use berth_proto::agent::v1::{ImageAvailability, RegistryCredentials};
 use berth_types::ec2::network::{TASK_ENI, VPC_CAPABILITY};
 use berth_types::ecs::isolation::SHARED;
 use berth_types::ecs::task_definition::SECRET_FILES;
@@ -189,6 +190,19 @@ impl Runtime for Sim {
 
     async fn image_sizes(&self) -> Result<BTreeMap<String, u64>, Error> {
         Ok(BTreeMap::new())
+    }
+
+    async fn check_registry(
+        &self,
+        reference: &str,
+        _: Option<&RegistryCredentials>,
+    ) -> Result<ImageAvailability, Error> {
+        self.check_available()?;
+        if Script::of(reference).pull_fails {
+            let reason = format!("pull access denied for {reference}");
+            return Ok(ImageAvailability { verdict: Verdict::NotFound.into(), reason });
+        }
+        Ok(ImageAvailability { verdict: Verdict::Available.into(), reason: String::new() })
     }
 
     async fn pull(

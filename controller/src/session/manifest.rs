@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::controller_message::Message;
+use berth_proto::convention::pinned_image;
 use berth_state::ecr::view::resolve;
 use berth_state::ecs::view::fargate;
 use berth_state::secretsmanager::view::registry_login;
@@ -158,8 +159,9 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
         if let Some(images) = &task.images {
             for container in &mut message.container_definitions {
                 let digest = images.get(container.name());
-                container.image =
-                    digest.map(|digest| pinned(container.image(), digest)).or_else(|| container.image.take());
+                container.image = digest
+                    .map(|digest| pinned_image(container.image(), digest))
+                    .or_else(|| container.image.take());
             }
         }
         // Gives the cluster's registry login to containers without credentials of their own, so that the agent asks for
@@ -209,17 +211,6 @@ fn groups(state: &State, task: &Task, network: &AwsvpcConfig) -> Vec<String> {
     network.security_groups.iter().cloned().chain(ports).collect()
 }
 
-/// Replaces an image reference's tag with `digest`, because the tag may since have moved to another image.
-fn pinned(image: &str, digest: &str) -> String {
-    let name = image.split('@').next().unwrap_or(image);
-    // A colon before the last slash belongs to the port of the registry.
-    let name = match name.rfind(':') {
-        Some(at) if !name[at..].contains('/') => &name[..at],
-        _ => name,
-    };
-    format!("{name}@{digest}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,7 +226,7 @@ mod tests {
             ("nginx@sha256:cd", "nginx@sha256:ab"),
         ];
         for (image, expected) in rows {
-            assert_eq!(pinned(image, digest), expected);
+            assert_eq!(pinned_image(image, digest), expected);
         }
     }
 }

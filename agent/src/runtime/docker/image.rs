@@ -236,7 +236,7 @@ fn short_name(repository: &str) -> &str {
     path.strip_prefix("library/").unwrap_or(path)
 }
 
-fn with_default_tag(reference: &str) -> String {
+pub(super) fn with_default_tag(reference: &str) -> String {
     if has_tag_or_digest(reference) { reference.to_owned() } else { format!("{reference}:latest") }
 }
 

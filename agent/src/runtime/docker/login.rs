@@ -5,8 +5,11 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
+use berth_proto::agent::v1::RegistryCredentials;
 use bollard::auth::DockerCredentials;
 use docker_credential::{CredentialRetrievalError, DockerCredential, get_credential_from_reader};
+
+use super::image;
 
 /// Returns the Docker CLI's configuration directory.
 pub(super) fn default_config() -> Option<PathBuf> {
@@ -14,8 +17,20 @@ pub(super) fn default_config() -> Option<PathBuf> {
     std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(home)
 }
 
+/// Returns the credentials for an image's registry: the task's if it has any, and otherwise the host's.
+pub(super) async fn for_image(
+    config: Option<PathBuf>,
+    reference: &str,
+    of_task: Option<&RegistryCredentials>,
+) -> Option<DockerCredentials> {
+    match of_task {
+        Some(credentials) => Some(image::credentials(reference, credentials)),
+        None => find(config, image::registry(reference).to_owned()).await,
+    }
+}
+
 /// Returns the host's credentials for a registry, or `None` if it has none.
-pub(super) async fn find(config: Option<PathBuf>, registry: String) -> Option<DockerCredentials> {
+async fn find(config: Option<PathBuf>, registry: String) -> Option<DockerCredentials> {
     let path = config?.join("config.json");
     // This can block, because a credential helper is an external process that may make network calls.
     let read = tokio::task::spawn_blocking(move || read(&path, &registry)).await;

@@ -201,6 +201,7 @@ fn action(open: &OpenConduit) -> String {
         Some(Target::ReadFiles(files)) => format!("read {}", files.path),
         Some(Target::StatFile(file)) => format!("stat {}", file.path),
         Some(Target::Volume(_)) => "volume access".to_owned(),
+        Some(Target::ImageCheck(_)) => "image check".to_owned(),
         Some(Target::WriteFiles(files)) => format!("write {}", files.path),
         Some(Target::Dial(dial)) if dial.host.is_empty() => format!("connect to port {}", dial.port),
         Some(Target::Dial(dial)) => format!("connect to {}:{}", dial.host, dial.port),
