@@ -408,6 +408,18 @@ pub const LOGIN_ADDRESSES: usize = 10_000;
 /// The period over which failed console logins are counted.
 pub const LOGIN_PERIOD: Duration = Duration::from_secs(60);
 
+// Manual section: Hosts.
+/// The maximum number of hosts that are asked for an image before a release. With more hosts, only images of the
+/// built-in registry are checked.
+pub const IMAGE_CHECK_HOSTS: usize = 20;
+/// The number of hosts that are asked for an image at the same time. The others wait for their answers.
+pub const IMAGE_CHECKS_IN_FLIGHT: usize = 5;
+/// How long a host may take to answer an image check: its own timeout for the registry, and some more. After that, the
+/// release goes on without the check.
+pub const IMAGE_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+/// The maximum length of a host's reason for a missing image. The rest is cut off.
+pub const IMAGE_CHECK_REASON_LENGTH: usize = 300;
+
 /// The maximum number of blobs that a controller sends to agents concurrently. Further requests wait in order.
 pub const IMAGE_DOWNLOADS: usize = 32;
 /// The maximum number of active and queued blob downloads: enough for 1,000 hosts with four pulls of three layers each.

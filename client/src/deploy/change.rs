@@ -27,7 +27,7 @@ pub enum Kind {
 }
 
 /// The type of a resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     Image,
     Secret,

@@ -83,18 +83,21 @@ impl<'a> Waiter<'a> {
         own: Option<&ecs::Deployment>,
     ) -> Result<(), Failure> {
         let mut awaited = self.primary(name).await?;
-        if own.is_some_and(|own| created(&awaited) < created(own)) {
+        let has_returned = |own: &ecs::Deployment| {
+            own.id != awaited.id && (created(&awaited) < created(own) || is_returned_to(&awaited))
+        };
+        if own.is_some_and(has_returned) {
             let text = format!("service {name} did not {}: it was rolled back or deleted", verb(condition));
             return Err(Failure::wait_failed(text).hint(format!("see `berth service events {name}`")));
         }
         loop {
-            let result = if condition == Condition::Stable && own.is_none() {
-                let unchanged = vec![(name.to_owned(), None)];
-                Box::pin(until_all_released(self.context, &self.session, unchanged, self.remaining()))
+            let result = if condition == Condition::Stable {
+                let services = vec![(name.to_owned(), Some(awaited.clone()))];
+                Box::pin(until_all_released(self.context, &self.session, services, self.remaining()))
                     .await
                     .map(drop)
             } else {
-                Box::pin(self.until(name, condition)).await
+                Box::pin(self.follow(name, condition, awaited.id.as_deref())).await
             };
             let Err(failure) = result else { return Ok(()) };
             awaited = self.successor(name, &awaited).await?.ok_or(failure)?;
@@ -119,8 +122,7 @@ impl<'a> Waiter<'a> {
         replaced: &ecs::Deployment,
     ) -> Result<Option<ecs::Deployment>, Failure> {
         let is_later = |it: &ecs::Deployment| it.id != replaced.id && created(it) >= created(replaced);
-        Ok(Some(self.primary(name).await?)
-            .filter(|it| is_later(it) && !it.rollout_state_reason().contains("rolling back")))
+        Ok(Some(self.primary(name).await?).filter(|it| is_later(it) && !is_returned_to(it)))
     }
 
     async fn primary(&self, name: &str) -> Result<ecs::Deployment, Failure> {
@@ -136,6 +138,11 @@ impl<'a> Waiter<'a> {
         if condition == Condition::Stable {
             return until_deployed(self.context, &self.session, name, None, self.remaining()).await.map(drop);
         }
+        Box::pin(self.follow(name, condition, None)).await
+    }
+
+    /// A rollback fails the wait, unless it returns to the `wanted` deployment.
+    async fn follow(&self, name: &str, condition: Condition, wanted: Option<&str>) -> Result<(), Failure> {
         let goal = verb(condition);
         let failed = |reason: &str| {
             Failure::wait_failed(format!("service {name} did not {goal}: {reason}"))
@@ -151,8 +158,9 @@ impl<'a> Waiter<'a> {
         loop {
             let service = deployed::service(&self.session, name).await?.unwrap_or_default();
             let is_current = service.status() == "ACTIVE" && service.task_definition == first.task_definition;
-            let deployment = primary(&service)
-                .filter(|it| is_current && !it.rollout_state_reason().contains("rolling back"));
+            let deployment = primary(&service).filter(|primary| {
+                is_current && (!is_returned_to(primary) || primary.id.as_deref() == wanted)
+            });
             let deployment = deployment.ok_or_else(|| {
                 let awaited = primary(&first).and_then(|deployment| deployment.id.as_deref());
                 diagnosis::explain(failed("it was rolled back, changed or deleted"), &service, awaited)
@@ -188,12 +196,12 @@ impl<'a> Waiter<'a> {
                 return Ok(());
             }
             let is_limited = service.restart_policy.is_some_and(|policy| policy.max_attempts.is_some());
-            let wanted = usize::try_from(deployment.desired_count() + deployment.completed_count())
+            let count = usize::try_from(deployment.desired_count() + deployment.completed_count())
                 .unwrap_or(0)
                 .max(1);
             if !is_limited
                 && !service.on_trial()
-                && seen.len().saturating_sub(tasks.len()) >= ATTEMPTS * wanted
+                && seen.len().saturating_sub(tasks.len()) >= ATTEMPTS * count
             {
                 return Err(failed(&format!("its tasks keep failing: {}", deployment.last_failure_reason())));
             }
@@ -234,11 +242,16 @@ impl<'a> Waiter<'a> {
     }
 }
 
+/// Returns whether the service is rolling back to this deployment. ECS says so only in this text.
+fn is_returned_to(deployment: &ecs::Deployment) -> bool {
+    deployment.rollout_state_reason().contains("rolling back")
+}
+
 fn created(deployment: &ecs::Deployment) -> Option<i64> {
     deployment.created_at.as_ref().map(unix_ms)
 }
 
-fn verb(condition: Condition) -> &'static str {
+pub fn verb(condition: Condition) -> &'static str {
     match condition {
         Condition::Unspecified | Condition::Started => "start",
         Condition::Healthy => "become healthy",

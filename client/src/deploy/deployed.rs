@@ -53,11 +53,11 @@ pub fn is_revision_of(
         ecs::DescribeTaskDefinitionResponse { task_definition: Some(revision.clone()), tags: Vec::new() };
     tag(tags, CHECKSUM) == Some(&definition_checksum(wanted))
         && wanted.tags.iter().all(|one| tag(tags, one.key()) == Some(one.value()))
-        && content(wanted.clone()) == content(copy_of(described))
+        && comparable(wanted.clone()) == comparable(copy_of(described))
 }
 
 /// Returns what a request would register, in the form in which the controllers store it.
-fn content(mut request: ecs::RegisterTaskDefinitionRequest) -> ecs::RegisterTaskDefinitionRequest {
+pub fn comparable(mut request: ecs::RegisterTaskDefinitionRequest) -> ecs::RegisterTaskDefinitionRequest {
     let mode = request.network_mode();
     for container in &mut request.container_definitions {
         fill_defaults(container, mode);

@@ -40,7 +40,7 @@ pub struct Mounted<'a> {
     pub source: &'a str,
     /// The name of the persistent volume.
     pub name: Option<&'a str>,
-    pub(super) outlives_task: bool,
+    pub outlives_task: bool,
     pub is_writable: bool,
 }
 
@@ -109,6 +109,12 @@ impl Storage {
     /// Returns the mounts of all services.
     pub fn mounts(&self) -> impl Iterator<Item = Mounted<'_>> {
         self.definitions.keys().flat_map(|service| self.mounts_of(service))
+    }
+
+    /// Returns whether a service gives up a volume for new storage.
+    pub fn replaces_mounted_volume(&self) -> bool {
+        !self.replaced.is_empty()
+            && self.mounts().any(|mount| mount.name.is_some_and(|name| self.replaced.contains(name)))
     }
 
     pub fn mounts_of(&self, service: &str) -> Vec<Mounted<'_>> {

@@ -101,8 +101,8 @@ pub async fn until_all_deployed(
     follow(context, session, &names, timeout, watches, Some(Narrator::default())).await
 }
 
-/// Like [`until_all_deployed`], for a release, whose follower reports the diagnoses itself. A service that the release has not
-/// changed may be rolling back, because it then returns to just what the release wants.
+/// Like [`until_all_deployed`], for a release, whose follower reports the diagnoses itself. A service may be rolling back
+/// to the awaited deployment, because it then returns to just what the release wants.
 pub(crate) async fn until_all_released(
     context: &Context,
     session: &Session,
@@ -113,16 +113,13 @@ pub(crate) async fn until_all_released(
     follow(context, session, &names, timeout, watches, None).await
 }
 
-/// Returns the names and their watches. `unchanged` is the scope for a service that has no deployment to wait for.
+/// Returns the names and their watches.
 fn watch_each(
     context: &Context,
     services: Vec<(String, Option<Deployment>)>,
-    unchanged: EventScope,
+    scope: EventScope,
 ) -> (Vec<String>, Vec<Watch>) {
-    let watch = |awaited: Option<Deployment>| {
-        let scope = if awaited.is_some() { EventScope::SinceNow } else { unchanged };
-        Watch { awaited, ..Watch::new(context.now_unix_ms(), scope) }
-    };
+    let watch = |awaited| Watch { awaited, ..Watch::new(context.now_unix_ms(), scope) };
     services.into_iter().map(|(name, awaited)| (name, watch(awaited))).unzip()
 }
 

@@ -1,27 +1,16 @@
-//! Pure functions on the content of releases: its limits, what a release keeps, and how a rollback restores it.
+//! Pure functions on the content of releases: its limits, and what a release keeps of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use berth_client::Failure;
-use berth_client::deploy::{manifest, storage};
+use berth_client::deploy::manifest;
 use berth_proto::admin::v1::{
-    DeployProjectRequest, ProjectContent, ProjectService, ReleaseOptions, ReleaseService, ServiceGoal,
+    DeployProjectRequest, ProjectContent, ProjectService, ReleaseService, ServiceGoal,
 };
 use berth_proto::ecs::v1 as ecs;
 
-use crate::desired::{Desired, Requested as _};
-use crate::{express, stacks};
-
-/// What a rollback needs to know of a service, beside the content.
-#[derive(Clone, Debug, Default)]
-pub struct Past {
-    /// The ARN of the task definition that the earlier release gave it.
-    pub task_definition: Option<String>,
-    /// The earlier digest of each container whose image has the same tag now, but another digest.
-    pub moved_images: BTreeMap<String, String>,
-    /// Whether it has run to its end, which shows that it is a job.
-    pub has_completed: bool,
-}
+use crate::desired::{Desired, Requested as _, migration_jobs};
+use crate::{express, secret, stacks};
 
 /// Reads a request, which may have up to `limit` services, and four times as many of the other resources.
 pub fn read(request: DeployProjectRequest, limit: usize) -> Result<Desired, Failure> {
@@ -40,7 +29,7 @@ pub fn read(request: DeployProjectRequest, limit: usize) -> Result<Desired, Fail
             manifest::read(&document, &name, "manifest").map_err(|it| hide(&it.message))?.content()
         }
     };
-    let desired = Desired { name, content, options };
+    let desired = Desired { name, content, options, ..Default::default() };
     check(&desired, limit).map(|()| desired).map_err(Failure::usage)
 }
 
@@ -60,107 +49,98 @@ pub fn stacks(content: &ProjectContent) -> Vec<String> {
     content.stacks.as_ref().map(stacks::names).unwrap_or_default()
 }
 
-/// Returns the content that a release keeps. The `untouched` services come from the release before it, so that a rollback
-/// brings back the whole project.
+/// Returns the names of the jobs that other services wait for, and of all services that are expected to exit.
+pub fn jobs(content: &ProjectContent) -> (BTreeSet<&str>, BTreeSet<&str>) {
+    let one_shots = content.services.iter().filter(|service| service.one_shot);
+    (migration_jobs(content), one_shots.map(ProjectService::name).collect())
+}
+
+/// Returns the settings of the whole project after a release. Those of its `untouched` services come from `before`.
 pub fn whole(desired: &Desired, before: &ProjectContent, untouched: &[String]) -> ProjectContent {
+    let untouched_names: BTreeSet<&str> = untouched.iter().map(String::as_str).collect();
     let mut whole = desired.content.clone();
-    retain(&mut whole, &|it| !desired.is_one_off(it));
-    let mut carried = before.clone();
-    retain(&mut carried, &|it| untouched.iter().any(|name| name == it.name()));
-    if !carried.services.is_empty() {
-        let text = format!("{:?}", carried.task_definitions);
-        carried.secrets.retain(|it| text.contains(&it.name));
-        carried.archives.retain(|it| text.contains(it));
-        add(&mut whole.task_definitions, carried.task_definitions, |it| it.family());
-        add(&mut whole.secrets, carried.secrets, |it| &it.name);
-        add(&mut whole.networks, carried.networks, |it| &it.group);
-        add(&mut whole.archives, carried.archives, |it| it);
-        whole.services = in_order([whole.services, carried.services].concat());
-    }
-    whole.other_services =
-        untouched.iter().filter(|name| whole.services.iter().all(|it| it.name() != *name)).cloned().collect();
+    retain(&mut whole, &|service| !desired.is_one_off(service));
+    merge(&mut whole, before, &|service| untouched_names.contains(service.name()));
+    let known: BTreeSet<&str> = whole.services.iter().map(ProjectService::name).collect();
+    whole.other_services = untouched.iter().filter(|name| !known.contains(name.as_str())).cloned().collect();
     if let Some((own, earlier)) = whole.stacks.as_mut().zip(before.stacks.as_ref()) {
         stacks::carry_over(own, earlier, untouched);
     }
     whole
 }
 
-/// Returns the desired state that brings back `content`. It leaves alone the jobs, such as migrations, and the services that
-/// write to one of the `held_volumes`.
-pub fn for_rollback(
-    name: &str,
+/// Returns the settings after a release that has ended early, and has changed only the `deployed` services of its `content`.
+pub fn after_part(
+    before: &ProjectContent,
     mut content: ProjectContent,
-    past: &BTreeMap<String, Past>,
-    held_volumes: &BTreeSet<String>,
-) -> Desired {
-    let definition_of = |service: &str| past.get(service)?.task_definition.as_deref();
-    content.express = content.express.map(|part| {
-        let definition = definition_of(&express::service(&part));
-        express::for_rollback(part, definition)
-    });
-    content.stacks = content.stacks.map(stacks::for_rollback);
-    let needs = content.services.iter().flat_map(|it| &it.depends_on);
-    let mut left: BTreeSet<String> =
-        needs.filter(|it| it.goal() == ServiceGoal::Completed).map(|it| it.service.clone()).collect();
-    for service in &mut content.services {
-        let then = past.get(service.name()).cloned().unwrap_or_default();
-        let own =
-            content.task_definitions.iter_mut().find(|it| it.family == service.request().task_definition);
-        let is_held = own.as_ref().is_some_and(|it| {
-            !storage::written(&it.container_definitions, &it.volumes).is_disjoint(held_volumes)
-        });
-        if is_held || (service.one_shot && then.has_completed) {
-            left.insert(service.name().to_owned());
-        }
-        match own {
-            Some(definition) => pin_images(definition, &then.moved_images),
-            // The family that the content names may have a newer revision by now.
-            None if then.task_definition.is_some() => {
-                service.request.get_or_insert_default().task_definition = then.task_definition
-            }
-            None => {}
-        }
-    }
-    // A deleted stack would take its logs with it, and may come from another workspace.
-    let prune = content.stacks.is_none();
-    let mut desired =
-        Desired { name: name.to_owned(), content, options: ReleaseOptions { prune, ..Default::default() } };
-    leave_alone(&mut desired, &left);
-    desired
-}
-
-/// Returns the service of a failed `berth up` to what it had just before, which includes any earlier `berth config set`.
-pub fn undo(failed: ProjectContent) -> Option<ProjectContent> {
-    let part = failed.express?;
-    let definition = part.previous.as_ref()?.task_definition_arn.clone();
-    let earlier = berth_proto::admin::v1::ProjectExpressService { settings: None, ..part };
-    Some(ProjectContent {
-        express: Some(express::for_rollback(earlier, definition.as_deref())),
+    deployed: &BTreeSet<&str>,
+) -> ProjectContent {
+    retain(&mut content, &|service| deployed.contains(service.name()));
+    let mut after = ProjectContent {
+        compose_project: content.compose_project.clone(),
+        namespace: content.namespace.clone(),
+        express: content.express.clone(),
+        stacks: before.stacks.clone(),
         ..Default::default()
-    })
+    };
+    merge(&mut after, &content, &|_| true);
+    merge(&mut after, before, &|_| true);
+    add(&mut after.secrets, before.secrets.clone(), |secret| &secret.name);
+    add(&mut after.task_definitions, before.task_definitions.clone(), |definition| definition.family());
+    after
 }
 
-/// Makes a release neither deploy nor delete these services.
-pub fn leave_alone(desired: &mut Desired, services: &BTreeSet<String>) {
-    retain(&mut desired.content, &|it| !services.contains(it.name()));
-    desired
-        .content
-        .services
-        .iter_mut()
-        .for_each(|it| it.depends_on.retain(|needed| !services.contains(&needed.service)));
-    desired.content.other_services.extend(services.iter().cloned());
+/// Compares the settings of two releases, whatever the order of their resources.
+pub fn is_same(one: &ProjectContent, other: &ProjectContent) -> bool {
+    let sorted = |content: &ProjectContent| {
+        let mut content = content.clone();
+        content.services.sort_by(|left, right| left.name().cmp(right.name()));
+        content.task_definitions.sort_by(|left, right| left.family.cmp(&right.family));
+        content.secrets.sort_by(|left, right| left.name.cmp(&right.name));
+        content.networks.sort_by(|left, right| left.group.cmp(&right.group));
+        content.archives.sort();
+        content
+    };
+    one == other || sorted(one) == sorted(other)
 }
 
-/// Says how a release differs from the one before it, without the values of variables and secrets.
-pub fn differences(before: &ProjectContent, after: &ProjectContent) -> Vec<String> {
-    match (&after.express, &after.stacks) {
-        (Some(part), _) => express::differences(part),
-        (_, Some(part)) => stacks::differences(before.stacks.as_ref(), part),
-        _ => crate::differences::between(before, after),
+/// Says how the stacks of a release differ from those of the one before it. A plan has the differences of services.
+pub fn stack_differences(before: &ProjectContent, after: &ProjectContent) -> Option<Vec<String>> {
+    Some(stacks::differences(before.stacks.as_ref(), after.stacks.as_ref()?))
+}
+
+/// Adds the chosen services of `other` that `content` lacks, with the task definitions, secrets and networks that they use.
+pub(crate) fn merge(
+    content: &mut ProjectContent,
+    other: &ProjectContent,
+    is_chosen: &dyn Fn(&ProjectService) -> bool,
+) {
+    let own: BTreeSet<&str> = content.services.iter().map(ProjectService::name).collect();
+    let chosen = other.services.iter().filter(|service| !own.contains(service.name()) && is_chosen(service));
+    let services: Vec<ProjectService> = chosen.cloned().collect();
+    if services.is_empty() {
+        return;
     }
+    let families: BTreeSet<&str> = services.iter().map(ProjectService::family).collect();
+    let mut definitions = other.task_definitions.clone();
+    definitions.retain(|definition| families.contains(definition.family()));
+    let containers: Vec<_> =
+        definitions.iter().flat_map(|definition| definition.container_definitions.clone()).collect();
+    let mounted = containers
+        .iter()
+        .flat_map(|container| &container.docker_options)
+        .flat_map(|options| &options.archives);
+    let mounted: BTreeSet<&str> = mounted.map(ecs::DockerArchive::secret_id).collect();
+    let secrets = other.secrets.iter().filter(|secret| secret::is_used(&containers, &secret.name));
+    let archives = other.archives.iter().filter(|archive| mounted.contains(archive.as_str()));
+    add(&mut content.secrets, secrets.cloned().collect(), |secret| &secret.name);
+    add(&mut content.archives, archives.cloned().collect(), |archive| archive);
+    add(&mut content.task_definitions, definitions, |definition| definition.family());
+    add(&mut content.networks, other.networks.clone(), |network| &network.group);
+    content.services = in_order([std::mem::take(&mut content.services), services].concat());
 }
 
-fn check(Desired { name, content, options }: &Desired, limit: usize) -> Result<(), String> {
+fn check(Desired { name, content, options, .. }: &Desired, limit: usize) -> Result<(), String> {
     let dependencies = content.services.iter().map(|it| it.depends_on.len()).sum();
     for (count, limit, noun) in [
         (
@@ -234,15 +214,18 @@ fn without_quotes(problem: &str) -> String {
 }
 
 /// Removes services, with the task definitions that only they use.
-fn retain(content: &mut ProjectContent, is_kept: &dyn Fn(&ProjectService) -> bool) {
+pub(crate) fn retain(content: &mut ProjectContent, is_kept: &dyn Fn(&ProjectService) -> bool) {
     let (kept, gone): (Vec<_>, Vec<_>) = std::mem::take(&mut content.services).into_iter().partition(is_kept);
-    let uses = |services: &[ProjectService], family: &str| services.iter().any(|it| it.family() == family);
-    content.task_definitions.retain(|it| uses(&kept, it.family()) || !uses(&gone, it.family()));
+    let used: BTreeSet<&str> = kept.iter().map(ProjectService::family).collect();
+    let unused: BTreeSet<&str> =
+        gone.iter().map(ProjectService::family).filter(|family| !used.contains(family)).collect();
+    content.task_definitions.retain(|definition| !unused.contains(definition.family()));
     content.services = kept;
 }
 
 fn add<T>(list: &mut Vec<T>, mut further: Vec<T>, key: fn(&T) -> &str) {
-    further.retain(|one| list.iter().all(|it| key(it) != key(one)));
+    let known: BTreeSet<&str> = list.iter().map(key).collect();
+    further.retain(|item| !known.contains(key(item)));
     list.extend(further);
 }
 
@@ -260,14 +243,6 @@ fn in_order(mut left: Vec<ProjectService>) -> Vec<ProjectService> {
         ordered.push(next);
     }
     ordered
-}
-
-fn pin_images(definition: &mut ecs::RegisterTaskDefinitionRequest, digests: &BTreeMap<String, String>) {
-    for container in definition.container_definitions.iter_mut().filter(|it| !it.image().contains('@')) {
-        if let Some(digest) = digests.get(container.name()) {
-            container.image = Some(format!("{}@{digest}", container.image()));
-        }
-    }
 }
 
 #[cfg(test)]

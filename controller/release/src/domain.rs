@@ -1,13 +1,11 @@
 //! Makes the domains of a service match its file. Domains that were added by hand are left alone.
 
-use berth_proto::admin::v1 as pb;
+use berth_client::deploy::deployed::is_unavailable;
+use berth_client::domain::{add, check_login, list};
+use berth_client::{Failure, Session};
+use berth_proto::admin::v1::{self as pb, ProjectService};
 
 use crate::desired::Requested as _;
-use berth_client::Failure;
-use berth_client::Session;
-use berth_client::deploy::deployed::is_unavailable;
-use berth_client::domain::{add, list};
-use berth_proto::admin::v1::ProjectService;
 
 /// Source: `AddDomains`.
 const NAMES_PER_REQUEST: usize = 20;
@@ -15,102 +13,123 @@ const NAMES_PER_REQUEST: usize = 20;
 /// The domains and the routing settings that a file has given a service.
 pub(crate) type FromFile = (Vec<pb::Domain>, Option<pb::DomainRouting>);
 
-pub(crate) fn matches(wanted: &ProjectService, (known, routing): &FromFile) -> bool {
-    let is_right = |it: &pb::Domain| {
-        wanted.domains.contains(&it.name)
-            && it.dns_validation == wanted.dns_validation
-            && it.redirect_to == wanted.redirects.get(&it.name).map_or("", String::as_str)
-            && ["ACTIVE", "PENDING"].contains(&it.status.as_str())
-    };
-    known.len() == wanted.domains.len() && known.iter().all(is_right) && *routing == wanted.routing
-}
+/// Chooses some of a service's domains by their names.
+pub(crate) type Selection<'a> = &'a (dyn Fn(&String) -> bool + Sync);
 
-/// Frees the names that move to another service of the file, and checks all names before a port is closed for them.
-pub(crate) async fn release(session: &Session, changed: &[&ProjectService]) -> Result<(), Failure> {
-    if changed.iter().all(|wanted| wanted.domains.is_empty()) {
-        return Ok(());
-    }
-    for wanted in changed {
-        remove(session, wanted, |it| changed.iter().any(|other| other.domains.contains(&it.name))).await?;
-    }
-    for wanted in changed {
-        match prepare(session, wanted).await {
-            // The project may be about to give up port 80 or 443.
-            Err(failure) if failure.is("ResourceInUseException") => {}
-            result => result?,
+pub(crate) fn differences(wanted: &ProjectService, (known, routing): &FromFile) -> Vec<String> {
+    let mut lines = Vec::new();
+    for name in &wanted.domains {
+        match known.iter().find(|domain| domain.name == *name) {
+            None => lines.push(format!("domain {name} added")),
+            Some(domain) if !matches(wanted, domain) => lines.push(format!("domain {name} changed")),
+            Some(_) => {}
         }
     }
-    Ok(())
+    let gone = known.iter().filter(|domain| !wanted.domains.contains(&domain.name));
+    lines.extend(gone.map(|domain| format!("domain {} removed", domain.name)));
+    lines.extend((*routing != wanted.routing).then(|| "routing changed".to_owned()));
+    lines
 }
 
-/// Gives the cluster the gateway that the service's connector needs.
-pub(crate) async fn prepare(session: &Session, wanted: &ProjectService) -> Result<(), Failure> {
-    if wanted.domains.is_empty() && wanted.request().gateway_connectors.iter().any(|it| it.paths_only()) {
-        let (cluster, service) = (session.cluster.clone(), wanted.name().to_owned());
-        session
-            .client
-            .call(pb::AddDomainsRequest { cluster, service, prepare_only: true, ..Default::default() })
-            .await?;
+/// Checks the domains, and gives the cluster the gateway that the service's connector needs.
+pub(crate) async fn prepare(
+    session: &Session,
+    wanted: &ProjectService,
+    selection: Selection<'_>,
+) -> Result<(), Failure> {
+    let connectors = &wanted.request().gateway_connectors;
+    if wanted.domains.is_empty() && connectors.iter().any(|connector| connector.paths_only()) {
+        session.client.call(pb::AddDomainsRequest { prepare_only: true, ..request(session, wanted) }).await?;
     }
-    let login = wanted.request().gateway_connectors.first().and_then(|connector| connector.login.as_ref());
-    Box::pin(berth_client::domain::check_login(session, login)).await?;
-    for request in requests(session, wanted) {
+    let login = connectors.first().and_then(|connector| connector.login.as_ref());
+    Box::pin(check_login(session, login)).await?;
+    for request in requests(session, wanted, selection) {
         session.client.call(pb::AddDomainsRequest { prepare_only: true, ..request }).await?;
     }
     Ok(())
 }
 
-pub(crate) async fn put(session: &Session, wanted: &ProjectService) -> Result<(), Failure> {
-    for request in requests(session, wanted) {
-        add(session, request).await?;
-    }
-    if from_file(session, wanted).await?.1 != wanted.routing {
-        let (cluster, service) = (session.cluster.clone(), wanted.name().to_owned());
-        let routing =
-            Some(pb::DomainRouting { from_file: true, ..wanted.routing.clone().unwrap_or_default() });
-        session.client.call(pb::UpdateDomainRoutingRequest { cluster, service, routing }).await?;
-    }
-    remove(session, wanted, |_| true).await
-}
-
-/// Removes the domains that have left the service in the file, and that `is_due` selects.
-async fn remove(
+pub(crate) async fn add_some(
     session: &Session,
     wanted: &ProjectService,
-    is_due: impl Fn(&pb::Domain) -> bool,
+    selection: Selection<'_>,
 ) -> Result<(), Failure> {
-    for known in from_file(session, wanted).await?.0 {
-        if !wanted.domains.contains(&known.name) && is_due(&known) {
-            let pb::Domain { cluster, service, name, .. } = known;
-            session.client.call(pb::RemoveDomainsRequest { cluster, service, names: vec![name] }).await?;
+    for request in requests(session, wanted, selection) {
+        add(session, request).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn put_routing(session: &Session, wanted: &ProjectService) -> Result<(), Failure> {
+    let (_, routing) = from_file(session, wanted.name(), !wanted.domains.is_empty()).await?;
+    if routing == wanted.routing {
+        return Ok(());
+    }
+    let request = pb::UpdateDomainRoutingRequest {
+        cluster: session.cluster.clone(),
+        service: wanted.name().to_owned(),
+        routing: Some(pb::DomainRouting { from_file: true, ..wanted.routing.clone().unwrap_or_default() }),
+    };
+    session.client.call(request).await.map(drop)
+}
+
+pub(crate) async fn remove(session: &Session, service: &str, names: &[String]) -> Result<(), Failure> {
+    for name in names {
+        let request = pb::RemoveDomainsRequest {
+            cluster: session.cluster.clone(),
+            service: service.to_owned(),
+            names: vec![name.clone()],
+        };
+        match session.client.call(request).await {
+            // Somebody has removed it since the plan was made.
+            Err(failure) if failure.is("ResourceNotFoundException") => {}
+            result => drop(result?),
         }
     }
     Ok(())
 }
 
-pub(crate) async fn from_file(session: &Session, wanted: &ProjectService) -> Result<FromFile, Failure> {
-    match session.client.call(list(session, wanted.name())).await {
+/// Unless the domains are `required`, a caller who may not list them finds none.
+pub(crate) async fn from_file(session: &Session, service: &str, required: bool) -> Result<FromFile, Failure> {
+    match session.client.call(list(session, service)).await {
         Ok(found) => Ok((
             found.domains.into_iter().filter(|domain| domain.from_file).collect(),
             found.routing.into_values().find(|routing| routing.from_file),
         )),
         Err(failure) if failure.is("ServiceNotFoundException") => Ok(Default::default()),
-        Err(failure) if wanted.domains.is_empty() && is_unavailable(&failure) => Ok(Default::default()),
+        Err(failure) if !required && is_unavailable(&failure) => Ok(Default::default()),
         Err(failure) => Err(failure),
     }
 }
 
-fn requests(session: &Session, wanted: &ProjectService) -> Vec<pb::AddDomainsRequest> {
-    let request = |names: &[String]| pb::AddDomainsRequest {
-        cluster: session.cluster.clone(),
-        service: wanted.name().to_owned(),
+fn matches(wanted: &ProjectService, known: &pb::Domain) -> bool {
+    known.dns_validation == wanted.dns_validation
+        && known.redirect_to == wanted.redirects.get(&known.name).map_or("", String::as_str)
+        && ["ACTIVE", "PENDING"].contains(&known.status.as_str())
+}
+
+fn requests(
+    session: &Session,
+    wanted: &ProjectService,
+    selection: Selection<'_>,
+) -> Vec<pb::AddDomainsRequest> {
+    let with_names = |names: &[String]| pb::AddDomainsRequest {
         names: names.to_vec(),
         redirect_to: names.first().and_then(|name| wanted.redirects.get(name)).cloned(),
         dns_validation: wanted.dns_validation,
         from_file: true,
-        ..pb::AddDomainsRequest::default()
+        ..request(session, wanted)
     };
+    let selected = wanted.domains.iter().filter(|name| selection(name)).cloned();
     let (redirected, served): (Vec<_>, Vec<_>) =
-        wanted.domains.iter().cloned().partition(|name| wanted.redirects.contains_key(name));
-    served.chunks(NAMES_PER_REQUEST).chain(redirected.chunks(NAMES_PER_REQUEST)).map(request).collect()
+        selected.partition(|name| wanted.redirects.contains_key(name));
+    served.chunks(NAMES_PER_REQUEST).chain(redirected.chunks(NAMES_PER_REQUEST)).map(with_names).collect()
+}
+
+fn request(session: &Session, wanted: &ProjectService) -> pb::AddDomainsRequest {
+    pb::AddDomainsRequest {
+        cluster: session.cluster.clone(),
+        service: wanted.name().to_owned(),
+        ..Default::default()
+    }
 }

@@ -16,9 +16,13 @@ use berth_proto::ecs::v1::{
     UpdateExpressGatewayServiceRequest as Settings,
 };
 
-use crate::differences::compare;
-use crate::journal::Run;
+use crate::compare::Changes;
+use crate::desired::Desired;
+use crate::differences::{compare, of_digests};
+use crate::journal::{Purpose, Run};
+use crate::observe::Records;
 use crate::plan::Plan;
+use crate::step::{Phase, Rollout, Step};
 
 /// The infrastructure role that AWS would use to create load balancers. Berth only displays this role.
 const ROLE: &str = "arn:aws:iam::000000000000:role/ecsInfrastructureRole";
@@ -36,12 +40,51 @@ pub(crate) async fn read(session: &Session, name: &str) -> Result<Option<Configu
 
 pub(crate) async fn plan(
     session: &Session,
+    desired: &Desired,
     part: &ProjectExpressService,
-    options: &ReleaseOptions,
+    records: &Records<'_>,
 ) -> Result<Plan, Failure> {
-    let (name, settings, mut plan) = (&part.name, part.settings.clone().unwrap_or_default(), Plan::default());
+    let name = &part.name;
     let known = read(session, name).await?;
-    match (&known, &settings.task_definition_arn) {
+    check(session, part, known.as_ref(), &desired.options).await?;
+    let mut changes = Changes::default();
+    changes.add(if known.is_some() { Kind::Changed } else { Kind::New }, Resource::Service, name);
+    changes.differences = differences(part, known.as_ref());
+    if let Some(known) = &known {
+        changes.found.insert(name.clone());
+        let path = part.settings.as_ref().and_then(|settings| settings.health_check_path.as_ref());
+        if path.is_some_and(|path| path != known.health_check_path()) {
+            changes.fragile.insert(name.clone());
+        }
+    }
+    let mut steps = Vec::new();
+    if records.progress.as_ref().is_none_or(|progress| !progress.deployed.contains(name)) {
+        if let Some(revision) = desired.revisions.get(name) {
+            let (definition, _) = deployed::definition(session, &revision.task_definition).await?;
+            changes.definitions.insert(name.clone(), definition);
+            let moved = of_digests(&(records.facts)(name).images, &revision.images);
+            changes.differences.extend(moved.iter().map(|line| format!("{name}: {line}")));
+            steps.push((Phase::Prepare, Step::Check { services: vec![name.clone()] }));
+        }
+        let phase = if known.is_some() { Phase::Switch } else { Phase::Add };
+        let rollout = if desired.is_rollback { Rollout::AsNeeded } else { Rollout::Restart };
+        steps.push((phase, Step::Configure { service: name.clone(), rollout }));
+    }
+    if !desired.is_rollback {
+        steps.push((Phase::Switch, Step::AwaitReleaseCommand { service: name.clone() }));
+    }
+    Ok(Plan { changes, steps })
+}
+
+async fn check(
+    session: &Session,
+    part: &ProjectExpressService,
+    known: Option<&Configuration>,
+    options: &ReleaseOptions,
+) -> Result<(), Failure> {
+    let name = &part.name;
+    let settings = part.settings.clone().unwrap_or_default();
+    match (known, &settings.task_definition_arn) {
         (Some(known), Some(arn)) => {
             check_volumes(session, name, (known.task_definition_arn(), arn), options).await?
         }
@@ -58,12 +101,18 @@ pub(crate) async fn plan(
         }
         _ => {}
     }
-    plan.add(if known.is_some() { Kind::Changed } else { Kind::New }, Resource::Service, name);
-    Ok(plan)
+    Ok(())
 }
 
-pub(crate) async fn run(run: &Run<'_>, part: &ProjectExpressService) -> Result<(), Failure> {
-    run.deploy(&part.name, &|context, session| Box::pin(change(context, session, part))).await
+pub(crate) async fn run(
+    run: &Run<'_>,
+    part: &ProjectExpressService,
+    rollout: Rollout,
+) -> Result<(), Failure> {
+    run.change(&part.name, Purpose::Deploy(rollout), &|context, session| {
+        Box::pin(change(context, session, part))
+    })
+    .await
 }
 
 /// Restores the task definition that a release has deployed, with the health check that fits it. The login, the domains and
@@ -79,9 +128,9 @@ pub(crate) fn for_rollback(part: ProjectExpressService, definition: Option<&str>
     ProjectExpressService { name: part.name, settings: Some(settings), ..Default::default() }
 }
 
-/// Compares a release with what the service had when it was submitted, which `berth config` may have changed since the last one.
-pub(crate) fn differences(part: &ProjectExpressService) -> Vec<String> {
-    let Some(before) = &part.previous else { return vec![format!("{}: added", part.name)] };
+/// Compares a release with what the service has, which `berth config` may have changed since the last one.
+fn differences(part: &ProjectExpressService, known: Option<&Configuration>) -> Vec<String> {
+    let Some(before) = known else { return vec![format!("{}: added", part.name)] };
     let (given, changes) =
         (part.settings.clone().unwrap_or_default(), part.changes.clone().unwrap_or_default());
     let old = before.primary_container.clone().unwrap_or_default();

@@ -1,6 +1,6 @@
 //! What a release records of its progress, so that another leader can continue it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use berth_client::deploy::condition::Waiter;
@@ -8,6 +8,8 @@ use berth_client::{Context, Failure, Reporter, Session};
 use berth_proto::admin::v1::{ReleaseService, ServiceGoal};
 use berth_proto::ecs::v1 as ecs;
 use futures::future::BoxFuture;
+
+use crate::step::Rollout;
 
 /// The timeout of every wait. The job ends a release at its deadline, which is sooner.
 pub(crate) const FOREVER: Duration = Duration::from_hours(48);
@@ -17,13 +19,18 @@ pub trait Journal: Send + Sync {
     /// Whether the writes go to a copy of the state, where no task starts and there is nothing to wait for.
     fn is_rehearsal(&self) -> bool;
 
-    /// Returns what has been recorded, or `None` before [`Entry::Planned`].
-    fn progress(&self) -> Option<Progress>;
-
     /// Returns the deployment of a service that the release has changed.
     fn deployment(&self, service: &str) -> Option<ecs::Deployment>;
 
-    fn record(&self, entry: Entry) -> BoxFuture<'_, Result<(), Failure>>;
+    /// Records the task definition of a service or stack with the next entry. Retention keeps it, with its images and files.
+    fn note_definition(&self, name: &str, arn: &str);
+
+    /// Returns something that a service would need to start with this task definition, and that is gone.
+    fn missing<'a>(
+        &'a self,
+        service: &'a str,
+        definition: &'a ecs::TaskDefinition,
+    ) -> BoxFuture<'a, Option<Missing>>;
 
     fn set_wait(&self, wait: Option<Wait>);
 
@@ -37,13 +44,30 @@ pub trait Transaction: Send + Sync {
 
     fn session(&self) -> &Session;
 
-    /// Commits unless `service` has changed since the beginning. With `is_deployed`, the same entry records that the release
-    /// has deployed the service.
+    /// Commits unless `service` has changed since the beginning.
     fn commit(
         self: Box<Self>,
         service: String,
-        is_deployed: bool,
+        purpose: Purpose,
     ) -> BoxFuture<'static, Result<Committed, Failure>>;
+}
+
+/// What a transaction does to its service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The same entry records that the release has deployed the service, so that it does so once.
+    Deploy(Rollout),
+    Delete,
+    /// Leaves its tasks alone.
+    Adjust,
+}
+
+#[derive(Clone, Debug)]
+pub struct Missing {
+    pub cause: String,
+    pub cure: String,
+    /// False if a registry could only not be reached.
+    pub is_certain: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,19 +78,10 @@ pub enum Committed {
 
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    /// The services that the first plan changes, and those of them that need a forced deployment.
+    /// The services that the first plan changes or deletes, and those of them that get new tasks in any case.
     pub due: BTreeSet<String>,
     pub forced: BTreeSet<String>,
-}
-
-#[derive(Debug)]
-pub enum Entry {
-    Planned {
-        due: BTreeSet<String>,
-        forced: BTreeSet<String>,
-    },
-    /// The ARN of a task definition for each service or stack. They are kept with the release, and so are their images and files.
-    Definitions(BTreeMap<String, String>),
+    pub deployed: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -96,23 +111,19 @@ impl Run<'_> {
     pub(crate) async fn change(
         &self,
         service: &str,
-        is_deployed: bool,
+        purpose: Purpose,
         change: &Change<'_>,
     ) -> Result<(), Failure> {
         loop {
             let transaction = self.journal.begin().await?;
             change(transaction.context().clone(), transaction.session().clone()).await?;
-            if transaction.commit(service.to_owned(), is_deployed).await? == Committed::Yes {
+            if transaction.commit(service.to_owned(), purpose).await? == Committed::Yes {
                 return Ok(());
             }
         }
     }
 
-    /// Makes `change`, unless this release has done so before an election, and waits for the service's release command.
-    pub(crate) async fn deploy(&self, service: &str, change: &Change<'_>) -> Result<(), Failure> {
-        if self.deployment(service).is_none() {
-            self.change(service, true, change).await?;
-        }
+    pub(crate) async fn until_released(&self, service: &str) -> Result<(), Failure> {
         let Some(deployment) = self.deployment(service) else { return Ok(()) };
         let quiet = self.quiet();
         let waiter = Waiter::new(&quiet, self.session, FOREVER);
@@ -140,8 +151,10 @@ impl Run<'_> {
         service: &str,
         goal: ServiceGoal,
     ) -> Result<(), Failure> {
-        let (text, deployment) = (Waiter::text(service, goal), self.deployment(service));
-        let wait = Wait { subject: service.to_owned(), text, is_safe_step: true };
+        let deployment = self.deployment(service);
+        // A newer release would stop a migration halfway.
+        let is_safe_step = goal != ServiceGoal::Completed;
+        let wait = Wait { subject: service.to_owned(), text: Waiter::text(service, goal), is_safe_step };
         self.wait(wait, Box::pin(waiter.until_newest(service, goal, deployment.as_ref()))).await
     }
 

@@ -1,9 +1,17 @@
 //! Plans and carries out the releases of projects, in the controllers (ADR 104).
 //!
-//! `observe` reads the cluster, `plan` is a pure function of what was read, and `execute` makes the changes. Every read and
-//! write is an API call of the release's caller, so a release can do nothing that its caller could not.
+//! | Module | Job |
+//! |---|---|
+//! | `observe` | Reads what runs |
+//! | `compare` | Finds what differs from the desired state. A pure function |
+//! | `plan` | Puts the changes into their order, as a list of steps. A pure function, and the place to start reading |
+//! | `execute` | Makes the calls of each step, and decides nothing |
+//! | `rollback` | Derives the desired state of a rollback from what a release has recorded. A pure function |
+//!
+//! Every read and write is an API call of the release's caller, so a release can do nothing that its caller could not.
 #![forbid(unsafe_code)]
 
+mod compare;
 pub mod content;
 mod desired;
 mod differences;
@@ -17,16 +25,22 @@ mod observe;
 mod placement;
 mod plan;
 pub mod rehearsal;
+pub mod rollback;
 mod secret;
 mod service;
 mod stacks;
+mod step;
 mod volume;
 
 use berth_client::{Failure, Session};
 
-pub use self::desired::Desired;
-pub use self::journal::{Committed, Entry, Journal, Progress, Run, Transaction, Wait};
+pub use self::compare::Changes;
+pub use self::desired::{Desired, Revision};
+pub use self::execute::run as execute;
+pub use self::journal::{Committed, Journal, Missing, Progress, Purpose, Run, Transaction, Wait};
+pub use self::observe::{Facts, Records};
 pub use self::plan::Plan;
+pub use self::step::{Phase, Rollout, Step};
 
 /// Completes content that names only changes with what they apply to. Call this before a release is stored.
 pub async fn complete(session: &Session, desired: &mut Desired) -> Result<(), Failure> {
@@ -36,24 +50,14 @@ pub async fn complete(session: &Session, desired: &mut Desired) -> Result<(), Fa
     Ok(())
 }
 
-/// Compares a desired state with the cluster. `is_resumed` says that the release has made changes already.
-pub async fn plan(session: &Session, desired: &Desired, is_resumed: bool) -> Result<Plan, Failure> {
+/// Returns the steps that make the cluster match a desired state. After an interruption, it returns those that remain.
+pub async fn plan(session: &Session, desired: &Desired, records: &Records<'_>) -> Result<Plan, Failure> {
     if let Some(part) = &desired.content.express {
-        Box::pin(express::plan(session, part, &desired.options)).await
+        Box::pin(express::plan(session, desired, part, records)).await
     } else if let Some(part) = &desired.content.stacks {
         Box::pin(stacks::plan(session, part, &desired.options)).await
     } else {
-        plan::of(desired, &Box::pin(observe::read(session, desired, is_resumed)).await?)
-    }
-}
-
-/// Makes the changes of a plan. After an interruption, call this again with a new plan.
-pub async fn execute(run: &Run<'_>, desired: &Desired, plan: Plan) -> Result<(), Failure> {
-    if let Some(part) = &desired.content.express {
-        Box::pin(express::run(run, part)).await
-    } else if let Some(part) = &desired.content.stacks {
-        Box::pin(stacks::run(run, part, &desired.options)).await
-    } else {
-        Box::pin(execute::run(run, desired, plan)).await
+        let observed = Box::pin(observe::read(session, desired, records)).await?;
+        plan::of(desired, &observed, records.progress.as_ref())
     }
 }

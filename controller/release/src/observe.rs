@@ -8,10 +8,31 @@ use berth_client::deploy::storage::{Storage, mounts, search_terms};
 use berth_client::deploy::{Kind, archive, namespace, ports};
 use berth_client::{Failure, Session};
 use berth_proto::admin::v1 as pb;
+use berth_proto::convention::primary;
 use berth_proto::ecs::v1 as ecs;
 
 use crate::desired::{Desired, Requested as _};
-use crate::{domain, network, secret};
+use crate::journal::Progress;
+use crate::{domain, network, secret, service};
+
+/// What a plan takes from the controllers' own records, because no call returns it.
+pub struct Records<'a> {
+    /// Whether this release or another one is under way, and may have created the namespace.
+    pub has_begun: bool,
+    pub progress: Option<Progress>,
+    /// Returns the facts about an active service.
+    pub facts: &'a (dyn Fn(&str) -> Facts + Sync),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// The digest that its primary deployment has pinned for each container.
+    pub images: BTreeMap<String, String>,
+    /// Whether the project's data has been restored from before this service last ran as a job, or ran its release command.
+    pub is_restored_since_migration: bool,
+    /// Whether a task of it cannot be placed unless other services stop.
+    pub lacks_room: bool,
+}
 
 /// The part of the cluster that a project names or owns.
 #[derive(Default)]
@@ -24,7 +45,9 @@ pub(crate) struct Observed {
     pub networks: BTreeMap<String, pb::SecurityGroup>,
     /// The active services.
     pub services: BTreeMap<String, ecs::Service>,
+    /// Of the services that the release may change or delete.
     pub surroundings: BTreeMap<String, Surroundings>,
+    pub facts: BTreeMap<String, Facts>,
     /// By ARN, or by family for the newest active revision.
     pub definitions: BTreeMap<String, (ecs::TaskDefinition, Vec<ecs::Tag>)>,
     pub storage: Storage,
@@ -41,9 +64,10 @@ pub(crate) struct Surroundings {
 pub(crate) async fn read(
     session: &Session,
     desired: &Desired,
-    is_resumed: bool,
+    records: &Records<'_>,
 ) -> Result<Observed, Failure> {
-    let (content, mut observed) = (&desired.content, Observed::default());
+    let content = &desired.content;
+    let mut observed = Observed::default();
     let running = deployed::of_project(session, &[&desired.name], desired.service_names()).await?;
     observed.services = running.iter().map(|it| (it.service_name().to_owned(), it.clone())).collect();
     for one in &content.secrets {
@@ -57,7 +81,11 @@ pub(crate) async fn read(
     observed.has_namespace =
         !content.namespace.is_empty() && namespace::find(session, &content.namespace).await?.is_some();
     // Another cluster may have taken the namespace since the client chose it.
-    if observed.has_namespace && running.is_empty() && !is_resumed && desired.compose_project().is_some() {
+    if observed.has_namespace
+        && running.is_empty()
+        && !records.has_begun
+        && desired.compose_project().is_some()
+    {
         Box::pin(namespace::confirm(session, &desired.name, &content.namespace)).await?;
     }
     for one in &content.networks {
@@ -70,6 +98,12 @@ pub(crate) async fn read(
     }
     for wanted in &content.services {
         Box::pin(read_service(session, desired, wanted, &mut observed)).await?;
+        if observed.services.contains_key(wanted.name()) {
+            observed.facts.insert(wanted.name().to_owned(), (records.facts)(wanted.name()));
+        }
+    }
+    if desired.options.prune {
+        Box::pin(read_orphans(session, desired, &mut observed)).await?;
     }
     let own = running.iter().filter(|it| tag(&it.tags, OWNER) == Some(&desired.name));
     let mut names: BTreeSet<String> = own.map(|it| it.service_name().to_owned()).collect();
@@ -94,8 +128,9 @@ async fn read_service(
     wanted: &pb::ProjectService,
     observed: &mut Observed,
 ) -> Result<(), Failure> {
-    let (name, reference) = (wanted.name(), wanted.request().task_definition());
-    if desired.content.task_definitions.iter().all(|it| it.family() != reference) {
+    let name = wanted.name();
+    let reference = desired.reference_of(wanted);
+    if desired.definition_of(wanted).is_none() {
         match deployed::definition(session, reference).await {
             Ok(found) => drop(observed.definitions.insert(reference.to_owned(), found)),
             // The release may be about to register this revision.
@@ -109,15 +144,37 @@ async fn read_service(
     let known = observed.services.get(name);
     let ports = ports::describe(session, name, &wanted.ports, known).await?;
     let Some(known) = known else { return Ok(()) };
-    if let Some(arn) = &known.task_definition {
+    for arn in service::revisions(known) {
         let running = match observed.definitions.get(reference) {
             Some(newest) if newest.0.task_definition_arn() == arn => newest.clone(),
             _ => deployed::definition(session, arn).await?,
         };
-        observed.definitions.insert(arn.clone(), running);
+        observed.definitions.insert(arn.to_owned(), running);
     }
-    let domains = domain::from_file(session, wanted).await?;
+    let domains = domain::from_file(session, name, !wanted.domains.is_empty()).await?;
     let scaling = CurrentScaling::load(session, name).await?;
     observed.surroundings.insert(name.to_owned(), Surroundings { ports, domains, scaling });
     Ok(())
+}
+
+/// Reads the ports and domains of the services that the release deletes, because other services may take them over.
+async fn read_orphans(session: &Session, desired: &Desired, observed: &mut Observed) -> Result<(), Failure> {
+    let staying: BTreeSet<String> =
+        desired.service_names().into_iter().chain(desired.content.other_services.iter().cloned()).collect();
+    for (name, known) in &observed.services {
+        if !staying.contains(name) && tag(&known.tags, OWNER) == Some(&desired.name) {
+            let ports = ports::describe(session, name, &[], Some(known)).await?;
+            let domains = domain::from_file(session, name, false).await?;
+            observed.surroundings.insert(name.clone(), Surroundings { ports, domains, ..Default::default() });
+        }
+    }
+    Ok(())
+}
+
+impl Observed {
+    pub(crate) fn has_completed(&self, job: &str) -> bool {
+        let deployment = self.services.get(job).and_then(primary);
+        deployment
+            .is_some_and(|deployment| deployment.completed_count() > 0 && deployment.desired_count() == 0)
+    }
 }

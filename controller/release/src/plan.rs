@@ -1,259 +1,312 @@
-//! Compares a desired state with what was observed. It is a pure function, so a dry run and a release get one plan.
+//! The order of a release. It is a pure function, so a dry run, a release and a test get the same plan.
+//!
+//! 1. **Prepare** everything that can fail without harm, and check the images and secrets of all services.
+//! 2. **Migrate.** Only what a migration depends on changes before it.
+//! 3. **Add** the new services, and **switch** the others to their new versions, each after its dependencies.
+//! 4. **Remove** what is left over, once the new versions serve.
+//!
+//! Something goes earlier only if its successor needs its port, its volume, its name or its room: see [`handover`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use berth_client::Failure;
-use berth_client::deploy::deployed::{OWNER, is_revision_of, tag};
-use berth_client::deploy::storage::{self, written};
-use berth_client::deploy::{Kind, Resource, Step, pull, stopped};
-use berth_proto::admin::v1::ProjectService;
-use berth_proto::convention::IMAGE_HEALTH_LABEL;
-use berth_proto::ecs::v1 as ecs;
+use berth_client::deploy::{Kind, Resource};
+use berth_proto::admin::v1::{ProjectService, ReleaseStep, ServiceGoal};
 
+use self::handover::Handover;
+use crate::compare::{self, Changes};
 use crate::desired::{Desired, Requested as _};
+use crate::journal::Progress;
 use crate::observe::Observed;
-use crate::{domain, network, service};
+use crate::step::{Deploy, Phase, Step};
+use crate::{secret, service};
 
-/// The changes that make the cluster match a desired state.
+mod handover;
+mod prepare;
+
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    pub steps: Vec<Step>,
-    pub notes: Vec<String>,
-    /// The project's services that the content lacks, and that stay.
-    pub untouched: Vec<String>,
-    /// The registered task definitions that match, by the name under which the services refer to them.
-    pub(crate) definitions: BTreeMap<String, ecs::TaskDefinition>,
-    /// The services that are redeployed on request, for a moved tag, or because a dependency is redeployed.
-    pub(crate) forced: BTreeSet<String>,
-    /// The persistent volumes that each service of the project's files writes to.
-    pub(crate) written: BTreeMap<String, BTreeSet<String>>,
-    /// The unchanged services that share a volume, and were deployed before sharing had to be declared.
-    pub(crate) undeclared: Vec<String>,
+    pub changes: Changes,
+    pub steps: Vec<(Phase, Step)>,
 }
 
-pub(crate) fn of(desired: &Desired, observed: &Observed) -> Result<Plan, Failure> {
-    let (content, mut plan) = (&desired.content, Plan::default());
-    let new_unless = |exists: bool| if exists { Kind::Unchanged } else { Kind::New };
-    for (secret, kind) in content.secrets.iter().zip(&observed.secrets) {
-        plan.add(*kind, Resource::Secret, &secret.name);
-    }
-    for (name, size) in desired.archives() {
-        plan.add(
-            new_unless(observed.archives.get(name).is_some_and(|it| size.try_into() == Ok(*it))),
-            Resource::Files,
-            name,
-        );
-    }
-    if !content.namespace.is_empty() {
-        plan.add(new_unless(observed.has_namespace), Resource::Namespace, &content.namespace);
-    }
-    for one in &content.networks {
-        plan.add(network::compare(one, observed.networks.get(&one.group)), Resource::Network, &one.group);
-    }
-    for definition in &content.task_definitions {
-        let kind = plan.compare_definition(desired, definition, observed);
-        plan.add(kind, Resource::Definition, definition.family());
-    }
-    let mut redefined = BTreeSet::new();
-    for one in &content.services {
-        let kind = plan.compare_service(desired, one, observed, &mut redefined)?;
-        plan.add(kind, Resource::Service, one.name());
-    }
-    for (name, _) in observed.services.iter().filter(|(_, it)| tag(&it.tags, OWNER) == Some(&desired.name)) {
-        match plan.kind(Resource::Service, name) {
-            None if desired.options.prune && !content.other_services.contains(name) => {
-                plan.add(Kind::Removed, Resource::Service, name)
-            }
-            Some(_) if *name != desired.options.one_off_service => {}
-            _ => plan.untouched.push(name.clone()),
-        }
-    }
-    plan.check_volumes(desired, observed)?;
-    for (name, _) in
-        observed.services.iter().filter(|(_, it)| it.fellow_writers.is_none() || it.assumed_writers.is_some())
-    {
-        if plan.kind(Resource::Service, name) == Some(Kind::Unchanged)
-            && !plan.fellow_writers(name).is_empty()
-        {
-            plan.undeclared.push(name.clone());
-        }
-    }
-    Ok(plan)
+struct Planner<'a> {
+    desired: &'a Desired,
+    observed: &'a Observed,
+    changes: Changes,
+    /// The services that the release changes or deletes, and those of them that it has changed already.
+    progress: Progress,
+    services: BTreeMap<&'a str, &'a ProjectService>,
+    goals: BTreeMap<String, ServiceGoal>,
+    handover: Handover<'a>,
+    /// The secrets and networks that running services use, and that therefore change as late as they can.
+    updates: Vec<Step>,
+    visited: BTreeSet<&'a str>,
+    awaited: BTreeSet<(String, ServiceGoal, bool)>,
+    phase: Phase,
+    steps: Vec<(Phase, Step)>,
 }
 
-fn runs_image_check(containers: &[ecs::ContainerDefinition]) -> bool {
-    containers.iter().any(|it| it.docker_labels.get(IMAGE_HEALTH_LABEL).is_some_and(|value| value == "true"))
+/// After an interruption, `progress` limits the plan to the services of the first one. Otherwise it would also undo what
+/// other calls have changed since.
+pub(crate) fn of(
+    desired: &Desired,
+    observed: &Observed,
+    progress: Option<&Progress>,
+) -> Result<Plan, Failure> {
+    let changes = compare::of(desired, observed)?;
+    let mut planner = Planner::new(desired, observed, changes, progress);
+    planner.prepare();
+    planner.make_room();
+    planner.migrate();
+    planner.add_and_switch();
+    planner.remove();
+    Ok(Plan { changes: planner.changes, steps: planner.steps })
 }
 
 // === impl Plan ===
 
 impl Plan {
-    pub fn kind(&self, resource: Resource, name: &str) -> Option<Kind> {
-        self.steps.iter().find(|step| step.resource == resource && step.name == name).map(|step| step.kind)
+    pub fn to_messages(&self) -> Vec<ReleaseStep> {
+        self.steps.iter().map(|(phase, step)| step.to_message(*phase)).collect()
     }
 
-    pub fn changes(&self, resource: Resource, name: &str) -> bool {
-        self.kind(resource, name).is_some_and(|kind| kind != Kind::Unchanged)
+    /// Returns whether something is removed after the new versions have been deployed.
+    pub fn removes(&self) -> bool {
+        self.steps.iter().any(|(phase, _)| *phase == Phase::Remove)
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.steps.iter().all(|step| step.kind == Kind::Unchanged)
+    /// Returns the services that are deleted last, and that keep their room until then.
+    pub fn late_deletions(&self) -> impl Iterator<Item = &String> {
+        self.steps.iter().filter_map(|step| match step {
+            (Phase::Remove, Step::Delete { service }) => Some(service),
+            _ => None,
+        })
+    }
+}
+
+// === impl Planner ===
+
+impl<'a> Planner<'a> {
+    fn new(
+        desired: &'a Desired,
+        observed: &'a Observed,
+        changes: Changes,
+        progress: Option<&Progress>,
+    ) -> Self {
+        let progress = progress.cloned().unwrap_or_else(|| changes.progress());
+        Self {
+            desired,
+            observed,
+            handover: Handover::new(desired, observed, &changes, &progress.due),
+            changes,
+            progress,
+            services: desired.content.services.iter().map(|service| (service.name(), service)).collect(),
+            goals: desired
+                .goals()
+                .into_iter()
+                .map(|service| (service.name.clone(), service.goal()))
+                .collect(),
+            updates: Vec::new(),
+            visited: BTreeSet::new(),
+            awaited: BTreeSet::new(),
+            phase: Phase::Prepare,
+            steps: Vec::new(),
+        }
     }
 
-    /// Returns the names of the services and stacks that are created, changed or deleted.
-    pub fn due(&self) -> BTreeSet<String> {
-        let is_due = |it: &&Step| {
-            it.kind != Kind::Unchanged && matches!(it.resource, Resource::Service | Resource::Stack)
-        };
-        self.steps.iter().filter(is_due).map(|it| it.name.clone()).collect()
-    }
-
-    pub fn forced(&self) -> BTreeSet<String> {
-        self.forced.clone()
-    }
-
-    pub(crate) fn add(&mut self, kind: Kind, resource: Resource, name: &str) {
-        self.steps.push(Step { kind, resource, name: name.to_owned() });
-    }
-
-    /// Returns the other services of the project's files that write to a volume of this one.
-    pub(crate) fn fellow_writers(&self, service: &str) -> Vec<String> {
-        let Some(own) = self.written.get(service) else { return Vec::new() };
-        let fellows =
-            self.written.iter().filter(|(name, volumes)| *name != service && !volumes.is_disjoint(own));
-        fellows.map(|(name, _)| name.clone()).collect()
-    }
-
-    /// Prefers a match with the running revision, so that registering a revision without deploying it causes no restart.
-    fn compare_definition(
-        &mut self,
-        desired: &Desired,
-        wanted: &ecs::RegisterTaskDefinitionRequest,
-        observed: &Observed,
-    ) -> Kind {
-        let Some(newest) = observed.definitions.get(wanted.family()) else { return Kind::New };
-        let user = desired.content.services.iter().find(|one| one.request().task_definition == wanted.family);
-        let running =
-            user.and_then(|it| observed.definitions.get(observed.services.get(it.name())?.task_definition()));
-        for revision @ (definition, _) in running.into_iter().chain([newest]) {
-            // The comparison ignores the image's health check: turning it on waits for the next change, but turning it off cannot.
-            let keeps_check = !runs_image_check(&definition.container_definitions)
-                || runs_image_check(&wanted.container_definitions);
-            if is_revision_of(wanted, revision)
-                && definition.status() == ecs::TaskDefinitionStatus::Active
-                && keeps_check
-            {
-                self.definitions.insert(wanted.family().to_owned(), definition.clone());
-                return Kind::Unchanged;
+    /// Deletes the leaving services at once if a new task has found no room beside them.
+    fn make_room(&mut self) {
+        let lacks_room = |name: &String| self.observed.facts.get(name).is_some_and(|facts| facts.lacks_room);
+        if self.progress.deployed.iter().any(lacks_room) {
+            self.phase = Phase::Switch;
+            for service in self.handover.leaving() {
+                self.delete(service);
             }
         }
-        Kind::Changed
     }
 
-    /// `redefined` collects the services whose task definition changes.
-    fn compare_service(
-        &mut self,
-        desired: &Desired,
-        wanted: &ProjectService,
-        observed: &Observed,
-        redefined: &mut BTreeSet<String>,
-    ) -> Result<Kind, Failure> {
-        let (name, reference) = (wanted.name(), wanted.request().task_definition());
-        if let (None, Some((outside, _))) =
-            (self.kind(Resource::Definition, reference), observed.definitions.get(reference))
-        {
-            self.definitions.insert(reference.to_owned(), outside.clone());
+    /// Jobs come first, because a service's new version starts as soon as its own release command has succeeded.
+    fn migrate(&mut self) {
+        if self.desired.is_rollback || self.due().next().is_none() {
+            return;
         }
-        let Some((known, around)) = observed.services.get(name).zip(observed.surroundings.get(name)) else {
-            return Ok(Kind::New);
-        };
-        service::check_updatable(desired, wanted, known)?;
-        if self.definitions.get(reference).is_none_or(|it| it.task_definition_arn != known.task_definition) {
-            redefined.insert(name.to_owned());
-            return Ok(Kind::Changed);
+        self.phase = Phase::Migrate;
+        for job in self.desired.migration_jobs() {
+            self.deploy_after_dependencies(job);
+            if self.is_due(job) || !self.observed.has_completed(job.name()) {
+                let is_optional = self.goals.get(job.name()) == Some(&ServiceGoal::Unspecified);
+                self.wait(job.name(), ServiceGoal::Completed, is_optional);
+            }
         }
-        if desired.options.forced_services.iter().any(|it| it == name)
-            || pull::is_marked(known)
-            || wanted.depends_on.iter().any(|one| one.restarts && redefined.contains(&one.service))
-        {
-            self.forced.insert(name.to_owned());
-            return Ok(Kind::Changed);
+        let commands: Vec<_> = self.due().filter(|service| self.has_release_command(service)).collect();
+        for service in commands {
+            self.deploy_after_dependencies(service);
         }
-        let is_same = !stopped::is_stopped(known)
-            && domain::matches(wanted, &around.domains)
-            && around.ports.is_current
-            && service::matches(
-                wanted,
-                around.ports.load_balancers.clone(),
-                known,
-                around.scaling.is_enabled(),
-            )
-            && around.scaling.matches(wanted.scaling);
-        Ok(if is_same { Kind::Unchanged } else { Kind::Changed })
     }
 
-    /// Fails if a service would start on empty storage where it has data, or beside a service that has left the files. That is
-    /// what a renamed database would do. The model rejects both too, but only once the release is stored. A rollback to a release
-    /// with both writers would then declare that they share the volume.
-    fn check_volumes(&mut self, desired: &Desired, observed: &Observed) -> Result<(), Failure> {
-        let written_now = |name: &str| match observed.storage.definitions.get(name) {
-            Some(it) if observed.services.contains_key(name) => {
-                written(&it.container_definitions, &it.volumes)
-            }
-            _ => BTreeSet::new(),
-        };
-        let is_in_files = |name: &&String| {
-            desired.content.other_services.contains(name) || **name == desired.options.one_off_service
-        };
-        let (others, orphans): (Vec<_>, Vec<_>) = self.untouched.iter().partition(is_in_files);
-        self.written.extend(others.into_iter().map(|name| (name.clone(), written_now(name))));
-        for wanted in &desired.content.services {
-            let name = wanted.name();
-            let registered = self.definitions.get(wanted.request().task_definition());
-            let own = desired.content.task_definitions.iter().find(|it| it.family() == wanted.family());
-            let (containers, volumes): (&[_], &[_]) = match (registered, own) {
-                (Some(it), _) => (&it.container_definitions, &it.volumes),
-                (None, Some(it)) => (&it.container_definitions, &it.volumes),
-                (None, None) => (&[], &[]),
-            };
-            let mounts = storage::mounts(containers, volumes);
-            self.written.insert(name.to_owned(), written(containers, volumes));
-            if !self.changes(Resource::Service, name) {
-                continue;
-            }
-            // Several manifests may have one name, and their services may declare that they share a volume.
-            let is_declared = |orphan: &String| {
-                let theirs = observed
-                    .storage
-                    .definitions
-                    .get(orphan)
-                    .into_iter()
-                    .flat_map(|it| &it.container_definitions);
-                let mut lists = containers
-                    .iter()
-                    .chain(theirs)
-                    .filter_map(|it| it.docker_labels.get(storage::WRITERS_LABEL));
-                desired.compose_project().is_none()
-                    && (wanted.request().fellow_writers.as_ref().is_some_and(|it| it.items.contains(orphan))
-                        || lists.any(|list| {
-                            [name, orphan].iter().all(|it| list.split([',', ' ']).any(|listed| listed == *it))
-                        }))
-            };
-            for volume in written(containers, volumes).difference(&written_now(name)) {
-                if let Some(orphan) =
-                    orphans.iter().find(|it| written_now(it).contains(volume) && !is_declared(it))
-                {
-                    return Err(Failure::rejected(format!(
-                        "service {name} would write to volume {volume} beside service {orphan}, which is no longer in the file"
-                    ))
-                    .hint(format!(
-                        "`berth compose up --remove-orphans` or `berth apply --prune` deletes {orphan} first, and keeps the data"
-                    )));
-                }
-            }
-            self.notes.extend(observed.storage.check(name, &mounts)?);
+    fn add_and_switch(&mut self) {
+        self.phase = Phase::Switch;
+        for update in std::mem::take(&mut self.updates) {
+            self.push(update);
         }
-        Ok(())
+        let mut services: Vec<_> = self.due().collect();
+        // A service that takes over a domain comes before the one that gives it up, so that one of them always serves it.
+        services.sort_by_key(|service| (!self.handover.takes_domain(service), !self.is_new(service)));
+        for service in services {
+            self.deploy_after_dependencies(service);
+            self.move_domains_to(service);
+        }
+    }
+
+    fn remove(&mut self) {
+        self.phase = Phase::Remove;
+        let removals = self.handover.leftovers();
+        if removals.is_empty() {
+            return;
+        }
+        for service in self.due().collect::<Vec<_>>() {
+            self.wait_until_serving(service.name());
+        }
+        for removal in removals {
+            self.push(removal);
+        }
+    }
+
+    fn deploy_after_dependencies(&mut self, service: &'a ProjectService) {
+        if !self.visited.insert(service.name()) {
+            return;
+        }
+        for dependency in &service.depends_on {
+            if let Some(needed) = self.services.get(dependency.service.as_str()) {
+                self.deploy_after_dependencies(needed);
+            }
+        }
+        if !self.is_due(service) {
+            return;
+        }
+        if !self.progress.deployed.contains(service.name()) {
+            self.deploy(service);
+        }
+        if !self.desired.is_rollback && self.has_release_command(service) {
+            self.push(Step::AwaitReleaseCommand { service: service.name().to_owned() });
+        }
+    }
+
+    fn deploy(&mut self, service: &'a ProjectService) {
+        let name = service.name();
+        if self.phase != Phase::Migrate {
+            self.phase = if self.is_new(service) { Phase::Add } else { Phase::Switch };
+        }
+        // A rollback leaves out jobs, and the services that it does not undo.
+        let dependencies = service
+            .depends_on
+            .iter()
+            .filter(|dependency| self.services.contains_key(dependency.service.as_str()));
+        for dependency in dependencies.collect::<Vec<_>>() {
+            self.wait(&dependency.service, dependency.goal(), dependency.is_optional);
+        }
+        self.update_what_it_uses(service);
+        self.take_over(service);
+        let withheld_domains = self.handover.withheld_domains(service);
+        let loses_all_domains = service.domains.is_empty() && self.handover.gives_up_domain(name);
+        let mut fellows = self.changes.fellow_writers(name);
+        fellows.extend(self.handover.leaving_fellows(name));
+        self.push(Step::Deploy(Deploy {
+            service: name.to_owned(),
+            rollout: self.changes.rollout(name, &self.progress.forced),
+            fellows,
+            defers_routing: loses_all_domains || !withheld_domains.is_empty(),
+            withheld_domains,
+        }));
+    }
+
+    fn update_what_it_uses(&mut self, service: &ProjectService) {
+        if self.updates.is_empty() {
+            return;
+        }
+        let containers = self.changes.layout(service.name()).containers;
+        let (used, later) = std::mem::take(&mut self.updates).into_iter().partition(|update| match update {
+            Step::UpdateSecret { name } => secret::is_used(&containers, name),
+            Step::PutNetwork { group } => service::joins(service, group),
+            _ => false,
+        });
+        self.updates = later;
+        for update in used {
+            self.push(update);
+        }
+    }
+
+    /// Frees what a service cannot share with its predecessor.
+    fn take_over(&mut self, successor: &'a ProjectService) {
+        let before = self.steps.len();
+        for holder in self.handover.holders_of_what_it_needs(successor.name()) {
+            if let Some(changed) = self.services.get(holder) {
+                self.deploy_after_dependencies(changed);
+            } else {
+                self.delete(holder);
+                self.push(Step::AwaitStop { service: holder.to_owned() });
+            }
+        }
+        for step in self.handover.free_ports_for(successor) {
+            self.push(step);
+        }
+        if self.steps.len() > before {
+            self.changes.fragile.insert(successor.name().to_owned());
+        }
+    }
+
+    fn move_domains_to(&mut self, service: &ProjectService) {
+        for step in self.handover.move_domains_to(service) {
+            self.wait_until_serving(service.name());
+            self.changes.fragile.insert(service.name().to_owned());
+            self.push(step);
+        }
+    }
+
+    fn delete(&mut self, service: &str) {
+        if self.handover.forget(service) {
+            self.push(Step::Delete { service: service.to_owned() });
+        }
+    }
+
+    fn wait_until_serving(&mut self, service: &str) {
+        match self.goals.get(service).copied() {
+            None | Some(ServiceGoal::Unspecified) => {}
+            Some(ServiceGoal::Healthy) => {
+                self.wait(service, ServiceGoal::Healthy, false);
+                self.wait(service, ServiceGoal::Stable, false);
+            }
+            Some(goal) => self.wait(service, goal, false),
+        }
+    }
+
+    fn wait(&mut self, service: &str, goal: ServiceGoal, is_optional: bool) {
+        let is_met = self.awaited.contains(&(service.to_owned(), goal, false));
+        if !is_met && self.awaited.insert((service.to_owned(), goal, is_optional)) {
+            self.push(Step::Await { service: service.to_owned(), goal, is_optional });
+        }
+    }
+
+    fn push(&mut self, step: Step) {
+        self.steps.push((self.phase, step));
+    }
+
+    /// Returns the services that the release creates or updates, in the order of their file.
+    fn due(&self) -> impl Iterator<Item = &'a ProjectService> {
+        self.desired.content.services.iter().filter(|service| self.is_due(service))
+    }
+
+    fn is_due(&self, service: &ProjectService) -> bool {
+        self.progress.due.contains(service.name()) && !self.desired.is_one_off(service)
+    }
+
+    fn is_new(&self, service: &ProjectService) -> bool {
+        self.changes.kind(Resource::Service, service.name()) == Some(Kind::New)
+    }
+
+    fn has_release_command(&self, service: &ProjectService) -> bool {
+        service::has_release_command(service, self.observed.services.get(service.name()))
     }
 }
 

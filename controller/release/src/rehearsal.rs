@@ -1,26 +1,50 @@
 //! Executes a plan on a copy of the state, so that what the controllers reject changes nothing.
 
-use berth_client::deploy::Resource;
+use berth_client::deploy::{Resource, archive};
 use berth_client::{Failure, Session};
 use berth_proto::scheduler::v1::{ClusterQuota, DescribeClusterQuotaRequest, QuotaAmounts};
 
 use crate::desired::Desired;
+use crate::execute::about;
 use crate::forecast;
 use crate::journal::Run;
 use crate::plan::Plan;
+use crate::step::Step;
 
 /// Executes the plan in `copy`. Returns the quota that the services would then exceed.
 pub async fn run(copy: &Run<'_>, desired: &Desired, plan: &Plan) -> Result<Option<String>, Failure> {
     let before = quota(copy.session).await;
-    crate::execute(copy, desired, plan.clone()).await.map_err(|failure| name_host_paths(desired, failure))?;
+    create_archive_keys(copy.session, desired).await?;
+    let mut plan = plan.clone();
+    plan.steps.retain(|(_, step)| is_rehearsed(step, desired));
+    crate::execute(copy, desired, plan).await.map_err(|failure| name_host_paths(desired, failure))?;
     Ok(excess(&before, &quota(copy.session).await))
 }
 
 /// After [`run`], warns of tasks that would not start, or would have to make room.
 pub async fn warnings(copy: &Session, desired: &Desired, plan: &Plan) -> Vec<String> {
     let mut services = desired.service_names();
-    services.retain(|name| plan.changes(Resource::Service, name));
+    services.retain(|name| plan.changes.changes(Resource::Service, name));
     forecast::warnings(copy, services).await
+}
+
+/// No task starts on a copy, so there is nothing to wait for. Files and built images may be uploaded only after the
+/// rehearsal, but those of a rollback must be there already.
+fn is_rehearsed(step: &Step, desired: &Desired) -> bool {
+    match step {
+        Step::RequireFiles | Step::Check { .. } => desired.is_rollback,
+        other => !other.is_wait(),
+    }
+}
+
+/// Stands in for the upload of the archives, whose keys the task definitions refer to.
+async fn create_archive_keys(copy: &Session, desired: &Desired) -> Result<(), Failure> {
+    for name in desired.archives().into_keys().filter(|_| !desired.is_rollback) {
+        if archive::stored_bytes(copy, name).await?.is_none() {
+            archive::create_key(copy, name).await.map_err(|failure| about(name, failure))?;
+        }
+    }
+    Ok(())
 }
 
 /// A caller who may not read the quota gets none.

@@ -1,5 +1,6 @@
 //! Stores the secrets of a file in Secrets Manager.
 
+use berth_proto::ecs::v1 as ecs;
 use berth_proto::secretsmanager::v1::{
     CreateSecretRequest, DescribeSecretRequest, GetSecretValueRequest, PutSecretValueRequest, Tag,
 };
@@ -9,6 +10,8 @@ use berth_client::Session;
 use berth_client::deploy::Kind;
 use berth_client::deploy::deployed;
 use berth_client::owner;
+
+use crate::desired::Desired;
 
 pub(crate) async fn compare(session: &Session, name: &str, value: &str) -> Result<Kind, Failure> {
     // Check that the secret exists first. A missing secret has no tags, so reading its value would be denied to an
@@ -28,11 +31,39 @@ pub(crate) async fn compare(session: &Session, name: &str, value: &str) -> Resul
     }
 }
 
-/// `is_version` says that the name stands for this value alone, as with the `secrets` and `configs` of Compose.
-pub(crate) async fn put(session: &Session, name: &str, value: &str, is_version: bool) -> Result<(), Failure> {
+/// Returns whether the containers read a secret, which they may name by its ARN.
+pub(crate) fn is_used(containers: &[ecs::ContainerDefinition], secret: &str) -> bool {
+    let names_it = |reference: &str| {
+        let name = reference.split_once(":secret:").map_or(reference, |(_, name)| name);
+        name.strip_prefix(secret).is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '-']))
+    };
+    containers.iter().any(|container| {
+        let log_options = container.log_configuration.iter().flat_map(|log| &log.secret_options);
+        let mut variables = container.secrets.iter().chain(log_options).map(ecs::Secret::value_from);
+        let login = container.repository_credentials.as_ref();
+        variables.any(names_it)
+            || login.is_some_and(|login| names_it(login.credentials_parameter()))
+            || mounts(container, secret)
+    })
+}
+
+fn mounts(container: &ecs::ContainerDefinition, secret: &str) -> bool {
+    let files = container.docker_options.iter().flat_map(|options| &options.files);
+    files.flat_map(|file| &file.secret_ids).any(|id| id == secret)
+}
+
+/// Gives a secret the value that it has in the content.
+pub(crate) async fn put(session: &Session, desired: &Desired, name: &str) -> Result<(), Failure> {
+    let Some(wanted) = desired.content.secrets.iter().rfind(|secret| secret.name == name) else {
+        return Ok(());
+    };
+    let value = wanted.value.as_str();
     let kind = compare(session, name, value).await?;
     let mut tags = owner::secret(session);
-    if is_version {
+    // The name of a Compose secret or config stands for one value alone, so retention may delete it.
+    let mut containers =
+        desired.content.task_definitions.iter().flat_map(|definition| &definition.container_definitions);
+    if name.starts_with("compose/") && containers.any(|container| mounts(container, name)) {
         tags.push(Tag { key: Some(owner::GENERATED.to_owned()), value: Some("true".to_owned()) });
     }
     let (name, secret_string) = (Some(name.to_owned()), Some(value.to_owned()));

@@ -3,7 +3,9 @@
 //! An optional setting that the file never had is left alone. A setting that was removed from the file returns to its
 //! default.
 
-use berth_proto::convention::primary;
+use std::collections::BTreeSet;
+
+use berth_proto::convention::{Release, hooks, primary};
 use berth_proto::ecs::v1 as ecs;
 use serde_json::{Value, json};
 
@@ -12,9 +14,10 @@ use berth_client::Failure;
 use berth_client::deploy::deployed::{CHECKSUM, OWNER, PROJECT, SETTINGS, new_tag, tag};
 use berth_client::deploy::deployed::{has_failed, is_daemon};
 use berth_client::deploy::manifest::checksum;
+use berth_client::deploy::stopped;
 use berth_client::json::{from_value, to_value};
 use berth_client::placement::PRIORITY_TAG;
-use berth_proto::admin::v1::ProjectService;
+use berth_proto::admin::v1::{DescribeExposedPortsResponse, ProjectService};
 
 /// The list fields of a service for which an absent value means an empty list.
 const LISTS: [&str; 4] = ["loadBalancers", "serviceRegistries", "placementConstraints", "placementStrategy"];
@@ -110,35 +113,91 @@ pub(crate) fn check_updatable(
     Ok(())
 }
 
-/// Returns whether a service is up to date, given that it already runs the right task definition. `attached` holds the
-/// target groups of the service's published ports.
-pub(crate) fn matches(
-    desired_service: &ProjectService,
-    attached: Vec<ecs::LoadBalancer>,
+/// Returns the ARNs of the task definitions that a service deploys, and that it still runs from a completed deployment.
+pub(crate) fn revisions(known: &ecs::Service) -> impl Iterator<Item = &str> {
+    let serving = known.deployments.iter().find(|deployment| {
+        deployment.rollout_state() == ecs::DeploymentRolloutState::Completed && deployment.running_count() > 0
+    });
+    let earlier = serving.map(ecs::Deployment::task_definition).filter(|arn| *arn != known.task_definition());
+    known.task_definition.as_deref().into_iter().chain(earlier)
+}
+
+/// Returns whether a deployment of the service runs a release command. One that was set by hand stays.
+pub(crate) fn has_release_command(wanted: &ProjectService, known: Option<&ecs::Service>) -> bool {
+    let given = wanted
+        .request()
+        .deployment_configuration
+        .iter()
+        .flat_map(|configuration| &configuration.lifecycle_hooks);
+    let kept = known.filter(|known| !had_setting(known, "hooks")).into_iter().flat_map(hooks);
+    given.chain(kept).any(|hook| Release::of(hook).is_some())
+}
+
+pub(crate) fn joins(service: &ProjectService, group: &str) -> bool {
+    let network = service.request().network_configuration.as_ref();
+    let groups =
+        network.and_then(|network| network.awsvpc_configuration.as_ref()).map(|vpc| &vpc.security_groups);
+    groups.is_some_and(|groups| groups.iter().any(|joined| joined == group))
+}
+
+/// Returns whether the file's settings are those of the last deployment. [`differences`] cannot see all that were removed.
+pub(crate) fn has_checksum_of(wanted: &ProjectService, known: &ecs::Service) -> bool {
+    tag(&known.tags, CHECKSUM) == Some(&settings_checksum(wanted))
+}
+
+pub(crate) fn count_difference(
+    wanted: &ProjectService,
     known: &ecs::Service,
     is_scaled: bool,
-) -> bool {
-    let mut request = desired_service.request().clone();
-    request.load_balancers.extend(attached);
+) -> Option<String> {
+    let is_fixed = !(is_scaled || is_daemon(known) || known.sleeping());
+    let current = known.desired_count() + completed(wanted, known);
+    let count = wanted.request().desired_count.filter(|count| is_fixed && *count != current)?;
+    Some(format!("desiredCount {current} -> {count}"))
+}
+
+/// Names the settings in which a service differs from its file, apart from its task definition and its count.
+pub(crate) fn differences(
+    wanted: &ProjectService,
+    known: &ecs::Service,
+    ports: &DescribeExposedPortsResponse,
+) -> Vec<String> {
+    let mut request = wanted.request().clone();
+    request.load_balancers.extend(ports.load_balancers.iter().cloned());
     if let Some(connect) = &mut request.service_connect_configuration {
         connect.namespace = None;
     }
     let running = to_value(&with_deployment_settings(known));
-    let is_met = |(key, value): (&String, &Value)| {
-        NOT_COMPARED.contains(&key.as_str()) || running.get(key).is_none_or(|has| contains(has, value))
-    };
-    let has_count = request
-        .desired_count
-        .is_none_or(|count| count == known.desired_count() + completed(desired_service, known));
-    tag(&known.tags, CHECKSUM) == Some(&settings_checksum(desired_service))
-        && request.tags.iter().all(|one| tag(&known.tags, one.key()) == Some(one.value()))
-        && request.restart_policy.filter(|policy| policy.only_on_failure()) == known.restart_policy
-        && (has_count || is_scaled || is_daemon(known) || known.sleeping())
-        && request.idle_seconds.is_none_or(|seconds| seconds == known.idle_seconds())
-        && request.priority.is_none_or(|priority| priority == known.priority())
-        && (has_priority(&request) || !had_setting(known, "priority"))
-        && !has_failed(known)
-        && updatable_settings(&request).as_object().into_iter().flatten().all(is_met)
+    let mut changed = BTreeSet::new();
+    for (key, value) in updatable_settings(&request).as_object().into_iter().flatten() {
+        // The entries for ports that have to change are not known yet.
+        let is_compared =
+            !NOT_COMPARED.contains(&key.as_str()) && (ports.is_current || key != "loadBalancers");
+        if is_compared && running.get(key).is_some_and(|has| !contains(has, value)) {
+            changed.insert(key.clone());
+        }
+    }
+    for given in request.tags.iter().filter(|given| tag(&known.tags, given.key()) != Some(given.value())) {
+        changed.insert(format!("tag {}", given.key()));
+    }
+    if request.restart_policy.filter(|policy| policy.only_on_failure()) != known.restart_policy {
+        changed.insert("restartPolicy".to_owned());
+    }
+    if request.idle_seconds.is_some_and(|seconds| seconds != known.idle_seconds()) {
+        changed.insert("idleSeconds".to_owned());
+    }
+    let loses_priority = !has_priority(&request) && had_setting(known, "priority");
+    if loses_priority || request.priority.is_some_and(|priority| priority != known.priority()) {
+        changed.insert("priority".to_owned());
+    }
+    let mut lines: Vec<String> = changed.iter().map(|setting| format!("{setting} changed")).collect();
+    if stopped::is_stopped(known) {
+        lines.push("started".to_owned());
+    }
+    if has_failed(known) {
+        lines.push("deployed again after a failure".to_owned());
+    }
+    lines
 }
 
 /// Adds the settings that only a service's deployment shows, and spells out those that are off, so that all are compared.
@@ -240,6 +299,11 @@ pub(crate) fn has_priority(request: &ecs::CreateServiceRequest) -> bool {
 mod tests {
     use super::*;
 
+    fn matches(wanted: &ProjectService, known: &ecs::Service, is_scaled: bool) -> bool {
+        let ports = DescribeExposedPortsResponse { is_current: true, ..Default::default() };
+        count_difference(wanted, known, is_scaled).is_none() && differences(wanted, known, &ports).is_empty()
+    }
+
     fn applied() -> (ProjectService, ecs::Service) {
         let settings = json!({"desiredCount": 2, "deploymentConfiguration": {"maximumPercent": 150}});
         let wanted = ProjectService { request: from_value(&settings).ok(), ..ProjectService::default() };
@@ -253,7 +317,7 @@ mod tests {
         let matches_after = |change: fn(&mut ecs::Service), is_scaled| {
             let (wanted, mut known) = applied();
             change(&mut known);
-            matches(&wanted, Vec::new(), &known, is_scaled)
+            matches(&wanted, &known, is_scaled)
         };
         assert!(matches_after(|it| it.enable_execute_command = Some(true), false));
         assert!(matches_after(|it| it.desired_count = Some(7), true));
@@ -279,7 +343,7 @@ mod tests {
                     deployments: vec![deployment],
                     ..Default::default()
                 };
-                matches(&wanted, Vec::new(), &known, false)
+                matches(&wanted, &known, false)
             };
             assert!(matches_with(&settings) && !matches_with(&json!({})), "{settings}");
         }

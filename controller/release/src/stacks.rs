@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::differences::compare;
 use crate::plan::Plan;
+use crate::step::{Phase, Step};
 
 mod comparison;
 mod execute;
@@ -26,7 +27,8 @@ pub(crate) async fn plan(
     part: &ProjectStacks,
     options: &ReleaseOptions,
 ) -> Result<Plan, Failure> {
-    Ok(comparison::read(session, part, options).await?.plan)
+    let changes = comparison::read(session, part, options).await?.changes;
+    Ok(Plan { changes, steps: vec![(Phase::Switch, Step::DeployStacks)] })
 }
 
 pub(crate) fn for_rollback(part: ProjectStacks) -> ProjectStacks {

@@ -5,24 +5,22 @@ use std::collections::BTreeMap;
 use berth_client::deploy::{deployed, storage};
 use berth_client::{Context, Failure, Session, api};
 use berth_proto::admin::v1::{ProjectService, ReleaseOptions};
+use berth_proto::ecs::v1::TaskDefinition;
 use berth_proto::volume::v1::AdoptVolumeRequest;
 
 use crate::desired::Requested as _;
 use crate::journal::Run;
-use crate::plan::Plan;
 
 /// Binds each new volume to the host that already has its data. Call this after the task definitions are registered, and
 /// before any service starts.
 pub(crate) async fn adopt(
     run: &Run<'_>,
-    changed: &[&ProjectService],
-    plan: &Plan,
+    services: &[(&ProjectService, &TaskDefinition)],
     options: &ReleaseOptions,
 ) -> Result<(), Failure> {
     let (session, hosts) = (run.session, &options.volume_hosts);
     let mut requests: BTreeMap<String, AdoptVolumeRequest> = BTreeMap::new();
-    for wanted in changed {
-        let definition = &plan.definitions[wanted.request().task_definition()];
+    for (wanted, definition) in services {
         let containers = &definition.container_definitions;
         for name in
             definition.volumes.iter().filter_map(|volume| storage::persistent_name(containers, volume))

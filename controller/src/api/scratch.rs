@@ -41,6 +41,18 @@ pub(crate) fn routes(
     Scratch::new(shared, view).routes(shared, operations, services)
 }
 
+/// Like [`routes`], and also returns the views of the copy.
+pub(crate) fn observed(
+    shared: &Shared,
+    view: View,
+    operations: &'static Operations,
+    services: fn(&Handlers) -> Routes,
+) -> (Routes, Views) {
+    let copy = Scratch::new(shared, view);
+    let views = copy.views();
+    (copy.routes(shared, operations, services), views)
+}
+
 // === impl Scratch ===
 
 impl Scratch {

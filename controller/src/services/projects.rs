@@ -21,12 +21,19 @@ use crate::services::ecs::diagnosis::Reader;
 mod access;
 mod bake;
 mod calls;
+mod facts;
 mod journal;
+mod origin;
+mod preflight;
 mod record;
 mod render;
+mod repository;
 mod rollback;
 mod submission;
 pub(super) mod worker;
+
+// The CLI refuses a larger project before it builds anything.
+const _: () = assert!(SERVICES == berth_proto::convention::PROJECT_SERVICES);
 
 /// How long DescribeRelease waits for a change. Clients time out after 30 seconds.
 const WAIT_FOR_CHANGE: Duration = Duration::from_secs(10);
@@ -49,8 +56,7 @@ impl Projects for Handlers {
         let (mode, token) = (Mode::of(request.plan_only, request.dry_run), request.client_token().to_owned());
         let read =
             berth_process::compute::run_for_request(|| berth_release::content::read(request, SERVICES));
-        let submission =
-            Submission { access, desired: read.await.map_err(to_status)?, token, restored: None };
+        let submission = Submission::new(access, read.await.map_err(to_status)?, token);
         Box::pin(submission.run(mode)).await.map(Response::new)
     }
 
@@ -133,12 +139,12 @@ impl Projects for Handlers {
         let (view, mut releases) = (access.view().await?, Vec::new());
         if let Some((key, project)) = access.project(&view, &request.project)? {
             let visible = project.releases.iter().rev().filter(|it| access.may_read(it));
-            releases.extend(
-                visible.map(|it| pb::Release {
-                    notes: Vec::new(),
-                    ..render::diagnosed(key, it, &view, &reader)
-                }),
-            );
+            releases.extend(visible.map(|it| pb::Release {
+                notes: Vec::new(),
+                found: Vec::new(),
+                left: Vec::new(),
+                ..render::diagnosed(key, it, &view, &reader)
+            }));
         }
         Ok(Response::new(pb::ListReleasesResponse { releases }))
     }

@@ -25,7 +25,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 33;
+pub const SUPPORTED: u32 = 34;
 
 // === impl Installation ===
 
@@ -228,6 +228,7 @@ impl Command {
             Self::SetFailedChecks(..) | Self::SetVerdicts(_) => berth_types::ecs::instance_health::LEVEL,
             Self::Backup(command) if command.has_history() => berth_types::backup::HISTORY_LEVEL,
             Self::Identity(_) => berth_types::ecs::identity::LEVEL,
+            Self::Volume(command) if command.action.notes_restore() => berth_types::project::RECORD_LEVEL,
             Self::Volume(command) if command.action == berth_types::volume::Action::Accept => {
                 berth_types::ecs::identity::LEVEL
             }

@@ -14,9 +14,15 @@ use crate::core::time::Timestamp;
 use crate::ecs::service::trial::{self, BakePolicy};
 
 pub mod limits;
+mod record;
+
+pub use record::{PlannedStep, Record, Repository, Running, Snapshot};
 
 /// The feature level of projects.
 pub const LEVEL: u32 = 31;
+
+/// The feature level from which releases record what ran, and return to it.
+pub const RECORD_LEVEL: u32 = 34;
 
 pub type Tables = OrdMap<Key, Arc<Project>>;
 
@@ -47,11 +53,13 @@ pub struct Release {
     pub created_at: Timestamp,
     pub deadline: Timestamp,
     pub commit: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Box<Origin>>,
     pub differences: Vec<String>,
-    /// The stored caller, and its encrypted request. Both are dropped when the release ends.
+    /// The stored caller, and its encrypted request. Both are dropped when the release ends, but see `keeps_caller`.
     pub actor: String,
     pub request: Bytes,
-    /// The encrypted content of the whole project, which a rollback restores.
+    /// The encrypted settings of the whole project, as they are once the release has made all its changes.
     pub content: Bytes,
     pub rollback: Option<Rollback>,
     pub rolls_back_on_failure: bool,
@@ -59,9 +67,12 @@ pub struct Release {
     pub services: Vec<(String, i32)>,
     pub stacks: Vec<String>,
     pub plan: Option<Planned>,
-    /// What each service or stack of the content runs. Retention keeps these task definitions, their images and their files.
+    /// `None` until it has begun, and below [`RECORD_LEVEL`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record: Option<Box<Record>>,
+    /// The task definition that it gives to each service or stack, or that it found there.
     pub definitions: BTreeMap<String, TaskDefinitionKey>,
-    /// For each service, the digest that the image of each container had when the release ended.
+    /// For each of `definitions` that ran when the release ended, the digest of each container's image.
     pub images: BTreeMap<String, BTreeMap<String, String>>,
     pub deployed: BTreeMap<String, Deployed>,
     pub notes: Vec<String>,
@@ -72,12 +83,26 @@ pub struct Release {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_baking: bool,
     pub ending: Option<Ending>,
+    /// Whether `actor` outlasts the release, so that it can be undone if a version fails in its bake time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_caller: bool,
+}
+
+/// Where a release comes from, for people to read.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Origin {
+    pub caller_name: String,
+    pub commit_subject: String,
+    pub key_expires_at: Option<Timestamp>,
+    /// The project's repository, as far as this release or an earlier one has told.
+    pub repository: Option<Repository>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rollback {
+    /// 0 if it undoes the project's first release.
     pub to: i32,
-    /// The failed release, if nobody has asked for this rollback.
+    /// The failed release whose changes it undoes, if nobody has asked for this rollback.
     pub after_failure_of: Option<i32>,
     /// The services that keep the failed version, because it has started on their volumes.
     pub held: BTreeSet<String>,
@@ -126,11 +151,24 @@ pub enum Command {
     Edit { project: Key, release: i32, edits: Vec<Edit> },
     /// Deletes a project, unless it has a newer release by now.
     Delete { project: Key, newest: i32 },
+    /// Drops the caller that an ended release has kept.
+    ForgetCaller { project: Key },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Edit {
     Plan(Planned),
+    /// Records the plan's steps, and what the project's `services` run. Only the first one counts.
+    Start(Box<Start>),
+    /// Follows the change of the service in one log entry, and gives its new deployment these digests.
+    Pin {
+        service: String,
+        images: BTreeMap<String, String>,
+    },
+    /// Follows `Pin`. If an earlier deployment is just like the new one and still has tasks, it takes the new one's place.
+    Resume {
+        service: String,
+    },
     Definitions(BTreeMap<String, TaskDefinitionKey>),
     /// Follows the change of the service in one log entry. A rollback records the release command as skipped, under `hook`.
     Deployed {
@@ -149,17 +187,50 @@ pub enum Edit {
     Bake {
         deadline: Timestamp,
     },
+    /// Precedes `End`. See [`Release::keeps_caller`].
+    KeepCaller,
     End(Ending),
+}
+
+/// What a release knows only when its turn has come, because other releases and calls may have come first.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Start {
+    pub services: BTreeSet<String>,
+    pub steps: Vec<PlannedStep>,
+    pub removes: bool,
+    pub fragile: BTreeSet<String>,
+    pub differences: Vec<String>,
+    /// Replaces [`Release::content`], if that has become outdated.
+    pub content: Option<Bytes>,
 }
 
 // === impl Command ===
 
 impl Command {
     pub fn level(&self) -> u32 {
-        let is_of_trial = |edit: &Edit| matches!(edit, Edit::Judge { .. } | Edit::Bake { .. });
         match self {
-            Self::Edit { edits, .. } if edits.iter().any(is_of_trial) => trial::LEVEL,
-            Self::Begin { .. } | Self::Edit { .. } | Self::Delete { .. } => LEVEL,
+            Self::Begin { release, .. } if release.origin.is_some() => RECORD_LEVEL,
+            Self::Begin { .. } | Self::Delete { .. } => LEVEL,
+            Self::Edit { edits, .. } => edits.iter().map(Edit::level).max().unwrap_or(LEVEL),
+            Self::ForgetCaller { .. } => RECORD_LEVEL,
+        }
+    }
+}
+
+// === impl Edit ===
+
+impl Edit {
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::Plan(_)
+            | Self::Definitions(_)
+            | Self::Deployed { .. }
+            | Self::Notes(_)
+            | Self::Waiting(_)
+            | Self::Applied
+            | Self::End(_) => LEVEL,
+            Self::Judge { .. } | Self::Bake { .. } => trial::LEVEL,
+            Self::Start(_) | Self::Pin { .. } | Self::Resume { .. } | Self::KeepCaller => RECORD_LEVEL,
         }
     }
 }
@@ -204,6 +275,10 @@ impl Project {
         self.releases.iter().filter(|it| it.is_applied || it.ending.is_none())
     }
 
+    pub fn repository(&self) -> Option<&Repository> {
+        self.releases.iter().rev().find_map(|release| release.origin.as_ref()?.repository.as_ref())
+    }
+
     /// Returns the releases before the newest that a rollback may choose, best first: those that succeeded, and then those that
     /// were replaced before that was known.
     pub fn good(&self) -> Vec<&Arc<Release>> {
@@ -231,6 +306,15 @@ impl Release {
         self.services.iter().map(|(name, _)| name).chain(&self.stacks)
     }
 
+    pub fn commit_subject(&self) -> Option<&str> {
+        self.origin.as_ref().map(|origin| origin.commit_subject.as_str())
+    }
+
+    /// Returns what it found and what it left, by service.
+    pub fn recorded(&self) -> impl Iterator<Item = (&String, &Running)> {
+        self.record.iter().flat_map(|record| record.found.iter().chain(&record.left))
+    }
+
     /// Returns the services and stacks that it still has to change.
     pub fn pending(&self) -> Vec<&str> {
         let is_due = |name: &&String| self.plan.as_ref().is_none_or(|it| it.due.contains(*name));
@@ -248,7 +332,9 @@ impl Release {
         let loses_nothing = if self.is_applied {
             !self.rolls_back_on_failure
         } else {
-            self.pending().into_iter().all(covers)
+            let pending = self.pending();
+            let is_removing = pending.is_empty() && self.record.as_ref().is_some_and(|record| record.removes);
+            !is_removing && pending.into_iter().all(covers)
         };
         loses_nothing || covers(awaited) || newer.rollback.is_some()
     }

@@ -63,6 +63,16 @@ pub struct Volume {
     /// Set from a rollback of the host's disk until the volume gets other data, or an operator accepts this data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
+    /// The latest restore, which may have undone a migration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    pub at: Timestamp,
+    /// The instant whose data it has brought back. That of an archive, or of another volume's backup, says nothing.
+    pub data_at: Option<Timestamp>,
 }
 
 /// The return of a disk to an earlier content.
@@ -268,6 +278,8 @@ pub enum Step {
     Copy,
     /// Records that the copy was verified against this checksum.
     Verify(String),
+    /// Records a [`Restore`] of the data from this instant.
+    NoteRestore(Option<Timestamp>),
     /// Binds the volume to the new copy on the target host.
     Rebind,
     /// Marks the operation as succeeded, with a warning that may be empty.
@@ -326,6 +338,10 @@ impl Action {
     pub const fn needs_backups(&self) -> bool {
         matches!(self, Self::Begin { method, .. } if !method.is_archive())
             || matches!(self, Self::Advance(_, Step::Stop | Step::Keep(_)))
+    }
+
+    pub const fn notes_restore(&self) -> bool {
+        matches!(self, Self::Advance(_, Step::NoteRestore(_)))
     }
 
     pub const fn falls_back(&self) -> bool {

@@ -21,7 +21,7 @@ pub(crate) mod definition;
 pub mod existing;
 pub(crate) mod launch;
 pub(crate) mod nested;
-pub(crate) mod replacement;
+pub mod replacement;
 pub(crate) mod target;
 pub(crate) mod writers;
 

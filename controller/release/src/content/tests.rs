@@ -1,4 +1,4 @@
-//! Tests what a release keeps, restores and rejects.
+//! Tests what a release keeps and rejects.
 
 use berth_proto::admin::v1::ProjectDependency;
 use serde_json::json;
@@ -32,33 +32,29 @@ fn project(names: &[&str], version: u32) -> Desired {
     desired
 }
 
+fn images(content: &ProjectContent) -> Vec<String> {
+    let image = |service: &ProjectService| {
+        let definition =
+            content.task_definitions.iter().find(|definition| definition.family() == service.family());
+        format!("{} {}", service.name(), definition.unwrap().container_definitions[0].image())
+    };
+    content.services.iter().map(image).collect()
+}
+
 #[test]
-fn a_partial_release_keeps_the_whole_project_and_its_differences_show_no_secret() {
+fn a_partial_release_keeps_the_settings_of_the_whole_project() {
     let before = project(&["db", "web", "old"], 1).content;
     let kept = whole(&project(&["web"], 2), &before, &["db".to_owned(), "unknown".to_owned()]);
-    let expected = [
-        "web: command changed",
-        "web: image app:1 -> app:2",
-        "web: variable KEY changed",
-        "old: removed",
-        "secret token changed",
-    ];
-    assert_eq!(differences(&before, &kept), expected);
+    assert_eq!(images(&kept), ["web app:2", "db app:1"]);
     assert_eq!(kept.other_services, ["unknown"]);
 }
 
 #[test]
-fn a_rollback_runs_no_migration_and_returns_to_the_digest_of_a_moved_tag() {
-    let moved = Past { moved_images: [("main".to_owned(), "sha256:1".to_owned())].into(), ..Past::default() };
-    let back = for_rollback(
-        "shop",
-        project(&["migrate", "web"], 1).content,
-        &[("web".to_owned(), moved)].into(),
-        &BTreeSet::new(),
-    );
-    assert_eq!([back.service_names(), back.content.other_services.clone()], [["web"], ["migrate"]]);
-    assert_eq!(back.content.task_definitions[0].container_definitions[0].image(), "app:1@sha256:1");
-    assert_eq!(check(&back, 3), Ok(()));
+fn a_release_that_ends_early_counts_only_for_the_services_that_it_has_deployed() {
+    let before = project(&["db", "web"], 1).content;
+    let after = after_part(&before, project(&["db", "web", "new"], 2).content, &["db"].into());
+    assert_eq!(images(&after), ["db app:2", "web app:1"]);
+    assert_eq!(after.secrets, before.secrets, "no service that it has deployed uses the secret");
 }
 
 #[test]

@@ -8,72 +8,95 @@ use berth_proto::convention::GRACE_PERIOD_SECONDS;
 use berth_proto::ecs::v1 as ecs;
 
 use crate::desired::{Desired, Requested as _};
-use crate::plan::Plan;
+use crate::step::{Deploy, Rollout};
 use crate::{domain, placement, service};
 
 pub(super) struct Put<'a> {
     pub context: Context,
     pub session: Session,
     pub desired: &'a Desired,
-    pub plan: &'a Plan,
+    pub service: &'a ProjectService,
+    /// The ARN of its task definition.
+    pub definition: &'a str,
+    pub step: &'a Deploy,
 }
 
 impl Put<'_> {
-    pub(super) async fn run(self, desired_service: &ProjectService) -> Result<(), Failure> {
-        let (session, name) = (&self.session, desired_service.name());
-        let known = deployed::service(session, name).await?.filter(|it| it.status() == "ACTIVE");
+    pub(super) async fn run(self) -> Result<(), Failure> {
+        let session = &self.session;
+        let wanted = self.service;
+        let known =
+            deployed::service(session, wanted.name()).await?.filter(|known| known.status() == "ACTIVE");
         if let Some(known) = &known {
-            service::check_updatable(self.desired, desired_service, known)?;
+            service::check_updatable(self.desired, wanted, known)?;
         }
-        let definition = &self.plan.definitions[desired_service.request().task_definition()];
-        let mut request = ecs::CreateServiceRequest {
-            cluster: session.cluster(),
-            task_definition: definition.task_definition_arn.clone(),
-            tags: service::tags(self.desired, desired_service),
-            ..desired_service.request().clone()
-        };
-        request.fellow_writers.get_or_insert_default().items.extend(self.plan.fellow_writers(name));
-        domain::prepare(session, desired_service).await?;
-        let strategy = |it: &Option<ecs::DeploymentConfiguration>| it.as_ref()?.strategy;
-        let strategy = strategy(&request.deployment_configuration)
-            .or_else(|| strategy(&known.as_ref()?.deployment_configuration));
-        let expose = ExposeServiceRequest {
-            task_definition: definition.task_definition_arn().to_owned(),
+        let is_free = |domain: &String| !self.step.withheld_domains.contains(domain);
+        domain::prepare(session, wanted, &is_free).await?;
+        let attached = Box::pin(self.publish_ports(known.as_ref())).await?;
+        let request = self.request(attached, known.as_ref());
+        match &known {
+            Some(known) => self.update(request, known).await?,
+            None => drop(Box::pin(self.create(request)).await?),
+        }
+        domain::add_some(session, wanted, &is_free).await?;
+        if !self.step.defers_routing {
+            domain::put_routing(session, wanted).await?;
+        }
+        self.put_scaling().await
+    }
+
+    /// Returns the service's entries for the load balancers of its ports.
+    async fn publish_ports(&self, known: Option<&ecs::Service>) -> Result<Vec<ecs::LoadBalancer>, Failure> {
+        let name = self.service.name();
+        let given = self.service.request().deployment_configuration.as_ref();
+        let current = known.and_then(|known| known.deployment_configuration.as_ref());
+        let strategy = given.into_iter().chain(current).find_map(|configuration| configuration.strategy);
+        let request = ExposeServiceRequest {
+            task_definition: self.definition.to_owned(),
             shifts_traffic: Some(
-                strategy.is_some_and(|it| it != i32::from(ecs::DeploymentStrategy::Rolling)),
+                strategy.is_some_and(|strategy| strategy != i32::from(ecs::DeploymentStrategy::Rolling)),
             ),
-            ..ports::request(session, name, &desired_service.ports)
+            keeps_obsolete: true,
+            ..ports::request(&self.session, name, &self.service.ports)
         };
-        let (attached, opened) = Box::pin(ports::send(session, expose, known.as_ref()))
-            .await
-            .map(|it| (it.load_balancers, it.opened))?;
-        for url in opened {
+        let response = ports::send(&self.session, request, known).await?;
+        for url in response.opened {
             self.context.reporter.note(&format!("{name} is published at {url}"));
         }
-        if !(attached.is_empty() && desired_service.domains.is_empty())
-            && known.as_ref().is_none_or(|it| it.health_check_grace_period_seconds() == 0)
-        {
+        Ok(response.load_balancers)
+    }
+
+    fn request(
+        &self,
+        attached: Vec<ecs::LoadBalancer>,
+        known: Option<&ecs::Service>,
+    ) -> ecs::CreateServiceRequest {
+        let mut request = ecs::CreateServiceRequest {
+            cluster: self.session.cluster(),
+            task_definition: Some(self.definition.to_owned()),
+            tags: service::tags(self.desired, self.service),
+            ..self.service.request().clone()
+        };
+        request.fellow_writers.get_or_insert_default().items.extend(self.step.fellows.iter().cloned());
+        let is_checked = !attached.is_empty() || !self.service.domains.is_empty();
+        if is_checked && known.is_none_or(|known| known.health_check_grace_period_seconds() == 0) {
             request.health_check_grace_period_seconds.get_or_insert(GRACE_PERIOD_SECONDS);
         }
         request.load_balancers.extend(attached);
-        match &known {
-            Some(known) => self.update(desired_service, request, known).await?,
-            None => drop(Box::pin(self.create(request)).await?),
-        }
-        domain::put(session, desired_service).await?;
-        if let Some(it) = desired_service.scaling {
-            autoscale::Settings {
-                name: name.to_owned(),
-                min: Some(it.min),
-                max: Some(it.max),
-                cpu: it.cpu,
-                memory: it.memory,
-                requests: it.requests,
-            }
-            .set(&self.context, session)
-            .await?;
-        }
-        Ok(())
+        request
+    }
+
+    async fn put_scaling(&self) -> Result<(), Failure> {
+        let Some(scaling) = self.service.scaling else { return Ok(()) };
+        let settings = autoscale::Settings {
+            name: self.service.name().to_owned(),
+            min: Some(scaling.min),
+            max: Some(scaling.max),
+            cpu: scaling.cpu,
+            memory: scaling.memory,
+            requests: scaling.requests,
+        };
+        settings.set(&self.context, &self.session).await.map(drop)
     }
 
     /// Creates a service. A Compose service allows exec unless a policy denies that. Updates leave the setting alone, so
@@ -93,16 +116,12 @@ impl Put<'_> {
         self.session.client.call(request).await
     }
 
-    async fn update(
-        &self,
-        desired_service: &ProjectService,
-        request: ecs::CreateServiceRequest,
-        known: &ecs::Service,
-    ) -> Result<(), Failure> {
-        let (session, name) = (&self.session, known.service_name());
+    async fn update(&self, request: ecs::CreateServiceRequest, known: &ecs::Service) -> Result<(), Failure> {
+        let session = &self.session;
+        let name = known.service_name();
         let mut scaled = CurrentScaling::load(session, name).await?;
-        if desired_service.scaling.is_some() || service::had_setting(known, "scaling") {
-            scaled.reduce_to(session, desired_service.scaling).await?;
+        if self.service.scaling.is_some() || service::had_setting(known, "scaling") {
+            scaled.reduce_to(session, self.service.scaling).await?;
         } else if scaled.is_enabled() {
             self.context.reporter.note(&format!(
                 "{name} keeps its auto scaling. `berth service autoscale {name} --off` removes it."
@@ -117,7 +136,7 @@ impl Put<'_> {
             update.desired_count = stopped::former_count(known).or(request.desired_count);
         }
         let moves = service::changes_capacity(&request, known);
-        if moves || self.plan.forced.contains(name) || deployed::needs_new_deployment(known) {
+        if moves || self.step.rollout != Rollout::AsNeeded || deployed::needs_new_deployment(known) {
             update.force_new_deployment = Some(true);
         }
         session.client.call(update).await?;

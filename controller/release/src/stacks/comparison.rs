@@ -15,10 +15,10 @@ use serde_json::Value;
 
 use super::schedule;
 use super::update::Update;
-use crate::plan::Plan;
+use crate::compare::Changes;
 
 pub(super) struct Comparison {
-    pub(super) plan: Plan,
+    pub(super) changes: Changes,
     /// The stack of the environment, and then those of the workloads, in their order.
     pub(super) desired: Vec<DesiredStack>,
     pub(super) existing: BTreeMap<String, Stack>,
@@ -50,17 +50,17 @@ pub(super) async fn read(
             drifted.insert(stack.name.clone());
         }
     }
-    let mut plan = compare(part, &desired, &existing, &drifted, options.prune)?;
-    let is_gone = |it: &&Stack| plan.kind(Resource::Stack, it.stack_name()) == Some(Kind::Removed);
+    let mut changes = compare(part, &desired, &existing, &drifted, options.prune)?;
+    let is_gone = |it: &&Stack| changes.kind(Resource::Stack, it.stack_name()) == Some(Kind::Removed);
     let (gone, mut dropped) = (Vec::from_iter(existing.values().filter(is_gone).cloned()), Data::default());
-    for stack in desired.iter().filter(|it| plan.changes(Resource::Stack, &it.name)) {
+    for stack in desired.iter().filter(|it| changes.changes(Resource::Stack, &it.name)) {
         add_dropped(session, stack, &existing, &mut dropped).await?;
     }
     dropped.check_buckets_are_empty()?;
-    plan.notes.extend(dropped.confirm(part.delete_data)?);
+    changes.notes.extend(dropped.confirm(part.delete_data)?);
     let pruned = Data::of_deleted(session, &gone).await?;
-    plan.notes.extend(pruned.confirm(part.delete_data)?);
-    Ok(Comparison { plan, desired, existing, gone, pruned })
+    changes.notes.extend(pruned.confirm(part.delete_data)?);
+    Ok(Comparison { changes, desired, existing, gone, pruned })
 }
 
 /// Nested stacks inherit the tags, but are managed through their parents.
@@ -99,8 +99,8 @@ fn compare(
     existing: &BTreeMap<String, Stack>,
     drifted: &BTreeSet<String>,
     prune: bool,
-) -> Result<Plan, Failure> {
-    let (mut plan, shared) = (Plan::default(), &desired[0].name);
+) -> Result<Changes, Failure> {
+    let (mut changes, shared) = (Changes::default(), &desired[0].name);
     if let Some(service) = existing.get(shared).and_then(|stack| tag(stack, SERVICE_TAG)) {
         return Err(Failure::rejected(format!(
             "the stack {shared} belongs to the workload {service} of another environment"
@@ -112,12 +112,12 @@ fn compare(
             // A stack that is being updated still has the checksum of its earlier template.
             Kind::Unchanged if known.is_some_and(stack::is_busy) || drifted.contains(name) => Kind::Changed,
             Kind::Changed if name == shared && known.is_some_and(|it| loses_load_balancer(it, stack)) => {
-                plan.notes.push(format!("The stack {name} stays as it is, because it has gained a load balancer that workloads may use."));
+                changes.notes.push(format!("The stack {name} stays as it is, because it has gained a load balancer that workloads may use."));
                 Kind::Unchanged
             }
             kind => kind,
         };
-        plan.add(kind, Resource::Stack, name);
+        changes.add(kind, Resource::Stack, name);
     }
     for (name, known) in existing {
         if !is_own(part, known)
@@ -127,12 +127,12 @@ fn compare(
             continue;
         }
         if prune {
-            plan.add(Kind::Removed, Resource::Stack, name);
+            changes.add(Kind::Removed, Resource::Stack, name);
         } else {
-            plan.untouched.push(name.clone());
+            changes.untouched.push(name.clone());
         }
     }
-    Ok(plan)
+    Ok(changes)
 }
 
 /// Returns whether `wanted` lacks a load balancer that the stack has. The CLI keeps those that it finds, so this

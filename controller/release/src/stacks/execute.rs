@@ -14,7 +14,7 @@ use berth_proto::elb::v2::DescribeRulesRequest;
 
 use super::comparison::{self, Comparison};
 use super::schedule;
-use crate::journal::{Entry, FOREVER, Run, Wait};
+use crate::journal::{FOREVER, Run, Wait};
 
 type Parameters = BTreeMap<String, String>;
 
@@ -78,15 +78,15 @@ impl Execution<'_> {
         }
         // A rejected stack gets another attempt at the end, because it may import an export of another workload.
         started.sort_by_key(|(id, ..)| id.is_err());
-        let (mut failures, mut definitions) = (Vec::new(), BTreeMap::new());
+        let mut failures = Vec::new();
         for (id, workload, stack, parameters) in started {
             let id = if id.is_ok() { id } else { self.start(stack, parameters).await };
             match Box::pin(async { self.complete(workload, &self.finish(stack, id?).await?).await }).await {
-                Ok(arn) => definitions.extend(arn.map(|arn| (stack.name.clone(), arn))),
+                Ok(Some(arn)) => self.run.journal.note_definition(&stack.name, &arn),
+                Ok(None) => {}
                 Err(failure) => failures.push(failure),
             }
         }
-        self.run.journal.record(Entry::Definitions(definitions)).await?;
         let last = failures.pop();
         failures.iter().for_each(|failure| self.run.context.reporter.warn(&failure.message));
         last.map_or(Ok(()), Err)
@@ -95,7 +95,7 @@ impl Execution<'_> {
     /// Starts creating or updating a stack. Returns its id, or `None` if it needs no change.
     async fn start(&self, stack: &DesiredStack, parameters: Parameters) -> Result<Option<String>, Failure> {
         let known = self.found.existing.get(&stack.name);
-        if !self.found.plan.changes(Resource::Stack, &stack.name)
+        if !self.found.changes.changes(Resource::Stack, &stack.name)
             || Box::pin(stack.compare_deployed(self.run.session, known)).await? == Kind::Unchanged
         {
             return Ok(None);

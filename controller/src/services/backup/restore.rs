@@ -138,7 +138,8 @@ async fn restore(job: &operation::Job) -> Result<String, Failure> {
             "Its host has returned, so the newer data there stays in use.".to_owned(),
         ));
     }
-    notes.push(job.bind_restored().await?);
+    let is_own = |volume: &Volume| source(job, volume) == view::subject(&job.view(), volume);
+    notes.push(job.bind_restored(job.volumes.iter().all(is_own).then_some(oldest)).await?);
     notes.push(supersede_backups(job).await);
     notes.retain(|note| !note.is_empty());
     Ok(notes.join(" "))

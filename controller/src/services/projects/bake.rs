@@ -5,17 +5,14 @@ use std::time::Duration;
 
 use berth_client::Failure;
 use berth_planners::ecs::diagnosis;
-use berth_proto::admin::v1::{ProjectContent, ProjectService, SecretValue};
+use berth_proto::admin::v1::ProjectService;
 use berth_release::Desired;
 use berth_state::project::view::{active, failed_service, judged_services};
 use berth_state::state::State;
 use berth_types::core::time::Timestamp;
-use berth_types::ecs::service::Service;
-use berth_types::ecs::service::trial::{BakePolicy, Outcome};
+use berth_types::ecs::service::trial::BakePolicy;
 use berth_types::project::limits::DEFAULT_BAKE_TIME;
 use berth_types::project::{Key, Release};
-
-use super::record::Opened;
 
 /// How much longer than twice its bake time a trial may take, while it waits to see whether a cause lasts.
 const MARGIN: Duration = Duration::from_mins(10);
@@ -69,70 +66,4 @@ pub(super) fn explain(failure: Failure, view: &State, key: &Key, release: &Relea
     };
     let message = format!("{}. Service {}: {}", failure.message, service.key.name, found.summary());
     Failure { message, hint: Some(found.cure()), ..failure }
-}
-
-/// Returns whether a service has returned to a version that needs what the same release has replaced: its ports, networks,
-/// count, secrets or health check path. Only a rollback of the project restores those.
-pub(super) fn needs_project_rollback(opened: &Opened<'_>, number: i32) -> bool {
-    let (Some(release), Some(good)) =
-        (opened.project.release(number), opened.project.good().first().copied())
-    else {
-        return false;
-    };
-    let has_returned = |service: &&Service| {
-        service.verdict().is_some_and(|verdict| matches!(verdict.outcome, Outcome::RolledBack(_)))
-    };
-    let mut returned = judged_services(opened.view, &opened.key, release).filter(has_returned).peekable();
-    if returned.peek().is_none() {
-        return false;
-    }
-    let (Ok(before), Ok(after)) = (opened.content(good), opened.content(release)) else { return false };
-    returned.any(|service| has_other_surroundings(&before, &after, service.key.name.as_str()))
-}
-
-fn has_other_surroundings(before: &ProjectContent, after: &ProjectContent, name: &str) -> bool {
-    if let Some(part) = &after.express {
-        let wanted = part.settings.as_ref().and_then(|settings| settings.health_check_path.as_ref());
-        return wanted
-            .zip(part.previous.as_ref())
-            .is_some_and(|(path, previous)| path != previous.health_check_path());
-    }
-    let surroundings = |content: &ProjectContent| {
-        content.services.iter().find_map(|service| {
-            let request = service.request.as_ref().filter(|request| request.service_name() == name)?;
-            Some((service.ports.clone(), request.network_configuration.clone(), request.desired_count))
-        })
-    };
-    let has_other_value = |secret: &SecretValue| {
-        before.secrets.iter().any(|earlier| earlier.name == secret.name && earlier.value != secret.value)
-    };
-    surroundings(before) != surroundings(after) || after.secrets.iter().any(has_other_value)
-}
-
-#[cfg(test)]
-mod tests {
-    use berth_client::json::from_value;
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn ports_counts_and_secret_values_do_not_return_with_a_task_definition() {
-        let content = |port: u16, count: u32, secret: (&str, &str)| -> ProjectContent {
-            let request = json!({"serviceName": "web", "desiredCount": count});
-            let services = json!([{"request": request, "ports": [{"port": port}]}]);
-            from_value(&json!({"services": services, "secrets": [{"name": secret.0, "value": secret.1}]}))
-                .unwrap()
-        };
-        let before = content(80, 2, ("key", "a"));
-        for (after, differs) in [
-            (content(80, 2, ("key", "a")), false),
-            (content(80, 2, ("other", "b")), false),
-            (content(81, 2, ("key", "a")), true),
-            (content(80, 1, ("key", "a")), true),
-            (content(80, 2, ("key", "b")), true),
-        ] {
-            assert_eq!(has_other_surroundings(&before, &after, "web"), differs, "{after:?}");
-        }
-    }
 }

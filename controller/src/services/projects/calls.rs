@@ -9,15 +9,18 @@ use berth_client::failure::from_status;
 use berth_client::{Client, Context, Event, Failure, Reporter, Session};
 use berth_process::telemetry;
 use berth_proto::rpc;
-use berth_release::{Desired, Plan};
+use berth_raft::feed::Views;
+use berth_release::{Desired, Plan, Progress, Records};
 use berth_state::command::{Command, Rejection};
 use berth_state::state::RegionView;
 use berth_types::core::id::{ClusterName, Region};
+use berth_types::project::Key;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 
+use super::facts;
 use crate::api::auth::Principal;
 use crate::api::authorization::Operations;
 use crate::api::error::{Error, THROTTLING, aws_exception_of};
@@ -40,6 +43,8 @@ pub(super) struct Calls {
     pub(super) region: Option<Region>,
     pub(super) cluster: ClusterName,
     pub(super) copy: Option<Routes>,
+    /// The state behind `copy`, unless that belongs to a transaction.
+    copied: Option<Views>,
     /// What the calls have reported, and is not recorded yet.
     pub(super) notes: Arc<Mutex<Vec<String>>>,
     /// Set when a call has failed for a reason of the controllers, such as an election, which must not fail a release.
@@ -63,6 +68,7 @@ impl Calls {
             region,
             cluster,
             copy: None,
+            copied: None,
             notes: Arc::default(),
             is_disturbed: Arc::default(),
         }
@@ -74,17 +80,34 @@ impl Calls {
 
     pub(super) async fn on_new_copy(&self) -> Result<Self, Status> {
         let view = self.shared.installation().await?;
-        Ok(self.on(scratch::routes(&self.shared, view, self.operations, dry_run::services)))
+        let (routes, views) = scratch::observed(&self.shared, view, self.operations, dry_run::services);
+        Ok(Self { copied: Some(views), ..self.on(routes) })
     }
 
     /// Plans on a copy, so that the reads see one state and need no round of Raft each.
-    pub(super) async fn plan(&self, desired: &Desired, is_resumed: bool) -> Result<Plan, Failure> {
+    pub(super) async fn plan(
+        &self,
+        desired: &Desired,
+        has_begun: bool,
+        progress: Option<Progress>,
+    ) -> Result<Plan, Failure> {
         let calls = match desired.content.stacks {
             // A copy does not offer CloudFormation.
             Some(_) => self.clone(),
             None => self.on_new_copy().await.map_err(|status| self.failure(&status))?,
         };
-        berth_release::plan(&calls.connect().1, desired, is_resumed).await
+        let view = calls.view_of_copy();
+        let key = Key { cluster: self.cluster.clone(), name: desired.name.clone() };
+        let facts = facts::of_services(&view, &key, desired);
+        berth_release::plan(&calls.connect().1, desired, &Records { has_begun, progress, facts: &facts })
+            .await
+    }
+
+    /// Returns the state that the calls work on.
+    pub(super) fn view_of_copy(&self) -> RegionView {
+        self.copied
+            .as_ref()
+            .map_or_else(|| self.view(), |views| views.clone().latest().in_region(self.region.as_ref()))
     }
 
     pub(super) fn view(&self) -> RegionView {

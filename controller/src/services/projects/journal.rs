@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_client::{Context, Failure, Session};
-use berth_release::{Committed, Entry, Journal, Progress, Wait};
+use berth_proto::ecs::v1::TaskDefinition;
+use berth_release::{Committed, Desired, Journal, Missing, Purpose, Rollout, Wait};
 use berth_state::ecs::view::name;
-use berth_state::project::view::touched_volumes;
 use berth_types::core::id::{Ids, TaskDefinitionKey};
-use berth_types::ecs::service::trial::{self, BakePolicy};
-use berth_types::project::{Edit, Key, Planned, Release};
+use berth_types::ecs::service::trial::BakePolicy;
+use berth_types::project::{Edit, Key, Release};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::calls::Calls;
-use super::{record, render, rollback};
+use super::rollback::undo;
+use super::{bake, preflight, record, render};
 use crate::api::transaction::{self, Transaction};
 use crate::services::dry_run;
 
@@ -35,7 +36,10 @@ pub(super) struct Unstored {
     pub(super) definitions: BTreeMap<String, TaskDefinitionKey>,
     pub(super) has_changed_service: bool,
     /// What the services get when the release changes them.
-    pub(super) policies: BTreeMap<String, BakePolicy>,
+    policies: BTreeMap<String, BakePolicy>,
+    images: BTreeMap<String, BTreeMap<String, String>>,
+    /// Whether services that the plan deletes last still have their room.
+    pub(super) has_late_deletions: bool,
     /// These go into the next entry, which saves them one of their own.
     edits: Vec<Edit>,
 }
@@ -53,6 +57,14 @@ struct Change {
 impl Recorder {
     pub(super) fn new(calls: Calls, key: &Key, number: Option<i32>) -> Self {
         Self { calls, key: key.clone(), number, unstored: Arc::default() }
+    }
+
+    /// Call this before a plan for `desired` is executed.
+    pub(super) fn prepare_for(&self, desired: &Desired) {
+        let mut unstored = self.unstored.lock();
+        unstored.policies = bake::policies(desired);
+        let revisions = desired.revisions.iter().filter(|(_, revision)| !revision.images.is_empty());
+        unstored.images = revisions.map(|(name, revision)| (name.clone(), revision.images.clone())).collect();
     }
 
     pub(super) fn release(&self) -> Option<Arc<Release>> {
@@ -81,20 +93,39 @@ impl Recorder {
     }
 
     /// Fails if an automatic rollback would replace a version that has started on its volume since the rollback began.
-    fn check_volumes(&self, service: &str) -> Result<(), Failure> {
+    fn check_volumes(&self, name: &str) -> Result<(), Failure> {
         let view = self.calls.view();
-        let touched = || {
-            let to = self.release()?.rollback.as_ref().filter(|it| it.after_failure_of.is_some())?.to;
-            touched_volumes(
-                &view,
-                view.projects.get(&self.key)?.release(to)?,
-                view.service(&self.key.service(service))?,
-            )
-            .pop_first()
+        let failed = self.release().and_then(|release| release.rollback.as_ref()?.after_failure_of);
+        let Some((project, service)) =
+            view.projects.get(&self.key).zip(view.service(&self.key.service(name)))
+        else {
+            return Ok(());
         };
-        touched().map_or(Ok(()), |_| {
-            Err(Failure::wait_failed(rollback::held_reason(&[service.to_owned()].into())))
-        })
+        match failed.and_then(|number| project.release(number)) {
+            Some(failed) if !undo::touched_in(&view, project, failed, service).is_empty() => {
+                Err(Failure::wait_failed(undo::held_reason(&[name.to_owned()].into())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the edits that follow the deployment of a service, as far as all controllers support them.
+    fn edits_for_deployment(&self, service: &str, rollout: Rollout) -> Vec<Edit> {
+        let service = service.to_owned();
+        let unstored = self.unstored.lock();
+        let mut edits = Vec::new();
+        if let Some(images) = unstored.images.get(&service) {
+            edits.push(Edit::Pin { service: service.clone(), images: images.clone() });
+        }
+        if rollout != Rollout::Restart {
+            edits.push(Edit::Resume { service: service.clone() });
+        }
+        let hook = Ids::from_seed(self.calls.shared.parts.entropy.u128()).hook();
+        edits.push(Edit::Deployed { service: service.clone(), hook });
+        edits.extend(unstored.policies.get(&service).map(|policy| Edit::Judge { service, policy: *policy }));
+        let level = self.calls.shared.parts.consensus.view().level();
+        edits.retain(|edit| edit.level() <= level);
+        edits
     }
 }
 
@@ -103,30 +134,38 @@ impl Journal for Recorder {
         self.calls.copy.is_some()
     }
 
-    fn progress(&self) -> Option<Progress> {
-        let Planned { due, forced } = self.release()?.plan.clone()?;
-        Some(Progress { due, forced })
-    }
-
     fn deployment(&self, service: &str) -> Option<berth_proto::ecs::v1::Deployment> {
         Some(render::deployment(self.release()?.deployed.get(service)?, &self.calls.view()))
     }
 
-    fn record(&self, entry: Entry) -> BoxFuture<'_, Result<(), Failure>> {
-        match entry {
-            Entry::Planned { due, forced } => {
-                Box::pin(self.write(vec![Edit::Plan(Planned { due, forced }), Edit::Waiting(String::new())]))
-            }
-            Entry::Definitions(arns) => {
-                let (view, mut unstored) = (self.calls.view(), self.unstored.lock());
-                let keys = arns.into_iter().filter_map(|(name, arn)| {
-                    Some((name, name::task_definition(&arn, &view).ok()??.key.clone()))
-                });
-                unstored.definitions.extend(keys);
-                unstored.edits = vec![Edit::Definitions(unstored.definitions.clone())];
-                Box::pin(std::future::ready(Ok(())))
-            }
+    fn note_definition(&self, name: &str, arn: &str) {
+        let view = self.calls.view();
+        let Ok(Some(definition)) = name::task_definition(arn, &view) else { return };
+        let mut unstored = self.unstored.lock();
+        unstored.definitions.insert(name.to_owned(), definition.key.clone());
+        let entry = (name.to_owned(), definition.key.clone());
+        match unstored.edits.last_mut() {
+            Some(Edit::Definitions(definitions)) => definitions.extend([entry]),
+            _ => unstored.edits.push(Edit::Definitions([entry].into())),
         }
+    }
+
+    fn missing<'a>(
+        &'a self,
+        service: &'a str,
+        definition: &'a TaskDefinition,
+    ) -> BoxFuture<'a, Option<Missing>> {
+        Box::pin(async move {
+            let digests = self.unstored.lock().images.get(service).cloned().unwrap_or_default();
+            let view = self.calls.view_of_copy();
+            let key = self.key.service(service);
+            let missing = preflight::missing(&self.calls.shared, &view, &key, definition, &digests).await?;
+            Some(Missing {
+                cause: missing.to_string(),
+                cure: missing.cure(),
+                is_certain: missing.is_certain(),
+            })
+        })
     }
 
     fn set_wait(&self, wait: Option<Wait>) {
@@ -165,26 +204,31 @@ impl berth_release::Transaction for Change {
     fn commit(
         self: Box<Self>,
         service: String,
-        is_deployed: bool,
+        purpose: Purpose,
     ) -> BoxFuture<'static, Result<Committed, Failure>> {
         let Self { recorder, calls, transaction, .. } = *self;
         recorder.unstored.lock().has_changed_service = true;
         Box::pin(async move {
             let Some(transaction) = transaction else { return Ok(Committed::Yes) };
-            match recorder.release() {
-                Some(release) if release.ending.is_some() => return Err(has_ended()),
-                Some(release) if release.deployed.contains_key(&service) => return Ok(Committed::Yes),
-                _ => recorder.check_volumes(&service)?,
+            let release = recorder.release();
+            if release.as_ref().is_some_and(|release| release.ending.is_some()) {
+                return Err(has_ended());
             }
-            let (key, earlier, notes) =
-                (recorder.key.service(&service), recorder.take_edits(), calls.take_notes());
+            match purpose {
+                Purpose::Deploy(_)
+                    if release.is_some_and(|release| release.deployed.contains_key(&service)) =>
+                {
+                    return Ok(Committed::Yes);
+                }
+                Purpose::Deploy(_) | Purpose::Delete => recorder.check_volumes(&service)?,
+                Purpose::Adjust => {}
+            }
+            let key = recorder.key.service(&service);
+            let earlier = recorder.take_edits();
+            let notes = calls.take_notes();
             let mut edits = [earlier.clone(), vec![Edit::Notes(notes.clone())]].concat();
-            if is_deployed {
-                let hook = Ids::from_seed(calls.shared.parts.entropy.u128()).hook();
-                edits.push(Edit::Deployed { service: service.clone(), hook });
-                let has_trials = calls.shared.parts.consensus.view().level() >= trial::LEVEL;
-                let policy = recorder.unstored.lock().policies.get(&service).copied().filter(|_| has_trials);
-                edits.extend(policy.map(|policy| Edit::Judge { service, policy }));
+            if let Purpose::Deploy(rollout) = purpose {
+                edits.extend(recorder.edits_for_deployment(&service, rollout));
             }
             let further = recorder.number.map(|number| record::edit(&recorder.key, number, edits));
             match transaction

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use berth_proto::admin::v1 as pb;
-use berth_release::{Desired, content};
+use berth_release::{Changes, Desired, Plan, content};
 use berth_state::command::Command;
 use berth_state::project::view::active;
 use berth_state::state::State;
 use berth_types::core::error::ApiError;
-use berth_types::project::limits::{DEFAULT_TIME, LINES, STORED_BYTES};
-use berth_types::project::{self, Edit, Key, Project, Release};
+use berth_types::core::id::TaskDefinitionKey;
+use berth_types::project::limits::{DEFAULT_TIME, LINES, SHOWN_STEPS, STORED_BYTES};
+use berth_types::project::{self, Edit, Key, PlannedStep, Project, Release, Start};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -29,6 +30,21 @@ pub(super) struct Opened<'a> {
 
 pub(super) fn edit(key: &Key, release: i32, edits: Vec<Edit>) -> Command {
     Command::Project(Box::new(project::Command::Edit { project: key.clone(), release, edits }))
+}
+
+/// Returns the differences of a release as they are stored and shown.
+fn differences(
+    changes: Option<&Changes>,
+    before: &pb::ProjectContent,
+    after: &pb::ProjectContent,
+) -> Vec<String> {
+    let of_services = || changes.map(|changes| changes.differences.clone());
+    let lines = content::stack_differences(before, after).or_else(of_services).unwrap_or_default();
+    bounded(&lines)
+}
+
+pub(super) fn bounded(lines: &[String]) -> Vec<String> {
+    lines.iter().take(LINES).map(|line| format!("{line:.400}")).collect()
 }
 
 fn unreadable() -> ApiError {
@@ -77,55 +93,112 @@ impl<'a> Opened<'a> {
             name: self.key.name.clone(),
             content: request.content.unwrap_or_default(),
             options: request.options.unwrap_or_default(),
+            ..Default::default()
         })
     }
 
-    /// Returns the next release, without its caller. A rollback keeps the content of the release that it has `restored`.
+    pub(super) fn level(&self) -> u32 {
+        self.shared.parts.consensus.view().level()
+    }
+
+    /// Returns the settings that the releases before this number have given the project's services. One that ended early counts
+    /// only for what it has deployed. Otherwise a caller could store what its policy forbids, for an administrator to roll back to.
+    pub(super) fn settings_before(&self, number: i32) -> Result<pb::ProjectContent, ApiError> {
+        let earlier: Vec<_> =
+            self.project.releases.iter().filter(|release| release.number < number).collect();
+        let last_whole = earlier.iter().rposition(|release| release.is_applied).unwrap_or(0);
+        let mut settings = pb::ProjectContent::default();
+        for release in &earlier[last_whole..] {
+            if release.is_applied {
+                settings = self.content(release)?;
+            } else if !release.deployed.is_empty() {
+                let deployed = release.deployed.keys().map(String::as_str).collect();
+                settings = content::after_part(&settings, self.content(release)?, &deployed);
+            }
+        }
+        Ok(settings)
+    }
+
+    /// Returns the next release, without its caller. `restored` is the release that a rollback returns to.
     pub(super) fn draft(
         &self,
         desired: &Desired,
-        untouched: &[String],
+        changes: Option<&Changes>,
         restored: Option<&Release>,
     ) -> Result<Release, ApiError> {
-        let content_of = |release: Option<&Release>| {
-            release.map(|it| self.content(it)).transpose().map(Option::unwrap_or_default)
+        let newest = self.project.releases.last();
+        let number = self.project.newest_number() + 1;
+        let untouched = changes.map_or(&desired.content.other_services, |changes| &changes.untouched);
+        // `start` corrects this, if that release does not get as far. Stacks are not rehearsed, so the templates of an open
+        // release may be some that its caller cannot deploy.
+        let awaited =
+            self.project.open().filter(|release| release.is_applied || release.stacks.is_empty()).last();
+        let before = awaited.map_or_else(|| self.settings_before(number), |release| self.content(release))?;
+        let whole = content::whole(desired, &before, untouched);
+        let repeated = match newest {
+            Some(newest) => content::is_same(&self.content(newest)?, &whole).then_some(newest.as_ref()),
+            None => None,
         };
-        let (newest, number) =
-            (self.project.releases.last().map(AsRef::as_ref), self.project.newest_number() + 1);
-        // Stacks are not rehearsed, so the templates of an open release may be some that its caller cannot deploy.
-        let is_authorised = |it: &&std::sync::Arc<Release>| it.is_applied || it.stacks.is_empty();
-        let base = restored.or_else(|| self.project.restorable().rfind(is_authorised).map(AsRef::as_ref));
-        let (before, mut whole) = (content_of(newest)?, content_of(base)?);
-        if restored.is_none() || whole.express.is_some() {
-            whole = content::whole(desired, &whole, untouched);
-        }
-        let mut definitions = restored.map(|it| it.definitions.clone()).unwrap_or_default();
-        for name in untouched.iter().filter(|_| restored.is_none()) {
-            let kept = base
-                .and_then(|it| it.definitions.get(name))
-                .or_else(|| Some(&active(self.view, &self.key, name)?.task_definition));
-            definitions.extend(kept.map(|it| (name.clone(), it.clone())));
-        }
-        let mut differences = content::differences(&before, &whole);
-        differences.extend(desired.options.forced_services.iter().map(|name| format!("{name}: recreated")));
-        let (now, seconds) = (self.shared.now(), desired.options.timeout_seconds.unsigned_abs());
+        let running =
+            |name: &String| Some((name.clone(), active(self.view, &self.key, name)?.task_definition.clone()));
+        let now = self.shared.now();
+        let seconds = desired.options.timeout_seconds.unsigned_abs();
         Ok(Release {
             number,
-            version: restored.or_else(|| newest.filter(|_| before == whole)).map_or(number, |it| it.version),
+            version: restored.or(repeated).map_or(number, |same| same.version),
             compose_project: whole.compose_project.clone(),
             created_at: now,
             deadline: now.plus(if seconds == 0 { DEFAULT_TIME } else { Duration::from_secs(seconds.into()) }),
-            commit: restored.map_or(&desired.options.commit, |it| &it.commit).clone(),
-            differences: differences.iter().take(LINES).map(|line| format!("{line:.400}")).collect(),
+            commit: restored.map_or(&desired.options.commit, |release| &release.commit).clone(),
+            differences: differences(changes, &before, &whole),
             request: self.seal(desired.content.clone(), Some(desired.options.clone()))?,
-            content: self.seal(whole, None)?,
-            rollback: restored.map(|it| project::Rollback { to: it.number, ..Default::default() }),
+            rollback: restored.map(|release| project::Rollback { to: release.number, ..Default::default() }),
             rolls_back_on_failure: desired.options.rollback_on_failure,
-            services: content::services(desired).into_iter().map(|it| (it.name, it.goal)).collect(),
+            services: content::services(desired)
+                .into_iter()
+                .map(|service| (service.name, service.goal))
+                .collect(),
             stacks: content::stacks(&desired.content),
-            definitions,
+            definitions: self
+                .kept_stack_definitions(untouched)
+                .chain(untouched.iter().filter_map(running))
+                .collect(),
+            content: self.seal(whole, None)?,
             ..Release::default()
         })
+    }
+
+    /// Returns what a release records when its turn has come. `desired` is its stored request.
+    pub(super) fn start(&self, release: &Release, desired: &Desired, plan: &Plan) -> Result<Start, ApiError> {
+        let before = self.settings_before(release.number)?;
+        let whole = content::whole(desired, &before, &plan.changes.untouched);
+        let differences = differences(Some(&plan.changes), &before, &whole);
+        let is_outdated = !content::is_same(&self.content(release)?, &whole);
+        let steps = plan.to_messages().into_iter().take(SHOWN_STEPS).map(|step| PlannedStep {
+            phase: step.phase,
+            action: step.action,
+            name: step.name,
+            description: step.description,
+        });
+        Ok(Start {
+            services: plan.changes.found.clone(),
+            steps: steps.collect(),
+            removes: plan.removes(),
+            fragile: plan.changes.fragile.clone(),
+            differences,
+            content: is_outdated.then(|| self.seal(whole, None)).transpose()?,
+        })
+    }
+
+    /// Returns the task definitions of the stacks that a release leaves alone, whose images a rollback would need.
+    fn kept_stack_definitions(
+        &self,
+        untouched: &[String],
+    ) -> impl Iterator<Item = (String, TaskDefinitionKey)> {
+        let last =
+            self.project.releases.iter().rfind(|release| release.is_applied && !release.stacks.is_empty());
+        let definitions = last.into_iter().flat_map(|release| release.definitions.clone());
+        definitions.filter(|(name, _)| untouched.contains(name))
     }
 
     pub(super) fn begin(&self, release: Release) -> Command {

@@ -4,7 +4,7 @@ use berth_proto::admin::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
 use berth_state::project::view::active;
 use berth_state::state::State;
-use berth_types::project::{Deployed, Key, Release};
+use berth_types::project::{Deployed, Key, PlannedStep, Release, Snapshot};
 
 use crate::services::ecs::diagnosis::{self, Reader};
 
@@ -21,6 +21,7 @@ pub(super) fn release(key: &Key, release: &Release, view: &State) -> pb::Release
         diagnosis: None,
     };
     let ending = release.ending.as_ref();
+    let record = release.record.as_deref();
     pb::Release {
         cluster: key.cluster.to_string(),
         project: key.name.clone(),
@@ -43,7 +44,30 @@ pub(super) fn release(key: &Key, release: &Release, view: &State) -> pb::Release
         services: release.services.iter().map(service).collect(),
         rollback_on_failure: release.rolls_back_on_failure,
         baking: release.is_baking && ending.is_none(),
+        plan: record.iter().flat_map(|record| &record.steps).map(step).collect(),
+        commit_subject: release.commit_subject().unwrap_or_default().to_owned(),
+        created_by_name: release.origin.as_ref().map(|origin| origin.caller_name.clone()).unwrap_or_default(),
+        undoes: release.rollback.as_ref().and_then(|rollback| rollback.after_failure_of).unwrap_or(0),
+        found: record.map(|record| snapshot(&record.found, view)).unwrap_or_default(),
+        left: record.map(|record| snapshot(&record.left, view)).unwrap_or_default(),
     }
+}
+
+fn step(step: &PlannedStep) -> pb::ReleaseStep {
+    let PlannedStep { phase, action, name, description } = step.clone();
+    pb::ReleaseStep { phase, action, name, description }
+}
+
+fn snapshot(snapshot: &Snapshot, view: &State) -> Vec<pb::RunningService> {
+    let services = snapshot.iter().map(|(name, running)| pb::RunningService {
+        name: name.clone(),
+        task_definition: view.scope().task_definition(&running.task_definition),
+        image_digests: running.images.clone().into_iter().collect(),
+        desired_count: running.desired_count.try_into().unwrap_or(i32::MAX),
+        domains: running.domains.iter().cloned().collect(),
+        completed: running.has_completed,
+    });
+    services.collect()
 }
 
 /// Like [`release`], with the diagnoses of the deployments that it began.

@@ -1,20 +1,22 @@
 //! From a desired state to a stored release: plan it, rehearse it, and record it.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use berth_client::deploy::Step;
 use berth_client::failure::to_status;
 use berth_proto::admin::v1 as pb;
 use berth_release::{Desired, Plan, Run, rehearsal};
+use berth_state::project::view::running::have_moved;
 use berth_types::project::limits::{LONGEST_BAKE_TIME, LONGEST_TIME};
-use berth_types::project::{self, Ending, Key, Project, Release, Status as ReleaseStatus};
+use berth_types::project::{self, Ending, Key, Project, Release, Repository, Status as ReleaseStatus};
 use tonic::Status;
 
 use super::access::{Access, invalid};
 use super::journal::Recorder;
-use super::record::Opened;
-use super::{render, rollback};
+use super::record::{Opened, bounded};
+use super::rollback::Proposal;
+use super::{origin, render, repository, rollback};
 use crate::api::client::Caller;
 use crate::api::error::Error;
 
@@ -22,11 +24,12 @@ use crate::api::error::Error;
 const TOKEN_LENGTH: usize = 64;
 
 pub(super) struct Submission {
-    pub(super) access: Access,
-    pub(super) desired: Desired,
-    pub(super) token: String,
-    /// The release that a rollback restores.
-    pub(super) restored: Option<Arc<Release>>,
+    access: Access,
+    desired: Desired,
+    token: String,
+    /// The release that a rollback returns to.
+    restored: Option<Arc<Release>>,
+    notes: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,11 +52,16 @@ impl Mode {
 // === impl Submission ===
 
 impl Submission {
+    pub(super) fn new(access: Access, desired: Desired, token: String) -> Self {
+        Self { access, desired, token, restored: None, notes: Vec::new() }
+    }
+
     pub(super) async fn of_rollback(
         access: Access,
         request: &pb::RollBackProjectRequest,
     ) -> Result<Self, Status> {
-        let (view, token) = (access.view().await?, request.client_token().to_owned());
+        let view = access.view().await?;
+        let token = request.client_token().to_owned();
         let (key, project, named) = access.release(&view, &request.project, request.release)?;
         if request.release != 0 && !named.is_applied {
             return Err(invalid(format!(
@@ -62,19 +70,16 @@ impl Submission {
             )));
         }
         let opened = Opened::new(key, &view, &access.calls.shared).map_err(Error::from)?;
-        let is_repeated = repeated(project, &token).is_some();
-        for target in if request.release != 0 || is_repeated { vec![named] } else { project.good() } {
+        let is_chosen = request.release != 0 || repeated(project, &token).is_some();
+        for target in if is_chosen { vec![named] } else { rollback::candidates(&opened) } {
             access.release(&view, &key.name, target.number)?;
-            let mut desired = rollback::desired(&opened, target, &BTreeSet::new()).map_err(Error::from)?;
+            let Proposal { mut desired, notes } = rollback::to(&opened, target).map_err(Error::from)?;
             desired.options.timeout_seconds = request.timeout_seconds;
             desired.options.replace_volumes.clone_from(&request.replace_volumes);
             // After a success, the user wants another version, and not a release that has only restarted this one.
-            let must_differ = target.number != named.number && named.has(ReleaseStatus::Succeeded);
-            if must_differ && desired.content.express.is_some() && target.definitions == named.definitions {
-                continue;
-            }
-            if !must_differ || !access.calls.plan(&desired, true).await.map_err(to_status)?.is_empty() {
-                return Ok(Self { restored: Some(Arc::clone(target)), access, desired, token });
+            let must_differ = !is_chosen && named.has(ReleaseStatus::Succeeded);
+            if !must_differ || Box::pin(would_change(&access, &opened, &desired, (target, named))).await? {
+                return Ok(Self { restored: Some(Arc::clone(target)), access, desired, token, notes });
             }
         }
         Err(invalid(format!(
@@ -87,32 +92,44 @@ impl Submission {
         let view = self.access.view().await?;
         self.check()?;
         let key = Key { cluster: self.access.calls.cluster.clone(), name: self.desired.name.clone() };
+        let project = view.projects.get(&key);
         if let Some(first) =
-            view.projects.get(&key).and_then(|it| repeated(it, &self.token)).filter(|_| mode == Mode::Deploy)
+            project.and_then(|project| repeated(project, &self.token)).filter(|_| mode == Mode::Deploy)
         {
             self.access.release(&view, &key.name, first.number)?;
-            return Ok(pb::DeployProjectResponse {
-                release: Some(render::release(&key, first, &view)),
-                ..Default::default()
-            });
+            let release = Some(render::release(&key, first, &view));
+            return Ok(pb::DeployProjectResponse { release, ..Default::default() });
         }
-        let (_, session) = self.access.calls.connect();
-        let has_begun = view.projects.get(&key).is_some_and(|it| it.open().next().is_some());
-        let plan = self.access.calls.plan(&self.desired, has_begun).await.map_err(to_status)?;
-        let steps = plan.steps.iter().map(Step::to_message).collect();
-        let mut response =
-            pb::DeployProjectResponse { steps, notes: plan.notes.clone(), ..Default::default() };
+        self.admit_repository(project.map(AsRef::as_ref))?;
+        if mode != Mode::Plan {
+            let (_, session) = self.access.calls.connect();
+            berth_release::complete(&session, &mut self.desired).await.map_err(to_status)?;
+        }
+        let opened = Opened::new(&key, &view, &self.access.calls.shared).map_err(Error::from)?;
+        let planned = match &self.restored {
+            Some(target) => Cow::Owned(pinned(&opened, &self.desired, target)?),
+            None => Cow::Borrowed(&self.desired),
+        };
+        let has_begun = opened.project.open().next().is_some();
+        let plan = self.access.calls.plan(&planned, has_begun, None).await.map_err(to_status)?;
+        let mut response = pb::DeployProjectResponse {
+            steps: plan.changes.resources.iter().map(Step::to_message).collect(),
+            notes: [&self.notes[..], &plan.changes.notes].concat(),
+            plan: plan.to_messages(),
+            differences: bounded(&plan.changes.differences),
+            ..Default::default()
+        };
         if mode == Mode::Plan {
             return Ok(response);
         }
-        berth_release::complete(&session, &mut self.desired).await.map_err(to_status)?;
-        let opened = Opened::new(&key, &view, &self.access.calls.shared).map_err(Error::from)?;
-        let draft =
-            opened.draft(&self.desired, &plan.untouched, self.restored.as_deref()).map_err(Error::from)?;
+        let draft = opened
+            .draft(&self.desired, Some(&plan.changes), self.restored.as_deref())
+            .map_err(Error::from)?;
+        response.differences.clone_from(&draft.differences);
         let mut permission = self.access.require_change(&draft);
         // A stack's own operation checks its template, and rolls back.
-        if !plan.is_empty() && self.desired.content.stacks.is_none() {
-            match Box::pin(self.rehearse(&key, &plan, mode, &mut response)).await {
+        if !plan.changes.is_empty() && self.desired.content.stacks.is_none() {
+            match Box::pin(self.rehearse(&key, (&planned, &plan), mode, &mut response)).await {
                 // The policy may allow only the creation of services, or depend on their settings.
                 Ok(true) => permission = Ok(()),
                 Ok(false) => {}
@@ -121,24 +138,32 @@ impl Submission {
                         && permission.is_err()
                         && denial.code() == tonic::Code::PermissionDenied =>
                 {
-                    response
-                        .warnings
-                        .push(format!("the controllers did not check all changes: {}", denial.message()));
+                    let warning = format!("the controllers did not check all changes: {}", denial.message());
+                    response.warnings.push(warning);
                 }
                 Err(status) => return Err(status),
             }
         }
         if mode == Mode::Deploy {
-            let changes_nothing = plan.due().iter().all(|it| *it == self.desired.options.one_off_service);
-            response.release =
-                Some(if changes_nothing && (permission.is_err() || self.is_known(&opened.project, &draft)) {
-                    Box::pin(self.run_at_once(&opened, plan, draft)).await?
+            let one_off = &self.desired.options.one_off_service;
+            let changes_nothing = plan.changes.progress().due.iter().all(|name| name == one_off);
+            let release =
+                if changes_nothing && (permission.is_err() || self.is_known(&opened.project, &draft)) {
+                    Box::pin(self.run_at_once(&opened, (&planned, plan), draft)).await?
                 } else {
                     permission?;
                     Box::pin(self.store(&key, &plan)).await?
-                });
+                };
+            response.release = Some(release);
         }
         Ok(response)
+    }
+
+    /// Returns the repository that the release records, unless the project belongs to another one.
+    fn admit_repository(&self, project: Option<&Project>) -> Result<Option<Repository>, Status> {
+        let known = project.and_then(Project::repository);
+        let given = self.desired.options.repository.as_ref();
+        Ok(repository::admit(&self.desired.name, known, given).map_err(Error::from)?)
     }
 
     fn check(&self) -> Result<(), Status> {
@@ -163,20 +188,22 @@ impl Submission {
     async fn rehearse(
         &self,
         key: &Key,
-        plan: &Plan,
+        (desired, plan): (&Desired, &Plan),
         mode: Mode,
         response: &mut pb::DeployProjectResponse,
     ) -> Result<bool, Status> {
         let calls = self.access.calls.on_new_copy().await?;
-        let ((context, session), journal) = (calls.connect(), Recorder::new(calls.clone(), key, None));
+        let (context, session) = calls.connect();
+        let journal = Recorder::new(calls.clone(), key, None);
+        journal.prepare_for(desired);
         let run = Run { context: &context, session: &session, journal: &journal };
         response.quota_excess =
-            rehearsal::run(&run, &self.desired, plan).await.map_err(to_status)?.unwrap_or_default();
+            rehearsal::run(&run, desired, plan).await.map_err(to_status)?.unwrap_or_default();
         if mode == Mode::DryRun {
             response.warnings.extend(
                 calls.take_notes().iter().filter_map(|it| it.strip_prefix("warning: ")).map(str::to_owned),
             );
-            response.warnings.extend(rehearsal::warnings(&session, &self.desired, plan).await);
+            response.warnings.extend(rehearsal::warnings(&session, desired, plan).await);
         }
         Ok(journal.unstored.lock().has_changed_service)
     }
@@ -195,19 +222,14 @@ impl Submission {
     async fn run_at_once(
         &self,
         opened: &Opened<'_>,
-        plan: Plan,
+        (desired, plan): (&Desired, Plan),
         draft: Release,
     ) -> Result<pb::Release, Status> {
         let calls = &self.access.calls;
-        let ((context, session), journal) =
-            (calls.connect(), Recorder::new(calls.clone(), &opened.key, None));
-        berth_release::execute(
-            &Run { context: &context, session: &session, journal: &journal },
-            &self.desired,
-            plan,
-        )
-        .await
-        .map_err(to_status)?;
+        let (context, session) = calls.connect();
+        let journal = Recorder::new(calls.clone(), &opened.key, None);
+        let run = Run { context: &context, session: &session, journal: &journal };
+        berth_release::execute(&run, desired, plan).await.map_err(to_status)?;
         let is_same = |it: &&Arc<Release>| {
             it.version == draft.version
                 && self.desired.options.one_off_service.is_empty()
@@ -246,22 +268,60 @@ impl Submission {
             if let Some(first) = repeated(&opened.project, &self.token) {
                 return Ok(render::release(key, first, &view));
             }
-            let earlier = opened.project.open().find(|it| !it.is_applied || it.rolls_back_on_failure);
+            let earlier =
+                opened.project.open().find(|release| !release.is_applied || release.rolls_back_on_failure);
+            let restored = self.restored.as_deref();
+            let draft = opened.draft(&self.desired, Some(&plan.changes), restored).map_err(Error::from)?;
+            let installation = calls.shared.parts.consensus.view();
+            let subject =
+                restored.map_or(Some(self.desired.options.commit_subject.as_str()), Release::commit_subject);
+            let repository = self.admit_repository(Some(&opened.project))?;
+            let origin = origin::of(&calls.principal, &installation, subject.unwrap_or_default(), repository);
             let release = Release {
                 generation: 1,
                 client_token: self.token.clone(),
                 created_by: self.access.arn(&view),
+                origin: (installation.level() >= project::RECORD_LEVEL).then(|| Box::new(origin)),
                 actor: Caller::new(calls.principal.clone(), None).stored(calls.shared.now()),
-                waiting: earlier.map(|it| format!("waiting for release {}", it.number)).unwrap_or_default(),
-                ..opened
-                    .draft(&self.desired, &plan.untouched, self.restored.as_deref())
-                    .map_err(Error::from)?
+                waiting: earlier
+                    .map(|release| format!("waiting for release {}", release.number))
+                    .unwrap_or_default(),
+                notes: Vec::from_iter(origin::expiry_warning(
+                    &calls.principal,
+                    &installation,
+                    draft.deadline,
+                )),
+                ..draft
             };
             if calls.commit(opened.begin(release.clone())).await?.is_some() {
                 return Ok(render::release(key, &release, &view));
             }
         }
     }
+}
+
+fn pinned(opened: &Opened<'_>, desired: &Desired, target: &Release) -> Result<Desired, Status> {
+    let rollback = project::Rollback { to: target.number, ..Default::default() };
+    Ok(rollback::pinned(opened, desired, &rollback).map_err(Error::from)?)
+}
+
+/// Returns whether a rollback from `newest` to `target` would change anything.
+async fn would_change(
+    access: &Access,
+    opened: &Opened<'_>,
+    desired: &Desired,
+    (target, newest): (&Release, &Release),
+) -> Result<bool, Status> {
+    // The plan of `berth up` always updates its service.
+    if desired.content.express.is_some() {
+        let has_other_image = target
+            .images
+            .iter()
+            .any(|(name, images)| newest.images.get(name).is_some_and(|now| have_moved(images, now)));
+        return Ok(target.definitions != newest.definitions || has_other_image);
+    }
+    let plan = access.calls.plan(&pinned(opened, desired, target)?, true, None).await.map_err(to_status)?;
+    Ok(!plan.changes.is_empty())
 }
 
 fn repeated<'a>(project: &'a Project, token: &str) -> Option<&'a Arc<Release>> {

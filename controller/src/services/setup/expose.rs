@@ -37,6 +37,9 @@ pub(super) async fn run(
     let definition =
         if request.ports.is_empty() { Default::default() } else { steps.definition(&arn).await? };
     let own = Box::pin(ports.publish(steps, &definition, &mut response.opened)).await?;
+    if !request.keeps_obsolete {
+        ports.close_obsolete(steps).await?;
+    }
     let mut entries = if request.prune { Vec::new() } else { others.to_vec() };
     entries.retain(|entry| {
         own.contains(entry)
@@ -75,6 +78,8 @@ pub(super) async fn describe(
     let entries = ports.attachments(&definition);
     Ok(pb::DescribeExposedPortsResponse {
         addresses: ports.published(),
+        open_ports: ports.open_ports(),
+        obsolete_ports: ports.obsolete_ports(),
         is_current: entries.is_some(),
         load_balancers: entries.unwrap_or_default(),
     })
@@ -114,6 +119,7 @@ fn check(request: &pb::ExposeServiceRequest) -> Result<(), Status> {
             !(request.free_ports.is_empty() || request.prepare_only && request.prune),
             "free_ports needs prepare_only and prune",
         ),
+        (request.keeps_obsolete && !request.prune, "keeps_obsolete needs prune"),
     ];
     first(&problems).and_then(|()| check_ports(&request.ports))
 }

@@ -141,7 +141,7 @@ impl<'a> Ports<'a> {
     /// Deletes each obsolete load balancer that has no listeners, or that listens on a port for which `ports` returns
     /// true.
     pub(super) async fn release(&self, steps: &Steps, ports: impl Fn(i32) -> bool) -> Result<(), Status> {
-        for balancer in self.balancers.iter().filter(|balancer| !self.keeps(balancer)) {
+        for balancer in self.obsolete() {
             if balancer.listeners.is_empty() || balancer.listeners.iter().any(|one| ports(one.port())) {
                 balancer.delete(steps).await?;
             }
@@ -150,7 +150,7 @@ impl<'a> Ports<'a> {
     }
 
     /// Creates or updates the load balancers for the desired ports, and returns the service's `loadBalancers` entries
-    /// for them. Adds the addresses of new ports to `opened`.
+    /// for them. Adds the addresses of new ports to `opened`. Obsolete ports stay open, unless their numbers are needed.
     pub(super) async fn publish(
         &self,
         steps: &Steps,
@@ -161,8 +161,7 @@ impl<'a> Ports<'a> {
         let groups = groups.collect::<Result<Vec<_>, _>>()?;
         // Close an old port now only if its number is needed again. The remaining old ports stay open until the new
         // ports are open, because opening a new port fails if it is already taken.
-        let is_reused = |at: i32| self.desired.iter().any(|(_, port)| port.port == at);
-        self.release(steps, is_reused).await?;
+        self.release(steps, |number| self.wants(number)).await?;
         self.set_address_types(steps).await?;
         let mut attachments = Vec::new();
         for ((name, _), wanted) in self.desired.iter().zip(&groups) {
@@ -184,12 +183,33 @@ impl<'a> Ports<'a> {
             wanted.set_health_path(steps, &group).await?;
             attachments.push(wanted.attachment(&group, before));
         }
-        for balancer in self.balancers.iter().filter(|one| !self.keeps(one) && !one.listeners.is_empty()) {
-            if !balancer.listeners.iter().any(|one| is_reused(one.port())) {
+        Ok(attachments)
+    }
+
+    /// Deletes the obsolete load balancers that [`Self::publish`] has left open.
+    pub(super) async fn close_obsolete(&self, steps: &Steps) -> Result<(), Status> {
+        for balancer in self.obsolete().filter(|balancer| !balancer.listeners.is_empty()) {
+            if !balancer.listeners.iter().any(|listener| self.wants(listener.port())) {
                 balancer.delete(steps).await?;
             }
         }
-        Ok(attachments)
+        Ok(())
+    }
+
+    pub(super) fn open_ports(&self) -> Vec<i32> {
+        self.balancers.iter().flat_map(|balancer| &balancer.listeners).map(elb::Listener::port).collect()
+    }
+
+    pub(super) fn obsolete_ports(&self) -> Vec<i32> {
+        self.obsolete().flat_map(|balancer| &balancer.listeners).map(elb::Listener::port).collect()
+    }
+
+    fn obsolete(&self) -> impl Iterator<Item = &Balancer> {
+        self.balancers.iter().filter(|balancer| !self.keeps(balancer))
+    }
+
+    fn wants(&self, number: i32) -> bool {
+        self.desired.iter().any(|(_, port)| port.port == number)
     }
 
     /// Returns the addresses and ports at which the service is published.

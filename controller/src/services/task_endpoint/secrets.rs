@@ -162,11 +162,20 @@ impl Shared {
                 None => return Ok(None),
             },
         };
+        self.open_registry_login(named, value).map(Some)
+    }
+
+    /// Decrypts the secret `named`, which holds a login for a registry. The caller must have authorised its use.
+    pub(crate) fn open_registry_login(
+        &self,
+        named: &str,
+        value: Result<Value, String>,
+    ) -> Result<pb::RegistryCredentials, Status> {
         let document = self.open(value)?;
         let document: serde_json::Value = serde_json::from_str(&document).unwrap_or_default();
         let member = |name: &str| document[name].as_str().map(str::to_owned);
         match (member("username"), member("password")) {
-            (Some(username), Some(password)) => Ok(Some(pb::RegistryCredentials { username, password })),
+            (Some(username), Some(password)) => Ok(pb::RegistryCredentials { username, password }),
             _ => Err(failed(&format!(
                 "unable to retrieve secret from asm: {named} is not a JSON document with username and password"
             ))),

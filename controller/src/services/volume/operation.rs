@@ -12,6 +12,7 @@ use berth_state::state::{RegionView, State};
 use berth_state::volume::view;
 use berth_types::backup;
 use berth_types::core::id::{InstanceId, Region};
+use berth_types::core::time::Timestamp;
 use berth_types::volume::{self, Kind, Method, Operation, Phase, Progress, Source, Step, Volume};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
@@ -155,7 +156,11 @@ impl Job {
         keeps.then(|| format!("replaced-{:08x}-{:.200}", self.operation.id as u32, volume.name))
     }
 
-    pub(crate) async fn bind_restored(&self) -> Result<String, Failure> {
+    /// `data_at` is the instant whose data the volumes have now, if that is known.
+    pub(crate) async fn bind_restored(&self, data_at: Option<Timestamp>) -> Result<String, Failure> {
+        if self.shared.parts.consensus.view().level() >= berth_types::project::RECORD_LEVEL {
+            self.record(Step::NoteRestore(data_at)).await?;
+        }
         self.record(Step::Rebind).await?;
         let old = self.operation.from.filter(|from| *from != self.operation.to);
         Ok(old
@@ -165,7 +170,7 @@ impl Job {
 
     /// Ends a restore from a client's file.
     async fn bind_unpacked(&self) -> Result<String, Failure> {
-        let note = self.bind_restored().await?;
+        let note = self.bind_restored(None).await?;
         let (whole, region) = (self.shared.parts.consensus.view(), self.view());
         let entries = self.volumes.iter().map(|it| Entry::of_volume(&whole, &region, it)).collect();
         Ok(format!("{note} {}", self.replace_backups(entries).await).trim().to_owned())

@@ -67,18 +67,22 @@ fn record_room() -> Vec<u8> {
 }
 
 /// Commands that neither this simulation nor a request produces.
-fn of_jobs() -> [Command; 4] {
+fn of_jobs() -> [Command; 5] {
     let (host, key) = (InstanceId::new(2), project::Key { cluster: cluster().name, name: "shop".to_owned() });
     let probe =
         PeerCheck { block: "10.80.3.0/24".to_owned(), failure: "silent".to_owned(), ..Default::default() };
     let release = project::Release { number: 1, rollback: Some(Default::default()), ..Default::default() };
     let edits = vec![
         Edit::Plan(Default::default()),
+        Edit::Start(Box::new(project::Start { services: ["shop0".to_owned()].into(), ..Default::default() })),
+        Edit::Pin { service: "shop0".to_owned(), images: [("app".to_owned(), "sha256:1".to_owned())].into() },
+        Edit::Resume { service: "shop0".to_owned() },
         Edit::Deployed { service: "shop0".to_owned(), hook: Ids::from_seed(1).hook() },
         Edit::Notes(vec!["a note".to_owned()]),
         Edit::Judge { service: "shop0".to_owned(), policy: Default::default() },
         Edit::Applied,
         Edit::Bake { deadline: START },
+        Edit::KeepCaller,
         Edit::End(Default::default()),
     ];
     [
@@ -89,7 +93,8 @@ fn of_jobs() -> [Command; 4] {
             sealed_key: Vec::new(),
             release: Box::new(release),
         })),
-        Command::Project(Box::new(project::Command::Edit { project: key, release: 1, edits })),
+        Command::Project(Box::new(project::Command::Edit { project: key.clone(), release: 1, edits })),
+        Command::Project(Box::new(project::Command::ForgetCaller { project: key })),
     ]
 }
 

@@ -16,9 +16,11 @@ pub fn needed_definitions(region: &State) -> BTreeSet<&TaskDefinitionKey> {
         needed.extend(service.task_sets.iter().map(|set| &set.deployment.task_definition));
         needed.extend(service.records.revisions.values().map(|revision| &revision.task_definition));
     }
-    needed.extend(
-        region.projects.values().flat_map(|it| it.restorable()).flat_map(|it| it.definitions.values()),
-    );
+    for project in region.projects.values() {
+        needed.extend(project.restorable().flat_map(|release| release.definitions.values()));
+        let recorded = project.releases.iter().flat_map(|release| release.recorded());
+        needed.extend(recorded.map(|(_, running)| &running.task_definition));
+    }
     needed.extend(targets::definitions(region).into_iter().map(|(key, _)| key));
     let active = region.task_definitions().filter(|it| it.status == TaskDefinitionStatus::Active);
     let newest: BTreeMap<_, _> = active.map(|it| (&it.key.family, &it.key)).collect();

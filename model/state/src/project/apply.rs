@@ -15,7 +15,11 @@ use super::view::{failed_service, images};
 use crate::apply::{APPLIED, Context, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply};
-use crate::state::State;
+
+mod record;
+mod revision;
+
+pub(crate) use record::note_return;
 
 /// The exit code of the CLI for a deployment that has failed.
 const FAILED_EXIT_CODE: u8 = 5;
@@ -23,7 +27,8 @@ const FAILED_EXIT_CODE: u8 = 5;
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     let (Command::Begin { project: key, .. }
     | Command::Edit { project: key, .. }
-    | Command::Delete { project: key, .. }) = command;
+    | Command::Delete { project: key, .. }
+    | Command::ForgetCaller { project: key }) = command;
     let mut project = context.state.projects.get(key).map(|it| Project::clone(it)).unwrap_or_default();
     match command {
         Command::Begin { sealed_key, release, .. } => {
@@ -38,13 +43,15 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             if project.releases.is_empty() {
                 project.sealed_key.clone_from(sealed_key);
             }
+            let undone = release.rollback.as_ref().and_then(|rollback| rollback.after_failure_of);
+            forget_caller(&mut project, undone.map(|_| release.number));
             project.releases.push(Arc::new(Release { generation: 1, ..Release::clone(release) }));
         }
         Command::Edit { release: number, edits, .. } => {
             let open = project.releases.iter_mut().find(|it| it.number == *number && it.ending.is_none());
             let release = Arc::make_mut(open.ok_or_else(|| gone("release", number))?);
             for one in edits {
-                edit(release, one, key, context.state)?;
+                edit(release, one, key, context)?;
             }
             release.generation += 1;
             for one in edits.iter().filter(|_| release.rollback.is_some()) {
@@ -69,6 +76,8 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             context.state.projects.remove(key);
             return APPLIED;
         }
+        Command::ForgetCaller { .. } if project.releases.is_empty() => return Err(gone("project", key)),
+        Command::ForgetCaller { .. } => forget_caller(&mut project, None),
     }
     context.state.projects.insert(key.clone(), Arc::new(project));
     APPLIED
@@ -83,8 +92,28 @@ fn require_newest(project: &Project, seen: i32) -> Result<(), Rejection> {
     }
 }
 
-fn edit(release: &mut Release, edit: &Edit, key: &Key, state: &State) -> Result<(), Rejection> {
+/// Drops the caller that the newest release has kept. `undone_by` is the release that now undoes it.
+fn forget_caller(project: &mut Project, undone_by: Option<i32>) {
+    let Some(newest) = project.releases.last_mut().filter(|release| release.keeps_caller) else { return };
+    let newest = Arc::make_mut(newest);
+    newest.keeps_caller = false;
+    newest.actor.clear();
+    if let Some(ending) = &mut newest.ending {
+        ending.successor = ending.successor.or(undone_by);
+    }
+}
+
+fn edit(release: &mut Release, edit: &Edit, key: &Key, context: &mut Context<'_>) -> Result<(), Rejection> {
+    let state = &*context.state;
     match edit {
+        Edit::Start(start) => record::start(release, start, key, state, context.now),
+        Edit::Pin { service, images } => revision::pin(context, &key.service(service), images),
+        Edit::Resume { service } => revision::resume(context, &key.service(service)),
+        // Only the newest release can be undone.
+        Edit::KeepCaller => {
+            release.keeps_caller =
+                state.projects.get(key).is_some_and(|project| project.newest_number() == release.number);
+        }
         Edit::Plan(planned) => _ = release.plan.get_or_insert_with(|| planned.clone()),
         Edit::Definitions(definitions) => release.definitions.extend(definitions.clone()),
         Edit::Deployed { service: name, .. } => {
@@ -116,8 +145,13 @@ fn edit(release: &mut Release, edit: &Edit, key: &Key, state: &State) -> Result<
             return Err(Rejection::Stale { seen: release.generation, current: release.generation + 1 });
         }
         Edit::End(ending) => {
-            (release.actor, release.request, release.waiting) = Default::default();
+            if !release.keeps_caller {
+                release.actor.clear();
+            }
+            release.request.clear();
+            release.waiting.clear();
             release.ending = Some(ending.clone());
+            record::end(release, key, state);
             for (name, definition) in &release.definitions {
                 let service =
                     state.service(&key.service(name)).filter(|it| it.task_definition == *definition);
@@ -166,7 +200,7 @@ fn forget_rollback(context: &mut Context<'_>, key: ServiceKey) {
     }
 }
 
-/// Fails a release that has succeeded, because one of its versions has failed in its bake time.
+/// Fails a release that has succeeded or been superseded, because one of its versions has failed in its bake time.
 pub(crate) fn fail_after_success(
     context: &mut Context<'_>,
     cluster: &ClusterName,
@@ -177,8 +211,11 @@ pub(crate) fn fail_after_success(
         return;
     };
     let mut releases = Arc::make_mut(project).releases.iter_mut();
-    let Some(release) = releases.find(|release| release.number == number && release.has(Status::Succeeded))
-    else {
+    let is_revisable = |release: &Release| {
+        release.has(Status::Succeeded)
+            || (release.has(Status::Superseded) && release.is_applied && release.record.is_some())
+    };
+    let Some(release) = releases.find(|release| release.number == number && is_revisable(release)) else {
         return;
     };
     let release = Arc::make_mut(release);

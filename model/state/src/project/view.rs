@@ -3,15 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use berth_types::core::id::{ClusterName, TaskDefinitionKey};
+use berth_types::core::id::{ClusterName, DeploymentId, TaskDefinitionKey};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::service::{Service, ServiceStatus};
 use berth_types::project::limits::EMPTY_RETENTION;
-use berth_types::project::{Key, Project, Release};
+use berth_types::project::{Deployed, Key, Project, Release, Running, Status};
 
 use crate::ecs::view::readiness;
 use crate::state::State;
 use crate::volume::view::claims;
+
+pub mod migration;
+pub mod running;
+
+pub use running::snapshot;
 
 /// Finds a project by its name, or else by that of its service, Copilot application or Compose project.
 pub fn find<'a>(view: &'a State, cluster: &ClusterName, name: &str) -> Option<(&'a Key, &'a Arc<Project>)> {
@@ -90,43 +95,49 @@ pub fn images(service: &Service) -> Option<&BTreeMap<String, String>> {
     Some(&service.records.revisions.get(&service.primary()?.id)?.images).filter(|it| !it.is_empty())
 }
 
-/// Returns the digests of a release for those containers whose tag has been deployed with another digest since.
-pub fn moved_images(view: &State, release: &Release, service: &Service) -> Option<BTreeMap<String, String>> {
-    let tag = |definition: &TaskDefinitionKey, container: &str| {
-        let containers = &view.task_definition(definition)?.definition.container_definitions;
-        containers.iter().find(|it| it.name() == container)?.image().split('@').next()
+/// Returns whether a rollback may choose a release: it has succeeded, or gave way to another one while its versions worked.
+pub fn is_good(view: &State, key: &Key, release: &Release) -> bool {
+    let has_worked = |(name, own): (&String, &Deployed)| {
+        active(view, key, name).is_some_and(|service| {
+            running::intended(service).is_some_and(|deployment| deployment.id == own.id)
+                || service.records.deployments.iter().any(|record| record.reached() == Some(own.id))
+        })
     };
-    let name = service.key.name.as_str();
-    let (mut then, now, definition) =
-        (release.images.get(name)?.clone(), images(service)?, release.definitions.get(name)?);
-    then.retain(|container, digest| {
-        now.get(container).is_some_and(|it| it != digest)
-            && tag(definition, container) == tag(&service.task_definition, container)
-    });
-    Some(then)
+    release.has(Status::Succeeded) || (release.record.is_some() && release.deployed.iter().all(has_worked))
 }
 
-/// Returns the volumes on which a service may have started another version than that of `good`. That version may have migrated
-/// the data, so it is not rolled back unasked.
-pub fn touched_volumes(view: &State, good: &Release, service: &Service) -> BTreeSet<String> {
-    let own = good.definitions.get(service.key.name.as_str());
-    let has_moved = moved_images(view, good, service).is_some_and(|it| !it.is_empty());
-    let ended_at = good.ending.as_ref().map_or(good.created_at, |it| it.at);
-    // A task on a lost host may have started without a report.
-    let started = view
-        .tasks_of(&service.key)
-        .filter(|task| task.observed.has_run() || !(task.is_stopped() || task.scheduling.is_standby));
-    let of_tasks =
-        started.filter(|task| task.created_at >= ended_at || !task.is_stopped()).map(|task| &task.definition);
+/// Returns the volumes on which a service may have started another version than `earlier`, since the given time. That version
+/// may have migrated the data, so it is not rolled back unasked.
+pub fn touched_volumes(
+    view: &State,
+    service: &Service,
+    earlier: Option<&Running>,
+    since: Timestamp,
+) -> BTreeSet<String> {
+    let is_other = |deployment: DeploymentId, definition: &TaskDefinitionKey| {
+        let images = service.records.revisions.get(&deployment).map(|revision| &revision.images);
+        earlier.is_none_or(|earlier| {
+            earlier.task_definition != *definition
+                || images.is_some_and(|images| running::have_moved(&earlier.images, images))
+        })
+    };
+    let mut definitions = BTreeSet::new();
+    for task in view.tasks_of(&service.key).filter(|task| task.created_at >= since || !task.is_stopped()) {
+        // A task on a lost host may have started without a report.
+        let may_have_run = task.observed.has_run() || !(task.is_stopped() || task.scheduling.is_standby);
+        if may_have_run && task.deployment().is_some_and(|id| is_other(id, &task.definition)) {
+            definitions.insert(&task.definition);
+        }
+    }
     // Stopped tasks are forgotten sooner than deployments, and a release command has the volumes too.
-    let deployments = service.records.deployments.iter().filter(|it| it.created_at >= ended_at);
-    let of_deployments = deployments.filter_map(|record| {
-        let revision = service.records.revisions.get(&record.target)?;
-        (!revision.images.is_empty() || record.hooks.iter().any(|it| it.task.is_some()))
-            .then_some(&revision.task_definition)
-    });
-    let others = of_tasks.chain(of_deployments).filter(|it| has_moved || Some(*it) != own);
-    others.flat_map(|definition| written_volumes(view, service, definition)).collect()
+    for record in service.records.deployments.iter().filter(|record| record.created_at >= since) {
+        let Some(revision) = service.records.revisions.get(&record.target) else { continue };
+        let has_run = record.phases.start.is_some() || record.hooks.iter().any(|hook| hook.task.is_some());
+        if has_run && is_other(revision.id, &revision.task_definition) {
+            definitions.insert(&revision.task_definition);
+        }
+    }
+    definitions.into_iter().flat_map(|definition| written_volumes(view, service, definition)).collect()
 }
 
 pub fn written_volumes(view: &State, service: &Service, definition: &TaskDefinitionKey) -> BTreeSet<String> {

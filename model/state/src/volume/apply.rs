@@ -9,8 +9,8 @@ use berth_types::ecs::command::StopTasks;
 use berth_types::ecs::task::{StopCode, Task};
 use berth_types::volume::limits::VOLUME_COPY_ATTEMPTS;
 use berth_types::volume::{
-    Action, Attachment, Command, FELLOWS_LEVEL, Kind, Method, Operation, Phase, Progress, Rollback, Source,
-    Step, Volume, WRITERS_LEVEL, label,
+    Action, Attachment, Command, FELLOWS_LEVEL, Kind, Method, Operation, Phase, Progress, Restore, Rollback,
+    Source, Step, Volume, WRITERS_LEVEL, label,
 };
 
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
@@ -124,7 +124,7 @@ fn check(context: &Context<'_>, volume: &Volume, action: &Action) -> Result<(), 
             let phase = operation.phase;
             let is_next = match step {
                 Step::Heartbeat(_) => true,
-                Step::Stop | Step::Keep(_) => true,
+                Step::Stop | Step::Keep(_) | Step::NoteRestore(_) => true,
                 Step::Copy => view::is_ready_to_copy(context.state, volume),
                 Step::Verify(_) => matches!(phase, Phase::Copying | Phase::Verified),
                 Step::Rebind => phase >= Phase::Verified,
@@ -210,6 +210,7 @@ fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
             operation.attempts += 1;
         }
         Step::Verify(checksum) => (operation.phase, operation.checksum) = (Phase::Verified, checksum.clone()),
+        Step::NoteRestore(data_at) => volume.restore = Some(Restore { at: context.now, data_at: *data_at }),
         Step::Rebind => {
             operation.phase = Phase::CleaningUp;
             (volume.host, volume.is_host_chosen) = (Some(operation.to), true);
@@ -315,6 +316,7 @@ fn unbound(context: &Context<'_>, cluster: &ClusterName, name: &str, source: &So
         backup_interval: None,
         writers: None,
         rollback: None,
+        restore: None,
     }
 }
 

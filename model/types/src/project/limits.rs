@@ -20,6 +20,12 @@ pub const OPEN_RELEASES: usize = 50;
 /// The notes and the differences of a release. Further ones are dropped.
 pub const LINES: usize = 500;
 
+/// The steps of a release that the history keeps. Further ones are carried out, but not shown.
+pub const SHOWN_STEPS: usize = 2_000;
+
+/// The characters of a commit's subject, and of a caller's name, that a release keeps.
+pub const SUBJECT_LENGTH: usize = 200;
+
 /// How long a release may take by default.
 pub const DEFAULT_TIME: Duration = Duration::from_hours(1);
 

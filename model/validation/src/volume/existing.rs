@@ -188,6 +188,7 @@ fn new_volume<'a>(
             backup_interval: None,
             writers: None,
             rollback: None,
+            restore: None,
         };
         (volume, claim.clone(), facts)
     }))

@@ -15,7 +15,7 @@ pub(super) const LABEL: &str = "berth.replace-volumes";
 type Mount<'a> = (&'a str, Option<Source>);
 
 /// Checks that `service` may change to the task definition `new`. `allowed` names the volumes that it may replace.
-pub(crate) fn check(
+pub fn check(
     service: &Service,
     new: &TaskDefinition,
     allowed: &[String],

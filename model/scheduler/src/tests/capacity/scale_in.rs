@@ -45,6 +45,7 @@ fn give_volume(world: &mut World, machine: &Machine) {
         backup_interval: None,
         writers: None,
         rollback: None,
+        restore: None,
     };
     world.cluster.state.volumes.insert((cluster, volume.name.clone()), Arc::new(volume));
 }

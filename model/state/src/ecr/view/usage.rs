@@ -92,6 +92,15 @@ impl Usage {
                     let pinned = |container: &str| release.images.get(name)?.get(container)?.parse().ok();
                     collector.add(definition, pinned, || ImageUser::Rollback(key.service(name)));
                 }
+                // What the newest release found is what undoing it returns to.
+                let is_newest = release.number == project.newest_number();
+                let left = release.record.iter().flat_map(|record| &record.left);
+                let found = release.record.iter().filter(|_| is_newest).flat_map(|record| &record.found);
+                for (name, running) in left.chain(found) {
+                    let pinned = |container: &str| running.images.get(container)?.parse().ok();
+                    collector
+                        .add(&running.task_definition, pinned, || ImageUser::Rollback(key.service(name)));
+                }
             }
         }
         for task in region.tasks().filter(|task| !task.is_stopped()) {

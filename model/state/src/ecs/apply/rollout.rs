@@ -46,9 +46,13 @@ pub(super) fn advance(context: &mut Context<'_>, key: &ServiceKey, steps: &[Roll
         }
         let now = context.now;
         let Ok(service) = context.service_mut(key) else { return };
+        let replaced = service.primary().map(|primary| primary.id);
         apply_step(service, step, now);
         if matches!(step, RolloutStep::End { status: ServiceDeploymentStatus::Successful, .. }) {
             trial::note_completion(service);
+        }
+        if let Some(failed) = replaced.filter(|_| matches!(step, RolloutStep::RollBack { .. })) {
+            crate::project::apply::note_return(context.state, key, failed);
         }
     }
 }
