@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
-use berth_proto::admin::v1::{DeployProjectRequest, Release, ReleaseOptions};
+use berth_proto::admin::v1::{
+    DeployProjectRequest, DeployProjectResponse, ProjectRepository, Release, ReleaseOptions,
+};
 use berth_proto::ecs::v1::{CapacityProviderStrategyItem, RunTaskRequest, SchedulingStrategy};
 use tokio::time::Instant;
 
@@ -41,6 +43,8 @@ pub mod ports;
 #[doc(hidden)]
 pub mod pull;
 #[doc(hidden)]
+pub mod repository;
+#[doc(hidden)]
 pub mod scaling;
 mod seed;
 #[doc(hidden)]
@@ -67,6 +71,7 @@ pub use self::{
 
 use compose::load;
 use manifest::Manifest;
+use repository::Naming;
 use submit::Until;
 
 /// How to deploy. The futures of its methods are not `Send`.
@@ -80,7 +85,7 @@ pub struct Deployment {
     pub no_build: bool,
     /// Checks the changes with the controllers, and makes none.
     pub dry_run: bool,
-    /// Returns to the last good release if this one fails, or takes longer than the timeout of `wait`.
+    /// Undoes the release's changes if it fails, or takes longer than the timeout of `wait`.
     pub rollback_on_failure: bool,
     /// How long each new version is watched after it has become stable. The default is one minute.
     pub bake_time: Option<std::time::Duration>,
@@ -103,6 +108,10 @@ pub struct Preview<'a> {
 /// Is called before the first change. An error cancels the deployment.
 pub type Review<'a> = &'a dyn Fn(Preview<'_>) -> Result<(), Failure>;
 
+/// Like [`Review`], with the controllers' plan. Programs construct and destructure a [`Preview`], so it cannot gain fields.
+#[doc(hidden)]
+pub type PlanReview<'a> = &'a dyn Fn(Preview<'_>, &DeployProjectResponse) -> Result<(), Failure>;
+
 #[doc(hidden)]
 pub fn invalid(errors: &[String]) -> Failure {
     match errors {
@@ -121,7 +130,8 @@ impl Deployment {
         let project = load::load(files).map_err(|errors| invalid(&errors))?;
         project.warnings.iter().for_each(|warning| context.reporter.note(warning));
         let former_name = manifest::plain_name(&project.given_name);
-        Box::pin(self.project(context, project, former_name, review)).await.map(drop)
+        let review = |preview: Preview<'_>, _: &DeployProjectResponse| review(preview);
+        Box::pin(self.project(context, project, former_name, &review)).await.map(drop)
     }
 
     /// Deploys a manifest with `taskDefinitions` and `services`. Errors name it as `file`.
@@ -133,12 +143,32 @@ impl Deployment {
         file: &str,
         review: Review<'_>,
     ) -> Result<(), Failure> {
+        let review = |preview: Preview<'_>, _: &DeployProjectResponse| review(preview);
+        Box::pin(self.named_manifest(context, document, name, Naming::Explicit, file, &review)).await
+    }
+
+    /// Like [`Self::manifest`], for a name that may come from the file's folder.
+    #[doc(hidden)]
+    pub async fn named_manifest(
+        &self,
+        context: &Context,
+        document: &serde_json::Value,
+        name: &str,
+        naming: Naming,
+        file: &str,
+        review: PlanReview<'_>,
+    ) -> Result<(), Failure> {
         context.credentials().check(file, &document.to_string())?;
         let mut wanted = manifest::read(document, name, file)?;
         self.set_capacity(&mut wanted);
         let session = context.connect()?;
         let dir = Path::new(file).parent().filter(|_| Path::new(file).is_file());
-        Box::pin(self.apply(context, &session, &wanted, Vec::new(), dir, review)).await.map(drop)
+        let repository = match dir {
+            Some(dir) => Box::pin(repository::find(dir, naming)).await,
+            None => None,
+        };
+        let request = self.request(&session, &wanted, dir, repository);
+        Box::pin(self.apply(context, &session, &wanted, Vec::new(), request, review)).await.map(drop)
     }
 
     /// Deploys a Compose project. Returns the request that starts the one-off task, if there is one.
@@ -150,7 +180,7 @@ impl Deployment {
         context: &Context,
         project: load::Project,
         former_name: String,
-        review: Review<'_>,
+        review: PlanReview<'_>,
     ) -> Result<Option<RunTaskRequest>, Failure> {
         match Box::pin(self.attempt(context, project.clone(), former_name.clone(), review)).await {
             // Another cluster has deployed a project of this name meanwhile, so this one needs another namespace.
@@ -166,8 +196,9 @@ impl Deployment {
         context: &Context,
         mut project: load::Project,
         former_name: String,
-        review: Review<'_>,
+        review: PlanReview<'_>,
     ) -> Result<Option<RunTaskRequest>, Failure> {
+        self.selection.check_size(&project)?;
         self.selection.prepare(&mut project)?;
         check_credentials(&project, &context.credentials())?;
         // Convert the project to ECS requests offline first, so that errors in the files are reported even when no
@@ -182,6 +213,10 @@ impl Deployment {
             submit::require_support(&session).await?;
         }
         let target = target::read(&session, &project, &former_name).await?;
+        let naming = if project.name_is_from_folder { Naming::Folder } else { Naming::Explicit };
+        let repository = Box::pin(repository::find(&project.dir, naming)).await;
+        // The plan would be refused too, but only after images have been pulled, built and pushed.
+        repository::check(&session, &target.prefix, repository.as_ref()).await?;
         let mut target = compose::Target { may_build: !self.no_build, ..target };
         target.storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
         let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
@@ -204,7 +239,8 @@ impl Deployment {
         if self.selection.is_stopped {
             wanted.services.iter_mut().try_for_each(stopped::from_the_start)?;
         }
-        Box::pin(self.apply(context, &session, &wanted, images, Some(&project.dir), review)).await
+        let request = self.request(&session, &wanted, Some(&project.dir), repository);
+        Box::pin(self.apply(context, &session, &wanted, images, request, review)).await
     }
 
     fn set_capacity(&self, manifest: &mut Manifest) {
@@ -222,10 +258,9 @@ impl Deployment {
         session: &Session,
         wanted: &Manifest,
         mut steps: Vec<Step>,
-        dir: Option<&Path>,
-        review: Review<'_>,
+        request: DeployProjectRequest,
+        review: PlanReview<'_>,
     ) -> Result<Option<RunTaskRequest>, Failure> {
-        let request = self.request(session, wanted, dir);
         let plan = submit::send(session, DeployProjectRequest { plan_only: true, ..request.clone() }).await?;
         steps.extend(submit::steps(&plan));
         let changed =
@@ -236,7 +271,7 @@ impl Deployment {
             notes.push(unkept.check(is_changed(&unkept.service))?);
         }
         if self.one_off.is_none() {
-            review(Preview { steps: &steps, notes: &notes::merge(&notes), unsent: &wanted.unsent })?;
+            review(Preview { steps: &steps, notes: &notes::merge(&notes), unsent: &wanted.unsent }, &plan)?;
         } else {
             // Standard output belongs to the task.
             for one in
@@ -260,7 +295,13 @@ impl Deployment {
         Box::pin(self.follow(context, session, wanted, started.release.unwrap_or_default())).await
     }
 
-    fn request(&self, session: &Session, wanted: &Manifest, dir: Option<&Path>) -> DeployProjectRequest {
+    fn request(
+        &self,
+        session: &Session,
+        wanted: &Manifest,
+        dir: Option<&Path>,
+        repository: Option<ProjectRepository>,
+    ) -> DeployProjectRequest {
         let name = |it: &manifest::DesiredService| it.request.service_name().to_owned();
         let options = ReleaseOptions {
             prune: self.prune,
@@ -269,6 +310,7 @@ impl Deployment {
             forced_services: wanted.services.iter().filter(|it| it.is_forced).map(name).collect(),
             one_off_service: wanted.services.iter().find(|it| it.is_one_off).map(name).unwrap_or_default(),
             bake_seconds: self.bake_time.map(submit::seconds),
+            repository,
             ..submit::options(dir, self.wait.timeout, self.rollback_on_failure)
         };
         DeployProjectRequest {

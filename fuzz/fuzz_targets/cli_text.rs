@@ -1,8 +1,10 @@
-//! Fuzzes the parsers of the CLI's flag values, and its filter for text on a terminal.
+//! Fuzzes the parsers of the CLI's flag values and of Git remotes, and its filter for text on a terminal.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 
+#[path = "../../client/src/deploy/repository/remote.rs"]
+mod remote;
 #[allow(dead_code)]
 #[path = "../../client/src/syntax.rs"]
 mod syntax;
@@ -22,6 +24,9 @@ fuzz_target!(|text: &str| {
     }
     if let Ok(target) = syntax::path_target(text) {
         assert!(text.starts_with(&target.service) && (target.port != 0 || target.service == text));
+    }
+    if let Some(remote) = remote::normalise(text) {
+        assert!(remote.starts_with('/') || !remote.contains('@'));
     }
     assert!(!terminal::one_line(text).contains(char::is_control));
     for sequence in terminal::filter(&terminal::with_colors(text)).split('\u{1b}').skip(1) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use berth_proto::admin::v1 as pb;
 pub use berth_proto::admin::v1::ServiceGoal as Condition;
+use berth_proto::convention::PROJECT_SERVICES;
 use berth_proto::ecs::v1::{CreateServiceRequest, RegisterTaskDefinitionRequest};
 use serde::Deserialize;
 use serde_json::Value;
@@ -98,6 +99,8 @@ pub struct DesiredService {
     pub(super) depends_on: Vec<Dependency>,
     /// Whether the service is expected to exit, and is not run again once it has completed.
     pub(super) is_one_shot: bool,
+    /// Whether it is one-shot, and any service of the file waits for it to complete.
+    pub(super) is_migration: bool,
     /// Whether a version that fails stays, as with `failure_action: continue`.
     pub(super) keeps_failed_version: bool,
     /// Whether the project has other services, which may connect to it by name.
@@ -202,6 +205,16 @@ pub fn plain_name(text: &str) -> String {
     if name.is_empty() { "app".to_owned() } else { name.to_owned() }
 }
 
+/// Fails as the controllers would if a project has too many services.
+pub(super) fn check_service_count(count: usize) -> Result<(), Failure> {
+    if count <= PROJECT_SERVICES {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "the project has {count} services, and the limit is {PROJECT_SERVICES}: split it into several projects"
+    )))
+}
+
 /// Parses a manifest: either lists of AWS API requests, or a single task definition or service request.
 pub fn read(document: &Value, name: &str, path: &str) -> Result<Manifest, Failure> {
     let wrong = |text: String| Failure::usage(format!("{path}: {text}"));
@@ -217,6 +230,7 @@ pub fn read(document: &Value, name: &str, path: &str) -> Result<Manifest, Failur
         manifest.services.push(service(document, path)?);
         return Ok(manifest);
     }
+    check_service_count(document["services"].as_array().map_or(0, Vec::len))?;
     for (member, value) in members {
         let list = || {
             value.as_array().ok_or_else(|| wrong(format!("`{member}` must be a list of AWS API requests")))
@@ -335,6 +349,7 @@ fn service_message(service: &DesiredService) -> pb::ProjectService {
         depends_on: service.depends_on.iter().map(dependency).collect(),
         one_shot: service.is_one_shot,
         keeps_failed_version: service.keeps_failed_version,
+        is_migration: service.is_migration,
     }
 }
 
@@ -366,6 +381,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn too_many_services_are_refused_before_any_is_read() {
+        let error = |count: usize| {
+            let invalid_services = vec![json!({}); count];
+            read(&json!({"services": invalid_services}), "shop", "shop.yaml").unwrap_err().message
+        };
+        assert!(error(PROJECT_SERVICES).contains("a service needs a serviceName"));
+        assert!(error(PROJECT_SERVICES + 1).contains("501 services, and the limit is 500"));
+    }
 
     #[test]
     fn a_manifest_holds_aws_requests_with_expose_and_scaling() {

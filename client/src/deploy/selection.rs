@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::compose::load::Project;
 use super::compose::{entries, service_name};
-use super::manifest::Manifest;
+use super::manifest::{Manifest, check_service_count};
 use crate::failure::Failure;
 
 /// The services to deploy
@@ -56,6 +56,14 @@ impl Selection {
         ))
     }
 
+    /// Fails if more services are selected than a project may have. Converting them takes more than linear time.
+    pub(super) fn check_size(&self, project: &Project) -> Result<(), Failure> {
+        if self.services.is_empty() {
+            return check_service_count(entries(&project.model["services"]).count());
+        }
+        check_service_count(BTreeSet::from_iter(&self.services).len())
+    }
+
     /// Checks the names, and writes the overrides into the project.
     pub fn prepare(&self, project: &mut Project) -> Result<(), Failure> {
         for key in self.services.iter().chain(self.scale.iter().map(|(key, _)| key)) {
@@ -103,4 +111,30 @@ impl Selection {
 fn scale(text: &str) -> Result<(String, u32), String> {
     let pair = text.split_once('=').and_then(|(key, count)| Some((key.to_owned(), count.parse().ok()?)));
     pair.ok_or_else(|| "expected SERVICE=COUNT".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::convention::PROJECT_SERVICES;
+    use serde_json::json;
+
+    use super::*;
+
+    fn project(services: usize) -> Project {
+        let mut project = Project::default();
+        for number in 0..services {
+            project.model["services"][format!("s{number}")] = json!({"image": "a"});
+        }
+        project
+    }
+
+    #[test]
+    fn only_the_selected_services_count_against_the_limit() {
+        let all = Selection::default();
+        let one = Selection { services: vec!["s1".to_owned()], ..Selection::default() };
+        let large = project(PROJECT_SERVICES + 1);
+        assert!(all.check_size(&project(PROJECT_SERVICES)).is_ok());
+        assert!(all.check_size(&large).unwrap_err().message.contains("501 services, and the limit is 500"));
+        assert!(one.check_size(&large).is_ok());
+    }
 }

@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::change::Step;
 use super::condition::Waiter;
+use super::repository;
 use crate::client::Operation;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
@@ -54,22 +55,14 @@ struct Follower<'a> {
 
 /// Returns the options of a release whose files are in `dir`, and whose caller waits up to `timeout`.
 pub fn options(dir: Option<&Path>, timeout: Duration, rollback_on_failure: bool) -> pb::ReleaseOptions {
-    let commit = dir.and_then(|dir| {
-        let output = std::process::Command::new("git")
-            .arg("-C")
-            .arg(dir)
-            .args(["rev-parse", "--verify", "HEAD"])
-            .output()
-            .ok()?;
-        Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
-            .filter(|it| it.bytes().all(|byte| byte.is_ascii_hexdigit()))
-    });
+    let commit = dir.and_then(repository::head).unwrap_or_default();
     // A release outlasts an impatient caller, unless that caller wants a slow one taken back.
     let least = if rollback_on_failure { Duration::from_secs(1) } else { RELEASE_TIMES.0 };
     pb::ReleaseOptions {
         rollback_on_failure,
         timeout_seconds: timeout.clamp(least, RELEASE_TIMES.1).as_secs().try_into().unwrap_or_default(),
-        commit: commit.unwrap_or_default(),
+        commit: commit.id,
+        commit_subject: commit.subject,
         ..Default::default()
     }
 }
@@ -205,11 +198,13 @@ impl Follower<'_> {
                 }
                 (goal, Until::Stable) => {
                     if goal == ServiceGoal::Healthy {
-                        waiter.until(name, goal).await?;
+                        waiter.until_newest(name, goal, own).await?;
                     }
                     servers.push((name.clone(), own.cloned()));
                 }
-                (_, Until::Started) if own.is_some() => waiter.until(name, ServiceGoal::Started).await?,
+                (_, Until::Started) if own.is_some() => {
+                    waiter.until_newest(name, ServiceGoal::Started, own).await?
+                }
                 _ => {}
             }
         }
@@ -317,13 +312,17 @@ impl Follower<'_> {
         if self.turn_to_successor().await.is_err() {
             return failure;
         }
-        let target = self.release.rollback_to;
-        self.context
-            .reporter
-            .note(&format!("Release {number} has failed. Rolling back to release {target}."));
+        let (beginning, end) = match self.release.rollback_to {
+            0 => ("Undoing its changes.".to_owned(), "Its changes have been undone.".to_owned()),
+            target => (
+                format!("Rolling back to release {target}."),
+                format!("The project is back at release {target}."),
+            ),
+        };
+        self.context.reporter.note(&format!("Release {number} has failed. {beginning}"));
         self.deadline = Instant::now() + timeout.max(crate::wait::WaitArgs::default().timeout);
         match Box::pin(self.run(Until::Stable)).await {
-            Ok(()) => self.context.reporter.note(&format!("The project is back at release {target}.")),
+            Ok(()) => self.context.reporter.note(&end),
             Err(second) => {
                 let hint = second.hint.as_ref().map(|it| format!("; {it}")).unwrap_or_default();
                 self.context.reporter.warn(&format!("the rollback is not complete: {second}{hint}"));

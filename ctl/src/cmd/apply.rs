@@ -4,28 +4,30 @@ use std::path::{Path, PathBuf};
 
 use berth_client::deploy::{
     Deployment, Preview, build, change, compose, condition, deployed, invalid, manifest, one_off, ports,
-    pull, selection, stopped, storage, submit, target, volume,
+    pull, repository, selection, stopped, storage, submit, target, volume,
 };
+use berth_proto::admin::v1::DeployProjectResponse;
 use berth_proto::ecs::v1::{CapacityProviderStrategyItem, RunTaskRequest};
 use clap::Args;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::input;
-use crate::output::TextStyle;
 use crate::syntax;
 use crate::terminal;
 use crate::wait::WaitArgs;
 
 mod copilot;
 pub(super) mod imported;
+mod plan;
 pub(crate) mod project;
 
 pub(super) use compose::load::{env_file, items, text};
 pub(super) use manifest::{checksum, plain_name};
 
-use change::{Kind, Step};
 use compose::load;
+use plan::{Detail, show, show_release};
+use repository::Naming;
 
 /// Deploy a Compose project, a Copilot workspace or a manifest
 #[derive(Debug, Default, Args)]
@@ -78,7 +80,7 @@ pub(crate) struct Apply {
     /// Show what would change, and change nothing. Images are built, but not pushed
     #[arg(long)]
     dry_run: bool,
-    /// Wait, and return to the last good release if this one fails or exceeds --timeout
+    /// Wait, and undo the release's changes if it fails or exceeds --timeout
     #[arg(long)]
     rollback_on_failure: bool,
     /// How long to watch each new version after it has become stable, and roll it back if it fails [default: 1m]
@@ -130,7 +132,11 @@ impl Apply {
             if self.print_config {
                 return print(context, &document);
             }
-            Box::pin(self.deployment().manifest(context, &document, &former_name, file, &shown(context)))
+            let is_named = self.name.is_some() || document["name"].is_string();
+            let naming = if is_named { Naming::Explicit } else { Naming::Folder };
+            let deployment = self.deployment();
+            let review = shown(context, Detail::of(self.dry_run));
+            Box::pin(deployment.named_manifest(context, &document, &former_name, naming, file, &review))
                 .await?;
             return Ok(Exit::Success);
         }
@@ -152,7 +158,8 @@ impl Apply {
         project: load::Project,
         former_name: String,
     ) -> Result<Option<RunTaskRequest>, Failure> {
-        self.deployment().project(context, project, former_name, &shown(context)).await
+        let review = shown(context, Detail::of(self.dry_run));
+        self.deployment().project(context, project, former_name, &review).await
     }
 
     fn deployment(&self) -> Deployment {
@@ -222,36 +229,11 @@ impl Apply {
     }
 }
 
-fn shown(context: &Context) -> impl Fn(Preview<'_>) -> Result<(), Failure> {
-    move |it| show(context, it.steps, it.notes, it.unsent)
-}
-
-fn show(context: &Context, steps: &[Step], notes: &[String], unsent: &[String]) -> Result<(), Failure> {
-    let document: Vec<_> = steps.iter().map(Step::document).collect();
-    let changed = || steps.iter().filter(|step| step.kind != Kind::Unchanged);
-    context.output.document(
-        &document,
-        || changed().map(|step| step.name.clone()).collect(),
-        || {
-            let line = |step: &Step| {
-                let (sign, ink) = match step.kind {
-                    Kind::New => ("+", TextStyle::Green),
-                    Kind::Changed => ("~", TextStyle::Bold),
-                    Kind::Removed => ("-", TextStyle::Red),
-                    Kind::Unchanged => ("=", TextStyle::Dim),
-                };
-                context.output.styled(ink, &format!("{sign} {}", terminal::one_line(&step.text()))) + "\n"
-            };
-            steps.iter().map(line).collect()
-        },
-    )?;
-    for note in notes.iter().chain(unsent) {
-        context.output.note(note);
-    }
-    if changed().next().is_none() && unsent.is_empty() {
-        context.output.note("No changes.");
-    }
-    Ok(())
+fn shown(
+    context: &Context,
+    detail: Detail,
+) -> impl Fn(Preview<'_>, &DeployProjectResponse) -> Result<(), Failure> {
+    move |preview, response| show_release(context, preview, response, detail)
 }
 
 fn print(context: &Context, document: &serde_json::Value) -> Result<Exit, Failure> {

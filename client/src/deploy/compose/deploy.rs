@@ -38,6 +38,8 @@ pub(super) fn map(scope: &mut Scope<'_>, desired_service: &mut DesiredService) {
     request.restart_policy = restart(scope);
     desired_service.is_one_shot = request.restart_policy.is_some()
         && (is_job(scope.services(), scope.key) || !is_server(scope.services(), scope.key));
+    desired_service.is_migration =
+        desired_service.is_one_shot && scope.project.awaited_jobs.contains(scope.key);
     // The result must not change with the active profiles.
     desired_service.may_be_called = entries(scope.services()).count() + scope.project.disabled.len() > 1;
     desired_service.keeps_failed_version = service["deploy"]["update_config"]["failure_action"] == "continue";

@@ -5,7 +5,7 @@
 //!
 //! This module uses nothing else of the crate: the fuzz target compiles it on its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
@@ -57,6 +57,8 @@ pub struct Project {
     pub name: String,
     /// The project name before normalisation.
     pub given_name: String,
+    /// Whether no flag, variable or file names the project.
+    pub name_is_from_folder: bool,
     pub dir: PathBuf,
     pub model: Value,
     /// The variables for interpolation. The process environment overrides `.env`.
@@ -64,6 +66,8 @@ pub struct Project {
     pub warnings: Vec<String>,
     /// Services that were left out because none of their profiles is active.
     pub disabled: Vec<String>,
+    /// Services that another one needs to have completed, whether or not that one is `disabled`.
+    pub awaited_jobs: BTreeSet<String>,
     /// The sources of bind mounts that were not written as absolute paths, each with its text in the file.
     pub relative_binds: BTreeMap<PathBuf, String>,
 }
@@ -169,15 +173,16 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
             assemble::Source::read(path, reader)?
         });
     }
-    let (given_name, name) = discover::name(options, &sources, &dir, &variables, reader)?;
-    variables.insert(discover::PROJECT_NAME.to_owned(), name.clone());
+    let name = discover::name(options, &sources, &dir, &variables, reader)?;
+    variables.insert(discover::PROJECT_NAME.to_owned(), name.normalised.clone());
     let scope = assemble::Scope { dir: &dir, variables: &variables, parents: &[] };
     let mut model = assemble::model(sources, scope, reader)?;
-    model["name"] = name.clone().into();
+    model["name"] = name.normalised.clone().into();
     let mut profiles = discover::profiles(options, &variables);
     for key in &options.services {
         profiles.extend(items(&model["services"][key]["profiles"]).map(|name| text(name).to_owned()));
     }
+    let awaited_jobs = finish::awaited_jobs(&model);
     let disabled = finish::select(&mut model, &profiles);
     finish::services(&mut model, &dir, &variables, reader);
     finish::resources(&mut model, reader);
@@ -188,7 +193,18 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
         check::project(&model, &disabled, reader);
     }
     let relative_binds = std::mem::take(&mut reader.relative_binds);
-    Ok(Project { name, given_name, dir, model, variables, warnings: Vec::new(), disabled, relative_binds })
+    Ok(Project {
+        name: name.normalised,
+        given_name: name.given,
+        name_is_from_folder: name.is_from_folder,
+        dir,
+        model,
+        variables,
+        warnings: Vec::new(),
+        disabled,
+        awaited_jobs,
+        relative_binds,
+    })
 }
 
 #[cfg(test)]

@@ -28,6 +28,24 @@ fn mounts(manifest: &Manifest, index: usize) -> Vec<(&str, Option<&str>)> {
 }
 
 #[test]
+fn a_job_is_a_migration_even_if_the_service_that_waits_for_it_is_left_out() {
+    for profiles in ["[]", "[inactive]"] {
+        let mut manifest = mapped(&format!(
+            "
+services:
+  migrate: {{image: a, restart: 'no'}}
+  report: {{image: a, restart: 'no'}}
+  web: {{image: a, profiles: {profiles}, depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}"
+        ));
+        let services = vec!["migrate".to_owned(), "report".to_owned()];
+        crate::deploy::Selection { services, ..Default::default() }.narrow(&mut manifest);
+        let content = manifest.content();
+        let migrations: Vec<bool> = content.services.iter().map(|service| service.is_migration).collect();
+        assert_eq!(migrations, [true, false], "{profiles}");
+    }
+}
+
+#[test]
 fn the_host_gateway_gets_a_note_unless_its_target_runs_everywhere() {
     for (mode, is_noted) in [("replicated", true), ("global", false)] {
         let app = "app: {image: a, extra_hosts: ['host:host-gateway']}";

@@ -115,7 +115,8 @@ async fn deploy(
     }
     let response = submit::send(session, request(loaded, &existing, options.dry_run)?).await?;
     steps.extend(submit::steps(&response));
-    super::show(context, &steps, &response.notes, &[])?;
+    let preview = super::Preview { steps: &steps, notes: &response.notes, unsent: &[] };
+    super::show_release(context, preview, &response, super::Detail::of(options.dry_run))?;
     let Some(release) = response.release else { return Ok(()) };
     let release = submit::follow(context, session, release, Until::Stable, timeout).await?;
     let deployed = stacks.all().await?;

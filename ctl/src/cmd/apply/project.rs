@@ -7,14 +7,15 @@ use clap::{Args, Subcommand};
 
 use super::compose::load;
 use super::selection::Selection;
-use super::{Apply, invalid};
-use crate::context::Context;
+use super::{Apply, invalid, repository};
+use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::input;
 use crate::time::parse_duration;
 
 mod command;
 mod down;
+mod history;
 mod inspect;
 mod lifecycle;
 mod logs;
@@ -63,6 +64,9 @@ struct Files {
     /// The folder of .env and of relative paths [default: that of the first file]
     #[arg(long, value_name = "DIR")]
     project_directory: Option<PathBuf>,
+    /// Whether the command changes nothing, and so may look at the project of another repository.
+    #[arg(skip)]
+    is_read_only: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -150,7 +154,11 @@ impl Compose {
         })
     }
 
-    async fn run_verb(self, context: &Context) -> Result<Exit, Failure> {
+    async fn run_verb(mut self, context: &Context) -> Result<Exit, Failure> {
+        self.files.is_read_only = matches!(
+            self.verb,
+            Verb::History(_) | Verb::Ps(_) | Verb::Logs(_) | Verb::Wait(_) | Verb::Port(_)
+        );
         let files = &self.files;
         match self.verb {
             Verb::Exec(exec) => return Box::pin(exec.run(context, files)).await,
@@ -201,6 +209,20 @@ impl Files {
             selection: Selection { services: services.to_vec(), ..Selection::default() },
             ..Apply::default()
         }
+    }
+
+    /// Fails if the command would change the project `deployed_as` only because another repository has a folder of the
+    /// same name. A deployment makes this check by itself.
+    async fn check_repository(
+        &self,
+        session: &Session,
+        project: &load::Project,
+        deployed_as: &str,
+    ) -> Result<(), Failure> {
+        if self.is_read_only || !project.name_is_from_folder {
+            return Ok(());
+        }
+        Box::pin(repository::check_folder(session, deployed_as, &project.dir)).await
     }
 
     /// Reads the project, with the profiles of `services` active.

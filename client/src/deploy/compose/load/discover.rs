@@ -23,6 +23,12 @@ pub(super) struct ProjectFiles {
     pub variables: Variables,
 }
 
+pub(super) struct Name {
+    pub given: String,
+    pub normalised: String,
+    pub is_from_folder: bool,
+}
+
 pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<ProjectFiles, String> {
     let current = &reader.host.current_dir;
     let absolute =
@@ -61,18 +67,18 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Proj
     Ok(ProjectFiles { files, dir, variables })
 }
 
-/// Returns the project name as it was given, and its normalised form.
 pub(super) fn name(
     options: &Options,
     sources: &[Source],
     dir: &Path,
     variables: &Variables,
     reader: &mut Reader<'_>,
-) -> Result<(String, String), String> {
+) -> Result<Name, String> {
     let explicit = options.name.iter().chain(variables.get(PROJECT_NAME)).find(|name| !name.is_empty());
     let documents = sources.iter().flat_map(|source| &source.documents);
     let written =
         documents.map(|document| &document.value["name"]).rfind(|name| !name.is_null() && *name != "");
+    let is_from_folder = explicit.is_none() && written.is_none();
     let given = match (explicit, written) {
         (Some(name), _) => name.clone(),
         (None, Some(name)) => {
@@ -88,10 +94,10 @@ pub(super) fn name(
             // Compose rejects a name without letters or digits, but existing projects are deployed under the fallback
             // name `app`.
             reader.warn(format!("the project name `{given}` has no ASCII letter or digit, so `app` is used"));
-            Ok((given, "app".to_owned()))
+            Ok(Name { given, normalised: "app".to_owned(), is_from_folder })
         }
         name if name.len() > 255 => Err("the project name is longer than 255 characters".to_owned()),
-        name => Ok((given, name.to_owned())),
+        name => Ok(Name { given, normalised: name.to_owned(), is_from_folder }),
     }
 }
 

@@ -10,6 +10,15 @@ use super::reader::Reader;
 use super::tree::{self, entries, entries_mut, items, set_default, text};
 use super::{Variables, check, dotenv};
 
+/// Returns the services that another one needs to have completed.
+pub(super) fn awaited_jobs(model: &Value) -> BTreeSet<String> {
+    entries(&model["services"])
+        .flat_map(|(_, service)| entries(&service["depends_on"]))
+        .filter(|(_, dependency)| dependency["condition"] == "service_completed_successfully")
+        .map(|(name, _)| name.clone())
+        .collect()
+}
+
 /// Removes the services that have no active profile, and returns their names.
 pub(super) fn select(model: &mut Value, active: &[String]) -> Vec<String> {
     let active: BTreeSet<&str> = active.iter().map(String::as_str).collect();

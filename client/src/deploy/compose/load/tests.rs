@@ -120,6 +120,14 @@ fn any_value() -> impl Strategy<Value = Value> {
     })
 }
 
+#[test]
+fn the_name_is_from_the_folder_only_if_nothing_else_gives_one() {
+    let is_from_folder = |files: &[(&str, &str)]| project(files).unwrap().name_is_from_folder;
+    assert!(is_from_folder(&[("compose.yaml", WEB)]));
+    assert!(!is_from_folder(&[("compose.yaml", WEB), (".env", "COMPOSE_PROJECT_NAME=shop")]));
+    assert!(!is_from_folder(&[("compose.yaml", WEB), ("compose.override.yaml", "name: shop")]));
+}
+
 proptest! {
     #[test]
     fn any_text_loads_or_fails_with_a_message(text in r#"(\PC|[-?:,\[\]{}#&*!|>'"%\\$= \t\r\n]|\n  |a: |<<: |!reset |---|\\ud800|a){0,16}"#) {

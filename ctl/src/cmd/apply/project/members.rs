@@ -41,7 +41,9 @@ impl Members {
             }
             (loaded, _) => loaded?,
         };
-        Self::of(context, project, keys).await
+        let members = Self::of(context, project, keys).await?;
+        files.check_repository(&members.session, &members.project, &members.prefix).await?;
+        Ok(members)
     }
 
     pub(super) async fn of(context: &Context, project: Project, keys: &[String]) -> Result<Self, Failure> {

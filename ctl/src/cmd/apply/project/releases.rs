@@ -3,17 +3,11 @@
 use berth_proto::admin::v1 as pb;
 use clap::{Args, value_parser};
 
-use super::super::{show, submit};
-use super::{Files, WaitLimit};
-use crate::context::Context;
+use super::super::manifest::plain_name;
+use super::super::{Detail, Preview, show_release, submit};
+use super::{Files, WaitLimit, history};
+use crate::context::{Context, Session};
 use crate::failure::Failure;
-use crate::table::Table;
-use crate::table::Visibility::Always;
-use crate::terminal::one_line;
-use crate::time::date_time;
-
-/// The differences that a row of the history shows.
-const SHOWN_DIFFERENCES: usize = 3;
 
 #[derive(Debug, Args)]
 pub(super) struct History {
@@ -49,7 +43,8 @@ pub(super) struct Cancel {
 
 impl History {
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
-        let (project, session, output) = (name(files)?, context.connect()?, &context.output);
+        let (session, project) = connect(context, files).await?;
+        let output = &context.output;
         let cluster = session.cluster.clone();
         if let Some(release) = self.release {
             let found = submit::send(
@@ -60,47 +55,20 @@ impl History {
             return output.result(
                 &found,
                 || vec![release.to_string()],
-                || found.release.iter().map(details).collect(),
+                || found.release.iter().map(history::details).collect(),
             );
         }
         let none = format!("Project {project} has no releases. Its next deployment is the first.");
         let found = submit::send(&session, pb::ListReleasesRequest { cluster, project }).await?;
-        let mut table = Table::new(&[
-            ("RELEASE", Always),
-            ("STATUS", Always),
-            ("CREATED", Always),
-            ("BY", Always),
-            ("COMMIT", Always),
-            ("CHANGES", Always),
-        ]);
-        for it in &found.releases {
-            let mut changes =
-                Vec::from_iter((it.rollback_to > 0).then(|| format!("rollback to {}", it.rollback_to)));
-            changes.extend(it.differences.iter().take(SHOWN_DIFFERENCES).map(|line| abridged(line)));
-            changes.extend(
-                (it.differences.len() > SHOWN_DIFFERENCES)
-                    .then(|| format!("{} more", it.differences.len() - SHOWN_DIFFERENCES)),
-            );
-            let by = it.created_by.splitn(6, ':').last().unwrap_or_default().to_owned();
-            table.row(
-                [
-                    it.number.to_string(),
-                    it.status.clone(),
-                    date_time(it.created_at.as_ref()),
-                    by,
-                    format!("{:.12}", it.commit),
-                    changes.join("; "),
-                ]
-                .map(Into::into),
-            );
-        }
+        let table = history::table(&found.releases);
         output.result(&found, || numbers(&found.releases), || output.table(&table, &none))
     }
 }
 
 impl Rollback {
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
-        let (project, session, timeout) = (name(files)?, context.connect()?, self.limit.wait_timeout);
+        let (session, project) = connect(context, files).await?;
+        let timeout = self.limit.wait_timeout;
         let request = pb::RollBackProjectRequest {
             cluster: session.cluster.clone(),
             project,
@@ -111,7 +79,9 @@ impl Rollback {
             client_token: None,
         };
         let started = submit::send(&session, request).await?;
-        show(context, &submit::steps(&started), &started.notes, &[])?;
+        let steps = submit::steps(&started);
+        let preview = Preview { steps: &steps, notes: &started.notes, unsent: &[] };
+        show_release(context, preview, &started, Detail::of(self.dry_run))?;
         for warning in started.warnings.iter().chain([&started.quota_excess]).filter(|it| !it.is_empty()) {
             context.reporter.warn(warning);
         }
@@ -128,7 +98,7 @@ impl Rollback {
 
 impl Cancel {
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
-        let (project, session) = (name(files)?, context.connect()?);
+        let (session, project) = connect(context, files).await?;
         let request = pb::CancelReleaseRequest {
             cluster: session.cluster.clone(),
             project,
@@ -147,50 +117,22 @@ impl Cancel {
     }
 }
 
-fn name(files: &Files) -> Result<String, Failure> {
+/// Returns a session, and the name of the project.
+async fn connect(context: &Context, files: &Files) -> Result<(Session, String), Failure> {
     let given = files
         .project_name
         .clone()
-        .or_else(|| std::env::var("COMPOSE_PROJECT_NAME").ok().filter(|it| !it.is_empty()));
-    given.map_or_else(
-        || {
-            files
-                .load(&[])
-                .map(|it| it.name)
-                .map_err(|it| it.hint("with `-p PROJECT`, this command needs no files"))
-        },
-        Ok,
-    )
+        .or_else(|| std::env::var("COMPOSE_PROJECT_NAME").ok().filter(|name| !name.is_empty()));
+    if let Some(name) = given {
+        return Ok((context.connect()?, name));
+    }
+    let project =
+        files.load(&[]).map_err(|failure| failure.hint("with `-p PROJECT`, this command needs no files"))?;
+    let session = context.connect()?;
+    files.check_repository(&session, &project, &plain_name(&project.given_name)).await?;
+    Ok((session, project.name))
 }
 
 fn numbers(releases: &[pb::Release]) -> Vec<String> {
     releases.iter().map(|it| it.number.to_string()).collect()
-}
-
-/// Shortens the names of built images to the start of their digests.
-fn abridged(line: &str) -> String {
-    let words = line.split(' ').map(|word| {
-        word.split_once("@sha256:").map_or_else(|| word.to_owned(), |(_, digest)| format!("{digest:.12}"))
-    });
-    Vec::from_iter(words).join(" ")
-}
-
-fn details(release: &pb::Release) -> String {
-    let facts = [
-        ("Release", release.number.to_string()),
-        ("Status", release.status.clone()),
-        ("Reason", release.reason.clone()),
-        ("Hint", release.hint.clone()),
-        ("Created", date_time(release.created_at.as_ref())),
-        ("By", release.created_by.clone()),
-        ("Commit", release.commit.clone()),
-        ("Restores", if release.rollback_to > 0 { release.rollback_to.to_string() } else { String::new() }),
-    ];
-    let given = facts.iter().filter(|(_, value)| !value.is_empty());
-    let mut lines = Vec::from_iter(given.map(|(label, value)| format!("{label:<10}{}", one_line(value))));
-    for (title, list) in [("Changes", &release.differences), ("Notes", &release.notes)] {
-        lines.extend((!list.is_empty()).then(|| format!("\n{title}")));
-        lines.extend(list.iter().map(|line| format!("  {}", one_line(line))));
-    }
-    lines.join("\n") + "\n"
 }

@@ -42,7 +42,7 @@ pub(super) struct Up {
     /// Show what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Wait, and return to the last good release if this one fails or exceeds --wait-timeout
+    /// Wait, and undo the release's changes if it fails or exceeds --wait-timeout
     #[arg(long)]
     rollback_on_failure: bool,
     /// How long to watch each new version after it has become stable, and roll it back if it fails [default: 1m]
@@ -248,6 +248,7 @@ impl Pull {
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
         let members = Members::of(context, files.load(&self.services)?, &self.services).await?;
         let (session, project) = (&members.session, &members.project);
+        files.check_repository(session, project, &members.prefix).await?;
         let mut keys = pull::pulled_services(project);
         keys.retain(|key| self.services.is_empty() || self.services.contains(key));
         keys.retain(|key| {
@@ -302,6 +303,7 @@ impl Build {
         let session = context.connect()?;
         let mut target =
             target::read(&session, &project, &files.apply(&[]).plain_name(Some(&project.model))).await?;
+        files.check_repository(&session, &project, &target.prefix).await?;
         target.may_build = true;
         let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
         selection.narrow(&mut wanted);
