@@ -20,6 +20,7 @@ use tonic::{Status, Streaming};
 use crate::world::World;
 
 mod boot;
+pub(crate) mod registry;
 pub(crate) mod version;
 
 /// A container with this image exits with 0 as soon as it has started.
@@ -59,6 +60,10 @@ struct Host {
     starts: Vec<Start>,
     /// The containers whose image names a version, by task id.
     containers: BTreeMap<String, version::Container>,
+    /// How often each tag has moved. `None` if the host reports no digests.
+    tags: Option<BTreeMap<String, u64>>,
+    /// The groups of the tasks that were told to stop while they ran.
+    interrupted: Vec<String>,
 }
 
 /// A task that has started, with the ids of those that were running on its host at that moment.
@@ -125,6 +130,10 @@ impl Agent {
 
     pub(crate) fn starts(&self) -> Vec<Start> {
         self.host.borrow().starts.clone()
+    }
+
+    pub(crate) fn has_interrupted(&self, group: &str) -> bool {
+        self.host.borrow().interrupted.iter().any(|interrupted| interrupted == group)
     }
 
     /// Makes the host a member of the task network, whose hosts probe each other.
@@ -274,10 +283,15 @@ impl Host {
     }
 
     fn finish_stops(&mut self) {
-        let stopped = std::mem::take(&mut self.stopping)
-            .iter()
-            .filter_map(|id| exit(&mut self.tasks.get_mut(id)?.1))
-            .collect();
+        let mut stopped = Vec::new();
+        for id in std::mem::take(&mut self.stopping) {
+            let code = i32::from(self.fails(&id));
+            let Some((_, report)) = self.tasks.get_mut(&id) else { continue };
+            if exit(report).is_some() {
+                report.containers[0].exit_code = Some(code);
+                stopped.push(report.clone());
+            }
+        }
         self.report(stopped);
     }
 
@@ -326,7 +340,12 @@ impl Host {
 
     /// Moves a task to its desired state, and returns its report if the state changed.
     fn converge(&mut self, task: &pb::ManifestTask) -> Option<pb::TaskReport> {
-        let is_new = !self.tasks.contains_key(&task.task_id);
+        if task.standby {
+            return self.prepare(task);
+        }
+        let was_prepared =
+            self.tasks.get(&task.task_id).is_some_and(|(_, report)| report.last_status == "PENDING");
+        let is_new = was_prepared || !self.tasks.contains_key(&task.task_id);
         self.started += u16::from(is_new);
         let must_stop = task.desired_status() == pb::DesiredTaskStatus::Stopped;
         if is_new && !must_stop {
@@ -344,8 +363,19 @@ impl Host {
         if self.stops_slowly && ((must_stop && !is_new) || has_command(task)) {
             self.stopping.push(task.task_id.clone());
         }
-        let start = || (task.group.clone(), running(task, 32_768 + self.started));
-        let (_, report) = self.tasks.entry(task.task_id.clone()).or_insert_with(start);
+        if is_new {
+            let mut report = running(task, 32_768 + self.started);
+            report.version += u64::from(was_prepared);
+            self.pull(task, &mut report);
+            self.tasks.insert(task.task_id.clone(), (task.group.clone(), report));
+        }
+        let (_, report) = self.tasks.get_mut(&task.task_id)?;
+        if is_new && report.last_status == "STOPPED" {
+            return Some(report.clone());
+        }
+        if must_stop && !is_new && report.last_status == "RUNNING" {
+            self.interrupted.push(task.group.clone());
+        }
         let mut containers = task.task_definition.iter().flat_map(|it| &it.container_definitions);
         if (must_stop && (is_new || !self.stops_slowly)) || containers.any(|it| it.image() == EXITING_IMAGE) {
             return exit(report);

@@ -1,4 +1,4 @@
-//! Releases through elections, failures, other callers and revoked keys. [`sequences`] mixes them at random.
+//! Releases through elections, failures, other callers and revoked keys. [`sequences`] and [`histories`] mix them at random.
 
 use std::time::Duration;
 
@@ -12,6 +12,9 @@ use crate::api::{Api, items};
 use crate::workload::resources::allow;
 use crate::world::{SECOND_REGION, World, scenario};
 
+mod files;
+mod histories;
+mod order;
 mod sequences;
 mod shop;
 mod versions;

@@ -31,6 +31,9 @@ pub(crate) enum Version {
     ListensOnLoopback,
     /// Answers 500, except to the load balancer's check.
     AnswersErrors,
+    /// A job that exits with 0 after four seconds, and one that exits with 1.
+    Migrates,
+    FailsToMigrate,
 }
 
 /// A running container of a [`Version`].
@@ -43,6 +46,7 @@ pub(crate) struct Container {
 // === impl Version ===
 
 impl Version {
+    /// The versions of a server.
     pub(crate) const ALL: [Self; 11] = [
         Self::Good,
         Self::StartsSlowly,
@@ -66,7 +70,8 @@ impl Version {
     const fn exit(self) -> Option<(u64, i32)> {
         match self {
             Self::FinishesWork => Some((10, 0)),
-            Self::ExitsAtOnce => Some((0, 1)),
+            Self::Migrates => Some((4, 0)),
+            Self::ExitsAtOnce | Self::FailsToMigrate => Some((0, 1)),
             Self::ExitsSoon => Some((8, 1)),
             Self::ExitsLate => Some((25, 1)),
             Self::RunsOutOfMemory => Some((1, 137)),
@@ -80,8 +85,9 @@ impl Version {
 impl Container {
     pub(super) fn of(task: &pb::ManifestTask) -> Option<Self> {
         let image =
-            task.task_definition.as_ref()?.container_definitions.first()?.image().split(':').next()?;
-        let version = Version::ALL.into_iter().find(|version| version.image() == image)?;
+            task.task_definition.as_ref()?.container_definitions.first()?.image().split([':', '@']).next()?;
+        let mut versions = Version::ALL.into_iter().chain([Version::Migrates, Version::FailsToMigrate]);
+        let version = versions.find(|version| version.image() == image)?;
         Some(Self { version, started_at: Instant::now() })
     }
 

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::shop::{Shop, definition, request};
 use crate::agent::has_command;
-use crate::api::{is_temporary, items};
+use crate::api::items;
 use crate::world::{World, scenario};
 
 /// The sequences of one seed, each with a project of its own. They share the cost of the simulated time.
@@ -207,15 +207,8 @@ impl Sequence<'_> {
         format!("v{}", self.counter.replace(self.counter.get() + 1))
     }
 
-    /// Repeats a call until it is acknowledged or rejected.
     async fn call(&self, operation: &str, request: Value) -> Option<Value> {
-        loop {
-            match self.shop.api.call(operation, request.clone()).await {
-                Err(status) if is_temporary(&status) => sleep(Duration::from_millis(200)).await,
-                Err(status) if status.code() == tonic::Code::Internal => panic!("{operation}: {status}"),
-                result => return result.ok(),
-            }
-        }
+        self.shop.call(operation, request).await.ok()
     }
 }
 

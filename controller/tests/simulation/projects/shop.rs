@@ -1,9 +1,16 @@
 //! A project with a database, and the calls that the tests of releases share.
 
+use std::rc::Rc;
+use std::time::Duration;
+
 use serde_json::{Value, json};
+use tokio::time::sleep;
+use tonic::{Code, Status};
 
 use crate::agent::{Agent, has_command};
-use crate::api::{Api, items};
+use crate::api::{Api, is_temporary, items};
+use crate::proxy::Proxy;
+use crate::proxy::clients::Clients;
 use crate::world::{HOME, World, until};
 
 pub(super) struct Shop {
@@ -49,6 +56,18 @@ impl Shop {
         Self::on(world, Agent::new(world, HOME, 1).with_volumes().stopping_slowly().start(0)).await
     }
 
+    /// Returns a shop whose host reports digests, and whose proxy checks the containers.
+    pub(super) async fn with_registry(world: &World) -> Self {
+        let agent = Agent::new(world, HOME, 1)
+            .with_volumes()
+            .with_secrets_and_standby()
+            .with_digests()
+            .stopping_slowly()
+            .start(0);
+        Proxy::start(world, HOME, 1, 0).serve(&Rc::new(Clients::of(&agent)));
+        Self::on(world, agent).await
+    }
+
     pub(super) async fn on(world: &World, agent: Agent) -> Self {
         let shop = Self { api: world.api(), agent };
         until("projects can be deployed", async || {
@@ -64,6 +83,17 @@ impl Shop {
 
     pub(super) async fn submit(&self, request: Value) -> Value {
         self.api.must_call("admin.DeployProject", request).await
+    }
+
+    /// Repeats a call until it is acknowledged or rejected.
+    pub(super) async fn call(&self, operation: &str, request: Value) -> Result<Value, Status> {
+        loop {
+            match self.api.call(operation, request.clone()).await {
+                Err(status) if is_temporary(&status) => sleep(Duration::from_millis(200)).await,
+                Err(status) if status.code() == Code::Internal => panic!("{operation}: {status}"),
+                result => return result,
+            }
+        }
     }
 
     /// Waits until all releases have ended, and returns them oldest first.

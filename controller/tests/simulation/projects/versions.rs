@@ -62,6 +62,7 @@ fn cause(version: Version) -> Option<&'static str> {
         Version::FailsItsCheck => Some("fails its health check"),
         Version::ListensOnLoopback => Some("listens on 127.0.0.1:80, so other hosts cannot reach it"),
         Version::AnswersErrors => Some("with status 500"),
+        Version::Migrates | Version::FailsToMigrate => unreachable!("a job is no server"),
     }
 }
 
