@@ -14,6 +14,7 @@ mod preflight;
 mod release;
 mod restarts;
 pub(super) mod restore;
+mod rollbacks;
 mod shop;
 mod tutorial;
 

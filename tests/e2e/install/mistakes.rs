@@ -14,7 +14,7 @@ const FILES: &str = "/mnt/tests/e2e/install/mistakes";
 type Mistake = (&'static str, &'static str, i32, &'static str);
 
 /// A wrong port may be a slow start, so the CLI is given a timeout that ends the release sooner.
-const NEVER_SERVE: [Mistake; 10] = [
+const NEVER_SERVE: [Mistake; 11] = [
     ("loopback", "BIND=127.0.0.1:8000", 5, "listens on 127.0.0.1:8000, so other hosts cannot reach it"),
     (
         "wrong port",
@@ -30,9 +30,18 @@ const NEVER_SERVE: [Mistake; 10] = [
     ("typo in the command", "PROGRAM=gunicron", 5, "gunicron"),
     ("failing migration", "LOAD_SECONDS=1 MIGRATION='echo no such table; exit 1'", 5, "  | no such table"),
     ("image for another architecture", "PLATFORM=linux/FOREIGN", 5, "is built for"),
+    (
+        "loopback, with another published port",
+        "BIND=127.0.0.1:8000 PUBLISHED=8002",
+        5,
+        "listens on 127.0.0.1:8000",
+    ),
 ];
 
-const SERVER_ERRORS: Mistake = ("status 500", "STATUS=500", 5, "requests with status 500");
+const SERVER_ERRORS: [Mistake; 2] = [
+    ("status 500", "STATUS=500", 5, "requests with status 500"),
+    ("status 500, only on the TCP port", "STATUS=500 PORTS=8000", 5, "requests with status 500"),
+];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mistake_reaches_no_client_and_is_named() {
@@ -46,7 +55,9 @@ async fn a_mistake_reaches_no_client_and_is_named() {
     for mistake in NEVER_SERVE {
         assert_eq!(deploy(&site, mistake).unwrap(), 0, "requests failed for: {}", mistake.0);
     }
-    assert!(deploy(&site, SERVER_ERRORS).unwrap() > 0, "the client did not notice the errors");
+    for mistake in SERVER_ERRORS {
+        assert!(deploy(&site, mistake).unwrap() > 0, "the client did not notice: {}", mistake.0);
+    }
 }
 
 /// Deploys one mistake, and returns the number of requests that failed meanwhile.

@@ -6,7 +6,7 @@ services:
     pull_policy: never
     platform: ${PLATFORM:-}
     command: ["${PROGRAM:-gunicorn}", --bind, "${BIND:-0.0.0.0:8000}", "app:app"]
-    ports: ["8000:8000", {target: 8000, published: "8001", app_protocol: http}]
+    ports: ["${PUBLISHED:-8000}:8000", {target: 8000, published: "8001", app_protocol: http}]
     mem_limit: ${MEMORY:-128m}
     configs: [{source: app, target: /app/app.py}]
     environment:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `deploy.sh FOLDER ADDRESS...`: deploys compose.yaml while a client posts to both ports of these hosts. A proxy never repeats a POST.
+# `deploy.sh FOLDER ADDRESS...`: deploys compose.yaml while a client posts to PORTS of these hosts. A proxy never repeats a POST.
 # FOLDER/printed gets the CLI's lines, and FOLDER/requests the statuses, each after the seconds since the start.
 set -uo pipefail
 folder=$1
@@ -10,7 +10,7 @@ SECONDS=0
 
 until [ -e "$folder/stop" ]; do
     for address; do
-        for port in 8000 8001; do
+        for port in ${PORTS:-8000 8001}; do
             echo "$SECONDS $(curl --silent --output /dev/null --write-out '%{http_code}' --max-time 10 --data note "http://$address:$port/notes")"
         done
     done
