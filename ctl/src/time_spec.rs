@@ -13,6 +13,10 @@ pub(crate) enum TimeSpec {
 }
 
 pub(crate) fn parse_time_spec(text: &str) -> Result<TimeSpec, String> {
+    // Docker takes a Unix time. As an age, such a number would be over 30 years.
+    if let Ok(seconds @ 1_000_000_000..4_000_000_000) = text.parse() {
+        return Ok(TimeSpec::At(Timestamp { seconds, nanos: 0 }));
+    }
     let at = || {
         text.parse()
             .map(TimeSpec::At)
@@ -42,5 +46,16 @@ impl TimeSpec {
                 now_unix_ms.saturating_sub(unix_ms(&time)).max(0).unsigned_abs().div_ceil(1_000),
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_is_an_age_unless_it_is_a_unix_time() {
+        let seconds = |text: &str| parse_time_spec(text).unwrap().at(1_800_000_000_000).seconds;
+        assert_eq!([seconds("90"), seconds("1799101522")], [1_799_999_910, 1_799_101_522]);
     }
 }

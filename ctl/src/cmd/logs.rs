@@ -55,7 +55,7 @@ pub(crate) struct Logs {
 // The options that choose lines. A doc comment would become the description of the commands that have them.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Filter {
-    /// Only lines newer than this: an age such as 90s or 1h30m, or an RFC 3339 time
+    /// Only lines newer than this: an age such as 90s or 1h30m, an RFC 3339 time or a Unix time
     #[arg(long, value_parser = parse_time_spec, value_name = "TIME")]
     since: Option<TimeSpec>,
     /// Only lines older than this

@@ -57,6 +57,11 @@ impl Logs {
 
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
         let members = Members::find(context, files, &self.services).await?;
+        if members.services.is_empty() {
+            context.output.note(
+                "No such service is deployed. `berth logs SERVICE` shows the kept logs of a deleted one.",
+            );
+        }
         let Some(index) = self.index else { return self.show(context, &members).await };
         if self.services.len() != 1 {
             return Err(Failure::usage("--index needs one service"));
