@@ -215,7 +215,7 @@ const HINTS: &[(&str, &str, &str)] = &[
         "TaskDefinition is inactive",
         "register a new revision, or name an active one: `berth task-definition list`",
     ),
-    ("ConflictException", "", "the same client token was used for another request"),
+    ("ConflictException", "clientToken", "the same client token was used for another request"),
     ("ThrottlingException", "", "the controllers are busy: try again in a moment"),
 ];
 
