@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use berth_client::Failure;
 use berth_client::deploy::deployed::{OWNER, is_revision_of, tag};
 use berth_client::deploy::{Kind, Resource, Step as Change, pull};
-use berth_proto::admin::v1::ProjectService;
+use berth_proto::admin::v1::{ProjectService, SecretValue};
 use berth_proto::convention::IMAGE_HEALTH_LABEL;
 use berth_proto::ecs::v1 as ecs;
 
@@ -13,6 +13,7 @@ pub(crate) use self::layout::Layout;
 use crate::desired::{Desired, Requested as _};
 use crate::journal::Progress;
 use crate::observe::{Observed, Surroundings};
+use crate::secret::Stored;
 use crate::step::Rollout;
 use crate::{differences, domain, network, service};
 
@@ -34,6 +35,8 @@ pub struct Changes {
     pub untouched: Vec<String>,
     /// The services whose earlier version would need more back than its task definition.
     pub fragile: BTreeSet<String>,
+    /// The values that the changed secrets have now.
+    pub replaced_secrets: Vec<SecretValue>,
     /// The services that get new tasks on request, for a moved tag, for a migration, or because a dependency does.
     pub(crate) forced: BTreeSet<String>,
     /// The services that return to an earlier digest of their tag.
@@ -133,8 +136,18 @@ impl<'a> Comparer<'a> {
     fn compare_shared_resources(&mut self) {
         let content = &self.desired.content;
         let new_unless = |exists: bool| if exists { Kind::Unchanged } else { Kind::New };
-        for (secret, kind) in content.secrets.iter().zip(&self.observed.secrets) {
-            self.changes.add(*kind, Resource::Secret, &secret.name);
+        for (secret, stored) in content.secrets.iter().zip(&self.observed.secrets) {
+            let kind = match stored {
+                Stored::Absent => Kind::New,
+                Stored::Same => Kind::Unchanged,
+                Stored::Other(value) => {
+                    self.changes
+                        .replaced_secrets
+                        .push(SecretValue { name: secret.name.clone(), value: value.clone() });
+                    Kind::Changed
+                }
+            };
+            self.changes.add(kind, Resource::Secret, &secret.name);
         }
         for (name, size) in self.desired.archives() {
             let is_stored =

@@ -90,6 +90,22 @@ fn add(settings: &mut Settings, object: &Value, suffix: &str) {
                     settings.insert(format!("mount {}{suffix}", text(&mount["containerPath"])), text(mount));
                 }
             }
+            ("portMappings", mappings) => {
+                for mapping in mappings {
+                    let port = format!("container port {}{suffix}", mapping["containerPort"]);
+                    settings.entry(port).or_default().push_str(&text(mapping));
+                }
+            }
+            ("files", files) => {
+                for file in files {
+                    settings.insert(format!("file {}{suffix}", text(&file["path"])), text(file));
+                }
+            }
+            ("archives", archives) => {
+                for archive in archives {
+                    settings.insert(format!("files of {}{suffix}", text(&archive["volume"])), text(archive));
+                }
+            }
             (_, []) if value.is_array() => {}
             _ => settings.entry(format!("{key}{suffix}")).or_default().push_str(&text(value)),
         }

@@ -10,6 +10,7 @@ use berth_client::{Context, Failure, Session, domain};
 use berth_proto::admin::v1::{
     AddDomainsRequest, ConfigureServiceRequest, ProjectExpressService, ReleaseOptions,
 };
+use berth_proto::convention::{Release, hooks};
 use berth_proto::ecs::v1::{
     CreateExpressGatewayServiceRequest, ExpressGatewayContainer as Container,
     ExpressGatewayServiceConfiguration as Configuration, KeyValuePair,
@@ -18,7 +19,7 @@ use berth_proto::ecs::v1::{
 
 use crate::compare::Changes;
 use crate::desired::Desired;
-use crate::differences::{compare, of_digests};
+use crate::differences::{compare, of_definitions, of_digests, request_for};
 use crate::journal::{Purpose, Run};
 use crate::observe::Records;
 use crate::plan::Plan;
@@ -61,19 +62,33 @@ pub(crate) async fn plan(
     if records.progress.as_ref().is_none_or(|progress| !progress.deployed.contains(name)) {
         if let Some(revision) = desired.revisions.get(name) {
             let (definition, _) = deployed::definition(session, &revision.task_definition).await?;
+            let current = known.as_ref().map_or("", Configuration::task_definition_arn);
+            let (running, _) = deployed::definition(session, current).await?;
+            let lines = if running.task_definition_arn == definition.task_definition_arn {
+                of_digests(&(records.facts)(name).images, &revision.images)
+            } else {
+                of_definitions(&running, request_for(&definition))
+            };
+            changes.differences.extend(lines.iter().map(|line| format!("{name}: {line}")));
             changes.definitions.insert(name.clone(), definition);
-            let moved = of_digests(&(records.facts)(name).images, &revision.images);
-            changes.differences.extend(moved.iter().map(|line| format!("{name}: {line}")));
             steps.push((Phase::Prepare, Step::Check { services: vec![name.clone()] }));
         }
         let phase = if known.is_some() { Phase::Switch } else { Phase::Add };
         let rollout = if desired.is_rollback { Rollout::AsNeeded } else { Rollout::Restart };
         steps.push((phase, Step::Configure { service: name.clone(), rollout }));
     }
-    if !desired.is_rollback {
+    if !desired.is_rollback && has_release_command(session, part).await? {
         steps.push((Phase::Switch, Step::AwaitReleaseCommand { service: name.clone() }));
     }
     Ok(Plan { changes, steps })
+}
+
+async fn has_release_command(session: &Session, part: &ProjectExpressService) -> Result<bool, Failure> {
+    let is_given = part.changes.as_ref().is_some_and(|changes| !changes.release_command.is_empty());
+    let given =
+        part.settings.iter().flat_map(|settings| &settings.lifecycle_hooks).flat_map(|list| &list.items);
+    let known = deployed::service(session, &part.name).await?;
+    Ok(is_given || given.chain(known.iter().flat_map(hooks)).any(|hook| Release::of(hook).is_some()))
 }
 
 async fn check(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use berth_client::deploy::deployed::{self, OWNER, tag};
 use berth_client::deploy::scaling::CurrentScaling;
 use berth_client::deploy::storage::{Storage, mounts, search_terms};
-use berth_client::deploy::{Kind, archive, namespace, ports};
+use berth_client::deploy::{archive, namespace, ports};
 use berth_client::{Failure, Session};
 use berth_proto::admin::v1 as pb;
 use berth_proto::convention::primary;
@@ -37,8 +37,8 @@ pub struct Facts {
 /// The part of the cluster that a project names or owns.
 #[derive(Default)]
 pub(crate) struct Observed {
-    /// What each secret needs. The stored values are not kept.
-    pub secrets: Vec<Kind>,
+    /// In the order of the content's secrets.
+    pub secrets: Vec<secret::Stored>,
     /// The stored size of each archive.
     pub archives: BTreeMap<String, usize>,
     pub has_namespace: bool,

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_proto::admin::v1::{ProjectContent, ProjectExpressService, ProjectService, ReleaseOptions};
+use berth_proto::admin::v1::{
+    ProjectContent, ProjectExpressService, ProjectService, ReleaseOptions, SecretValue,
+};
 use berth_proto::ecs::v1 as ecs;
 
 use crate::content::{merge, retain};
 use crate::desired::{Desired, Requested as _, Revision};
-use crate::{express, stacks};
+use crate::{express, secret, service, stacks};
 
 /// What a rollback does with each service.
 #[derive(Clone, Debug, Default)]
@@ -62,19 +64,14 @@ pub fn before_express(failed: &ProjectContent) -> Option<ProjectContent> {
     Some(ProjectContent { express: Some(part), ..Default::default() })
 }
 
-/// Drops the secrets and networks that the `failed` release does not have, so that undoing it cannot change them.
-pub fn limit_to(content: &mut ProjectContent, failed: &ProjectContent) {
-    let secrets: BTreeSet<&String> = failed.secrets.iter().map(|secret| &secret.name).collect();
-    let containers: Vec<_> = content
-        .task_definitions
-        .iter()
-        .flat_map(|definition| definition.container_definitions.clone())
-        .collect();
-    content
-        .secrets
-        .retain(|secret| secrets.contains(&secret.name) || crate::secret::is_used(&containers, &secret.name));
-    let is_joined =
-        |group: &str| content.services.iter().any(|service| crate::service::joins(service, group));
+/// Makes the content that undoes the `failed` release leave alone the secrets and networks that it has not changed. `replaced`
+/// has the values that its secrets had, which may have been set by hand. Without that record, those of the earlier files stay.
+pub fn limit_to(content: &mut ProjectContent, failed: &ProjectContent, replaced: Option<Vec<SecretValue>>) {
+    if let Some(replaced) = replaced {
+        content.secrets.retain(|secret| secret::is_versioned(&secret.name));
+        content.secrets.extend(replaced);
+    }
+    let is_joined = |group: &str| content.services.iter().any(|member| service::joins(member, group));
     let is_named = |group: &str| failed.networks.iter().any(|network| network.group == group);
     let networks = std::mem::take(&mut content.networks);
     content.networks = networks

@@ -7,28 +7,39 @@ use berth_proto::secretsmanager::v1::{
 
 use berth_client::Failure;
 use berth_client::Session;
-use berth_client::deploy::Kind;
 use berth_client::deploy::deployed;
 use berth_client::owner;
 
 use crate::desired::Desired;
 
-pub(crate) async fn compare(session: &Session, name: &str, value: &str) -> Result<Kind, Failure> {
+/// How a stored secret differs from its file.
+pub(crate) enum Stored {
+    Absent,
+    Same,
+    Other(String),
+}
+
+pub(crate) async fn compare(session: &Session, name: &str, value: &str) -> Result<Stored, Failure> {
     // Check that the secret exists first. A missing secret has no tags, so reading its value would be denied to an
     // access key that is limited to one cluster.
     let request = DescribeSecretRequest { secret_id: Some(name.to_owned()) };
-    let Some(found) = deployed::find(session, request).await? else { return Ok(Kind::New) };
+    let Some(found) = deployed::find(session, request).await? else { return Ok(Stored::Absent) };
     let request = GetSecretValueRequest { secret_id: Some(name.to_owned()), ..Default::default() };
-    let Some(stored) = deployed::find(session, request).await? else { return Ok(Kind::New) };
+    let Some(stored) = deployed::find(session, request).await? else { return Ok(Stored::Absent) };
     if stored.secret_string() == value {
-        return Ok(Kind::Unchanged);
+        return Ok(Stored::Same);
     }
     // The other cluster's deployers could read the new value.
     match owner::other_of_secret(session, name, &found.tags) {
         Some(other) => Err(Failure::rejected(format!("secret {name} belongs to the cluster {other}"))
             .hint("choose another name, or remove the secret's tag berth:cluster to share it")),
-        None => Ok(Kind::Changed),
+        None => Ok(Stored::Other(stored.secret_string().to_owned())),
     }
+}
+
+/// Returns whether a name stands for one value alone, as with the `secrets` and `configs` of Compose.
+pub(crate) fn is_versioned(name: &str) -> bool {
+    name.starts_with("compose/")
 }
 
 /// Returns whether the containers read a secret, which they may name by its ARN.
@@ -58,20 +69,25 @@ pub(crate) async fn put(session: &Session, desired: &Desired, name: &str) -> Res
         return Ok(());
     };
     let value = wanted.value.as_str();
-    let kind = compare(session, name, value).await?;
+    let stored = compare(session, name, value).await?;
     let mut tags = owner::secret(session);
-    // The name of a Compose secret or config stands for one value alone, so retention may delete it.
+    // Retention may delete such a secret once nothing uses it.
     let mut containers =
         desired.content.task_definitions.iter().flat_map(|definition| &definition.container_definitions);
-    if name.starts_with("compose/") && containers.any(|container| mounts(container, name)) {
+    if is_versioned(name) && containers.any(|container| mounts(container, name)) {
         tags.push(Tag { key: Some(owner::GENERATED.to_owned()), value: Some("true".to_owned()) });
     }
-    let (name, secret_string) = (Some(name.to_owned()), Some(value.to_owned()));
-    if kind == Kind::New {
-        session.client.call(CreateSecretRequest { name, secret_string, tags, ..Default::default() }).await?;
-    } else if kind == Kind::Changed {
-        let request = PutSecretValueRequest { secret_id: name, secret_string, ..Default::default() };
-        session.client.call(request).await?;
+    let name = Some(name.to_owned());
+    let secret_string = Some(value.to_owned());
+    match stored {
+        Stored::Absent => {
+            let request = CreateSecretRequest { name, secret_string, tags, ..Default::default() };
+            session.client.call(request).await.map(drop)
+        }
+        Stored::Other(_) => {
+            let request = PutSecretValueRequest { secret_id: name, secret_string, ..Default::default() };
+            session.client.call(request).await.map(drop)
+        }
+        Stored::Same => Ok(()),
     }
-    Ok(())
 }

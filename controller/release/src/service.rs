@@ -174,7 +174,7 @@ pub(crate) fn differences(
         let is_compared =
             !NOT_COMPARED.contains(&key.as_str()) && (ports.is_current || key != "loadBalancers");
         if is_compared && running.get(key).is_some_and(|has| !contains(has, value)) {
-            changed.insert(key.clone());
+            changed.extend(changed_parts(key, &running[key], value));
         }
     }
     for given in request.tags.iter().filter(|given| tag(&known.tags, given.key()) != Some(given.value())) {
@@ -198,6 +198,18 @@ pub(crate) fn differences(
         lines.push("deployed again after a failure".to_owned());
     }
     lines
+}
+
+/// Names the parts of a service's deployment configuration that differ, because it has settings of many kinds.
+fn changed_parts(key: &str, running: &Value, wanted: &Value) -> Vec<String> {
+    let Some(parts) = wanted.as_object().filter(|_| key == "deploymentConfiguration") else {
+        return vec![key.to_owned()];
+    };
+    let changed = parts.iter().filter(|(part, value)| !contains(&running[*part], value));
+    let name = |part: &String| {
+        if part == "lifecycleHooks" { "release command or hooks".to_owned() } else { part.clone() }
+    };
+    changed.map(|(part, _)| name(part)).collect()
 }
 
 /// Adds the settings that only a service's deployment shows, and spells out those that are off, so that all are compared.

@@ -199,6 +199,7 @@ pub struct Start {
     pub steps: Vec<PlannedStep>,
     pub removes: bool,
     pub fragile: BTreeSet<String>,
+    pub replaced_secrets: Bytes,
     pub differences: Vec<String>,
     /// Replaces [`Release::content`], if that has become outdated.
     pub content: Option<Bytes>,

@@ -54,6 +54,8 @@ pub(super) enum ImageCause {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SecretCause {
     NoSecret,
+    /// It is named by its ARN, which a new secret would not get.
+    Deleted,
     ScheduledForDeletion,
     NoVersion,
     NoParameter,
@@ -127,7 +129,9 @@ impl Missing {
                 SecretCause::ScheduledForDeletion => {
                     format!("run `aws secretsmanager restore-secret --secret-id {name}`")
                 }
-                SecretCause::NoVersion => "deploy with a version of the secret that exists".to_owned(),
+                SecretCause::NoVersion | SecretCause::Deleted => {
+                    "a new secret of that name does not replace it, so deploy the service with its secret again".to_owned()
+                }
                 SecretCause::NoParameter => format!("create the parameter {name}"),
             },
             Self::Files { .. } => "upload the files again, or deploy from a folder that has them".to_owned(),
@@ -156,6 +160,7 @@ impl fmt::Display for Missing {
             },
             Self::Secret { name, cause } => match cause {
                 SecretCause::NoSecret => write!(formatter, "its secret {name} does not exist"),
+                SecretCause::Deleted => write!(formatter, "its secret {name} has been deleted"),
                 SecretCause::ScheduledForDeletion => {
                     write!(formatter, "its secret {name} is scheduled for deletion")
                 }

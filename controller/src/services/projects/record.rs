@@ -185,9 +185,29 @@ impl<'a> Opened<'a> {
             steps: steps.collect(),
             removes: plan.removes(),
             fragile: plan.changes.fragile.clone(),
+            replaced_secrets: self.seal_secrets(&plan.changes.replaced_secrets)?,
             differences,
             content: is_outdated.then(|| self.seal(whole, None)).transpose()?,
         })
+    }
+
+    /// Returns the values that the secrets had which a release has changed, if it has recorded them.
+    pub(super) fn replaced_secrets(
+        &self,
+        release: &Release,
+    ) -> Result<Option<Vec<pb::SecretValue>>, ApiError> {
+        match release.record.as_ref().map(|record| &record.replaced_secrets) {
+            None => Ok(None),
+            Some(sealed) if sealed.is_empty() => Ok(Some(Vec::new())),
+            Some(sealed) => Ok(Some(self.open(sealed)?.content.secrets)),
+        }
+    }
+
+    fn seal_secrets(&self, secrets: &[pb::SecretValue]) -> Result<Bytes, ApiError> {
+        if secrets.is_empty() {
+            return Ok(Bytes::new());
+        }
+        self.seal(pb::ProjectContent { secrets: secrets.to_vec(), ..Default::default() }, None)
     }
 
     /// Returns the task definitions of the stacks that a release leaves alone, whose images a rollback would need.

@@ -7,13 +7,7 @@ use std::collections::BTreeSet;
 use berth_proto::admin::v1 as pb;
 use berth_types::core::error::{ApiError, Exception};
 use berth_types::project::Repository;
-
-/// The remotes, and the root commits, of a request. Source: `ProjectRepository`.
-const GIVEN_ENTRIES: usize = 8;
-/// The remotes, and the root commits, that a project remembers. Those of the newest request are always among them.
-const KEPT_ENTRIES: usize = 16;
-/// The length of a remote or a folder.
-const PATH_BYTES: usize = 1_024;
+use berth_types::project::limits::{KEPT_REPOSITORY_ENTRIES, REPOSITORY_ENTRIES, REPOSITORY_PATH_BYTES};
 
 /// How a caller's repository is related to that of the project.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,19 +49,20 @@ pub(super) fn admit(
 
 /// The errors quote nothing, because a wrong remote may have a password.
 fn parse(given: &pb::ProjectRepository) -> Result<Repository, ApiError> {
-    if given.remotes.len() > GIVEN_ENTRIES || !given.remotes.iter().all(|remote| is_remote(remote)) {
+    if given.remotes.len() > REPOSITORY_ENTRIES || !given.remotes.iter().all(|remote| is_remote(remote)) {
         return Err(ApiError::invalid(format!(
-            "A repository may have up to {GIVEN_ENTRIES} remotes, each as HOST/PATH in up to {PATH_BYTES} bytes, without a scheme or credentials."
+            "A repository may have up to {REPOSITORY_ENTRIES} remotes, each as HOST/PATH in up to {REPOSITORY_PATH_BYTES} bytes, without a scheme or credentials."
         )));
     }
-    if given.root_commits.len() > GIVEN_ENTRIES || !given.root_commits.iter().all(|id| is_commit_id(id)) {
+    if given.root_commits.len() > REPOSITORY_ENTRIES || !given.root_commits.iter().all(|id| is_commit_id(id))
+    {
         return Err(ApiError::invalid(format!(
-            "A repository may have up to {GIVEN_ENTRIES} root commits, each of 40 to 64 hexadecimal digits."
+            "A repository may have up to {REPOSITORY_ENTRIES} root commits, each of 40 to 64 hexadecimal digits."
         )));
     }
     if !is_path(&given.folder) {
         return Err(ApiError::invalid(format!(
-            "The folder in a repository may have up to {PATH_BYTES} bytes, without control characters."
+            "The folder in a repository may have up to {REPOSITORY_PATH_BYTES} bytes, without control characters."
         )));
     }
     Ok(Repository {
@@ -87,7 +82,7 @@ fn is_commit_id(text: &str) -> bool {
 }
 
 fn is_path(text: &str) -> bool {
-    text.len() <= PATH_BYTES && !text.contains(char::is_control)
+    text.len() <= REPOSITORY_PATH_BYTES && !text.contains(char::is_control)
 }
 
 fn relation(known: &Repository, caller: &Repository) -> Relation {
@@ -136,7 +131,7 @@ fn refusal(project: &str, known: &Repository, relation: Relation) -> ApiError {
 
 fn merged(mut given: BTreeSet<String>, known: &BTreeSet<String>) -> BTreeSet<String> {
     for entry in known {
-        if given.len() < KEPT_ENTRIES {
+        if given.len() < KEPT_REPOSITORY_ENTRIES {
             given.insert(entry.clone());
         }
     }
@@ -217,7 +212,7 @@ mod tests {
             known = admit("app", Some(&known), Some(&fork)).unwrap().unwrap();
             assert!(known.remotes.contains(&fork.remotes[0]));
         }
-        assert_eq!(known.remotes.len(), KEPT_ENTRIES);
+        assert_eq!(known.remotes.len(), KEPT_REPOSITORY_ENTRIES);
     }
 
     #[test]
@@ -225,9 +220,9 @@ mod tests {
         for given in [
             "https://ci:secret@h/shop | 1 | app".to_owned(),
             "ci:secret@h/shop | 1 | app".to_owned(),
-            format!("{} | 1 | app", "h/shop ".repeat(GIVEN_ENTRIES + 1)),
-            format!("h/{} | 1 | app", "a".repeat(PATH_BYTES)),
-            format!("h/shop | {} | app", "1 ".repeat(GIVEN_ENTRIES + 1)),
+            format!("{} | 1 | app", "h/shop ".repeat(REPOSITORY_ENTRIES + 1)),
+            format!("h/{} | 1 | app", "a".repeat(REPOSITORY_PATH_BYTES)),
+            format!("h/shop | {} | app", "1 ".repeat(REPOSITORY_ENTRIES + 1)),
             "h/shop | x | app".to_owned(),
             "h/shop | 1 | a\u{1b}pp".to_owned(),
         ] {

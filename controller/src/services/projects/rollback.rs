@@ -10,14 +10,17 @@ use berth_release::rollback::{self, Definition, Earlier, Target};
 use berth_release::{Desired, content};
 use berth_state::project::view::running::{has_completed, have_moved, left_by};
 use berth_state::project::view::{active, images, is_good};
+use berth_state::volume::view::claims_of;
 use berth_types::core::error::ApiError;
 use berth_types::core::id::DeploymentId;
 use berth_types::ecs::task_definition::TaskDefinitionStatus;
 use berth_types::project::{RECORD_LEVEL, Release, Rollback, Running, Snapshot, Status};
+use berth_types::volume::Claim;
 use berth_validation::volume::replacement;
 
 use super::record::Opened;
 
+mod caveats;
 pub(super) mod undo;
 
 /// A rollback that has not been submitted yet.
@@ -50,12 +53,7 @@ pub(super) fn to(opened: &Opened<'_>, target: &Release) -> Result<Proposal, ApiE
     let current = opened.settings_before(i32::MAX)?;
     let jobs = Jobs::new(opened, [&earlier, &current]);
     let number = target.number;
-    let mut notes = Vec::new();
-    if target.record.is_none() && target.stacks.is_empty() {
-        notes.push(format!(
-            "Release {number} has no record of what ran. Its own task definitions return, and changes by hand from that time are unknown."
-        ));
-    }
+    let mut notes = caveats::of_release(opened, target);
     // Stacks return by their templates.
     let mut returning = if target.stacks.is_empty() { left_by(target) } else { Snapshot::new() };
     let added_jobs = jobs.current().filter(|name| !returning.contains_key(*name));
@@ -76,6 +74,7 @@ pub(super) fn to(opened: &Opened<'_>, target: &Release) -> Result<Proposal, ApiE
         }
     }
     returning.retain(|name, _| !kept.contains(name));
+    notes.extend(returning.iter().flat_map(|(name, then)| caveats::of_service(opened, target, name, then)));
     let target = Target { services: describe(opened, &returning, target.record.is_some())?, kept };
     let content = rollback::content(earlier, &current, &target);
     for name in content.other_services.iter().filter(|name| returning.contains_key(*name)) {
@@ -142,21 +141,37 @@ fn is_doubtful(opened: &Opened<'_>, target: &Release, name: &str, then: &Running
             .any(has_failed_with_it)
 }
 
-/// The model would see only a copy of a deregistered revision, and take it for a new version that drops the volume on purpose.
+/// Fails if a service would return without its data.
 fn check_volumes(
     opened: &Opened<'_>,
     name: &str,
     then: &Running,
     replaced: &[String],
 ) -> Result<(), ApiError> {
-    let Some(service) = active(opened.view, &opened.key, name) else { return Ok(()) };
-    let Some(definition) = opened.view.task_definition(&then.task_definition) else { return Ok(()) };
-    replacement::check(service, definition, replaced, opened.view).map_err(|refusal| {
-        ApiError::invalid(format!(
-            "{} `berth compose rollback` also takes `--replace-volume`.",
-            refusal.message
-        ))
-    })
+    let Opened { view, key, .. } = opened;
+    let Some(definition) = view.task_definition(&then.task_definition) else { return Ok(()) };
+    let service = active(view, key, name);
+    // The model would see only a copy of a deregistered revision, and take it for a new version that drops a volume on purpose.
+    if let Some(Err(refusal)) = service.map(|service| replacement::check(service, definition, replaced, view))
+    {
+        let message = format!("{} `berth compose rollback` also takes `--replace-volume`.", refusal.message);
+        return Err(ApiError::invalid(message));
+    }
+    // To the model, a deleted volume is just like one that a service has never had.
+    let mounted = service.map(|service| claims_of(view, service)).unwrap_or_default();
+    let is_gone = |claim: &Claim| {
+        claim.is_writable
+            && !replaced.contains(&claim.name)
+            && mounted.iter().all(|current| current.name != claim.name)
+            && view.volume(&key.cluster, &claim.name).is_none_or(|volume| !volume.has_data)
+    };
+    match definition.facts.volumes.iter().find(|claim| is_gone(claim)) {
+        None => Ok(()),
+        Some(Claim { name: volume, .. }) => Err(ApiError::invalid(format!(
+            "Service {name} had its data in volume {volume}, which has been deleted. Restore that volume, or add \
+             `--replace-volume {volume}` to start on empty storage."
+        ))),
+    }
 }
 
 fn describe(

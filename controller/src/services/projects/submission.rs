@@ -214,8 +214,12 @@ impl Submission {
             (newest.ending.is_none() || newest.has(ReleaseStatus::Succeeded))
                 && newest.version == draft.version
         };
+        let is_moved = project.repository().is_some_and(|known| {
+            self.admit_repository(Some(project)).is_ok_and(|next| next.as_ref() != Some(known))
+        });
         let is_aside = draft.members().next().is_none() || !self.desired.options.one_off_service.is_empty();
-        (is_aside && self.restored.is_none()) || project.releases.last().is_some_and(is_current)
+        (is_aside && self.restored.is_none())
+            || (!is_moved && project.releases.last().is_some_and(is_current))
     }
 
     /// Makes the changes that need no waiting, such as a later expiry, without a release.

@@ -44,7 +44,7 @@ cases!(
     (DeployProject, Succeeded, a_submission_stores_only_its_release, async |controller| {
         let (mut client, _own) = Box::pin(start(&controller)).await;
         let release = client.deploy_project(manifest(2)).await.unwrap().into_inner().release.unwrap();
-        assert_eq!((release.number, release.differences.concat().as_str()), (2, "web: desiredCount 1 -> 2"));
+        assert_eq!((release.number, release.differences.concat().as_str()), (2, "web: added"));
         assert_eq!(controller.view().task_definitions().count(), 0);
     }),
     (DeployProject, Rejected, a_rejected_or_oversized_project_changes_nothing, async |controller| {
@@ -62,7 +62,11 @@ cases!(
     (RollBackProject, Succeeded, a_rollback_is_a_new_release_of_an_earlier_version, async |controller| {
         let (mut client, _own) = Box::pin(start(&controller)).await;
         let project = controller.view().projects.keys().next().unwrap().clone();
-        let applied = project::Command::Edit { project, release: 1, edits: vec![Edit::Applied] };
+        let web = serde_json::json!({"family": "web", "containerDefinitions": [{"name": "web", "image": "web", "memory": 8}]});
+        controller.define(berth_client::json::from_value(&web).unwrap()).await;
+        let definition = controller.view().task_definitions().next().unwrap().key.clone();
+        let edits = vec![Edit::Definitions([("web".to_owned(), definition)].into()), Edit::Applied];
+        let applied = project::Command::Edit { project, release: 1, edits };
         controller.consensus.apply(Command::Project(Box::new(applied))).unwrap();
         client.deploy_project(manifest(2)).await.unwrap();
         let release = client.roll_back_project(back()).await.unwrap().into_inner().release.unwrap();

@@ -131,3 +131,62 @@ fn a_key_that_expires_during_a_release_gets_a_warning_and_is_named_as_the_cause(
         assert!(ended["reason"].as_str().unwrap().contains("its access key expired at"), "{ended}");
     });
 }
+
+#[test]
+fn undoing_a_release_restores_the_secret_that_it_has_replaced_and_no_other() {
+    scenario(1, async |world| {
+        let shop = Shop::with_registry(&world).await;
+        let with_secrets = |files: &Files, first: &str| {
+            let mut request = files.request(None);
+            request["content"]["secrets"] = json!([{"name": "first", "value": first}]);
+            request
+        };
+        let good = Files::new("shop");
+        let mut request = with_secrets(&good, "from the file");
+        request["content"]["secrets"]
+            .as_array_mut()
+            .unwrap()
+            .push(json!({"name": "second", "value": "from the file"}));
+        deploy(&shop, request).await;
+        for name in ["first", "second"] {
+            shop.api
+                .must_call(
+                    "secretsmanager.PutSecretValue",
+                    json!({"secret_id": name, "secret_string": "by hand"}),
+                )
+                .await;
+        }
+        let broken = Files { site_image: image(Version::ExitsAtOnce, 2), ..good };
+        expect(&deploy(&shop, with_secrets(&broken, "new")).await, &["FAILED", "SUCCEEDED"]);
+        for name in ["first", "second"] {
+            let stored =
+                shop.api.must_call("secretsmanager.GetSecretValue", json!({"secret_id": name})).await;
+            assert_eq!(stored["secret_string"], "by hand", "{name}");
+        }
+    });
+}
+
+#[test]
+fn a_rollback_starts_no_service_on_a_volume_that_is_gone_and_names_a_lost_hotfix() {
+    scenario(1, async |world| {
+        let shop = Shop::with_registry(&world).await;
+        let first = Files { worker_has_volume: true, ..Files::new("shop") };
+        deploy(&shop, first.request(None)).await;
+        let hotfix =
+            json!({"service": "shop-web", "changes": {"environment": [{"name": "HOTFIX", "value": "1"}]}});
+        shop.api.must_call("admin.ConfigureService", hotfix).await;
+        sleep(Duration::from_secs(20)).await;
+        deploy(&shop, Files { worker_has_volume: false, ..first }.request(None)).await;
+        until("the volume is released", async || {
+            let request = json!({"name": "shop_uploads", "force": true});
+            Ok(shop.api.call("volume.ReleaseVolume", request).await?)
+        })
+        .await;
+        let mut request = json!({"project": "shop", "dry_run": true});
+        let refusal = shop.api.call("admin.RollBackProject", request.clone()).await.unwrap_err();
+        assert!(refusal.message().contains("had its data in volume shop_uploads"), "{refusal}");
+        request["replace_volumes"] = json!(["shop_uploads"]);
+        let notes = shop.api.must_call("admin.RollBackProject", request).await["notes"].to_string();
+        assert!(notes.contains("shop-web was changed by hand after release 1"), "{notes}");
+    });
+}

@@ -26,6 +26,15 @@ pub const SHOWN_STEPS: usize = 2_000;
 /// The characters of a commit's subject, and of a caller's name, that a release keeps.
 pub const SUBJECT_LENGTH: usize = 200;
 
+/// The remotes, and the root commits, of the repository in a request. More are rejected.
+pub const REPOSITORY_ENTRIES: usize = 8;
+
+/// The remotes, and the root commits, that a project remembers. Those of the newest request are always among them.
+pub const KEPT_REPOSITORY_ENTRIES: usize = 16;
+
+/// The length of a repository's remote, or of the project's folder in it. A longer one is rejected.
+pub const REPOSITORY_PATH_BYTES: usize = 1_024;
+
 /// How long a release may take by default.
 pub const DEFAULT_TIME: Duration = Duration::from_hours(1);
 

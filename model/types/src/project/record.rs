@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::{DeploymentId, TaskDefinitionKey};
@@ -18,6 +19,8 @@ pub struct Record {
     pub removes: bool,
     /// The services whose earlier version needs more back than its task definition, such as a port or a secret's value.
     pub fragile: BTreeSet<String>,
+    /// The encrypted values that the secrets had which it changes. Empty if there are none.
+    pub replaced_secrets: Bytes,
     /// The last version of each service that had worked when the release began.
     pub found: Snapshot,
     /// Empty until the release has ended. If one of these versions is rolled back later, its predecessor takes its place.

@@ -1,6 +1,5 @@
 //! Builds the files of a project from a few lines of text, and the cluster that runs them.
 
-use berth_client::deploy::Kind;
 use berth_client::deploy::deployed::{CHECKSUM, definition_checksum, new_tag};
 use berth_client::json::{from_value, to_value};
 use berth_proto::admin::v1::{DescribeExposedPortsResponse, Domain, ProjectService, SecretValue};
@@ -10,6 +9,7 @@ use serde_json::json;
 
 use crate::desired::{Desired, Requested as _};
 use crate::observe::{Observed, Surroundings};
+use crate::secret::Stored;
 use crate::{Facts, service};
 
 /// Each line is a service: its name, its image, and any of `job`, `command`, `after=SERVICE`, `completed=JOB`, `volume=NAME`,
@@ -96,9 +96,9 @@ pub(super) fn cluster(running: &Desired, next: &Desired) -> Observed {
     }
     for secret in &next.content.secrets {
         observed.secrets.push(match running.content.secrets.iter().find(|known| known.name == secret.name) {
-            Some(known) if known == secret => Kind::Unchanged,
-            Some(_) => Kind::Changed,
-            None => Kind::New,
+            Some(known) if known == secret => Stored::Same,
+            Some(known) => Stored::Other(known.value.clone()),
+            None => Stored::Absent,
         });
     }
     observed

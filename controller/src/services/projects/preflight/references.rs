@@ -93,13 +93,19 @@ fn explain(source: Source<'_>, region: &State) -> Missing {
                 Missing::Secret { name: secret.name.clone(), cause: SecretCause::ScheduledForDeletion }
             }
             Ok(secret) => Missing::Secret { name: secret.name.clone(), cause: SecretCause::NoVersion },
-            Err(_) => {
-                let name = id.split_once(":secret:").map_or(id.as_str(), |(_, name)| name);
-                Missing::Secret { name: name.to_owned(), cause: SecretCause::NoSecret }
-            }
+            Err(_) => absent(&id),
         },
         Source::Parameter(name) => Missing::Secret { name: name.to_owned(), cause: SecretCause::NoParameter },
         Source::Object(name) => Missing::Files { name: name.to_owned() },
+    }
+}
+
+fn absent(id: &str) -> Missing {
+    let in_arn = id.split_once(":secret:").map(|(_, name)| name);
+    // A complete ARN ends with six random characters.
+    match in_arn.and_then(|name| name.rsplit_once('-')).filter(|(_, suffix)| suffix.len() == 6) {
+        Some((name, _)) => Missing::Secret { name: name.to_owned(), cause: SecretCause::Deleted },
+        None => Missing::Secret { name: in_arn.unwrap_or(id).to_owned(), cause: SecretCause::NoSecret },
     }
 }
 
@@ -144,6 +150,7 @@ mod tests {
     fn a_missing_secret_or_parameter_is_named() {
         let rows = [
             (format!("{SECRETS}:db-AbCdEf"), None),
+            (format!("{SECRETS}:gone-AbCdEf"), Some("its secret gone has been deleted")),
             (format!("{SECRETS}:gone"), Some("its secret gone does not exist")),
             (format!("{SECRETS}:db-AbCdEf:::2"), Some("its secret db lacks the version that it uses")),
             ("/shop/key".to_owned(), Some("its parameter /shop/key does not exist")),

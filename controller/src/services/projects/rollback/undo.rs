@@ -94,7 +94,7 @@ pub(in crate::services::projects) fn of(opened: &Opened<'_>, failed: &Release) -
     let kept = members(view, key).filter(|name| !undone.contains(name)).collect();
     let target = Target { services: describe(opened, &returning, is_recorded)?, kept };
     let mut content = rollback::content(earlier.clone(), &own, &target);
-    rollback::limit_to(&mut content, &own);
+    rollback::limit_to(&mut content, &own, opened.replaced_secrets(failed)?);
     let to = candidates(opened).first().copied().map(AsRef::as_ref);
     let notes = overwritten
         .iter()

@@ -27,6 +27,7 @@ pub(super) fn start(release: &mut Release, start: &Start, key: &Key, state: &Sta
         steps: start.steps.clone(),
         removes: start.removes,
         fragile: start.fragile.clone(),
+        replaced_secrets: start.replaced_secrets.clone(),
         found,
         left: Default::default(),
     }));
