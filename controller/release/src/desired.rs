@@ -99,7 +99,7 @@ impl Desired {
         let required: BTreeSet<&str> = required.map(|dependency| dependency.service.as_str()).collect();
         let migrations = migration_jobs(&self.content);
         let goal = |service: &ProjectService| match (service.one_shot, service.name()) {
-            (true, _) if self.is_one_off(service) => ServiceGoal::Unspecified,
+            _ if self.is_one_off(service) => ServiceGoal::Unspecified,
             (true, name) if needed.contains(name) && !required.contains(name) => ServiceGoal::Unspecified,
             (true, name) if migrations.contains(name) => ServiceGoal::Completed,
             (true, _) => ServiceGoal::Settled,
