@@ -33,7 +33,7 @@ async fn a_failed_migration_changes_nothing_and_a_rollback_returns_to_what_ran()
     assert!(place("shop-celery: variable VERSION changed") < place("wait for shop-migrate to complete"));
     assert!(place("wait for shop-migrate to complete") < place("deploy shop-celery"));
     let failed =
-        run(&format!("VERSION=2 MIGRATION='no such statement' {COMPOSE} up --wait 2>&1; echo exit $?"));
+        run(&format!("VERSION=2 MIGRATION='no such statement' {COMPOSE} up --wait 2>&1 || echo exit $?"));
     assert!(failed.contains("exit 5") && failed.contains("shop-migrate"), "{failed}");
     assert_eq!(tasks("celery db web"), first, "a failed migration has changed a service");
 
