@@ -40,7 +40,8 @@ async fn a_failed_migration_changes_nothing_and_a_rollback_returns_to_what_ran()
     let database = tasks("db");
     run(&format!("{SECOND_VERSION} {COMPOSE} up --wait"));
     run(&format!("{COMPOSE} rollback"));
-    assert_eq!(run(&format!("{COMPOSE} exec -T celery printenv VERSION")).trim(), "1");
+    let print_version = "python3 -c 'import os; print(os.getenv(\"VERSION\"))'";
+    assert_eq!(run(&format!("{COMPOSE} exec -T celery {print_version}")).trim(), "1");
     assert_eq!(tasks("db"), database, "the rollback has restarted the database");
     assert_eq!(tables(&site).unwrap(), "carts orders");
 
