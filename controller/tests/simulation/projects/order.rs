@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::files::{Files, image};
 use super::shop::Shop;
+use crate::agent::has_command;
 use crate::agent::version::Version;
 use crate::api::{Api, items};
 use crate::world::{scenario, until};
@@ -129,6 +130,24 @@ fn a_key_that_expires_during_a_release_gets_a_warning_and_is_named_as_the_cause(
         assert_eq!(release["created_by_name"], "pipeline");
         let ended = shop.ended("shop").await.pop().unwrap();
         assert!(ended["reason"].as_str().unwrap().contains("its access key expired at"), "{ended}");
+    });
+}
+
+#[test]
+fn a_rollback_runs_no_release_command() {
+    scenario(1, async |world| {
+        let shop = Shop::with_registry(&world).await;
+        let first = Files { release_command: Some("migrate"), has_domain: true, ..Files::new("shop") };
+        deploy(&shop, first.request(None)).await;
+        let second = Files { site_image: image(Version::Good, 2), ..first.clone() };
+        deploy(&shop, second.request(None)).await;
+        let commands = || shop.agent.starts().iter().filter(|start| has_command(&start.task)).count();
+        assert_eq!(commands(), 2);
+
+        shop.call("admin.RollBackProject", json!({"project": "shop", "client_token": "back"})).await.unwrap();
+        expect(&shop.ended("shop").await, &["SUCCEEDED"; 3]);
+        assert_eq!(shop.container("shop-web").await["image"], first.site_image);
+        assert_eq!(commands(), 2);
     });
 }
 

@@ -81,9 +81,11 @@ impl Planner<'_, '_> {
                 return reconciled;
             }
         }
+        // A rollback records its release command as skipped before the deployment has been given its share.
+        let is_current = |run: &HookRun| stage == Stage::PreScaleUp || run.share == record.shift.share;
         let hooks = &self.service.settings.hooks;
         for (at, hook) in (0..).zip(hooks).filter(|(_, hook)| hook.stages.contains(&stage)) {
-            let run = record.hooks_at(stage).find(|run| run.hook == at && run.share == record.shift.share);
+            let run = record.hooks_at(stage).find(|run| run.hook == at && is_current(run));
             let Some(run) = run else {
                 return self.begin(at, hook, (stage, record.shift.share));
             };

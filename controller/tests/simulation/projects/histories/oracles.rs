@@ -22,8 +22,8 @@ pub(super) struct Seen {
     tasks: BTreeMap<&'static str, Vec<Running>>,
     /// The key of the service that has the domain.
     domain: Option<&'static str>,
-    /// How many jobs and release commands have ever started.
-    migrations: usize,
+    /// The group and task id of each job and release command that has ever started.
+    migrations: Vec<String>,
     worker_has_volume: bool,
 }
 
@@ -71,7 +71,8 @@ impl History<'_> {
             migrations: starts
                 .iter()
                 .filter(|start| is_job(&start.task.group) || has_command(&start.task))
-                .count(),
+                .map(|start| format!("{} {}", start.task.group, start.task.task_id))
+                .collect(),
             tasks,
         }
     }
