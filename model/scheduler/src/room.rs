@@ -85,7 +85,7 @@ pub fn add_recovery(plan: &mut Plan, view: &State, now: Timestamp, policy: &Poli
         return;
     }
     let promises = promises(Trial::new(view, now, ids.number()), &lost);
-    if !promises.is_empty() {
+    if plan.commands.len() + promises.len() > 1 {
         plan.commands = vec![Command::Together(plan.commands.drain(..).chain(promises).collect())];
     }
 }

@@ -198,6 +198,8 @@ pub enum Command {
     /// Records that an instance's agent shut down cleanly. Its tasks continue to run, and it gets no new tasks until
     /// the agent reconnects.
     EndAgent(InstanceId),
+    /// Records whether instances that are not declared lost miss their heartbeats. A silent one gets no new tasks.
+    SetSilent(Vec<(InstanceId, bool)>),
     /// Records the result of an agent's health checks.
     SetInstanceHealth(InstanceId, berth_types::ecs::instance_health::Checks),
     /// Replaces the faults that an agent has found on its host.

@@ -142,6 +142,7 @@ impl Context<'_> {
             Command::LabelParameter(change) => crate::ssm::apply::label_parameter(self, change),
             Command::MoveSecretStage(change) => crate::secretsmanager::apply::move_stage(self, change),
             Command::NoteTask(note) => task::record_note(self, note),
+            Command::SetSilent(instances) => container_instance::set_silent(self, instances),
             Command::EndAgent(id) => container_instance::end_agent(self, *id),
             Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
             Command::SetInstanceFaults(id, faults) => container_instance::set_faults(self, *id, faults),

@@ -25,7 +25,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 34;
+pub const SUPPORTED: u32 = 35;
 
 // === impl Installation ===
 
@@ -188,6 +188,7 @@ impl Command {
             Self::RegisterTaskDefinition(new) if new.facts.service_group.is_some() => boot::LEVEL,
             _ if tuning::is_in(self) => tuning::LEVEL,
             Self::EndAgent(_) => 1,
+            Self::SetSilent(_) => berth_types::ecs::instance_health::SILENCE_LEVEL,
             Self::ResetTime(_) => 18,
             Self::Archive(_) => berth_types::archive::LEVEL,
             Self::RegisterTaskDefinition(new) if berth_types::ecs::host_port::is_used(&new.definition) => {

@@ -205,15 +205,12 @@ fn plan_instances(context: &Context, view: &State, _: &WholeRegion, now: Timesta
             tracing::info!(container_instance = %id, "declaring a container instance lost");
         }
     }
-    if !plan.has_no_commands() {
-        let policy = Policy { level: (context.view)().level(), ..Policy::clone(&context.policy) };
-        berth_scheduler::room::add_recovery(
-            &mut plan,
-            view,
-            now,
-            &policy,
-            &mut Ids::from_seed(context.entropy.u128()),
-        );
+    let policy = Policy { level: (context.view)().level(), ..Policy::clone(&context.policy) };
+    if plan.has_no_commands() {
+        plan.commands.extend(berth_planners::ecs::instance::plan_silence(view, &silent, &policy));
+    } else {
+        let mut ids = Ids::from_seed(context.entropy.u128());
+        berth_scheduler::room::add_recovery(&mut plan, view, now, &policy, &mut ids);
     }
     plan.commands.extend(berth_planners::ecs::instance::plan_reconnections(view, &returned, now));
     plan

@@ -1,20 +1,13 @@
 //! Declares instances lost when no controller has received their heartbeat for too long.
 //!
-//! Silence does not prove a failure, because the controllers may be the ones that are cut off. So the larger the share
-//! of a zone that is silent at once, the more cautious the planner is.
+//! Silence does not prove a failure, because the controllers may be the ones that are cut off.
 //!
-//! * While **every** connected instance is silent, none is declared lost: there is nowhere to move tasks to, and the
-//!   likeliest cause is on the controllers' side.
-//! * While at least [`UNHEALTHY_ZONE_PERCENT`] of a zone is unreachable (silent, or declared lost and not back), one instance of
-//!   the zone is declared lost per `instance_lost_after`. This also holds for a zone of one or two instances: its first
-//!   instance is declared lost without extra delay, because none was declared lost just before it.
-//! * Otherwise an instance is lost as soon as it has been silent for `instance_lost_after`.
+//! * A silent instance gets no new tasks ([`plan_silence`]).
+//! * It is lost once it has been silent for `instance_lost_after`. Instances that fall silent together are lost together,
+//!   so that one decision finds room for all their tasks.
+//! * While most of the fleet is silent, none is declared lost ([`suggests_partition`]).
 //! * A single instance that its peers cannot reach either is lost sooner, if that is harmless ([`plan_unreachable`]).
-//!
-//! The view records which instances were declared lost and when, so a new leader continues at the same rate as the old
-//! one.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,15 +16,24 @@ use berth_state::state::State;
 use berth_types::core::id::InstanceId;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_types::ecs::limits::COMMANDS_PER_PLAN;
+use berth_types::ecs::instance_health::SILENCE_LEVEL;
 use berth_types::ecs::task::{DesiredStatus, Task};
 use berth_types::volume::Source;
 
 use crate::{Plan, Policy};
 
-/// If at least this percentage of a zone's instances is unreachable, the whole zone is assumed to have failed rather
-/// than single instances. Source: Kubernetes' node lifecycle controller, `--unhealthy-zone-threshold` 0.55.
-pub const UNHEALTHY_ZONE_PERCENT: usize = 55;
+/// From this share of silent instances, the fault is more likely on the controllers' side. Source: Kubernetes' node
+/// lifecycle controller, `--unhealthy-zone-threshold` 0.55.
+const PARTITION_PERCENT: usize = 55;
+
+/// Fewer silent instances than this are taken for failed, whatever their share. Source: the same controller.
+const PARTITION_INSTANCES: usize = 3;
+
+/// Instances whose last heartbeats are this close have fallen silent together. It covers two liveness reports.
+const TOGETHER: Duration = Duration::from_secs(2);
+
+/// The most instances that one plan declares lost. The next plan continues.
+const LOST_PER_PLAN: usize = 2_000;
 
 /// The time after an agent's shutdown during which its stale heartbeats may still be reported.
 const STALE_HEARTBEAT_WINDOW: Duration = Duration::from_secs(6);
@@ -39,19 +41,54 @@ const STALE_HEARTBEAT_WINDOW: Duration = Duration::from_secs(6);
 /// Decides which instances to declare lost. `silent` lists the instances that are marked as connected but have no live
 /// agent session, with the time since each was last heard from.
 pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp, policy: &Policy) -> Plan {
-    let zones = zones(view, silent);
     let mut plan = Plan::default();
-    if zones.values().all(|zone| zone.live == 0) {
-        if zones.values().any(|zone| !zone.silent.is_empty()) {
-            plan.notes.push("all connected instances missed their heartbeats: none is declared lost".into());
-            plan.wake_at(now.plus(policy.instance_lost_after));
-        }
+    let Some(&longest) = silent.values().max() else { return plan };
+    let timeout = policy.instance_lost_after;
+    if suggests_partition(view, |id| silent.contains_key(&id)) {
+        plan.notes.push("most instances missed their heartbeats: none is declared lost".into());
+        plan.wake_at(now.plus(timeout));
         return plan;
     }
-    for (name, zone) in &zones {
-        zone.plan(name, now, policy.instance_lost_after, &mut plan);
+    let together = silent.values().filter(|silence| **silence + TOGETHER >= longest);
+    let shortest = together.min().copied().unwrap_or(longest);
+    if shortest < timeout {
+        plan.wake_at(now.plus(timeout - shortest));
+        return plan;
+    }
+    for (&id, silence) in silent.iter().filter(|(_, silence)| **silence >= timeout).take(LOST_PER_PLAN) {
+        plan.commands.push(Command::SetInstanceConnected { id, connected: false });
+        plan.notes.push(format!("instance {id} sent no heartbeat for {silence:?}"));
     }
     plan
+}
+
+/// Returns whether so many connected instances are silent that none of them is declared lost. One whole zone is never too
+/// many, as long as all other instances are heard.
+pub fn suggests_partition(view: &State, is_silent: impl Fn(InstanceId) -> bool) -> bool {
+    let connected = view.instances().filter(|instance| instance.connected);
+    let (silent, heard): (Vec<_>, Vec<_>) = connected.partition(|instance| is_silent(instance.id));
+    let Some(zone) = silent.first().map(|instance| instance.zone()) else { return false };
+    let is_one_zone = silent.iter().all(|instance| instance.zone() == zone)
+        && heard.iter().all(|instance| instance.zone() != zone);
+    let is_most = 100 * silent.len() >= PARTITION_PERCENT * (silent.len() + heard.len());
+    heard.is_empty() || (is_most && silent.len() >= PARTITION_INSTANCES && !is_one_zone)
+}
+
+/// Returns the command that records which instances are silent, if that has changed. While all are silent, it records
+/// none, because tasks would have nowhere else to go.
+pub fn plan_silence(
+    view: &State,
+    silent: &BTreeMap<InstanceId, Duration>,
+    policy: &Policy,
+) -> Option<Command> {
+    let connected = || view.instances().filter(|instance| instance.connected);
+    if policy.level < SILENCE_LEVEL || connected().all(|instance| silent.contains_key(&instance.id)) {
+        return None;
+    }
+    let changed =
+        connected().filter(|instance| instance.health.is_silent != silent.contains_key(&instance.id));
+    let changes = Vec::from_iter(changed.map(|instance| (instance.id, !instance.health.is_silent)));
+    (!changes.is_empty()).then_some(Command::SetSilent(changes))
 }
 
 /// Declares an instance lost before the timeout, because neither the controllers nor its peers can reach it.
@@ -106,81 +143,6 @@ pub fn plan_reconnections(view: &State, heard: &[InstanceId], now: Timestamp) ->
         .filter(is_back)
         .map(|id| Command::SetInstanceConnected { id: *id, connected: true })
         .collect()
-}
-
-/// The liveness of one zone's instances, excluding deregistered ones.
-#[derive(Default)]
-struct Zone {
-    /// The number of connected instances with a live session.
-    live: usize,
-    /// The instances that are recorded as connected but have no live agent session, each with how long it has been
-    /// silent.
-    silent: Vec<(Duration, InstanceId)>,
-    /// The number of instances that were declared lost and have not returned.
-    lost: usize,
-    /// The latest time at which one of the `lost` instances was declared lost.
-    last_lost_at: Option<Timestamp>,
-}
-
-fn zones<'a>(view: &'a State, silent: &BTreeMap<InstanceId, Duration>) -> BTreeMap<&'a str, Zone> {
-    let mut zones: BTreeMap<&str, Zone> = BTreeMap::new();
-    for instance in view.instances().filter(|instance| instance.status != InstanceStatus::Inactive) {
-        zones.entry(instance.zone()).or_default().add(instance, silent.get(&instance.id).copied());
-    }
-    zones
-}
-
-// === impl Zone ===
-
-impl Zone {
-    fn add(&mut self, instance: &ContainerInstance, silence: Option<Duration>) {
-        match (instance.connected, silence) {
-            (true, None) => self.live += 1,
-            (true, Some(silence)) => self.silent.push((silence, instance.id)),
-            (false, _) => {
-                self.lost += 1;
-                self.last_lost_at = self.last_lost_at.max(Some(instance.connected_at));
-            }
-        }
-    }
-
-    fn is_mostly_unreachable(&self) -> bool {
-        let gone = self.silent.len() + self.lost;
-        gone * 100 >= (gone + self.live) * UNHEALTHY_ZONE_PERCENT
-    }
-
-    fn plan(&self, name: &str, now: Timestamp, lost_after: Duration, plan: &mut Plan) {
-        let mut silent = self.silent.clone();
-        silent.sort_by_key(|(silence, id)| (Reverse(*silence), *id));
-        let slowed = self.is_mostly_unreachable();
-        let mut allowed = COMMANDS_PER_PLAN.saturating_sub(plan.commands.len());
-        let mut not_before = now;
-        if slowed {
-            not_before = self.last_lost_at.map_or(now, |at| at.plus(lost_after));
-            allowed = allowed.min(usize::from(not_before <= now));
-        }
-        for (silence, id) in silent {
-            if silence < lost_after {
-                plan.wake_at(now.plus(lost_after - silence).max(not_before));
-                return;
-            }
-            if allowed == 0 {
-                // This instance is not declared lost yet, because losses in its zone are rate-limited or the plan has
-                // its maximum number of commands.
-                plan.wake_at(if slowed { not_before.max(now) } else { now });
-                return;
-            }
-            allowed -= 1;
-            plan.commands.push(Command::SetInstanceConnected { id, connected: false });
-            plan.notes.push(format!("instance {id} in zone {name:?} sent no heartbeat for {silence:?}"));
-            if slowed {
-                not_before = now.plus(lost_after);
-                plan.notes.push(format!(
-                    "most of zone {name:?} is unreachable: declaring one instance lost per {lost_after:?}"
-                ));
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -145,6 +145,11 @@ impl ContainerInstance {
         self.connected && self.agent_ended_at.is_none()
     }
 
+    /// Returns whether the instance has a live agent that also sends its heartbeats.
+    pub fn is_heard(&self) -> bool {
+        self.has_agent() && !self.health.is_silent
+    }
+
     pub fn host_name(&self) -> &str {
         self.spec.ec2_instance_id()
     }
@@ -173,11 +178,11 @@ impl ContainerInstance {
         self.status == InstanceStatus::Draining || self.boot.has_reached(Phase::Withdrawing)
     }
 
-    /// Returns whether new tasks may be placed on the instance: it is ACTIVE, has a live agent and is not impaired.
+    /// Returns whether new tasks may be placed on the instance: it is ACTIVE, is heard and is not impaired.
     /// Whether a fault of its network or of its starts keeps a task away depends on the task and on the other instances.
     pub fn takes_tasks(&self) -> bool {
         self.placement_status() == InstanceStatus::Active
-            && self.has_agent()
+            && self.is_heard()
             && self.health.impairment().is_none()
     }
 }

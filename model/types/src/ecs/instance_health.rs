@@ -15,6 +15,9 @@ mod verdict;
 
 pub use verdict::{FailedCheck, LEVEL, Verdict, Withdrawal};
 
+/// The feature level from which a silent instance is recorded as such.
+pub const SILENCE_LEVEL: u32 = 35;
+
 /// The stored health of an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
@@ -44,6 +47,9 @@ pub struct Health {
     /// Since when the host's tasks have been withdrawn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withdrawn_at: Option<Timestamp>,
+    /// Whether the host misses its heartbeats, and has not been declared lost yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_silent: bool,
 }
 
 /// Something that is wrong with a host, and that would make tasks fail through no fault of their own.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_planners::ecs::disruption::Surroundings;
+use berth_planners::ecs::instance::suggests_partition;
 use berth_proto::admin::v1::{Controller, HostReboot};
 use berth_state::state::{Installation, State};
 use berth_types::condition::{Kind, Resource, Severity};
@@ -49,6 +50,13 @@ fn short_id(host: &ContainerInstance) -> String {
     format!("{:.12}", host.id.to_string())
 }
 
+const CUT_OFF: &str =
+    "is silent, like most hosts. Its tasks are not replaced, because the controllers may be cut off";
+
+fn is_partitioned(region: &State) -> bool {
+    suggests_partition(region, |id| region.instance(id).is_some_and(|host| host.health.is_silent))
+}
+
 fn detour(host: &ContainerInstance) -> &'static str {
     match host.health.verdict.withdrawal {
         Withdrawal::None => "",
@@ -65,6 +73,8 @@ impl Judge<'_> {
         let status =
             crate::reboot::describe(&Surroundings::new(whole, &self.observed.controllers), &[], self.now);
         let reboots: BTreeMap<_, _> = status.hosts.iter().map(|it| (&it.container_instance_id, it)).collect();
+        let partitioned =
+            Vec::from_iter(whole.every_region().filter(|region| is_partitioned(region)).map(State::region));
         for (region, host) in registered(whole) {
             let reboot = reboots.get(&host.id.to_string()).copied();
             if !self.sees("hosts", region, &resource(host)) {
@@ -76,7 +86,8 @@ impl Judge<'_> {
             }
             (members, connected) = (members + 1, connected + usize::from(host.has_agent()));
             reboot.into_iter().for_each(|reboot| self.reboot(region, host, reboot));
-            self.host(region, host, reboot.is_some_and(|it| it.status == "REBOOTING"));
+            let is_cut_off = host.health.is_silent && partitioned.contains(&region.region());
+            self.host(region, host, reboot.is_some_and(|it| it.status == "REBOOTING"), is_cut_off);
             self.unknown_usage(region, host);
         }
         if registered(whole).next().is_none() {
@@ -95,7 +106,7 @@ impl Judge<'_> {
         whole.every_region().for_each(|region| self.ingress(region));
     }
 
-    fn host(&mut self, region: &State, host: &ContainerInstance, is_rebooting: bool) {
+    fn host(&mut self, region: &State, host: &ContainerInstance, is_rebooting: bool, is_cut_off: bool) {
         let (name, subject, faults) = (name(host), subject(host), host.health.fault_messages().join("; "));
         // Hosts are drained for maintenance, during which they may be off.
         let is_draining = host.status == InstanceStatus::Draining;
@@ -103,6 +114,7 @@ impl Judge<'_> {
             (false, true, false) => (Kind::HostLost, "is not connected".to_owned()),
             (false, false, false) => (Kind::HostLost, format!("is not connected. Before that: {faults}")),
             (false, _, true) => (Kind::HostDraining, "is draining and not connected".to_owned()),
+            (true, ..) if is_cut_off => (Kind::HostLost, CUT_OFF.to_owned()),
             (true, false, _) => (Kind::HostImpaired, format!("is impaired: {faults}{}", detour(host))),
             (true, true, true) => (Kind::HostDraining, "is draining".to_owned()),
             (true, true, false) => return,

@@ -54,58 +54,39 @@ fn no_instance_is_declared_lost_while_all_are_silent() {
 }
 
 #[test]
-fn slows_down_when_most_of_a_zone_is_silent() {
-    // Columns: instances in zone `a`, how many of them are silent, how many are declared lost at once. Zone `b` has one
-    // live instance.
-    let rows = [
-        (1, 1, 1),
-        (2, 1, 1),
-        (2, 2, 1),
-        (3, 1, 1),
-        (3, 2, 1),
-        (4, 2, 2),
-        (20, 10, 10),
-        (20, 11, 1),
-        (20, 20, 1),
-    ];
-    for (size, silent, expected) in rows {
-        let mut zones = vec!["a"; size];
-        zones.push("b");
-        let machine = fleet(&zones);
-        let silent: Vec<(u128, u64)> =
-            (1..).zip(0..silent).map(|(number, _): (u128, i32)| (number, 60)).collect();
-        assert_eq!(lost(&plan_after(&machine, &silent)).len(), expected, "{size} of which {silent:?}");
+fn hosts_are_lost_together_unless_most_of_the_fleet_is_silent() {
+    // Each letter is the zone of one host, and the capitals are silent.
+    let rows =
+        [("Ab", 1), ("ABc", 2), ("AAAbbbccc", 3), ("AAAAAb", 5), ("AABBcccc", 4), ("AABBcc", 0), ("AAAa", 0)];
+    for (hosts, expected) in rows {
+        let zones = Vec::from_iter(hosts.chars().map(|zone| zone.to_lowercase().to_string()));
+        let machine = fleet(&Vec::from_iter(zones.iter().map(String::as_str)));
+        let silent = (1..).zip(hosts.chars()).filter(|(_, zone)| zone.is_uppercase());
+        let silent = Vec::from_iter(silent.map(|(number, _)| (number, 3_600)));
+        assert_eq!(lost(&plan_after(&machine, &silent)).len(), expected, "{hosts}");
     }
 }
 
 #[test]
-fn a_mostly_silent_zone_loses_one_instance_per_interval_longest_silence_first() {
-    let mut machine = fleet(&["a", "a", "a", "a", "b"]);
-    let mut silent = vec![(1, 20), (2, 30), (3, 25), (4, 12)];
-    let mut order = Vec::new();
-    for _ in 0..4 {
-        let plan = plan_after(&machine, &silent);
-        let [next] = lost(&plan)[..] else { panic!("one at a time: {plan:?}") };
-        plan.commands.into_iter().for_each(|command| drop(machine.must_apply(command)));
-        order.push(next);
-        silent.retain(|(number, _)| *number != next);
-        if silent.is_empty() {
-            break;
+fn a_loss_waits_for_the_hosts_that_fell_silent_a_moment_later() {
+    let machine = fleet(&["a", "a", "b", "b", "c", "c"]);
+    let plan = plan_after(&machine, &[(1, 10), (2, 9), (3, 4)]);
+    assert_eq!((lost(&plan), plan.next_wake), (vec![], Some(machine.now.plus(Duration::from_secs(1)))));
+    assert_eq!(lost(&plan_after(&machine, &[(1, 11), (2, 10), (3, 5)])), [1, 2]);
+}
+
+#[test]
+fn a_silent_host_takes_no_tasks_until_it_is_heard() {
+    let mut machine = fleet(&["a", "b"]);
+    let policy = Policy { level: berth_state::level::SUPPORTED, ..Policy::default() };
+    for (silent, expected) in [(vec![1, 2], [true, true]), (vec![1], [false, true]), (vec![], [true, true])] {
+        let silent =
+            silent.into_iter().map(|number| (InstanceId::new(number), Duration::from_secs(4))).collect();
+        if let Some(command) = super::plan_silence(&machine.state, &silent, &policy) {
+            machine.must_apply(command);
         }
-        machine.now = machine.now.plus(Duration::from_secs(4));
-        let plan = plan_after(&machine, &silent);
-        assert_eq!(lost(&plan), []);
-        assert_eq!(plan.next_wake, Some(machine.now.plus(Duration::from_secs(6))));
-        machine.now = machine.now.plus(Duration::from_secs(6));
+        assert_eq!(Vec::from_iter(machine.state.instances().map(|host| host.takes_tasks())), expected);
     }
-    assert_eq!(order, [2, 3, 1, 4]);
-}
-
-#[test]
-fn a_silent_zone_does_not_delay_other_zones() {
-    let machine = fleet(&["a", "a", "a", "b", "b", "b", "b"]);
-    let plan = plan_after(&machine, &[(1, 60), (2, 60), (3, 60), (4, 60), (5, 60)]);
-    assert_eq!(lost(&plan), [1, 4, 5]);
 }
 
 #[test]

@@ -80,6 +80,7 @@ fn reregister(context: &mut Context<'_>, known: &ContainerInstance, offer: &Cont
     renewed.address = offer.address.or(known.address);
     renewed.connected = true;
     renewed.agent_ended_at = None;
+    renewed.health.is_silent = false;
     if renewed == *known {
         return UNCHANGED;
     }
@@ -188,6 +189,7 @@ pub(crate) fn set_connected(context: &mut Context<'_>, id: InstanceId, connected
     }
     instance.connected_at = now;
     instance.agent_ended_at = None;
+    instance.health.is_silent = false;
     instance.version += 1;
     let instance = ContainerInstance { connected, ..instance.clone() };
     context.state.put_instance(instance.clone());
@@ -198,6 +200,24 @@ pub(crate) fn set_connected(context: &mut Context<'_>, id: InstanceId, connected
     context.wake_services_on(id);
     context.wake_daemons(&instance.cluster);
     APPLIED
+}
+
+pub(crate) fn set_silent(context: &mut Context<'_>, instances: &[(InstanceId, bool)]) -> Reply {
+    let mut reply = UNCHANGED;
+    for &(id, is_silent) in instances {
+        let Ok(instance) = find(context, id) else { continue };
+        if !instance.connected || instance.health.is_silent == is_silent {
+            continue;
+        }
+        instance.health.is_silent = is_silent;
+        let cluster = instance.cluster.clone();
+        if !is_silent {
+            context.wake_daemons(&cluster);
+        }
+        context.instance_changed(id, cluster, !is_silent);
+        reply = APPLIED;
+    }
+    reply
 }
 
 pub(crate) fn end_agent(context: &mut Context<'_>, id: InstanceId) -> Reply {

@@ -248,7 +248,7 @@ impl<'a> Conditions<'a> {
         if instance.placement_status() != InstanceStatus::Active {
             refuse(Reason::NotActive(instance.placement_status()))?;
         }
-        if !instance.has_agent() {
+        if !instance.is_heard() {
             refuse(Reason::Disconnected)?;
         } else if let Some(impairment) = instance.health.impairment() {
             refuse(Reason::Impaired(impairment))?;
