@@ -66,6 +66,11 @@ pub(super) fn to(opened: &Opened<'_>, target: &Release) -> Result<Proposal, ApiE
             notes.push(format!(
                 "Service {name} is not created again, because it may be a job that has run already."
             ));
+        } else if then.has_failed {
+            kept.insert(name.clone());
+            notes.push(format!(
+                "Service {name} stays as it is, because its version after release {number} had failed."
+            ));
         } else if is_doubtful(opened, target, name, then) {
             kept.insert(name.clone());
             notes.push(format!(

@@ -264,8 +264,9 @@ impl<'a> History<'a> {
         let succeeded = releases.iter().filter(|release| release["status"] == "SUCCEEDED");
         let mut numbers = Vec::from_iter(succeeded.map(|release| release["number"].as_u64().unwrap()));
         numbers.push(0);
+        let number = self.world.choose(&numbers);
         let request = json!({
-            "project": self.files.project, "release": self.world.choose(&numbers), "client_token": self.unique(), "timeout_seconds": 150,
+            "project": self.files.project, "release": number, "client_token": self.unique(), "timeout_seconds": 150,
         });
         let before = self.see().await;
         let response = self.shop.call("admin.RollBackProject", request).await;
@@ -273,7 +274,11 @@ impl<'a> History<'a> {
             Ok(_) => self.settle().await,
             Err(_) => (Value::Null, self.see().await),
         };
-        self.check_rollback(response.map(|_| release), (&before, &after));
+        self.check_rollback(
+            number,
+            response.map(|response| (release, response["notes"].to_string())),
+            (&before, &after),
+        );
     }
 
     fn next_version(&self) -> Files {

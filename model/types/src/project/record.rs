@@ -48,6 +48,9 @@ pub struct Running {
     pub domains: BTreeSet<String>,
     /// Whether its tasks have exited with 0, as those of a job do.
     pub has_completed: bool,
+    /// Whether the deployment had failed, and the service had no other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_failed: bool,
 }
 
 /// The Git repository that a project is deployed from.

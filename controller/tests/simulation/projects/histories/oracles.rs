@@ -151,12 +151,18 @@ impl History<'_> {
     }
 
     /// A rollback leaves exactly what ran then, restarts only what differs, runs no job, and drops no volume.
-    pub(super) fn check_rollback(&self, result: Result<Value, Status>, (before, after): (&Seen, &Seen)) {
+    /// `number` is the release that was asked for, or 0. `result` has the newest release, and the notes of the response.
+    pub(super) fn check_rollback(
+        &self,
+        number: u64,
+        result: Result<(Value, String), Status>,
+        (before, after): (&Seen, &Seen),
+    ) {
         let story = format!("{}: {result:?}\n{before:#?}\n{after:#?}", self.story());
         assert_eq!(before.migrations, after.migrations, "a rollback has run a job: {story}");
         assert!(after.worker_has_volume || !before.worker_has_volume, "a volume was dropped: {story}");
-        let release = match result {
-            Ok(release) => release,
+        let (release, notes) = match result {
+            Ok(accepted) => accepted,
             Err(refusal) => {
                 let causes = ["has its data at", "no earlier good release"];
                 assert!(causes.iter().any(|cause| refusal.message().contains(cause)), "{story}");
@@ -165,14 +171,15 @@ impl History<'_> {
             }
         };
         assert_eq!(release["status"], "SUCCEEDED", "{story}");
-        let Some(then) = release["rollback_to"].as_u64().and_then(|number| self.after.get(&number)) else {
-            return;
-        };
-        // The newest release is also the result of a rollback that had nothing to change.
-        if self.after.last_key_value().is_some_and(|(number, _)| release["number"] != *number) {
-            return;
-        }
+        // A rollback that has nothing to change adds no release, so the newest one may have another target.
+        let target = Some(number).filter(|number| *number != 0).or_else(|| release["rollback_to"].as_u64());
+        let Some(then) = target.and_then(|number| self.after.get(&number)) else { return };
         for key in SERVERS {
+            if notes.contains(&format!("Service {} stays as it is", self.files.name(key))) {
+                assert!(!then.tasks.contains_key(key), "{key} has worked then: {story}");
+                self.count("a rollback that leaves out a failed version");
+                continue;
+            }
             assert_eq!(after.versions(key), then.versions(key), "{key} is not what ran: {story}\n{then:#?}");
             if before.versions(key) == then.versions(key) {
                 assert_eq!(before.tasks.get(key), after.tasks.get(key), "{key} was restarted: {story}");

@@ -28,6 +28,7 @@ pub fn snapshot(
             desired_count: service.desired_count,
             domains: BTreeSet::new(),
             has_completed: has_completed(deployment),
+            has_failed: has_failed(service, deployment),
         };
         snapshot.insert(name.clone(), running);
     }
@@ -81,6 +82,7 @@ pub fn left_by(release: &Release) -> Snapshot {
             desired_count: 0,
             domains: BTreeSet::new(),
             has_completed: false,
+            has_failed: false,
         };
         (name.clone(), running)
     });
