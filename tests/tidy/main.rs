@@ -13,6 +13,7 @@ mod manual;
 mod names;
 mod numbers;
 mod paths;
+mod stops;
 mod stored;
 mod units;
 

@@ -1,13 +1,9 @@
 //! The planners of ECS that place no tasks. The others are in the crate `berth-scheduler`.
 
-use std::collections::BTreeMap;
-
 use berth_state::command::Command;
-use berth_state::state::State;
-use berth_types::core::id::{ServiceKey, TaskId};
 use berth_types::core::limits::TASKS_PER_COMMAND;
 use berth_types::ecs::command::StopTasks;
-use berth_types::ecs::task::{StopCode, Task};
+use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
 
 use crate::Plan;
 
@@ -20,24 +16,20 @@ pub mod verdict;
 // === impl Plan ===
 
 impl Plan {
-    /// Adds commands that stop these tasks, whether they are standalone or belong to services. The commands are grouped
-    /// by service.
-    pub fn stop(&mut self, view: &State, tasks: &[&Task], code: StopCode, reason: &str) {
-        let mut by_service: BTreeMap<Option<ServiceKey>, Vec<TaskId>> = BTreeMap::new();
-        for task in tasks {
-            by_service.entry(task.service()).or_default().push(task.id);
-        }
-        for (key, tasks) in by_service {
-            let service = key.and_then(|key| view.service(&key));
-            let service = service.map(|service| (service.key.clone(), service.generation));
-            for tasks in tasks.chunks(TASKS_PER_COMMAND) {
-                self.commands.push(Command::StopTasks(StopTasks {
-                    service: service.clone(),
-                    tasks: tasks.to_vec(),
-                    code,
-                    reason: reason.to_owned(),
-                }));
-            }
+    /// Adds commands that stop those of the tasks that belong to no service. Only its own planner stops a service's task.
+    pub fn stop_standalone<'a>(
+        &mut self,
+        tasks: impl IntoIterator<Item = &'a Task>,
+        code: StopCode,
+        reason: &str,
+    ) {
+        let is_meant = |task: &&Task| {
+            task.service().is_none() && task.desired == DesiredStatus::Running && !task.is_stopped()
+        };
+        let ids = Vec::from_iter(tasks.into_iter().filter(is_meant).map(|task| task.id));
+        for tasks in ids.chunks(TASKS_PER_COMMAND) {
+            let stop = StopTasks { service: None, tasks: tasks.to_vec(), code, reason: reason.to_owned() };
+            self.commands.push(Command::StopTasks(stop));
         }
     }
 }

@@ -13,7 +13,7 @@ use berth_state::state::{Installation, State};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::boot::{Cause, Phase, RETURN_TIMEOUT, Reboot};
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
+use berth_types::ecs::task::StopCode;
 use berth_types::reboot::window;
 
 use crate::Plan;
@@ -177,16 +177,20 @@ fn step(progress: &Progress<'_>) -> Result<Option<Command>, String> {
     }))
 }
 
-/// Adds the stops of a host's tasks to a command. Daemons are left to their planner, which stops them last.
-fn with_stops(view: &State, host: &ContainerInstance, command: Command) -> Command {
-    let stops = |task: &&Task| {
-        let is_daemon = task.service().and_then(|key| view.service(&key)).is_some_and(|it| it.is_daemon());
-        task.desired == DesiredStatus::Running && !is_daemon
-    };
-    let tasks: Vec<&Task> = view.tasks_on(host.id).map(AsRef::as_ref).filter(stops).collect();
+/// Returns the stop reason for the tasks that are still on a host when its reboot cannot wait any longer.
+pub fn stop_reason(host: &ContainerInstance) -> String {
     let verb = if host.boot.report.is_shutting_down { "shutting down" } else { "being rebooted" };
+    format!("Host {} is {verb}.", host.host_name())
+}
+
+/// Adds the stops of a host's standalone tasks to a command. The new phase tells the services to stop theirs.
+fn with_stops(view: &State, host: &ContainerInstance, command: Command) -> Command {
     let mut plan = Plan { commands: vec![command], ..Plan::default() };
-    plan.stop(view, &tasks, StopCode::TerminationNotice, &format!("Host {} is {verb}.", host.host_name()));
+    plan.stop_standalone(
+        view.tasks_on(host.id).map(AsRef::as_ref),
+        StopCode::TerminationNotice,
+        &stop_reason(host),
+    );
     Command::Together(plan.commands)
 }
 

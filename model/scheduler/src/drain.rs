@@ -1,8 +1,7 @@
 //! Draining instances: enforces drain deadlines, and reports a drain's progress and the tasks that block it.
 //!
-//! The service planner replaces service tasks, within the bounds of their deployment configuration. This planner only
-//! enforces the deadline, at which it stops the remaining tasks regardless of those bounds. Tasks of DAEMON services
-//! are left to the service planner, which stops them once all other tasks have stopped.
+//! The service planner replaces service tasks, and stops those that remain at the deadline. This planner does the latter for
+//! standalone tasks.
 
 use berth_planners::Plan;
 use berth_state::state::State;
@@ -44,17 +43,20 @@ pub struct Progress {
     pub blockers: Vec<Blocker>,
 }
 
-/// Stops the remaining tasks on draining instances whose deadline has passed.
+/// Stops the standalone tasks on draining instances whose deadline has passed, if the drain asks for that.
 pub fn plan(view: &State, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    for instance in view.instances().filter(|instance| instance.status == InstanceStatus::Draining) {
-        let Some(drain) = &instance.drain else { continue };
-        let Some(deadline) = drain.deadline else { continue };
-        if deadline > now {
-            plan.wake_at(deadline);
-            continue;
+    for instance in
+        view.instances().filter(|instance| instance.drain.as_ref().is_some_and(|drain| drain.stop_standalone))
+    {
+        match deadline(instance) {
+            Some(at) if at > now => plan.wake_at(at),
+            Some(_) => {
+                let tasks = view.tasks_on(instance.id).map(AsRef::as_ref);
+                plan.stop_standalone(tasks, StopCode::ServiceSchedulerInitiated, &stop_reason(instance));
+            }
+            None => {}
         }
-        stop_remaining_tasks(view, instance, drain.stop_standalone, &mut plan);
     }
     if plan.commands.len() > COMMANDS_PER_PLAN {
         plan.commands.truncate(COMMANDS_PER_PLAN);
@@ -79,22 +81,12 @@ pub fn progress(view: &State, instance: &ContainerInstance, now: Timestamp) -> P
     Progress { phase, blockers: left.iter().map(blocker).collect() }
 }
 
-fn stop_remaining_tasks(view: &State, instance: &ContainerInstance, standalone: bool, plan: &mut Plan) {
-    let stops = |task: &&Task| {
-        let service = task.service().and_then(|key| view.service(&key));
-        let is_meant = service.map_or(standalone, |service| !service.is_daemon());
-        is_meant && !task.is_stopped() && task.desired == DesiredStatus::Running
-    };
-    let left: Vec<&Task> = view.tasks_on(instance.id).map(AsRef::as_ref).filter(stops).collect();
-    if !left.is_empty() {
-        plan.notes.push(format!(
-            "the drain deadline of {} has passed: stopping {} tasks",
-            instance.id,
-            left.len()
-        ));
-    }
-    let reason = format!("The deadline to drain container instance {} has passed.", instance.id);
-    plan.stop(view, &left, StopCode::ServiceSchedulerInitiated, &reason);
+pub(crate) fn deadline(instance: &ContainerInstance) -> Option<Timestamp> {
+    instance.drain.as_ref().filter(|_| instance.status == InstanceStatus::Draining)?.deadline
+}
+
+pub(crate) fn stop_reason(instance: &ContainerInstance) -> String {
+    format!("The deadline to drain container instance {} has passed.", instance.id)
 }
 
 fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestamp) -> String {

@@ -1,11 +1,14 @@
 //! What a deployment may use: which hosts, and how many tasks more or fewer than desired.
 
+use berth_planners::Policy;
 use berth_state::ecs::view::fargate;
 use berth_state::ecs::view::fault::{can_host, uses_network};
 use berth_state::ecs::view::fit::{Conditions, Images};
 use berth_state::ecs::view::launch::{LaunchSettings, is_in_pool};
 use berth_state::state::State;
+use berth_types::core::id::InstanceId;
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_types::ecs::room;
 use berth_types::ecs::service::{Deployment, Service};
 
 /// The numbers of tasks between which a service stays while its tasks are replaced.
@@ -77,6 +80,17 @@ pub(crate) fn usable_hosts<'a>(
     let (sound, faulty): (Vec<_>, Vec<_>) =
         hosts.partition(|host| host.health.deterrent(uses_network).is_none());
     if sound.is_empty() { faulty } else { sound }
+}
+
+/// Returns whether a host can prepare a task. During an upgrade, the old task stops as soon as the new one has room.
+pub(crate) fn can_prepare(view: &State, policy: &Policy, host: InstanceId) -> bool {
+    policy.level >= room::LEVEL
+        && view.instance(host).is_some_and(|it| it.attributes.has(room::STANDBY_CAPABILITY))
+}
+
+/// Returns whether a host can prepare a task for which it has no room yet. If not, tasks give way without that proof.
+pub(crate) fn can_prepare_heir(view: &State, policy: &Policy, host: InstanceId) -> bool {
+    policy.level >= room::HEIR_LEVEL && can_prepare(view, policy, host)
 }
 
 // === impl Bounds ===

@@ -1,9 +1,8 @@
-//! Plans Spot interruptions: starts and ends them according to an instance's Spot hours, and stops the FARGATE_SPOT
-//! tasks of interrupted instances.
+//! Plans Spot interruptions: starts and ends them according to an instance's Spot hours, and stops the standalone
+//! FARGATE_SPOT tasks of interrupted instances.
 //!
-//! The service planner replaces a service's task first, and this planner stops the task in time for it to exit within
-//! the notice period. A standalone task has no replacement to wait for, so it is stopped at once and can use the notice
-//! period to shut down.
+//! A standalone task has no replacement to wait for, so it is stopped at once and can use the notice period to shut down. A
+//! service's planner replaces its task first, and stops it by its [`deadline`].
 
 use std::time::Duration;
 
@@ -16,19 +15,20 @@ use berth_types::ecs::interruption::{
     HOURS, INTERRUPTED, Interruption, NOTICE, REASON, hours, is_task_interrupted,
 };
 use berth_types::ecs::limits::COMMANDS_PER_PLAN;
-use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
+use berth_types::ecs::task::{StopCode, Task};
 
 /// The stop timeout of a container that does not set its own. Source: ECS agent, `ECS_CONTAINER_STOP_TIMEOUT`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts and ends interruptions according to each instance's daily hours for Spot tasks. Also stops the Spot tasks
-/// that are due to stop on interrupted instances.
+/// Starts and ends interruptions according to each instance's daily hours for Spot tasks. Also stops the standalone
+/// Spot tasks of interrupted instances.
 pub fn plan(view: &State, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     for instance in view.instances().filter(|instance| instance.status != InstanceStatus::Inactive) {
         follow_hours(instance, now, &mut plan);
-        if let Some(interruption) = Interruption::of(instance) {
-            end_tasks(view, instance, interruption, now, &mut plan);
+        if Interruption::of(instance).is_some() {
+            let tasks = view.tasks_on(instance.id).filter(|task| is_task_interrupted(task, instance));
+            plan.stop_standalone(tasks.map(AsRef::as_ref), StopCode::SpotInterruption, REASON);
         }
     }
     if plan.commands.len() > COMMANDS_PER_PLAN {
@@ -58,27 +58,12 @@ fn follow_hours(instance: &ContainerInstance, now: Timestamp, plan: &mut Plan) {
     }
 }
 
-fn end_tasks(
-    view: &State,
-    instance: &ContainerInstance,
-    interruption: Interruption,
-    now: Timestamp,
-    plan: &mut Plan,
-) {
-    let is_there = |task: &&Task| {
-        is_task_interrupted(task, instance) && !task.is_stopped() && task.desired == DesiredStatus::Running
-    };
-    let mut over = Vec::new();
-    for task in view.tasks_on(instance.id).map(AsRef::as_ref).filter(is_there) {
-        let is_replaced = task.service().is_some_and(|key| view.service(&key).is_some());
-        let last = interruption.since.plus(NOTICE - stop_timeout(view, task));
-        if is_replaced && last > now {
-            plan.wake_at(last);
-        } else {
-            over.push(task);
-        }
+/// If a task is interrupted, returns when it must stop in order to exit within the notice period.
+pub(crate) fn deadline(view: &State, task: &Task, instance: &ContainerInstance) -> Option<Timestamp> {
+    if !is_task_interrupted(task, instance) {
+        return None;
     }
-    plan.stop(view, &over, StopCode::SpotInterruption, REASON);
+    Some(Interruption::of(instance)?.since.plus(NOTICE - stop_timeout(view, task)))
 }
 
 /// Returns the longest stop timeout among a task's containers, capped at the notice period.

@@ -24,6 +24,7 @@ use berth_state::command::Command;
 use berth_state::ecs::view::fargate;
 use berth_state::ecs::view::fit::Images;
 use berth_state::ecs::view::launch::LaunchSettings;
+use berth_state::ecs::view::mobility::{self, Mover};
 use berth_state::ecs::view::strategy::ineligibility_reason;
 use berth_state::state::State;
 use berth_types::core::id::{ClusterName, Ids, InstanceId, ServiceKey, TaskId};
@@ -34,8 +35,8 @@ use berth_types::ecs::service::{Deployment, Service, ServiceStatus};
 use berth_types::ecs::task::Task;
 use berth_types::ecs::task_definition::TaskDefinition;
 
+use super::flapping::flapping_hosts;
 use super::gpu;
-use super::mobility::{flapping_hosts, is_dispensable, keeps_host_data};
 use super::placement::{CountScope, Placer, Request};
 use super::scale_in::{Order, TaskCondition};
 use super::service::start::Template;
@@ -111,12 +112,7 @@ pub fn propose(
         if !is_asked {
             continue;
         }
-        if service.settings.at_most_one || !berth_state::volume::view::claims_of(view, service).is_empty() {
-            let reason = "it uses a persistent volume or runs at most one task";
-            proposal.skipped.push((service.key.clone(), reason.to_owned()));
-            continue;
-        }
-        let examined = Rebalancer { view, service, now, policy, avoided };
+        let examined = Rebalancer { view, service, now, policy, avoided, mover: scope.mover() };
         match examined.imbalances(scope, &mut hosts) {
             Ok(pools) => uneven.push((examined, pools)),
             Err(Skipped { reason, until }) => {
@@ -204,6 +200,7 @@ struct Rebalancer<'a> {
     now: Timestamp,
     policy: &'a Policy,
     avoided: &'a BTreeSet<InstanceId>,
+    mover: Mover,
 }
 
 /// A service's unevenly spread tasks within one capacity provider.
@@ -218,6 +215,17 @@ struct Imbalance<'a> {
 struct Skipped {
     reason: String,
     until: Option<Timestamp>,
+}
+
+// === impl Scope ===
+
+impl Scope<'_> {
+    const fn mover(self) -> Mover {
+        match self {
+            Self::Automatic => Mover::Berth,
+            Self::Requested(_) => Mover::Operator,
+        }
+    }
 }
 
 // === impl Rebalancer ===
@@ -236,9 +244,6 @@ impl<'a> Rebalancer<'a> {
         if !service.steady || service.deployments.len() != 1 || tasks.len() != self.desired_count() {
             return held("it is not in a steady state");
         }
-        if tasks.iter().any(|task| keeps_host_data(self.view, task)) {
-            return held("its tasks keep data on their hosts, which would not move with them");
-        }
         let launching = LaunchSettings::of(self.view, service, primary.id);
         let of_pool = |pool| {
             let tasks: Vec<&'a Task> = tasks.iter().copied().filter(|task| task.pool() == pool).collect();
@@ -253,6 +258,10 @@ impl<'a> Rebalancer<'a> {
         let uneven: Vec<_> = launching.pools().into_iter().filter_map(of_pool).collect();
         if uneven.is_empty() {
             return held("its tasks are spread evenly");
+        }
+        let mut obstacles = tasks.iter().map(|task| self.obstacle(task));
+        if let Some(first) = obstacles.next().flatten().filter(|_| obstacles.all(|other| other.is_some())) {
+            return held(&format!("it {}", first.text()));
         }
         if scope == Scope::Automatic
             && let Some(until) = self.stable_at(&tasks, hosts).filter(|until| *until > self.now)
@@ -278,6 +287,10 @@ impl<'a> Rebalancer<'a> {
             moves.extend(self.choose((definition, &rules), &tasks, spread, most - moves.len()));
         }
         if moves.is_empty() { Err("no possible move would improve the spread") } else { Ok(moves) }
+    }
+
+    fn obstacle(&self, task: &Task) -> Option<mobility::Obstacle> {
+        mobility::obstacle(self.view, self.service, task, self.mover, self.now)
     }
 
     fn desired_count(&self) -> usize {
@@ -310,7 +323,7 @@ impl<'a> Rebalancer<'a> {
         let needs = definition.facts.requirements();
         let (mut moves, mut leaving): (Vec<Move>, BTreeSet<TaskId>) = (Vec::new(), BTreeSet::new());
         while moves.len() < count {
-            let found = self.candidates(tasks, &leaving).find_map(|task| {
+            let found = self.candidates(tasks, &leaving).into_iter().find_map(|task| {
                 leaving.insert(task.id);
                 let to = self.place((definition, rules), &needs, &moves, &leaving);
                 let gain = to.and_then(|(to, decision)| {
@@ -337,19 +350,16 @@ impl<'a> Rebalancer<'a> {
 
     /// Returns the tasks to try moving, in scale-in order. Only one task per instance is returned, because moving any
     /// other task of that instance has the same effect.
-    fn candidates(
-        &self,
-        tasks: &[&'a Task],
-        leaving: &BTreeSet<TaskId>,
-    ) -> impl Iterator<Item = &'a Task> + use<'a> {
+    fn candidates(&self, tasks: &[&'a Task], leaving: &BTreeSet<TaskId>) -> Vec<&'a Task> {
         let mut staying: Vec<&'a Task> = tasks.to_vec();
         staying.retain(|task| !leaving.contains(&task.id));
-        let is_free = |task: &&&Task| is_dispensable(self.view, task, self.now);
-        let movable: Vec<(&'a Task, TaskCondition)> =
-            staying.iter().filter(is_free).map(|task| (*task, TaskCondition::Healthy)).collect();
-        let order = Order::new(self.view, &self.service.placement.strategy, 0, staying, movable);
+        let all = Vec::from_iter(staying.iter().map(|task| (*task, TaskCondition::Healthy)));
+        let order = Order::new(self.view, &self.service.placement.strategy, 0, staying, all);
         let mut seen: BTreeSet<InstanceId> = BTreeSet::new();
-        order.filter(move |task| seen.insert(task.instance)).take(CANDIDATES)
+        let movable = order.filter(|task| {
+            !seen.contains(&task.instance) && self.obstacle(task).is_none() && seen.insert(task.instance)
+        });
+        movable.take(CANDIDATES).collect()
     }
 
     /// Chooses the instance for the next replacement task, counting the replacements of the earlier `moves` as placed.

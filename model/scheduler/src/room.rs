@@ -1,8 +1,8 @@
-//! Makes room for tasks that fit nowhere: moves replicas, starting first, and otherwise stops work of a lower priority
-//! (ADR 100).
+//! Makes room for tasks that fit nowhere: moves replicas, starting first, and otherwise asks work of a lower priority to give way
+//! (ADR 100). The planners of those tasks stop them, when `handover` says so.
 //!
 //! * One planner decides for a whole cluster, on a copy of the state, so that no room and no task is used twice.
-//! * Nothing moves or stops unless that makes a task fit, and the same log entry promises the room to that task. Every
+//! * Nothing is asked to leave unless that makes a task fit, and the same log entry promises the room to that task. Every
 //!   step thus adds a task at some priority and removes none at that priority or above, so the steps end.
 //! * The log entry that declares a host lost, or drains it, also promises room to that host's tasks. The outcome therefore does not
 //!   depend on the order in which services are planned, and `what_if` can foretell it.
@@ -10,29 +10,26 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_planners::ecs::disruption::{Subject, permit};
 use berth_planners::{Plan, Policy};
 use berth_state::command::Command;
-use berth_state::ecs::view::kept_room;
+use berth_state::ecs::view::{heir, kept_room};
 use berth_state::state::State;
 use berth_types::core::id::{ClusterName, Ids, InstanceId};
 use berth_types::core::time::Timestamp;
+use berth_types::ecs::command::QueueTasks;
 use berth_types::ecs::limits::COMMANDS_PER_PLAN;
-use berth_types::ecs::priority;
-use berth_types::ecs::room::{KeptRoom, PROMISE_LEVEL};
+use berth_types::ecs::room::{HEIR_LEVEL, KeptRoom};
 use berth_types::ecs::service::Service;
-use berth_types::ecs::task::DesiredStatus;
+use berth_types::ecs::task::{DesiredStatus, Queueing, Scheduling, StopCode, Task};
 
-use crate::mobility::replacement;
+use crate::handover::{self, Handover};
 pub(crate) use need::Need;
 pub(crate) use trial::{Step, Trial, with_placer};
 
 mod clearing;
 mod need;
+mod quota;
 mod trial;
-
-/// How long a service that lacks a task waits for the move of a task with a lower priority. That task is then stopped.
-const MOVE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long room stays promised. It is longer than the default deregistration delay and the longest stop timeout together.
 const PROMISE_TIMEOUT: Duration = Duration::from_mins(10);
@@ -43,17 +40,31 @@ const SERVICES_PER_PASS: usize = 16;
 /// The most tasks whose room is chosen in the log entry of a loss. The services place any others themselves.
 const PROMISES_PER_LOSS: usize = 256;
 
-/// Plans the moves and stops for the waiting services of one cluster.
+/// Plans the moves and promises for the waiting services of one cluster.
 pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy, ids: &mut Ids) -> Plan {
     let mut plan = Plan::default();
-    if policy.level < PROMISE_LEVEL {
+    if policy.level < HEIR_LEVEL {
         return plan;
     }
     let available: BTreeSet<_> = kept_room::on(view, None).iter().map(|kept| kept.entry.task).collect();
     for (key, entry) in kept_room::promised(view).filter(|(key, _)| key.cluster == *cluster) {
-        let service = view.service(key).filter(|_| available.contains(&entry.task));
-        if service.and_then(|service| follow(view, service, entry, now, &mut plan)).is_none() {
-            plan.commands.push(Command::WithdrawRoom(key.clone(), entry.task));
+        let service = view
+            .service(key)
+            .filter(|service| available.contains(&entry.task) && is_wanted(view, service, entry, now));
+        match service.map(|service| (service, handover::of(view, service, entry, now, policy))) {
+            None | Some((_, Handover::Void)) => {
+                plan.commands.push(Command::WithdrawRoom(key.clone(), entry.task))
+            }
+            Some((service, Handover::Due(tasks, _))) => {
+                let jobs = tasks.into_iter().filter(|task| task.service().is_none());
+                plan.commands
+                    .extend(jobs.map(|job| requeue(job, &handover::stop_reason(service, entry), now)));
+            }
+            Some((_, Handover::Waiting)) => {
+                if heir::holders(view, entry).any(|task| task.service().is_none()) {
+                    plan.wake_at(now.plus(handover::RECHECK));
+                }
+            }
         }
     }
     let mut needs: Vec<_> =
@@ -81,7 +92,7 @@ pub fn add_recovery(plan: &mut Plan, view: &State, now: Timestamp, policy: &Poli
         if let Command::SetInstanceConnected { id, connected: false } = command { Some(*id) } else { None }
     });
     let lost: BTreeSet<_> = lost.collect();
-    if lost.is_empty() || policy.level < PROMISE_LEVEL {
+    if lost.is_empty() || policy.level < HEIR_LEVEL {
         return;
     }
     let promises = promises(Trial::new(view, now, ids.number()), &lost);
@@ -93,13 +104,14 @@ pub fn add_recovery(plan: &mut Plan, view: &State, now: Timestamp, policy: &Poli
 /// Adds the choice of new hosts to a command that begins to drain hosts, so that the drain does what "what if" has said.
 pub fn with_drain(command: Command, view: &State, now: Timestamp, level: u32, ids: &mut Ids) -> Command {
     let mut trial = Trial::new(view, now, ids.number());
-    if level < PROMISE_LEVEL || !trial.apply(&command) {
+    if level < HEIR_LEVEL || !trial.apply(&command) {
         return command;
     }
     let draining = trial.state.instances().filter(|host| host.drain.is_some()).map(|host| host.id);
     let drained = draining
         .filter(|id| view.instance(*id).is_some_and(|it| it.drain.is_none() && it.connected))
         .collect();
+    trial.is_drain = true;
     let promises = promises(trial, &drained);
     if promises.is_empty() { command } else { Command::Together([vec![command], promises].concat()) }
 }
@@ -123,27 +135,50 @@ pub fn is_coming(view: &State, service: &Service) -> bool {
         })
 }
 
-/// Hurries the moves that a promise waits for. Returns `None` if the promise will not be met, or not be used.
-fn follow(view: &State, service: &Service, entry: &KeptRoom, now: Timestamp, plan: &mut Plan) -> Option<()> {
-    let promise = entry.promise.as_ref().filter(|it| now.since(it.at) < PROMISE_TIMEOUT)?;
-    view.instance(entry.host).filter(|host| host.takes_tasks())?;
-    if service.primary().is_some_and(|it| it.trouble.halted || it.created_at > promise.at) {
-        return None;
+/// Returns whether a service will use the room that is promised to it, and still needs others to leave for it.
+fn is_wanted(view: &State, service: &Service, entry: &KeptRoom, now: Timestamp) -> bool {
+    let standby = view.task(entry.task).filter(|task| task.is_standing_by());
+    if standby.is_some() && heir::holders(view, entry).next().is_none() {
+        return true;
     }
-    let is_short = kept_room::staying_tasks(view, &service.key).count() < service.desired_count as usize;
-    let leaving = promise.leaving.iter().filter_map(|id| view.task(*id));
-    for task in leaving.filter(|task| task.shown_desired() == DesiredStatus::Running) {
-        let owner = view.service(&task.service()?)?;
-        replacement(view, owner, task)?;
-        if is_short && clearing::may_stop(view, service, (task, priority::of_service(owner)), now) {
-            let deadline = promise.at.plus(MOVE_PATIENCE);
-            if now < deadline {
-                plan.wake_at(deadline);
-            } else if let Ok(permit) = permit(view, Subject::Tasks(&[task.id]), now) {
-                let stop = clearing::stop(view, task, &service.key, entry.task);
-                plan.commands.push(permit.guard(Command::StopTasks(stop)));
-            }
+    let Some(promise) = &entry.promise else { return false };
+    let is_outdated = now.since(promise.at) >= PROMISE_TIMEOUT
+        || !view.instance(entry.host).is_some_and(|host| host.takes_tasks())
+        || service.primary().is_some_and(|primary| primary.trouble.halted || primary.created_at > promise.at);
+    match standby {
+        _ if is_outdated => false,
+        Some(standby) => !fits_without_stops(view, service, entry, standby),
+        None => {
+            kept_room::promised_to(view, &service.key).count()
+                <= kept_room::unplaced_tasks(view, &service.key)
         }
     }
-    Some(())
+}
+
+/// Returns whether room has become free elsewhere, before any task has left for a standby task.
+fn fits_without_stops(view: &State, service: &Service, entry: &KeptRoom, standby: &Task) -> bool {
+    let mut leaving = kept_room::leaving(entry).iter().filter_map(|id| view.task(*id));
+    let is_untouched =
+        leaving.all(|task| task.desired == DesiredStatus::Running && heir::is_displaced(view, task));
+    is_untouched
+        && !service.is_daemon()
+        && with_placer(view, service, standby, &BTreeSet::new(), |placer| {
+            placer.place(&standby.needs).is_ok()
+        }) == Some(true)
+}
+
+/// Stops a job, and puts a copy into the queue. The copy's id follows from the job's, so a repeated command adds no second one.
+fn requeue(job: &Task, reason: &str, now: Timestamp) -> Command {
+    let priority = job.scheduling.queue.map_or(0, |queueing| queueing.priority);
+    let scheduling = Scheduling {
+        rules: job.scheduling.rules.clone(),
+        queue: Some(Queueing { priority, deadline: None, claimed_at: None }),
+        ..Scheduling::default()
+    };
+    let id = Ids::from_seed(job.id.number()).task();
+    let copy = Task { id, created_at: now, version: 1, unhealthy_at: None, scheduling, ..job.clone() };
+    let mut plan = Plan::default();
+    plan.stop_standalone([job], StopCode::ServiceSchedulerInitiated, reason);
+    plan.commands.push(Command::QueueTasks(QueueTasks { cluster: job.cluster.clone(), tasks: vec![copy] }));
+    Command::Together(plan.commands)
 }

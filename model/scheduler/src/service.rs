@@ -15,6 +15,7 @@
 //! * A task that exits on its own is replaced once it is STOPPED, because that is when its crash is counted.
 //! * While new tasks wait for capacity that is expected to arrive, the tasks that they replace are not stopped (see
 //!   `place`).
+//! * No other planner stops a service's task. What the others ask for is in `departure`.
 //! * The plan is empty when the service is in its desired state.
 
 use std::time::Duration;
@@ -25,7 +26,7 @@ use berth_state::state::State;
 use berth_types::core::id::{DeploymentId, Ids, ServiceKey, TaskId};
 use berth_types::core::limits::TASKS_PER_COMMAND;
 use berth_types::core::time::Timestamp;
-use berth_types::ecs::command::{AdvanceService, RolloutStep, StopTasks};
+use berth_types::ecs::command::{AdvanceService, StopTasks};
 use berth_types::ecs::limits::COMMANDS_PER_PLAN;
 use berth_types::ecs::service::task_set::Controller;
 use berth_types::ecs::service::{
@@ -33,16 +34,18 @@ use berth_types::ecs::service::{
 };
 use berth_types::ecs::task::{DesiredStatus, StopCode};
 
-use self::health::Readiness;
-use self::inventory::{Disposition, Inventory, LiveTask, earliest};
-use self::place::Shortfall;
+pub use self::departure::Cause;
+use self::inventory::{Inventory, earliest};
+use self::pass::Progress;
 pub(crate) use self::rollout::effective_deployment;
-use super::deployment::{Counts, Starts};
+pub(crate) use self::stand_in::deployment as stand_in_deployment;
+use super::deployment::Counts;
 
 mod alarms;
 mod backoff;
 pub mod causes;
 mod daemon;
+mod departure;
 mod events;
 mod exclusive;
 mod fallback;
@@ -52,6 +55,7 @@ mod health;
 mod hooks;
 mod inventory;
 pub mod outage;
+mod pass;
 mod place;
 mod placement_failure;
 pub mod quarantine;
@@ -71,32 +75,36 @@ mod trial;
 /// regardless.
 const PLACEMENT_RETRY: Duration = Duration::from_secs(10);
 
-/// The maximum number of tasks that one plan starts; the next plan continues. The limit is large enough to amortise the
-/// placer's setup, and small enough for the plan to be applied before the state changes much.
-const STARTS_PER_PLAN: u32 = 10_000;
-
 /// Plans the commands that bring one service to its desired state.
 pub fn plan(view: &State, key: &ServiceKey, now: Timestamp, policy: &Policy, ids: &mut Ids) -> Plan {
     let Some(service) = view.service(key) else { return Plan::default() };
-    match (service.status, service.controller) {
-        (ServiceStatus::Active, Controller::Ecs) => {
-            let Some(target) = service.primary() else { return Plan::default() };
-            let primary = effective_deployment(service, target);
-            let mut round =
-                Planner { view, service, primary, target, now, policy, ids, plan: Plan::default() };
-            if service.is_daemon() {
-                round.plan_daemon();
-            } else {
-                round.plan_active();
+    let plan = match service.status {
+        ServiceStatus::Active => {
+            let mut plan = departure::plan_due(view, service, now, policy);
+            if plan.has_no_commands() {
+                plan.merge(plan_deployments(view, service, now, policy, ids));
             }
-            bounded(round.plan, now)
+            plan
         }
-        (ServiceStatus::Active, Controller::External) => {
-            bounded(task_sets::plan(view, service, now, policy, ids), now)
-        }
-        (ServiceStatus::Draining, _) => bounded(plan_draining(view, service), now),
-        (ServiceStatus::Inactive, _) => Plan::default(),
+        ServiceStatus::Draining => plan_draining(view, service),
+        ServiceStatus::Inactive => Plan::default(),
+    };
+    bounded(plan, now)
+}
+
+fn plan_deployments(view: &State, service: &Service, now: Timestamp, policy: &Policy, ids: &mut Ids) -> Plan {
+    if service.controller == Controller::External {
+        return task_sets::plan(view, service, now, policy, ids);
     }
+    let Some(target) = service.primary() else { return Plan::default() };
+    let primary = effective_deployment(service, target);
+    let mut round = Planner { view, service, primary, target, now, policy, ids, plan: Plan::default() };
+    if service.is_daemon() {
+        round.plan_daemon();
+    } else {
+        round.plan_active();
+    }
+    round.plan
 }
 
 /// Truncates a plan to `COMMANDS_PER_PLAN` commands, and schedules an immediate pass for the rest.
@@ -157,9 +165,9 @@ impl<'a> Planner<'a, '_> {
         if self.plan_rollout(&census, &counts) || self.fall_back(&census) || self.start_stand_ins(&census) {
             return;
         }
-        let (mut texts, steps, is_waiting) = self.start_and_stop_tasks(&census);
-        texts.extend(self.respect_group());
-        self.advance(&census, &counts, texts, steps, is_waiting);
+        let mut progress = self.start_and_stop_tasks(&census);
+        progress.events.extend(self.respect_group());
+        self.advance(&census, &counts, progress);
         self.keep_previous_revision();
         let protections = census.live.iter();
         let unprotected_at =
@@ -197,141 +205,9 @@ impl<'a> Planner<'a, '_> {
         self.plan.next_wake = earliest(self.plan.next_wake, plan.next_wake);
     }
 
-    /// Starts and stops tasks according to the deployment's counts. Returns the service events and rollout steps to
-    /// record, and whether work is still pending.
-    fn start_and_stop_tasks(&mut self, inventory: &Inventory<'a>) -> (Vec<NewEvent>, Vec<RolloutStep>, bool) {
-        let counts = inventory.counts();
-        let (mut texts, mut steps) = (Vec::new(), Vec::new());
-        if self.stop_surplus_waiting(inventory) {
-            // Queued tasks were just stopped, so the task counts are out of date. End this pass, and let the next pass
-            // count again.
-            return (texts, steps, true);
-        }
-        let awaits_exit = self.awaits_exit(inventory, &mut texts);
-        let slots = if awaits_exit { 0 } else { counts.max_running.saturating_sub(counts.occupied) };
-        if self.advance_standbys(inventory, slots) {
-            return (texts, steps, true);
-        }
-        if self.primary.trouble.halted {
-            push_stops(
-                &mut self.plan,
-                self.service,
-                &inventory.orphans,
-                &events::scaling_reason(self.primary.id),
-            );
-            return (texts, steps, false);
-        }
-        let is_serving =
-            |it: &LiveTask<'_>| it.disposition == Disposition::Old && it.readiness == Readiness::Healthy;
-        let replaces_healthy = self.service.desired_count > 0 && inventory.live.iter().any(is_serving);
-        let obstacle =
-            replaces_healthy.then(|| faults::start_obstacle(self.view, self.service, self.primary)).flatten();
-        let over_quota = self.quota_obstacle().filter(|_| replaces_healthy);
-        let is_obstructed = obstacle.is_some() || over_quota.is_some();
-        texts.extend(over_quota.map(|excess| self.await_quota(excess)));
-        texts.extend(obstacle.map(NewEvent::from));
-        if inventory.is_any_cut_off {
-            texts.push(faults::cut_off(self.service).into());
-        }
-        let mut starts = standby::remaining_starts(self.view, inventory, counts.starts());
-        if awaits_exit || (self.is_held() && self.primary.id == self.target.id) {
-            // A deployment that a hook holds back is the primary one only if there is no earlier one to start tasks of.
-            starts = Starts { now: 0, blocked: 0 };
-        }
-        // A task that was queued to get a new instance for a stop-first replacement is above the ceiling.
-        let may_place =
-            !awaits_exit && (counts.occupied <= counts.max_running || counts.max_running > counts.desired);
-        let count = self.apply_backoff(inventory, starts.now, &mut texts, &mut steps);
-        let mut shortfall =
-            if may_place { self.start(inventory, count, &mut texts) } else { Shortfall::default() };
-        let keeps_all = shortfall.is_growing || is_obstructed;
-        let has_stopped = self.stop_surplus(
-            inventory,
-            &counts,
-            if keeps_all { 0 } else { starts.blocked },
-            shortfall.unplaced,
-        );
-        if !(keeps_all || has_stopped || awaits_exit) {
-            let queued = if may_place { 0 } else { inventory.waiting().count() as u32 };
-            self.stop_first(
-                inventory,
-                Starts { blocked: starts.blocked + queued, ..starts },
-                &mut shortfall,
-                &mut texts,
-            );
-        }
-        if shortfall.is_known {
-            self.record_shortfall(&mut shortfall);
-        }
-        let is_stuck =
-            starts.blocked > 0 && inventory.is_idle() && !is_obstructed && self.plan.next_wake.is_none();
-        if self.plan.has_no_commands() && is_stuck {
-            texts.push(events::stuck(self.service).into());
-        }
-        (texts, steps, starts.now > 0 || awaits_exit || shortfall.unplaced > 0)
-    }
-
-    /// Returns how many of `count` tasks may start now, and records when the others will.
-    fn apply_backoff(
-        &mut self,
-        inventory: &Inventory<'a>,
-        mut count: u32,
-        texts: &mut Vec<NewEvent>,
-        steps: &mut Vec<RolloutStep>,
-    ) -> u32 {
-        let not_before = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now);
-        // The backoff applies only to replacements of failed tasks, not to tasks started because of a lost host or a
-        // higher desired count.
-        let next_attempt_at = not_before.filter(|_| inventory.crashed > 0);
-        if let Some(at) = next_attempt_at {
-            let waiting = count.min(inventory.crashed);
-            count -= waiting;
-            self.plan.wake_at(at);
-            if waiting > 0 {
-                self.plan
-                    .notes
-                    .push(format!("{waiting} tasks are in backoff after {} crashes", self.primary.crashes));
-                if self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD {
-                    texts.push(events::crash_loop(self.service));
-                }
-            }
-        }
-        if next_attempt_at != self.primary.trouble.next_attempt_at {
-            steps.push(RolloutStep::RetryAt(self.primary.id, next_attempt_at));
-            let notable = next_attempt_at.filter(|_| self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD);
-            texts.extend(
-                notable.map(|at| events::next_attempt(self.service, self.primary, at, self.now).into()),
-            );
-        }
-        count
-    }
-
-    fn start(&mut self, inventory: &Inventory<'a>, mut count: u32, texts: &mut Vec<NewEvent>) -> Shortfall {
-        if count > STARTS_PER_PLAN {
-            count = STARTS_PER_PLAN;
-            self.plan.wake_at(self.now);
-        }
-        if count == 0 && inventory.waiting().next().is_none() {
-            return Shortfall::default();
-        }
-        let Some(definition) = self.view.task_definition(&self.primary.task_definition) else {
-            self.plan
-                .notes
-                .push(format!("task definition {} no longer exists", self.primary.task_definition));
-            return Shortfall::default();
-        };
-        self.place(inventory, definition, count, texts)
-    }
-
     /// Adds an `AdvanceService` command that records the deployment's progress and any new service events.
-    fn advance(
-        &mut self,
-        inventory: &Inventory<'_>,
-        counts: &Counts,
-        texts: Vec<NewEvent>,
-        steps: Vec<RolloutStep>,
-        is_waiting: bool,
-    ) {
+    fn advance(&mut self, inventory: &Inventory<'_>, counts: &Counts, progress: Progress) {
+        let Progress { events: texts, steps, is_waiting } = progress;
         let service = self.service;
         let mut advance = AdvanceService { steps, ..advance(service) };
         let is_settled = self.plan.has_no_commands() && inventory.is_converged(service.desired_count);
@@ -392,11 +268,15 @@ fn advance(service: &Service) -> AdvanceService {
 }
 
 fn push_stops(plan: &mut Plan, service: &Service, tasks: &[TaskId], reason: &str) {
+    push_stops_with(plan, service, tasks, StopCode::ServiceSchedulerInitiated, reason);
+}
+
+fn push_stops_with(plan: &mut Plan, service: &Service, tasks: &[TaskId], code: StopCode, reason: &str) {
     for tasks in tasks.chunks(TASKS_PER_COMMAND) {
         plan.commands.push(Command::StopTasks(StopTasks {
             service: Some((service.key.clone(), service.generation)),
             tasks: tasks.to_vec(),
-            code: StopCode::ServiceSchedulerInitiated,
+            code,
             reason: reason.to_owned(),
         }));
     }
@@ -406,6 +286,13 @@ fn push_unhealthy_stops(plan: &mut Plan, view: &State, service: &Service, tasks:
     for (reason, tasks) in causes::unhealthy_stops(view, service, tasks) {
         push_stops(plan, service, &tasks, &reason);
     }
+}
+
+/// Returns the stops of the service `web` that wait for no replacement.
+#[cfg(test)]
+pub(crate) fn stops_at_deadlines(view: &State, now: Timestamp) -> Plan {
+    let service = view.service(&berth_state::fixture::service_key("web")).expect("the test has this service");
+    departure::plan_due(view, service, now, &Policy::default())
 }
 
 #[cfg(test)]

@@ -93,6 +93,12 @@ impl Group for Ecs {
             Change::Instance { id, offers_more: false, .. } if is_draining(view, *id) => {
                 self.drains.wake(RegionalKey { region: view.region().cloned(), key: WholeRegion })
             }
+            Change::GuardDuty => {
+                let open = view.quarantine().records.iter().filter(|(_, record)| record.status.is_open());
+                for key in open.filter_map(|(id, _)| view.task(*id)?.service()) {
+                    self.services.wake(RegionalKey { region: view.region().cloned(), key });
+                }
+            }
             // The cluster's quota may have been raised.
             Change::Cluster(cluster) => {
                 self.wake_unsettled(view, cluster);
@@ -105,7 +111,6 @@ impl Group for Ecs {
             | Change::SecurityGroup(_)
             | Change::Alarm(_)
             | Change::Repository(_)
-            | Change::GuardDuty
             | Change::Vpc
             | Change::Group(_)
             | Change::Job(_)

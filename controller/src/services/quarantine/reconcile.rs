@@ -1,4 +1,4 @@
-//! Starts the reconciler that quarantines tasks.
+//! Starts the reconciler that quarantines standalone tasks, and deletes old records. Services quarantine their own tasks.
 
 use std::time::Duration;
 
@@ -18,8 +18,7 @@ pub(crate) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
 }
 
 fn plan(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
-    let (silent, _) = (context.liveness)(view);
-    let mut plan = berth_scheduler::service::quarantine::plan(view, &silent, now, &context.policy);
+    let mut plan = berth_scheduler::service::quarantine::plan(view, now);
     plan.merge(context.expire(|now| berth_scheduler::service::quarantine::expire(view, now)));
     plan
 }

@@ -27,7 +27,11 @@ fn plan(context: &Context, _: &State, _: &WholeRegion, now: Timestamp) -> Plan {
     let silent = whole.every_region().flat_map(|region| (context.liveness)(region).0.into_keys()).collect();
     let proxies = whole.every_region().flat_map(|region| (context.proxy_hosts)(region)).collect();
     berth_planners::reboot::plan(
-        &Surroundings { silent, ..Surroundings::new(&whole, &(context.controllers)()) },
+        &Surroundings {
+            silent,
+            is_room_coming: berth_scheduler::room::is_coming,
+            ..Surroundings::new(&whole, &(context.controllers)())
+        },
         &proxies,
         now,
     )

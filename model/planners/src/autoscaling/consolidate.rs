@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use berth_state::autoscaling::view::{host, tasks};
+use berth_state::ecs::view::mobility::{self, Mover, Obstacle};
 use berth_state::ecs::view::strategy::spreads;
 use berth_state::state::State;
 use berth_types::autoscaling::machine::{Cause, Machine};
@@ -82,15 +83,15 @@ impl<'a> Planner<'a> {
             return Some(format!("The agent of machine {id} is not connected."));
         };
         let moving: Vec<&Task> = tasks(view, machine).collect();
-        for service in moving.iter().filter_map(|task| view.service(&task.service()?)) {
-            let (name, desired) = (&service.key.name, service.desired_count);
-            if service.settings.at_most_one || service.bounds.ceiling(desired) <= desired {
+        for task in &moving {
+            let Some(service) = task.service().and_then(|key| view.service(&key)) else { continue };
+            let obstacle = mobility::obstacle(view, service, task, Mover::Operator, self.now);
+            if let Some(obstacle) = obstacle.or_else(|| (!service.steady).then_some(Obstacle::Unsteady)) {
                 return Some(format!(
-                    "Machine {id} runs service {name}, which cannot start a replacement first."
+                    "Machine {id} runs service {}, which {}.",
+                    service.key.name,
+                    obstacle.text()
                 ));
-            }
-            if !service.steady {
-                return Some(format!("Machine {id} runs service {name}, which is not in a steady state."));
             }
         }
         *tries += 1;

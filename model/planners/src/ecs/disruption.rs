@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use berth_proto::admin::v1::Controller;
 use berth_state::command::Command;
-use berth_state::ecs::view::{readiness, service_group};
+use berth_state::ecs::view::{kept_room, readiness, service_group};
 use berth_state::state::{Installation, State};
 use berth_types::core::id::{InstanceId, ServiceKey, TaskId};
 use berth_types::core::time::Timestamp;
@@ -40,6 +40,8 @@ pub struct Surroundings<'a> {
     pub unready_controller: Option<String>,
     /// The hosts that miss their heartbeats, and have not been declared lost yet.
     pub silent: BTreeSet<InstanceId>,
+    /// Whether room is about to be made for a service's task. Only the scheduler, a layer above, can tell.
+    pub is_room_coming: fn(&State, &Service) -> bool,
 }
 
 /// A decision that holds while the other members' tasks keep running.
@@ -96,7 +98,8 @@ pub(crate) fn is_reliable(view: &State, task: &Task, now: Timestamp) -> bool {
     is_working(view, task)
         && (is_warm || task.observed.health == Health::Healthy)
         && view.instance(task.instance).is_some_and(|host| {
-            host.has_agent() && !host.boot.report.is_shutting_down && !host.are_tasks_withdrawn()
+            let is_going_down = host.boot.report.is_shutting_down || host.boot.has_reached(Phase::Stopping);
+            host.has_agent() && !is_going_down && !host.are_tasks_withdrawn()
         })
 }
 
@@ -112,6 +115,7 @@ impl<'a> Surroundings<'a> {
             installation,
             unready_controller: unready.map(|it| it.address.clone()),
             silent: BTreeSet::new(),
+            is_room_coming: |view, service| kept_room::promised_to(view, &service.key).next().is_some(),
         }
     }
 }

@@ -10,6 +10,8 @@ use berth_state::state::{EndedResource, State};
 use berth_types::core::id::TaskDefinitionKey;
 use berth_types::core::limits::TASKS_PER_COMMAND;
 use berth_types::core::time::Timestamp;
+use berth_types::ecs::service::{Service, ServiceStatus};
+use berth_types::ecs::task::Task;
 use berth_types::ecs::task_definition::TaskDefinitionStatus;
 
 use crate::{Plan, Policy};
@@ -72,11 +74,11 @@ fn batching_interval(retention: Duration) -> Duration {
     (retention / 60).clamp(Duration::from_secs(1), Duration::from_secs(60))
 }
 
-/// Returns whether a deregistered instance or a deleted cluster must be kept, because it still contains tasks, volumes,
-/// services or instances.
+/// Returns whether a resource must be kept. A deregistered instance or a deleted cluster may still contain others.
 fn is_needed(view: &State, what: &EndedResource) -> bool {
     match what {
-        EndedResource::Task(_) | EndedResource::Service(_) => false,
+        EndedResource::Task(id) => view.task(*id).is_some_and(|task| is_last_run(view, task)),
+        EndedResource::Service(_) => false,
         EndedResource::Instance(id) => {
             view.tasks_on(*id).next().is_some() || view.volumes().any(|volume| volume.host == Some(*id))
         }
@@ -86,6 +88,20 @@ fn is_needed(view: &State, what: &EndedResource) -> bool {
                 || view.instances_in(name).next().is_some()
         }
     }
+}
+
+/// Returns whether a task is the last one that ran of a service that should be running. The service falls back to that
+/// task's revision if a deployment cannot start.
+fn is_last_run(view: &State, task: &Task) -> bool {
+    let Some(key) = task.service().filter(|_| task.observed.has_run()) else { return false };
+    let is_wanted = |service: &Service| {
+        service.status == ServiceStatus::Active && service.desired_count > 0 && !service.steady
+    };
+    view.service(&key).is_some_and(|service| is_wanted(service))
+        && !view.tasks_of(&key).any(|other| {
+            other.is_running()
+                || (other.observed.has_run() && (other.created_at, other.id) > (task.created_at, task.id))
+        })
 }
 
 fn unused_definitions(view: &State) -> Vec<&TaskDefinitionKey> {

@@ -15,6 +15,7 @@ use std::time::Duration;
 use berth_proto::convention::unexpected_status;
 use berth_proto::traffic::v1 as wire;
 use berth_state::command::Command;
+use berth_state::ecs::view::heir;
 use berth_state::elbv2::view::members::Members;
 use berth_state::elbv2::view::target::{TargetEndpoint, target_endpoints};
 use berth_state::servicediscovery::view::dns::MAX_TTL;
@@ -275,7 +276,8 @@ impl<'a> Round<'a> {
         let is_drained = self.acknowledged >= since && !is_reported;
         let waited = now.since(task.stop.as_ref().map_or(now, |stop| stop.at));
         let is_remembered = is_discoverable(service, task) && waited < DNS_EXPIRY;
-        !is_remembered && (is_drained || waited >= deregistration_delay(self.view, &places))
+        let delay = heir::longest_drain(self.view, task, deregistration_delay(self.view, &places));
+        !is_remembered && (is_drained || waited >= delay)
     }
 
     /// Returns the load balancer health of a running task, or `None` while it is undecided.

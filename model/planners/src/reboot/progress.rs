@@ -95,7 +95,7 @@ impl Progress<'_> {
     /// Returns whether no replacement can be expected, as on the only host that suits the service.
     fn cannot_move(&self, service: &Service, reboot: &Reboot) -> bool {
         let desired = service.desired_count;
-        let is_stuck = service.refused.is_some()
+        let is_stuck = (service.refused.is_some() && !(self.around.is_room_coming)(self.view, service))
             || service.primary().is_some_and(|primary| primary.trouble.halted)
             || (service.bounds.floor(desired) >= desired && service.bounds.ceiling(desired) <= desired);
         let mut others =

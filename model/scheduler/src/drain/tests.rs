@@ -11,7 +11,8 @@ use berth_types::ecs::container_instance::InstanceStatus;
 use berth_types::ecs::service::{DeploymentBounds, Service};
 use berth_types::ecs::task::DesiredStatus;
 
-use super::{Phase, plan, progress};
+use super::{Phase, progress};
+use crate::service::stops_at_deadlines;
 
 /// Returns a state machine whose instance 1 runs task 1 of the service `web` and the standalone task 2.
 fn machine(bounds: DeploymentBounds) -> Machine {
@@ -41,6 +42,12 @@ fn drain(machine: &mut Machine, deadline: Option<Timestamp>, stop_standalone: bo
 fn wanted(machine: &Machine) -> Vec<u128> {
     let tasks = machine.state.tasks().filter(|task| task.desired == DesiredStatus::Running);
     tasks.map(|task| task.id.number()).collect()
+}
+
+fn plan(view: &berth_state::state::State, now: Timestamp) -> berth_planners::Plan {
+    let mut plan = super::plan(view, now);
+    plan.merge(stops_at_deadlines(view, now));
+    plan
 }
 
 fn apply_plan(machine: &mut Machine) {

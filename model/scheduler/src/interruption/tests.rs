@@ -43,7 +43,8 @@ fn wanted(machine: &Machine) -> Vec<u128> {
 
 /// Applies the planned commands, and returns the time at which the planner wants to run again.
 fn apply_plan(machine: &mut Machine) -> Option<Timestamp> {
-    let planned = plan(&machine.state, machine.now);
+    let mut planned = plan(&machine.state, machine.now);
+    planned.merge(crate::service::stops_at_deadlines(&machine.state, machine.now));
     for command in planned.commands {
         machine.must_apply(command);
     }

@@ -31,12 +31,13 @@ pub(super) fn await_all<'a>(
         if is_service {
             await_first(view, daemon, candidates);
         }
-        await_critical(view, daemon, candidates);
+        await_critical(request, daemon, candidates);
     }
 }
 
 /// Blocks placement on hosts where a critical managed daemon should be running but is not.
-fn await_critical<'a>(view: &'a State, daemon: &'a Service, candidates: &mut [Candidate<'a>]) {
+fn await_critical<'a>(request: &Request<'a>, daemon: &'a Service, candidates: &mut [Candidate<'a>]) {
+    let view = request.view;
     let settings = daemon.primary().and_then(|primary| view.daemons().settings(&daemon.key, primary.id));
     if !settings.is_some_and(|settings| settings.is_critical) {
         return;
@@ -51,10 +52,19 @@ fn await_critical<'a>(view: &'a State, daemon: &'a Service, candidates: &mut [Ca
         if instance.cluster == daemon.key.cluster
             && !covered.contains(&instance.id)
             && conditions.match_instance(view, instance)
+            && !(daemon.refused.is_some() && has_kept_room(request, instance.id))
         {
             candidate.awaits.get_or_insert(&daemon.key.name);
         }
     }
+}
+
+/// A service returns to its own room without a daemon that finds none. Each would otherwise wait for the other.
+fn has_kept_room(request: &Request<'_>, host: InstanceId) -> bool {
+    let CountScope::Service { key, .. } = request.counted else { return false };
+    kept_room::on(request.view, Some(host))
+        .iter()
+        .any(|kept| kept.service.key == *key && kept.entry.promise.is_none())
 }
 
 fn await_first<'a>(view: &'a State, daemon: &'a Service, candidates: &mut [Candidate<'a>]) {

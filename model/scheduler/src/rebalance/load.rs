@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use berth_planners::Policy;
+use berth_state::ecs::view::mobility;
 use berth_state::ecs::view::strategy::effective_strategies;
 use berth_state::state::State;
 use berth_types::autoscaling::GROUP_ATTRIBUTE;
@@ -20,7 +21,7 @@ use berth_types::ecs::service::Service;
 use berth_types::ecs::task::Task;
 
 use super::{CANDIDATES, Move, Scope};
-use crate::mobility::{flapping_hosts, is_movable, returned_at};
+use crate::flapping::{flapping_hosts, returned_at};
 use crate::placement::load_ppm;
 use crate::room::with_placer;
 
@@ -85,7 +86,10 @@ pub(super) fn moves(
             let is_free = moves.iter().all(|it| it.service != service.key) && tried.len() < PLACEMENTS;
             let destinations =
                 if is_free { destinations(view, service, task, from, &hosts) } else { Vec::new() };
-            if destinations.is_empty() || !is_movable(view, service, task, now) || !tried.insert(task.id) {
+            if destinations.is_empty()
+                || mobility::obstacle(view, service, task, scope.mover(), now).is_some()
+                || !tried.insert(task.id)
+            {
                 return None;
             }
             Some((place(view, service, task, (from, &destinations), &moves)?, task))

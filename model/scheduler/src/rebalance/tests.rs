@@ -324,5 +324,5 @@ fn a_task_is_not_moved_away_from_its_host_path() {
     let World { machine, policy, .. } = &world;
     let asked =
         propose(&machine.state, &ClusterName::new(CLUSTER), Scope::Requested(None), machine.now, policy);
-    assert!(asked.moves.is_empty() && asked.skipped[0].1.contains("keep data"), "{asked:?}");
+    assert!(asked.moves.is_empty() && asked.skipped[0].1.contains("keeps data"), "{asked:?}");
 }

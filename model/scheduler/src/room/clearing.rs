@@ -6,23 +6,23 @@ use std::sync::Arc;
 
 use berth_planners::ecs::disruption::{Subject, permit};
 use berth_state::command::Command;
+use berth_state::ecs::view::mobility::{self, Mover};
 use berth_state::ecs::view::{fargate, kept_room};
 use berth_state::state::State;
-use berth_types::core::id::{InstanceId, ServiceKey, TaskId};
+use berth_types::core::id::{InstanceId, TaskId};
 use berth_types::core::time::Timestamp;
-use berth_types::ecs::command::{StartTasks, StopTasks};
+use berth_types::ecs::command::StartTasks;
 use berth_types::ecs::container_instance::ContainerInstance;
-use berth_types::ecs::priority;
 use berth_types::ecs::resource::{Requirements, Shortage, fits};
-use berth_types::ecs::room::{MakeRoom, purpose};
+use berth_types::ecs::room::MakeRoom;
 use berth_types::ecs::service::Service;
-use berth_types::ecs::task::{DesiredStatus, Queueing, Scheduling, StopCode, Task};
+use berth_types::ecs::task::{DesiredStatus, Task};
 
 use super::trial::{start, with_placer};
-use super::{Need, PROMISE_TIMEOUT, Trial};
+use super::{Need, PROMISE_TIMEOUT, Trial, quota};
 use crate::claims::{Rank, amount};
-use crate::mobility::{is_dispensable, is_movable, replacement};
-use crate::placement::load_ppm;
+use crate::handover::{self, Claimant};
+use crate::placement::{Reason, load_ppm};
 use crate::service::start::Template;
 
 /// The most hosts that are compared for one task, of those on which enough could leave.
@@ -42,6 +42,8 @@ struct Holder<'a> {
 
 /// One host, while tasks are chosen to leave it.
 struct Clearing<'a> {
+    view: &'a State,
+    claimant: Claimant<'a>,
     host: &'a ContainerInstance,
     wanted: Requirements,
     taken: Requirements,
@@ -52,32 +54,25 @@ struct Clearing<'a> {
     chosen: Vec<(Holder<'a>, Option<StartTasks>)>,
 }
 
-/// Returns whether a task of the given priority may be stopped for a service.
-pub(super) fn may_stop(
-    view: &State,
-    service: &Service,
-    (task, priority): (&Task, i32),
-    now: Timestamp,
-) -> bool {
-    task.cluster == service.key.cluster
-        && priority < priority::of_service(service)
-        && is_dispensable(view, task, now)
+/// Returns how much the stop of a task would hurt, given the tasks that stop with it. A service's last tasks come after its spare
+/// ones, and a task with a volume comes last because it can return to no other host.
+pub(super) fn harm(view: &State, task: &Task, others: &[&Task]) -> (Option<i32>, bool, bool) {
+    let owner = task.service().and_then(|key| view.service(&key));
+    let is_spare = owner.is_none_or(|owner| handover::can_spare(view, owner, &[others, &[task]].concat()));
+    (handover::priority_of(view, task), !is_spare, !task.scheduling.volumes.is_empty())
 }
 
-pub(super) fn stop(view: &State, task: &Task, service: &ServiceKey, heir: TaskId) -> StopTasks {
-    StopTasks {
-        service: task.service().and_then(|key| view.service(&key)).map(|it| (it.key.clone(), it.generation)),
-        tasks: vec![task.id],
-        code: StopCode::ServiceSchedulerInitiated,
-        reason: format!("Stopped {}, which has a higher priority.", purpose(service, heir)),
-    }
+/// Returns whether these tasks may all stop for the claimant now.
+pub(super) fn may_stop(view: &State, claimant: Claimant<'_>, tasks: &[&Task], now: Timestamp) -> bool {
+    let ids = Vec::from_iter(tasks.iter().map(|task| task.id));
+    handover::may_displace(view, claimant, tasks, now) && permit(view, Subject::Tasks(&ids), now).is_ok()
 }
 
 // === impl Trial ===
 
 impl Trial {
-    /// Returns the least harmful way that it finds to make room for one task.
-    pub(super) fn clear_host(&mut self, need: &Need) -> Option<MakeRoom> {
+    /// Returns the least harmful way that it finds to make room for one task, and the tasks that would have to stop.
+    pub(super) fn clear_host(&mut self, need: &Need) -> Option<(MakeRoom, Vec<TaskId>)> {
         let view = &self.state.clone();
         let mut claimed: BTreeMap<InstanceId, Requirements> = BTreeMap::new();
         let rejections = with_placer(view, &need.service, &need.task, &BTreeSet::new(), |placer| {
@@ -93,8 +88,10 @@ impl Trial {
             .map(|it| it.instance)
             .chain(kept_room::promised_to(view, &need.service.key).map(|it| it.host));
         own.for_each(|host| *replicas.entry(host).or_default() += 1);
-        let mut short: Vec<_> =
-            rejections.iter().filter(|it| it.reasons.iter().all(|it| it.shortage().is_some())).collect();
+        let is_room = |reason: &Reason| reason.shortage().is_some() || matches!(reason, Reason::Quota(_));
+        let mut short = Vec::from_iter(rejections.iter().filter(|rejection| {
+            need.host.is_none_or(|host| host == rejection.instance) && rejection.reasons.iter().all(is_room)
+        }));
         short.sort_by_cached_key(|it| (replicas.get(&it.instance), it.distance()));
         let gap = largest_gap(view, &need.service);
         let (mut found, mut tries) = (Vec::new(), 0);
@@ -103,7 +100,7 @@ impl Trial {
                 continue;
             }
             self.work += HOLDER_WORK * (1 + host.running_count as usize);
-            let mut clearing = Clearing::new(view, need, host, gap, self.now);
+            let mut clearing = Clearing::new(view, need, self.claimant(need, host.id), host, gap, self.now);
             claimed.get(&host.id).inspect(|room| clearing.taken.add(room));
             if clearing.is_possible() {
                 found.extend(self.choose_leavers(need, clearing));
@@ -114,11 +111,22 @@ impl Trial {
                 break;
             }
         }
-        let best = found.into_iter().min_by_key(|it| {
-            let highest = it.stopped().map(|holder| holder.priority).max();
-            (highest, replicas.get(&it.host.id), it.stopped().count(), it.chosen.len())
+        let best = found.into_iter().min_by_key(|clearing| {
+            let stopped = clearing.stopped();
+            let worst = stopped.iter().map(|task| harm(view, task, &stopped)).max();
+            let worst = worst.map(|(priority, is_needed, _)| (priority, is_needed));
+            (worst, replicas.get(&clearing.host.id), stopped.len(), clearing.chosen.len())
         })?;
         self.command(need, best)
+    }
+
+    fn claimant<'a>(&self, need: &'a Need, host: InstanceId) -> Claimant<'a> {
+        let key = &need.service.key;
+        let standbys = self.state.tasks_of(key).filter(|task| task.is_standing_by());
+        let coming = kept_room::promised_to(&self.state, key).count()
+            + standbys.filter(|task| task.scheduling.predecessor.is_none()).count();
+        let claimant = Claimant::new(&self.state, &need.service, host, coming);
+        Claimant { is_extra: claimant.is_extra || self.is_drain, ..claimant }
     }
 
     /// Leaves the replacements of moved tasks in the trial's state.
@@ -132,14 +140,14 @@ impl Trial {
                 clearing.choose(at, Some(start));
             }
         }
-        // A task with a volume goes last, because it can return to no other host.
-        let order =
-            |it: &Holder<'_>| it.may_stop.then_some((it.priority, !it.task.scheduling.volumes.is_empty()));
-        while let Some(at) = clearing.next(order) {
+        loop {
+            let mut stopped = clearing.stopped();
+            let order =
+                |holder: &Holder<'_>| holder.may_stop.then(|| harm(clearing.view, holder.task, &stopped));
+            let Some(at) = clearing.next(order) else { break };
             clearing.holders[at].may_stop = false;
-            let ids: Vec<_> =
-                clearing.stopped().chain([&clearing.holders[at]]).map(|it| it.task.id).collect();
-            if permit(&self.state, Subject::Tasks(&ids), self.now).is_ok() {
+            stopped.push(clearing.holders[at].task);
+            if may_stop(&self.state, clearing.claimant, &stopped, self.now) {
                 clearing.choose(at, None);
             }
         }
@@ -149,8 +157,10 @@ impl Trial {
     fn start_move(&mut self, need: &Need, holder: &Holder<'_>) -> Option<StartTasks> {
         let (view, old) = (&self.state, holder.task);
         self.work += 2 * view.service(&old.service()?)?.desired_count as usize;
-        let service =
-            Arc::clone(view.service(&old.service()?).filter(|it| is_movable(view, it, old, self.now))?);
+        let service = Arc::clone(view.service(&old.service()?)?);
+        if mobility::obstacle(view, &service, old, mover(view, need), self.now).is_some() {
+            return None;
+        }
         let definition = view.task_definition(&old.definition)?;
         let mut model = Template::new(&service, service.primary()?, definition, self.now).into_task();
         (model.scheduling.replaces, model.spec) = (Some(old.id), old.spec.clone());
@@ -163,37 +173,22 @@ impl Trial {
         (!start.tasks.is_empty() && self.apply(&Command::StartTasks(start.clone()))).then_some(start)
     }
 
-    fn command(&mut self, need: &Need, clearing: Clearing<'_>) -> Option<MakeRoom> {
-        let (heir, stopped) = (self.ids.task(), Vec::from_iter(clearing.stopped().map(|it| it.task.id)));
-        let leaving = clearing.leaving.into_iter().chain(clearing.chosen.iter().map(|(it, _)| it.task.id));
-        let mut command = self.promise(need, heir, clearing.host.id, leaving.collect());
-        command.kept.room = clearing.wanted;
-        command.relied_on = permit(&self.state, Subject::Tasks(&stopped), self.now).ok()?.into_relied_on();
-        for (Holder { task, .. }, start) in clearing.chosen {
-            if start.is_none() && task.shown_desired() == DesiredStatus::Running {
-                command.stops.push(stop(&self.state, task, &need.service.key, heir));
-                command.reruns.extend(task.service().is_none().then(|| self.rerun(task)));
-            }
-            command.moves.extend(start);
-        }
-        Some(command)
-    }
+    fn command(&mut self, need: &Need, clearing: Clearing<'_>) -> Option<(MakeRoom, Vec<TaskId>)> {
+        let host = clearing.host.id;
+        let mut stopped = clearing.stopped();
+        let mut leaving = clearing.leaving;
+        leaving.extend(clearing.chosen.iter().map(|(holder, _)| holder.task.id));
+        let for_quota =
+            quota::free(clearing.view, need, clearing.claimant, (host, &stopped), self.now, &mut self.work)?;
+        leaving.extend(for_quota.iter().map(|task| task.id));
+        stopped.extend(for_quota);
 
-    fn rerun(&mut self, job: &Task) -> Task {
-        let priority = job.scheduling.queue.map_or(0, |queueing| queueing.priority);
-        let scheduling = Scheduling {
-            rules: job.scheduling.rules.clone(),
-            queue: Some(Queueing { priority, deadline: None, claimed_at: None }),
-            ..Scheduling::default()
-        };
-        Task {
-            id: self.ids.task(),
-            created_at: self.now,
-            version: 1,
-            unhealthy_at: None,
-            scheduling,
-            ..job.clone()
-        }
+        let heir = self.ids.task();
+        let mut command = self.promise(need, heir, host, leaving);
+        command.kept.room = clearing.wanted;
+        command.moves = clearing.chosen.into_iter().filter_map(|(_, start)| start).collect();
+        let running = stopped.into_iter().filter(|task| task.shown_desired() == DesiredStatus::Running);
+        Some((command, running.map(|task| task.id).collect()))
     }
 }
 
@@ -203,6 +198,7 @@ impl<'a> Clearing<'a> {
     fn new(
         view: &'a State,
         need: &Need,
+        claimant: Claimant<'a>,
         host: &'a ContainerInstance,
         gap: (u32, u32),
         now: Timestamp,
@@ -226,21 +222,23 @@ impl<'a> Clearing<'a> {
             }
             if kept_room.is_none() && is_leaving(view, owner, task, now) {
                 leaving.insert(task.id);
-            } else if let Some(priority) = owner.map(priority::of_service).or_else(|| job_priority(task)) {
+            } else if let Some(priority) = handover::priority_of(view, task) {
                 // A more important task moves only for one that can run nowhere else.
                 let may_move = owner.is_some()
                     && task.needs.memory_mib <= gap.0
                     && task.needs.cpu_units <= gap.1
                     && (priority <= need.priority() || need.rank == Rank::Tied);
-                let may_stop = may_stop(view, &need.service, (task, priority), now);
+                let may_stop =
+                    priority < need.priority() && handover::may_displace(view, claimant, &[task], now);
                 holders.push(Holder { task, room: room.clone(), priority, may_move, may_stop });
             }
         }
         let leaving = Vec::from_iter(leaving);
-        let wanted = need.task.needs.minus(&need.reusable.get(&host.id).cloned().unwrap_or_default());
         Self {
+            view,
+            claimant,
             host,
-            wanted,
+            wanted: need.wanted_on(host.id),
             taken: kept_room::taken_after(view, host, &leaving),
             leaving,
             holders,
@@ -286,8 +284,8 @@ impl<'a> Clearing<'a> {
         self.chosen.push((holder, replacement));
     }
 
-    fn stopped(&self) -> impl Iterator<Item = &Holder<'a>> {
-        self.chosen.iter().filter(|(_, start)| start.is_none()).map(|(holder, _)| holder)
+    fn stopped(&self) -> Vec<&'a Task> {
+        self.chosen.iter().filter(|(_, start)| start.is_none()).map(|(holder, _)| holder.task).collect()
     }
 
     /// Spares the tasks whose room later choices have made unnecessary.
@@ -304,10 +302,15 @@ impl<'a> Clearing<'a> {
     }
 }
 
-/// Returns the priority of a job that may be stopped. That takes a job that may wait in the queue, because no other can
-/// run again.
-fn job_priority(job: &Task) -> Option<i32> {
-    job.scheduling.queue.and_then(|_| priority::of_job(job))
+/// Returns on whose behalf tasks move for a need.
+fn mover(view: &State, need: &Need) -> Mover {
+    let is_stranded = |task: &Task| {
+        !task.is_stopped()
+            && view.instance(task.instance).is_some_and(|host| !host.connected || host.is_leaving())
+    };
+    let is_recovery =
+        !need.service.is_daemon() && view.tasks_of(&need.service.key).any(|task| is_stranded(task));
+    if is_recovery { Mover::Recovery } else { Mover::Berth }
 }
 
 fn has_successor(view: &State, kept: &[kept_room::Kept<'_>], task: &Task) -> bool {
@@ -322,7 +325,7 @@ fn is_leaving(view: &State, owner: Option<&Service>, task: &Task, now: Timestamp
         Some(stop) => owner.is_none_or(is_complete).then_some(stop.at),
         None => owner
             .filter(|it| !it.steady && view.moved_in(&it.key.cluster).next().is_some())
-            .and_then(|it| replacement(view, it, task).filter(|_| is_complete(it)))
+            .and_then(|it| mobility::replacement(view, task).filter(|_| is_complete(it)))
             .map(|it| it.created_at),
     };
     since.is_some_and(|at| now.since(at) < PROMISE_TIMEOUT)

@@ -12,15 +12,16 @@ use berth_state::state::State;
 use berth_types::core::id::{InstanceId, ServiceKey, TaskId};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::capacity_provider::Distribution;
+use berth_types::ecs::container_instance::ContainerInstance;
 use berth_types::ecs::priority;
-use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::resource::{Requirements, fits};
 use berth_types::ecs::service::{Deployment, Service, ServiceStatus};
 use berth_types::ecs::task::{DesiredStatus, Task};
 
 use crate::claims::{Rank, serves};
-use crate::eligibility::bounds;
-use crate::service::effective_deployment;
+use crate::eligibility::{bounds, suitable_hosts};
 use crate::service::start::Template;
+use crate::service::{effective_deployment, stand_in_deployment};
 
 /// Identical tasks of one service.
 #[derive(Clone)]
@@ -31,6 +32,8 @@ pub(crate) struct Need {
     pub(crate) count: usize,
     pub(crate) rank: Rank,
     pub(crate) is_halted: bool,
+    /// The one host on which a daemon's task can run.
+    pub(super) host: Option<InstanceId>,
     /// The tasks that are replaced, as far as they are known.
     pub(crate) old: Vec<TaskId>,
     /// The service's own room that a new task may take over, by host.
@@ -44,7 +47,7 @@ pub(crate) struct Need {
 impl Need {
     /// Returns what a service needs for the tasks that it is missing, `most` at most.
     pub(crate) fn of_missing(view: &State, service: &Arc<Service>, most: usize, now: Timestamp) -> Vec<Self> {
-        let Some(deployment) = deployment(service) else { return Vec::new() };
+        let Some(deployment) = deployment(view, service) else { return Vec::new() };
         let present = kept_room::staying_tasks(view, &service.key).count();
         let missing = (bounds(view, service, deployment).desired as usize).saturating_sub(present);
         Self::of(view, service, (Rank::Missing, missing), most, now)
@@ -52,7 +55,7 @@ impl Need {
 
     /// Returns what a service needs for tasks that replace running ones.
     pub(crate) fn of_extra(view: &State, service: &Arc<Service>, most: usize, now: Timestamp) -> Vec<Self> {
-        let Some(deployment) = deployment(service) else { return Vec::new() };
+        let Some(deployment) = deployment(view, service) else { return Vec::new() };
         let done =
             kept_room::staying_tasks(view, &service.key).filter(|it| !is_outgoing(view, it, deployment));
         let left = (service.desired_count as usize).saturating_sub(done.count());
@@ -66,7 +69,9 @@ impl Need {
         let Some(unplaced) = service.refused.as_ref().map(|it| it.unplaced as usize) else {
             return Vec::new();
         };
-        if kept_room::staying_tasks(view, &service.key).count() < service.desired_count as usize {
+        if service.is_daemon() {
+            Self::of_daemon(view, service, unplaced, now)
+        } else if kept_room::staying_tasks(view, &service.key).count() < service.desired_count as usize {
             Self::of_missing(view, service, unplaced, now)
         } else {
             Self::of_extra(view, service, unplaced, now)
@@ -79,7 +84,7 @@ impl Need {
         let is_stuck = || {
             let mut tasks =
                 view.tasks_of(&service.key).filter(|it| !it.is_stopped() && view.is_reachable(it));
-            let failed_at = deployment(service).and_then(|it| it.last_crash_at);
+            let failed_at = deployment(view, service).and_then(|it| it.last_crash_at);
             let is_surging = kept_room::staying_tasks(view, &service.key).count()
                 > service.desired_count as usize
                 && service.settings.shifting.is_none()
@@ -94,6 +99,52 @@ impl Need {
         needs
     }
 
+    /// Returns one need for each of the first `most` hosts that have no room for a daemon's current version.
+    fn of_daemon(view: &State, service: &Arc<Service>, most: usize, now: Timestamp) -> Vec<Self> {
+        let Some(deployment) = service.primary().filter(|_| service.status == ServiceStatus::Active) else {
+            return Vec::new();
+        };
+        let Some(definition) = view.task_definition(&deployment.task_definition) else { return Vec::new() };
+        let task = Template::new(service, deployment, definition, now).into_task();
+        let mut covered =
+            BTreeSet::from_iter(kept_room::promised_to(view, &service.key).map(|entry| entry.host));
+        let mut reusable = BTreeMap::new();
+        for present in view.tasks_of(&service.key).filter(|task| !task.is_stopped()) {
+            if present.deployment() == Some(deployment.id) || !present.is_running() {
+                covered.insert(present.instance);
+            } else {
+                reusable.insert(present.instance, present.held.clone());
+            }
+        }
+        let mut hosts = suitable_hosts(view, service, deployment);
+        hosts.retain(|host| host.takes_tasks() && !covered.contains(&host.id));
+        hosts.sort_by_key(|host| reusable.contains_key(&host.id));
+        let priority = priority::of_service(service);
+        let need = |host: &ContainerInstance| Self {
+            service: Arc::clone(service),
+            task: task.clone(),
+            count: 1,
+            rank: if reusable.contains_key(&host.id) { Rank::Extra } else { Rank::Tied },
+            is_halted: deployment.trouble.halted,
+            host: Some(host.id),
+            old: Vec::new(),
+            reusable: reusable
+                .get_key_value(&host.id)
+                .map(|(id, room)| (*id, room.clone()))
+                .into_iter()
+                .collect(),
+            turn: (priority, true, priority),
+            is_down: false,
+        };
+        let lacks_room = |need: &Self| {
+            let Some(host) = need.host.and_then(|id| view.instance(id)) else { return false };
+            let wanted = need.wanted_on(host.id);
+            fits(&wanted, &host.capacity, &kept_room::taken_after(view, host, &[])).is_err()
+                || (need.rank == Rank::Tied && view.budget(&host.cluster).excess(&wanted).is_some())
+        };
+        hosts.into_iter().map(need).filter(lacks_room).take(most).collect()
+    }
+
     /// Returns one need for each capacity provider, for those of `count` tasks that have no kept room.
     fn of(
         view: &State,
@@ -102,7 +153,8 @@ impl Need {
         most: usize,
         now: Timestamp,
     ) -> Vec<Self> {
-        let known = deployment(service).and_then(|it| Some((it, view.task_definition(&it.task_definition)?)));
+        let known =
+            deployment(view, service).and_then(|it| Some((it, view.task_definition(&it.task_definition)?)));
         let Some((deployment, definition)) = known.filter(|_| count > 0) else { return Vec::new() };
         let template = Template::new(service, deployment, definition, now).into_task();
         let mut own = kept_room::on(view, None);
@@ -140,6 +192,7 @@ impl Need {
                 count,
                 rank: if is_tied { Rank::Tied } else { rank },
                 is_halted: deployment.trouble.halted,
+                host: None,
                 old: Vec::new(),
                 reusable: reusable.clone(),
                 turn,
@@ -147,6 +200,24 @@ impl Need {
             }
         };
         counts.into_iter().map(need).collect()
+    }
+
+    /// Returns the next task that a service would start, without an id or a host.
+    pub(crate) fn model(view: &State, service: &Service, now: Timestamp) -> Option<Task> {
+        let deployment = deployment(view, service)?;
+        let definition = view.task_definition(&deployment.task_definition)?;
+        Some(Template::new(service, deployment, definition, now).into_task())
+    }
+
+    /// Returns whether the tasks are of an earlier version, which stands in for one that has failed. Nothing gives way to
+    /// those, because only the newest deployment can have standby tasks.
+    pub(super) fn is_stand_in(&self) -> bool {
+        stand_in_deployment(&self.service).is_some_and(|earlier| Some(earlier.id) == self.task.deployment())
+    }
+
+    /// Returns the room that a task needs on a host, beyond what its service has there.
+    pub(super) fn wanted_on(&self, host: InstanceId) -> Requirements {
+        self.task.needs.minus(&self.reusable.get(&host).cloned().unwrap_or_default())
     }
 
     pub(crate) fn priority(&self) -> i32 {
@@ -167,8 +238,14 @@ impl Need {
     }
 }
 
-/// Returns the deployment whose tasks the service starts.
-fn deployment(service: &Service) -> Option<&Deployment> {
+/// Returns the deployment whose tasks the service starts. If its newest has failed, that is the last one that worked.
+fn deployment<'a>(view: &State, service: &'a Service) -> Option<&'a Deployment> {
+    let is_short = || kept_room::staying_tasks(view, &service.key).count() < service.desired_count as usize;
+    let stand_in = stand_in_deployment(service)
+        .filter(|earlier| is_short() && !bounds(view, service, earlier).is_exclusive);
+    if stand_in.is_some() {
+        return stand_in.filter(|_| service.status == ServiceStatus::Active);
+    }
     let set = service.task_sets.iter().find(|set| !set.stable).or_else(|| service.task_sets.first());
     let deployment = service
         .primary()

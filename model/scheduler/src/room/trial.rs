@@ -14,11 +14,11 @@ use berth_state::state::shared::SharedValues;
 use berth_types::core::id::{Ids, InstanceId, ServiceKey, TaskId};
 use berth_types::core::limits::TASKS_PER_COMMAND;
 use berth_types::core::time::Timestamp;
-use berth_types::ecs::command::StartTasks;
+use berth_types::ecs::command::{StartTasks, StopTasks};
 use berth_types::ecs::resource::Requirements;
-use berth_types::ecs::room::{KeptRoom, MakeRoom, PROMISE_LEVEL, Promise};
+use berth_types::ecs::room::{HEIR_LEVEL, KeptRoom, MakeRoom, Promise};
 use berth_types::ecs::service::Service;
-use berth_types::ecs::task::{DesiredStatus, Task};
+use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
 
 use super::Need;
 use crate::claims::Rank;
@@ -45,6 +45,8 @@ pub(crate) struct Trial {
     search_work: usize,
     /// Whether tasks of a lower priority stop although they could move, because others need the free room.
     pub(super) saves_free_room: bool,
+    /// Whether the hosts that the trial does without are only drained, so that their tasks keep running until they are replaced.
+    pub(crate) is_drain: bool,
 }
 
 #[derive(Clone)]
@@ -79,13 +81,13 @@ impl Trial {
             work: 0,
             search_work: 0,
             saves_free_room: false,
+            is_drain: false,
         }
     }
 
     /// Returns whether the command had its full effect.
     pub(crate) fn apply(&mut self, command: &Command) -> bool {
-        let (revision, shared) =
-            (self.state.revision() + 1, SharedValues::for_trial(PROMISE_LEVEL, self.now));
+        let (revision, shared) = (self.state.revision() + 1, SharedValues::for_trial(HEIR_LEVEL, self.now));
         match self.state.apply_in_region(revision, self.now, shared, command).reply {
             Ok(Outcome::Applied) => true,
             Ok(Outcome::Started { refused }) => refused.is_empty(),
@@ -164,7 +166,7 @@ impl Trial {
         }
     }
 
-    fn replacements(&self, key: &ServiceKey, mut old: Vec<TaskId>) -> Vec<Need> {
+    pub(crate) fn replacements(&self, key: &ServiceKey, mut old: Vec<TaskId>) -> Vec<Need> {
         let Some(service) = self.state.service(key) else { return Vec::new() };
         let most = old.len() + service.refused.as_ref().map_or(0, |it| it.unplaced as usize);
         let mut needs = Need::of_missing(&self.state, service, most, self.now);
@@ -177,27 +179,36 @@ impl Trial {
         if need.is_halted {
             return;
         }
-        self.take_free_room(need);
+        if need.host.is_none() {
+            self.take_free_room(need);
+        }
         if need.count > 0 && self.gets_machine(need) {
             (0..need.count).for_each(|_| self.note(need, Action::NewMachine, None));
         }
-        while need.count > 0 && self.search_work < SEARCH_BUDGET {
+        while need.count > 0 && !need.is_stand_in() && self.search_work < SEARCH_BUDGET {
             let before = self.work;
             let found = self.clear_host(need);
             self.search_work += self.work - before;
-            let Some(made) = found.filter(|it| self.apply(&Command::MakeRoom(Box::new(it.clone())))) else {
+            let Some((made, displaced)) = found else { break };
+            if !self.apply(&Command::MakeRoom(Box::new(made.clone()))) {
                 break;
-            };
+            }
+            self.stop(displaced.clone());
             let moved = made.moves.iter().flat_map(|start| &start.tasks);
             let moved = moved.map(|it| Step::of(Action::Move, it, it.scheduling.replaces, Some(it.instance)));
-            let stopped =
-                made.stops.iter().flat_map(|stop| &stop.tasks).filter_map(|id| self.state.task(*id));
+            let stopped = displaced.iter().filter_map(|id| self.state.task(*id));
             let steps = moved.chain(stopped.map(|it| Step::of(Action::Stop, it, Some(it.id), None)));
             self.steps.extend(steps.map(|step| Step { needed_by: Some(need.service.key.clone()), ..step }));
             self.note(need, Action::Start, Some(made.kept.host));
             need.reusable.remove(&made.kept.host);
             self.promises.push(made);
         }
+    }
+
+    /// Stops tasks on the copy, as their planners will.
+    pub(crate) fn stop(&mut self, tasks: Vec<TaskId>) {
+        let code = StopCode::ServiceSchedulerInitiated;
+        self.apply(&Command::StopTasks(StopTasks { service: None, tasks, code, reason: String::new() }));
     }
 
     fn take_free_room(&mut self, need: &mut Need) {

@@ -36,11 +36,12 @@ use berth_types::ecs::task_definition::TaskDefinition;
 
 use super::health::{HealthEvaluator, Readiness, started_at};
 use super::inventory::{is_crash_of_last_round, is_taking_over, pace_of};
-use super::standby::{can_prepare, stand_by};
+use super::standby::{Heirs, is_ready, stand_by};
 use super::start::{PlacementResult, Template};
 use super::{
     PLACEMENT_RETRY, backoff, completed, events, placement_failure, push_stops, push_unhealthy_stops,
 };
+use crate::eligibility::can_prepare;
 use crate::gpu;
 use crate::placement::{CountScope, Placer, Rejections, Request};
 
@@ -191,7 +192,7 @@ impl<'a> Planner<'a> {
             if task.scheduling.is_standby {
                 if task.desired == DesiredStatus::Running {
                     here.is_occupied = true;
-                    daemon_inventory.standbys.insert(task.instance, task.is_prepared());
+                    daemon_inventory.standbys.insert(task.instance, is_ready(view, task));
                 }
                 continue;
             }
@@ -301,7 +302,13 @@ impl<'a> Planner<'a> {
                     standbys.push(stand_by(task, old))
                 }
                 (Ok(_), Some(old)) => unprepared.push(old.id),
-                (Err(rejection), _) => refused.push(rejection),
+                (Err(rejection), _) => {
+                    let mut heirs = Heirs::new(self.view, self.service, self.policy).on(id);
+                    match heirs.stand_by(&template.task(ids, id, self.decision(id)), old) {
+                        Some(heir) => standbys.push(heir),
+                        None => refused.push(rejection),
+                    }
+                }
             }
         }
         push_stops(&mut self.plan, self.service, &unprepared, &events::scaling_reason(self.primary.id));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use berth_state::ecs::view::fargate;
 use berth_state::ecs::view::fault::uses_network;
+use berth_state::ecs::view::mobility::{self, Mover};
 use berth_state::ecs::view::quarantine::overlap_obstacle;
 use berth_state::state::State;
 use berth_types::core::time::Timestamp;
@@ -12,7 +13,6 @@ use berth_types::ecs::service::{Deployment, Service};
 use berth_types::ecs::task::Task;
 
 use crate::eligibility::suitable_hosts;
-use crate::mobility::is_dispensable;
 
 /// The stop reason for a task that could not finish starting, because its host's container runtime hangs.
 pub(super) const HUNG_RUNTIME_REASON: &str = "The container runtime of the task's host is not responding";
@@ -50,8 +50,7 @@ pub(super) fn evacuation_time(
         [FaultKind::Network, FaultKind::Address].into_iter().any(|kind| health.fault(kind).is_some());
     let delay = if has_replica || !is_cut_off { EVACUATION_DELAY } else { Duration::ZERO };
     // A host whose disk hangs cannot stop a task, so a replacement that waits for the stop would never start.
-    let can_move = task.scheduling.volumes.is_empty()
-        && is_dispensable(view, task, now)
+    let can_move = mobility::obstacle(view, service, task, Mover::Fault, now).is_none()
         && !(health.is_stuck() && overlap_obstacle(view, service, task).is_some());
     (is_affected && can_move).then(|| withdrawn_at.plus(delay))
 }

@@ -1,25 +1,24 @@
 //! Counts a service's unstopped tasks, and classifies them by whether they stay or must be replaced.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use berth_planners::Policy;
-use berth_state::ecs::view::{quarantine, readiness};
+use berth_state::ecs::view::readiness;
 use berth_state::state::{EndedResource, State};
 use berth_types::core::id::{DeploymentId, TaskId};
 use berth_types::core::time::Timestamp;
-use berth_types::ecs::container_instance::InstanceStatus;
-use berth_types::ecs::interruption;
 use berth_types::ecs::service::settings::RollingUpdate;
 use berth_types::ecs::service::{Deployment, STABLE_RUN, Service};
 use berth_types::ecs::task::StopCode;
 use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
 
+use super::departure::{Cause, Departure, Departures, is_stuck};
 use super::health::{HealthEvaluator, Readiness, started_at};
-use super::{faults, stand_in};
+use super::stand_in;
 use crate::deployment::Counts;
 use crate::eligibility::{Bounds, bounds};
-use crate::mobility::FLAP_WINDOW;
+use crate::flapping::FLAP_WINDOW;
 use crate::scale_in::TaskCondition;
 
 /// A service's tasks, classified for one planning pass.
@@ -44,16 +43,8 @@ pub(super) struct Inventory<'a> {
     pub(super) crashed: u32,
     /// When every RUNNING task will have been running for at least `STABLE_RUN`.
     pub(super) stable_at: Option<Timestamp>,
-    /// The FARGATE_SPOT tasks that must stop because their instance has a Spot interruption.
-    pub(super) interrupted: BTreeSet<TaskId>,
     /// Whether a fault of the network makes some task fail its load balancer's checks.
     pub(super) is_any_cut_off: bool,
-    /// The tasks that are replaced because of a fault of their host, each with its stop reason.
-    pub(super) evacuated: BTreeMap<TaskId, &'static str>,
-    /// Whether a host without faults suits the primary deployment's tasks. Computed when first needed.
-    has_sound_host: Option<bool>,
-    /// The tasks that are being moved: a replacement has already been started on another instance.
-    replaced: BTreeSet<TaskId>,
     /// The period in which a host of the service was lost, if that was brief and has just ended.
     brief_loss: Option<RangeInclusive<Timestamp>>,
     /// The tasks whose hosts have just returned.
@@ -69,7 +60,9 @@ pub(super) struct LiveTask<'a> {
     pub(super) task: &'a Task,
     pub(super) disposition: Disposition,
     pub(super) readiness: Readiness,
-    is_on_draining: bool,
+    pub(super) departure: Option<Departure>,
+    /// Whether the task was started to replace one that has been protected since, and therefore stays.
+    is_called_off: bool,
     is_settling: bool,
 }
 
@@ -82,8 +75,7 @@ pub(super) enum Disposition {
     Old,
     /// The task fails its health check, and is to be replaced within the same deployment.
     Unhealthy,
-    /// The task's instance is DRAINING or interrupted, or the task is being moved. It is to be replaced within the same
-    /// deployment.
+    /// The task has a [`Departure`], and is to be replaced within the same deployment.
     Draining,
 }
 
@@ -101,7 +93,7 @@ impl<'a> Inventory<'a> {
     ) -> Self {
         let mut census = Self { bounds: bounds(view, service, primary), ..Self::default() };
         let examination = HealthEvaluator::new(view, service, now, policy);
-        census.replaced = replaced(view, service);
+        let mut departures = Departures::new(view, service, now);
         let counts = |task: &&std::sync::Arc<Task>| only.is_none_or(|id| task.deployment() == Some(id));
         for task in view.tasks_of(&service.key).filter(counts) {
             if task.is_stopped() {
@@ -111,9 +103,10 @@ impl<'a> Inventory<'a> {
                 census.last_surplus_at = census.last_surplus_at.max(was_surplus.then_some(task.created_at));
                 census.crashed += u32::from(is_crash_of_last_round(view, task, primary));
             } else {
-                census.add(view, service, primary, task, &examination);
+                census.add(view, service, primary, task, &examination, &mut departures);
             }
         }
+        census.changes_at = earliest(census.changes_at, departures.next_at);
         census.await_proof(view, service, primary, now, policy);
         census.pace(service, primary, now);
         census
@@ -180,6 +173,7 @@ impl<'a> Inventory<'a> {
         primary: &Deployment,
         task: &'a Task,
         health_evaluator: &HealthEvaluator<'_>,
+        departures: &mut Departures<'_>,
     ) {
         let Some(deployment) = task.deployment() else { return };
         self.deployments.insert(deployment);
@@ -207,7 +201,8 @@ impl<'a> Inventory<'a> {
                 task,
                 disposition,
                 readiness,
-                is_on_draining: false,
+                departure: None,
+                is_called_off: false,
                 is_settling: false,
             });
             return;
@@ -220,41 +215,13 @@ impl<'a> Inventory<'a> {
             self.returned.insert(task.id);
             self.brief_loss.get_or_insert(period);
         }
-        let is_interrupted = interruption::is_task_interrupted(task, instance);
-        if is_interrupted {
-            self.interrupted.insert(task.id);
-        }
-        // A hung container runtime neither starts containers nor runs their health checks, so a task that is still
-        // starting on that host would never become healthy.
-        let is_stuck = instance.health.checks.is_runtime_impaired
-            && matches!(verdict.readiness, Readiness::Pending | Readiness::Warming)
-            && verdict.changes_at.is_none();
         self.is_any_cut_off |= verdict.is_cut_off;
-        let now = health_evaluator.now;
-        let leaves_at = faults::evacuation_time(view, service, task, now);
-        self.changes_at = earliest(self.changes_at, leaves_at.filter(|at| *at > now));
-        let is_unreached =
-            verdict.is_cut_off && instance.health.is_cut_off() && !instance.are_tasks_withdrawn();
-        let is_stranded = (is_unreached || leaves_at.is_some_and(|at| at <= now))
-            && *self.has_sound_host.get_or_insert_with(|| faults::has_sound_host(view, service, primary));
-        if deployment == primary.id && (is_stuck || is_stranded) {
-            let reason = match (is_stuck, is_unreached) {
-                (true, _) => faults::HUNG_RUNTIME_REASON,
-                (false, true) => faults::NETWORK_REASON,
-                (false, false) => faults::WITHDRAWN_REASON,
-            };
-            self.evacuated.insert(task.id, reason);
-        }
-        let is_on_draining = is_interrupted
-            || is_stuck
-            || is_stranded
-            || instance.placement_status() != InstanceStatus::Active;
-        let disposition = match verdict.readiness {
+        let departure = departures.of(primary, task, instance, &verdict);
+        let disposition = match (departure.as_ref().map(|departure| departure.cause), verdict.readiness) {
             _ if deployment != primary.id => Disposition::Old,
-            _ if is_on_draining || self.replaced.contains(&task.id) => Disposition::Draining,
-            Readiness::Unhealthy => Disposition::Unhealthy,
-            _ if quarantine::is_replaced(view, service, task) => Disposition::Draining,
-            Readiness::Pending | Readiness::Warming | Readiness::Healthy => Disposition::Current,
+            (None | Some(Cause::Quarantine), Readiness::Unhealthy) => Disposition::Unhealthy,
+            (Some(_), _) => Disposition::Draining,
+            (None, _) => Disposition::Current,
         };
         self.crashed +=
             u32::from(disposition == Disposition::Unhealthy && is_failure_of_last_round(task, primary));
@@ -266,10 +233,13 @@ impl<'a> Inventory<'a> {
         let stands_in = || stand_in::deployment(service).is_some_and(|earlier| earlier.id == deployment);
         let is_awaited =
             is_taking_over(task) || (task.is_pending() && (self.bounds.is_exclusive || stands_in()));
-        let is_kept = disposition != Disposition::Current && !is_stuck && is_awaited;
+        let is_kept = disposition != Disposition::Current && !is_stuck(instance, &verdict) && is_awaited;
         let (readiness, is_settling) =
             (if is_kept { Readiness::Warming } else { verdict.readiness }, verdict.is_settling);
-        self.live.push(LiveTask { task, disposition, readiness, is_on_draining, is_settling });
+        let replaced = task.scheduling.replaces.and_then(|id| view.task(id)).filter(|old| old.is_running());
+        let is_called_off =
+            replaced.is_some_and(|old| view.protected_until(old.id, health_evaluator.now).is_some());
+        self.live.push(LiveTask { task, disposition, readiness, departure, is_called_off, is_settling });
     }
 
     /// Returns the task counts from which the numbers of tasks to start and stop are computed.
@@ -351,6 +321,10 @@ impl<'a> Inventory<'a> {
 // === impl LiveTask ===
 
 impl LiveTask<'_> {
+    pub(super) fn cause(&self) -> Option<Cause> {
+        self.departure.as_ref().map(|departure| departure.cause)
+    }
+
     /// Returns the task's category, which determines how early scale-in stops it.
     pub(super) fn condition(&self, inventory: &Inventory<'_>) -> TaskCondition {
         let is_substitute =
@@ -358,7 +332,9 @@ impl LiveTask<'_> {
         let was_replaced_before = inventory.returned.contains(&self.task.id)
             && inventory.last_surplus_at > Some(self.task.created_at);
         match self.readiness {
-            _ if self.is_on_draining => TaskCondition::Draining,
+            _ if self.is_called_off || self.cause().is_some_and(Cause::concerns_host) => {
+                TaskCondition::Draining
+            }
             Readiness::Pending => TaskCondition::Pending,
             Readiness::Unhealthy => TaskCondition::Unhealthy,
             Readiness::Warming => TaskCondition::Warming,
@@ -388,19 +364,6 @@ pub(super) fn pace_of(service: &Service, primary: &Deployment) -> Option<Rolling
 /// as serving, or the service would lack it for the whole of the next pull.
 pub(super) fn is_taking_over(task: &Task) -> bool {
     task.scheduling.predecessor.is_some() && task.is_pending()
-}
-
-/// Returns the tasks that are being moved: those with a replacement that is reachable and should run.
-fn replaced(view: &State, service: &Service) -> BTreeSet<TaskId> {
-    if view.moved_in(&service.key.cluster).next().is_none() {
-        return BTreeSet::new();
-    }
-    // Select the replacement tasks first. There are few of them, so most tasks need no instance lookup.
-    let successors = view.tasks_of(&service.key).filter_map(|task| Some((task, task.scheduling.replaces?)));
-    let there = successors.filter(|(task, _)| {
-        task.desired == DesiredStatus::Running && !task.is_stopped() && view.is_reachable(task)
-    });
-    there.map(|(_, replaced)| replaced).collect()
 }
 
 /// Returns whether the task counts against `maximumPercent`. A task that should stop counts until its agent reports

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use berth_state::command::Command;
 use berth_state::ecs::view::capacity_provider::{CapacitySource, is_pinned, strategy_hint};
 use berth_state::ecs::view::fit::Images;
-use berth_state::ecs::view::kept_room;
 use berth_state::ecs::view::launch::{self, LaunchSettings};
 use berth_types::core::id::TaskId;
 use berth_types::core::limits::TASKS_PER_COMMAND;
@@ -19,12 +18,12 @@ use berth_types::ecs::capacity_provider::{self, Distribution, pool};
 use berth_types::ecs::command::{PlaceTasks, QueuedPlacement, StartTasks, StopTasks};
 use berth_types::ecs::limits::QUEUED_TASKS;
 use berth_types::ecs::placement::PlacementRules;
-use berth_types::ecs::room::purpose;
 use berth_types::ecs::service::{NewEvent, ServiceAction};
 use berth_types::ecs::task::{StopCode, Task};
 use berth_types::ecs::task_definition::{Facts, TaskDefinition};
 
 use super::inventory::Inventory;
+use super::standby::Heirs;
 use super::start::{PlacementResult, Template};
 use super::{PLACEMENT_RETRY, Planner, events, placement_failure, push_stops};
 use crate::gpu;
@@ -86,22 +85,6 @@ impl<'a> Planner<'a, '_> {
         !ids.is_empty()
     }
 
-    /// Stops tasks that are surplus or have been replaced. One that leaves a faulty host or makes room gets that as its reason.
-    pub(super) fn stop_replaced(&mut self, inventory: &Inventory<'a>, tasks: &[TaskId]) {
-        let scaling = events::scaling_reason(self.primary.id);
-        let mut by_reason: BTreeMap<String, Vec<TaskId>> = BTreeMap::new();
-        for id in tasks {
-            let reason = match kept_room::heir_of(self.view, *id) {
-                Some((service, task)) => format!("Moved {}.", purpose(service, task)),
-                None => inventory.evacuated.get(id).copied().unwrap_or(&scaling).to_owned(),
-            };
-            by_reason.entry(reason).or_default().push(*id);
-        }
-        for (reason, tasks) in by_reason {
-            push_stops(&mut self.plan, self.service, &tasks, &reason);
-        }
-    }
-
     /// Places the service's queued tasks and `count` new tasks.
     pub(super) fn place(
         &mut self,
@@ -113,6 +96,8 @@ impl<'a> Planner<'a, '_> {
         let (launching, leaving) = (self.launching(), inventory.not_staying());
         let needs = definition.facts.requirements();
         let (mut placed, mut shortfall) = (Vec::new(), Shortfall::default());
+        let mut heirs = Heirs::new(self.view, self.service, self.policy);
+        let mut standbys = Vec::new();
         for (pool, mut demand) in self.demands(inventory, definition, count) {
             let rules = launching.rules(pool);
             let mut placer = self.placer(&launching, &rules, &definition.facts, &leaving);
@@ -126,7 +111,11 @@ impl<'a> Planner<'a, '_> {
                 (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
                 task
             }));
-            if let Some(refusals) = refusals {
+            if refusals.is_some() {
+                standbys.extend(self.prepare_heirs(&mut heirs, &mut demand));
+            }
+            if let Some(refusals) = refusals.filter(|_| !(demand.waiting.is_empty() && demand.new.is_empty()))
+            {
                 self.leave_unplaced((pool, demand), refusals, &definition.facts, &mut shortfall, texts);
             }
         }
@@ -142,8 +131,24 @@ impl<'a> Planner<'a, '_> {
             self.plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: None }));
         }
         self.push_starts(new);
+        self.push_starts(standbys);
         shortfall.is_known = true;
         shortfall
+    }
+
+    /// Takes the tasks out of `demand` for which others will leave their room, and returns them as standby tasks.
+    fn prepare_heirs(&mut self, heirs: &mut Heirs<'_>, demand: &mut Demand<'a>) -> Vec<Task> {
+        let mut standbys = Vec::new();
+        while let Some(task) = demand.new.last().or_else(|| demand.waiting.last().copied())
+            && let Some(heir) = heirs.stand_by(task, None)
+        {
+            standbys.push(Task { created_at: self.now, ..heir });
+            if demand.new.pop().is_none() {
+                let queued = Vec::from_iter(demand.waiting.pop().map(|task| task.id));
+                push_stops(&mut self.plan, self.service, &queued, &events::scaling_reason(self.primary.id));
+            }
+        }
+        standbys
     }
 
     /// Returns an event that names the task's security groups which do not exist. A group can be deleted while its

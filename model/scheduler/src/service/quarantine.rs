@@ -12,7 +12,7 @@ use berth_planners::{Plan, Policy};
 use berth_state::command::Command;
 use berth_state::ecs::view::quarantine::overlap_obstacle;
 use berth_state::state::State;
-use berth_types::core::id::{ClusterName, InstanceId, TaskId};
+use berth_types::core::id::TaskId;
 use berth_types::core::limits::TASKS_PER_COMMAND;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::limits::{QUARANTINES, QUARANTINES_PER_GROUP, QUARANTINES_PER_HOUR};
@@ -27,33 +27,43 @@ use super::routing::is_wanted;
 /// How long a task may wait for healthy tasks to take over.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Plans the next step of a region's open records. `silent` has the connected instances that miss their heartbeats.
-pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp, policy: &Policy) -> Plan {
-    let mut groups: BTreeMap<(&ClusterName, &str), Vec<(TaskId, &Record)>> = BTreeMap::new();
-    for (id, record) in &view.quarantine.records {
-        groups.entry((&record.cluster, record.group.as_str())).or_default().push((*id, record));
-    }
+/// How often a service with an open record is planned. What it waits for may be the passing of time.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// Quarantines the tasks that no service wants to keep running.
+pub fn plan(view: &State, now: Timestamp) -> Plan {
+    let is_wanted_by_service =
+        |id: TaskId| view.task(id).is_some_and(|task| is_wanted(task) && task.service().is_some());
+    let open = view.quarantine.records.iter().filter(|(_, record)| record.status.is_open());
+    let kills = open
+        .filter(|(id, _)| !is_wanted_by_service(**id))
+        .map(|(id, _)| Step::Kill { task: *id, survivors: Vec::new() });
+    super::bounded(Plan { commands: kills.map(Command::Quarantine).collect(), ..Plan::default() }, now)
+}
+
+/// Plans the next step for one of a service's tasks that has an open record.
+pub(super) fn plan_service(view: &State, service: &Service, now: Timestamp, policy: &Policy) -> Plan {
     let mut plan = Plan::default();
-    for mut records in groups.into_values() {
-        let recent = records.iter().filter(|(_, it)| it.is_recent(Status::Quarantined, now)).count();
-        records.retain(|(_, record)| record.status.is_open());
-        // A task that is being replaced goes first. Otherwise its replacement could be killed in its favour.
-        records.sort_by_key(|(_, record)| (record.status != Status::Replacing, record.updated_at));
-        let mut is_first = true;
-        for (id, record) in records {
-            let task = view.task(id).filter(|task| is_wanted(task));
-            let service = task.and_then(|task| view.service(&task.service()?));
-            let step = match task.zip(service) {
-                None => Some(Step::Kill { task: id, survivors: Vec::new() }),
-                Some((task, service)) if std::mem::take(&mut is_first) => {
-                    Case { view, service, task, silent, now, policy }.decide(record, recent)
-                }
-                Some(_) => None,
-            };
-            plan.commands.extend(step.map(Command::Quarantine));
-        }
+    let records = &view.quarantine.records;
+    if records.is_empty() {
+        return plan;
     }
-    super::bounded(plan, now)
+    let tasks = view.tasks_of(&service.key).filter(|task| is_wanted(task));
+    let open = tasks
+        .filter_map(|task| Some((task, records.get(&task.id).filter(|record| record.status.is_open())?)));
+    // A task that is being replaced goes first. Otherwise its replacement could be killed in its favour.
+    let first = open.min_by_key(|(_, record)| (record.status != Status::Replacing, record.updated_at));
+    let Some((task, record)) = first else { return plan };
+    let is_recent = |other: &&Record| {
+        other.cluster == record.cluster
+            && other.group == record.group
+            && other.is_recent(Status::Quarantined, now)
+    };
+    let step =
+        Case { view, service, task, now, policy }.decide(record, records.values().filter(is_recent).count());
+    plan.commands.extend(step.map(Command::Quarantine));
+    plan.wake_at(now.plus(RECHECK));
+    plan
 }
 
 /// Plans the release of stopped tasks whose records are too old or too many.
@@ -91,7 +101,6 @@ struct Case<'a> {
     view: &'a State,
     service: &'a Service,
     task: &'a Task,
-    silent: &'a BTreeMap<InstanceId, Duration>,
     now: Timestamp,
     policy: &'a Policy,
 }
@@ -150,7 +159,7 @@ impl Case<'_> {
         let evaluator = HealthEvaluator::new(self.view, self.service, self.now, self.policy);
         let others = self.view.tasks_of(&self.service.key).filter(|other| {
             let host = self.view.instance(other.instance);
-            let host = host.filter(|host| host.has_agent() && !self.silent.contains_key(&host.id));
+            let host = host.filter(|host| host.is_heard());
             other.id != self.task.id
                 && other.deployment() == self.task.deployment()
                 && is_wanted(other)

@@ -8,7 +8,7 @@ use super::traffic_shift::plan_retained_deployment;
 use super::{Planner, backoff};
 
 /// Returns the deployment that stands in for the primary one, if that has failed or keeps crashing.
-pub(super) fn deployment(service: &Service) -> Option<&Deployment> {
+pub(crate) fn deployment(service: &Service) -> Option<&Deployment> {
     let primary = service.primary()?;
     let has_failed = match primary.rollout {
         Rollout::Failed => true,

@@ -1,29 +1,41 @@
-//! Follows standby tasks: starts those whose predecessors have stopped, and dismisses those that will not be needed or
-//! could not start.
+//! Follows standby tasks: starts those whose predecessors have stopped and whose room is free, and dismisses those that will
+//! not be needed or could not start.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use berth_planners::Policy;
 use berth_state::command::Command;
 use berth_state::ecs::view::placement::obstacles;
+use berth_state::ecs::view::{heir, kept_room};
 use berth_state::state::State;
 use berth_types::core::id::{InstanceId, TaskId};
 use berth_types::core::limits::TASKS_PER_COMMAND;
 use berth_types::ecs::command::{PlaceTasks, QueuedPlacement};
 use berth_types::ecs::placement::rejection::Reason;
-use berth_types::ecs::room;
+use berth_types::ecs::placement::{Decision, DecisionMethod};
+use berth_types::ecs::priority;
+use berth_types::ecs::room::KeptRoom;
+use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{DesiredStatus, Task};
 use berth_types::volume::obstacle::Obstacle;
 
 use super::inventory::Inventory;
 use super::{Planner, events, push_stops};
 use crate::deployment::Starts;
+use crate::eligibility::can_prepare_heir;
 use crate::gpu;
+use crate::handover::priority_of;
 
-/// Returns whether a host can prepare a task. During an upgrade, the old task stops as soon as the new one has room.
-pub(super) fn can_prepare(view: &State, policy: &Policy, host: InstanceId) -> bool {
-    policy.level >= room::LEVEL
-        && view.instance(host).is_some_and(|it| it.attributes.has(room::STANDBY_CAPABILITY))
+/// The room that other tasks will leave to a service, as soon as a task of the service is prepared for it.
+pub(super) struct Heirs<'a> {
+    view: &'a State,
+    promises: Vec<&'a KeptRoom>,
+}
+
+/// Returns whether a standby task waits for nothing but the stop of its predecessor.
+pub(super) fn is_ready(view: &State, standby: &Task) -> bool {
+    standby.is_prepared() && heir::awaited_by(view, standby).is_empty()
 }
 
 pub(super) fn stand_by(mut task: Task, predecessor: &Task) -> Task {
@@ -54,6 +66,48 @@ fn is_due(view: &State, standby: &Task) -> bool {
     predecessor(view, standby).is_none_or(|task| task.shown_desired() == DesiredStatus::Stopped)
 }
 
+// === impl Heirs ===
+
+impl<'a> Heirs<'a> {
+    pub(super) fn new(view: &'a State, service: &Service, policy: &Policy) -> Self {
+        let may_have_to_stop = |task: &Task| {
+            task.desired == DesiredStatus::Running
+                && priority_of(view, task) < Some(priority::of_service(service))
+        };
+        let is_open = |entry: &&KeptRoom| {
+            view.task(entry.task).is_none()
+                && heir::holders(view, entry).any(may_have_to_stop)
+                && can_prepare_heir(view, policy, entry.host)
+        };
+        Self { view, promises: kept_room::promised_to(view, &service.key).filter(is_open).collect() }
+    }
+
+    pub(super) fn on(mut self, host: InstanceId) -> Self {
+        self.promises.retain(|entry| entry.host == host);
+        self
+    }
+
+    /// Returns a standby task like `model` for the first promise in whose room it will fit.
+    pub(super) fn stand_by(&mut self, model: &Task, predecessor: Option<&Task>) -> Option<Task> {
+        let view = self.view;
+        let (at, task) = self.promises.iter().enumerate().find_map(|(at, entry)| {
+            let host = view.instance(entry.host)?;
+            let lender = Some(host.cluster.clone()).filter(|cluster| *cluster != model.cluster);
+            let decision =
+                Decision { lender, ..Decision::predetermined(DecisionMethod::Ranked, host.zone()) };
+            let mut task = Task { id: entry.task, instance: host.id, ..model.clone() };
+            task.scheduling.decision.get_or_insert_with(|| Arc::new(decision));
+            task.scheduling.queue = None;
+            task.scheduling.predecessor = predecessor.map(|old| old.id);
+            task.scheduling.is_standby = true;
+            let leaving = Vec::from_iter(heir::holders(view, entry).chain(predecessor));
+            obstacles(view, &task, &leaving).is_empty().then_some((at, task))
+        })?;
+        self.promises.remove(at);
+        Some(task)
+    }
+}
+
 // === impl Planner ===
 
 impl<'a> Planner<'a, '_> {
@@ -78,18 +132,20 @@ impl<'a> Planner<'a, '_> {
                 && present < desired
                 && started.len() < slots as usize
                 && !is_due(view, task)
-                && obstacles(view, task, None).is_empty()
+                && obstacles(view, task, &[]).is_empty()
             {
                 (predecessor, present) = (None, present + 1);
             }
-            let obstacles = obstacles(view, task, predecessor);
+            let holders = heir::awaited_by(view, task);
+            let obstacles =
+                obstacles(view, task, &Vec::from_iter(holders.iter().copied().chain(predecessor)));
             let is_passing = |reason: &Reason| {
                 inventory.is_any_stopping && matches!(reason, Reason::Volume(_, Obstacle::Writer(_)))
             };
             let is_deployed = task.deployment() == Some(self.primary.id) && !self.primary.trouble.halted;
             // Once its predecessor is stopping, a prepared task is the quickest way back, whatever was deployed since.
             let is_needed = wanted > 0
-                && (is_deployed || (task.is_prepared() && is_due(view, task)))
+                && (is_deployed || (is_ready(view, task) && is_due(view, task)))
                 && predecessor.is_none_or(|it| !current.contains(&it.id));
             let has_slot = started.len() < slots as usize;
             if !is_needed
@@ -100,7 +156,7 @@ impl<'a> Planner<'a, '_> {
                 continue;
             }
             wanted -= 1;
-            if predecessor.is_none() && obstacles.is_empty() && has_slot {
+            if predecessor.is_none() && holders.is_empty() && obstacles.is_empty() && has_slot {
                 started.push(task.clone());
             }
         }

@@ -101,7 +101,9 @@ pub(super) fn name_as_promised(view: &State, service: &ServiceKey, tasks: &mut [
         kept_room::leaving(entry).iter().filter_map(|id| view.task(*id)).any(|task| !task.is_stopped())
     });
     for task in tasks {
-        if let Some(at) = promises.iter().position(|entry| entry.host == task.instance) {
+        // An heir that stands by has its id already.
+        let own = promises.iter().position(|entry| entry.task == task.id);
+        if let Some(at) = own.or_else(|| promises.iter().position(|entry| entry.host == task.instance)) {
             task.id = promises.remove(at).task;
         }
     }

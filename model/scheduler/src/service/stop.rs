@@ -4,27 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use berth_types::core::id::TaskId;
 use berth_types::ecs::capacity_provider::Distribution;
-use berth_types::ecs::interruption;
-use berth_types::ecs::task::{StopCode, Task};
+use berth_types::ecs::task::StopCode;
 
 use super::health::Readiness;
 use super::inventory::{Disposition, Inventory, LiveTask};
-use super::{Planner, push_unhealthy_stops};
-use crate::deployment::Counts;
+use super::{Planner, events, push_stops_with, push_unhealthy_stops};
 use crate::scale_in::Order;
 
 impl<'a> Planner<'a, '_> {
     /// Stops the tasks that are replaced, surplus or of no use. Returns whether there were any. `blocked` new tasks wait
     /// below the ceiling, and `unplaced` ones for room.
-    pub(super) fn stop_surplus(
-        &mut self,
-        inventory: &Inventory<'a>,
-        counts: &Counts,
-        blocked: u32,
-        unplaced: u32,
-    ) -> bool {
+    pub(super) fn stop_surplus(&mut self, inventory: &Inventory<'a>, blocked: u32, unplaced: u32) -> bool {
         // Nothing can stand in for an exclusive task, so even an unhealthy one runs until its replacement is prepared.
-        let mut stops = counts.stops(if inventory.bounds.is_exclusive { 0 } else { blocked + unplaced });
+        let mut stops =
+            inventory.counts().stops(if inventory.bounds.is_exclusive { 0 } else { blocked + unplaced });
         if self.keeps_old_tasks() {
             stops.old_healthy = stops.old_healthy.min(blocked);
         }
@@ -55,16 +48,32 @@ impl<'a> Planner<'a, '_> {
     }
 
     pub(super) fn stop(&mut self, inventory: &Inventory<'a>, chosen: Vec<TaskId>) {
-        let failing = inventory.live.iter().filter(|it| it.disposition == Disposition::Unhealthy);
-        let failing: BTreeSet<TaskId> = failing.map(|it| it.task.id).collect();
-        let (unhealthy, chosen): (Vec<TaskId>, Vec<TaskId>) =
-            chosen.into_iter().partition(|id| failing.contains(id));
-        let (interrupted, chosen): (Vec<TaskId>, Vec<TaskId>) =
-            chosen.into_iter().partition(|id| inventory.interrupted.contains(id));
-        let interrupted: Vec<&Task> =
-            interrupted.iter().filter_map(|id| self.view.task(*id)).map(AsRef::as_ref).collect();
-        self.plan.stop(self.view, &interrupted, StopCode::SpotInterruption, interruption::REASON);
-        self.stop_replaced(inventory, &chosen);
+        let chosen = BTreeSet::from_iter(chosen);
+        let scaling = events::scaling_reason(self.primary.id);
+        let mut by_reason: BTreeMap<&str, (StopCode, Vec<TaskId>)> = BTreeMap::new();
+        let mut unhealthy = Vec::new();
+        let live = BTreeMap::from_iter(
+            inventory
+                .live
+                .iter()
+                .filter(|live| chosen.contains(&live.task.id))
+                .map(|live| (live.task.id, live)),
+        );
+        for id in chosen.iter().copied() {
+            let live = live.get(&id);
+            if live.is_some_and(|live| live.disposition == Disposition::Unhealthy) {
+                unhealthy.push(id);
+                continue;
+            }
+            let departure = live.and_then(|live| live.departure.as_ref());
+            let code = departure
+                .map_or(StopCode::ServiceSchedulerInitiated, |departure| departure.cause.stop_code());
+            let reason = departure.and_then(|departure| departure.reason.as_deref()).unwrap_or(&scaling);
+            by_reason.entry(reason).or_insert((code, Vec::new())).1.push(id);
+        }
+        for (reason, (code, tasks)) in by_reason {
+            push_stops_with(&mut self.plan, self.service, &tasks, code, reason);
+        }
         push_unhealthy_stops(&mut self.plan, self.view, self.service, &unhealthy);
     }
 
@@ -121,7 +130,7 @@ impl<'a> Planner<'a, '_> {
     }
 
     /// Returns whether the task has scale-in protection, which keeps scale-in and deployments from stopping it. A task
-    /// that fails its health check or is on a DRAINING instance is not protected.
+    /// that fails its health check is not protected, and `departure` has already decided for one that is to leave.
     pub(super) fn is_protected(&self, live_task: &LiveTask<'_>) -> bool {
         let may_be = matches!(live_task.disposition, Disposition::Current | Disposition::Old);
         may_be && self.view.protected_until(live_task.task.id, self.now).is_some()

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_state::ecs::view::quarantine;
 use berth_types::core::id::TaskId;
 use berth_types::ecs::service::NewEvent;
 use berth_types::ecs::task::Task;
@@ -14,9 +13,10 @@ use berth_types::ecs::task::Task;
 use super::health::Readiness;
 use super::inventory::{Disposition, Inventory, LiveTask};
 use super::place::Shortfall;
-use super::standby::{can_prepare, stand_by};
+use super::standby::{Heirs, is_ready, stand_by};
 use super::{Planner, backoff};
 use crate::deployment::Starts;
+use crate::eligibility::can_prepare;
 
 /// The most old tasks for which one plan looks for a replacement's place. Each costs a pass over the hosts.
 const ATTEMPTS_PER_PLAN: usize = 200;
@@ -36,7 +36,7 @@ impl Allowance {
     fn after(self, task: &LiveTask<'_>) -> Option<Self> {
         let (healthy, serving) = match task.readiness {
             Readiness::Healthy => (1, 1),
-            Readiness::Warming => (0, 1),
+            Readiness::Warming => (0, task.task.is_running().into()),
             Readiness::Pending | Readiness::Unhealthy => (0, 0),
         };
         Some(Self {
@@ -71,10 +71,14 @@ impl<'a> Planner<'a, '_> {
 
         let outgoing = self.outgoing(inventory);
         let healthy = counts.current_healthy + counts.old_healthy + counts.draining_healthy;
-        let serving =
-            healthy + outgoing.iter().filter(|it| it.readiness == Readiness::Warming).count() as u32;
+        let serving = healthy
+            + outgoing
+                .iter()
+                .filter(|old| old.readiness == Readiness::Warming && old.task.is_running())
+                .count() as u32;
+        let is_old_starting = outgoing.iter().any(|old| old.task.is_pending());
         // Old tasks that never become healthy must not block their own fix.
-        let is_deadlocked = !is_moving && counts.occupied >= counts.max_running;
+        let is_deadlocked = !is_moving && !is_old_starting && counts.occupied >= counts.max_running;
         let mut allowance = Allowance {
             healthy: healthy.saturating_sub(counts.min_healthy),
             serving: serving.saturating_sub(counts.min_healthy).max(is_deadlocked.into()),
@@ -87,7 +91,7 @@ impl<'a> Planner<'a, '_> {
                 (None, _) => unprepared.push(old),
                 (Some(successor), Some(rest)) => {
                     allowance = rest;
-                    stops.extend(successor.is_prepared().then_some(old.task.id));
+                    stops.extend(is_ready(self.view, successor).then_some(old.task.id));
                 }
                 (Some(_), None) => {}
             }
@@ -111,13 +115,10 @@ impl<'a> Planner<'a, '_> {
 
     /// Returns the tasks that are to be replaced, in scale-in order.
     fn outgoing<'i>(&mut self, inventory: &'i Inventory<'a>) -> Vec<&'i LiveTask<'a>> {
-        let (view, service) = (self.view, self.service);
-        // A quarantine gives up rather than stop a task that the service needs, whatever the service's minimum.
-        let is_outgoing = |it: &&LiveTask<'_>| {
-            it.disposition != Disposition::Current
-                && it.readiness != Readiness::Pending
-                && !(it.disposition == Disposition::Draining
-                    && quarantine::is_replaced(view, service, it.task))
+        let is_outgoing = |live: &&LiveTask<'_>| {
+            let starts_first = live.disposition == Disposition::Draining
+                && live.cause().is_some_and(|cause| !cause.may_stop_first());
+            live.disposition != Disposition::Current && live.readiness != Readiness::Pending && !starts_first
         };
         let by_id: BTreeMap<TaskId, _> =
             inventory.live.iter().filter(is_outgoing).map(|it| (it.task.id, it)).collect();
@@ -141,6 +142,7 @@ impl<'a> Planner<'a, '_> {
         let (launching, leaving, needs) =
             (self.launching(), inventory.not_staying(), definition.facts.requirements());
         let (mut standbys, mut stops, was_refused) = (Vec::new(), Vec::new(), shortfall.unplaced > 0);
+        let mut heirs = Heirs::new(self.view, self.service, self.policy);
         old.truncate(ATTEMPTS_PER_PLAN);
         shortfall.is_known = true;
         let count = count.min(old.len() as u32).saturating_sub(inventory.waiting().count() as u32);
@@ -155,9 +157,22 @@ impl<'a> Planner<'a, '_> {
             let (mut refusals, wanted) = (None, demand.new.len());
             old.retain(|old| {
                 let Some(rest) = allowance.after(old).filter(|_| !demand.new.is_empty()) else { return true };
-                let placed =
-                    placer.decide_after(old.task, &needs).map_err(|refused| refusals = Some(refused));
-                let Ok((instance, decision)) = placed else { return true };
+                let (instance, decision) = match placer.decide_after(old.task, &needs) {
+                    Ok(place) => place,
+                    Err(refused) => {
+                        let Some(heir) =
+                            demand.new.last().and_then(|task| heirs.stand_by(task, Some(old.task)))
+                        else {
+                            refusals = Some(refused);
+                            return true;
+                        };
+                        allowance = rest;
+                        demand.new.pop();
+                        standbys.push(heir);
+                        stops.extend(demand.waiting.pop().map(|queued| queued.id));
+                        return false;
+                    }
+                };
                 allowance = rest;
                 match demand.new.pop().filter(|_| can_prepare(self.view, self.policy, instance)) {
                     Some(mut task) => {

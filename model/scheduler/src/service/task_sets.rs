@@ -11,6 +11,7 @@ use berth_types::ecs::service::{DeploymentBounds, DeploymentStatus, NewEvent, Se
 use berth_types::ecs::task::DesiredStatus;
 
 use super::inventory::Inventory;
+use super::pass::Progress;
 use super::{Plan, Planner, Policy, events, push_stops};
 
 /// Plans the next changes to all task sets of an ACTIVE service.
@@ -113,7 +114,7 @@ impl Planner<'_, '_> {
         if self.plan_rollout(&census, &census.counts()) {
             return false;
         }
-        let (texts, steps, _) = self.start_and_stop_tasks(&census);
+        let Progress { events: texts, steps, .. } = self.start_and_stop_tasks(&census);
         let is_new = |event: &NewEvent| events::is_new(self.service, self.primary, self.now, event.message());
         let events: Vec<NewEvent> = texts.into_iter().filter(is_new).collect();
         let is_stable = self.plan.has_no_commands() && census.is_converged(self.service.desired_count);

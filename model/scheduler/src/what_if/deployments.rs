@@ -6,9 +6,9 @@ use std::sync::Arc;
 use berth_state::command::Command;
 use berth_state::ecs::view::kept_room;
 use berth_types::core::id::{ClusterName, ServiceKey, TaskId};
-use berth_types::ecs::command::{RecordPlacementFailure, StopTasks, TaskReport};
+use berth_types::ecs::command::{RecordPlacementFailure, TaskReport};
 use berth_types::ecs::service::{Service, ServiceStatus};
-use berth_types::ecs::task::{Observed, StopCode, TaskStatus};
+use berth_types::ecs::task::{Health, Observed, TaskStatus};
 
 use crate::eligibility::bounds;
 use crate::placement::Rejections;
@@ -63,8 +63,7 @@ fn start_first_task(trial: &mut Trial, service: &Arc<Service>) -> bool {
 /// Ends tasks, and frees the room that their service would keep.
 fn end(trial: &mut Trial, service: &ServiceKey, tasks: impl Iterator<Item = TaskId>) {
     for id in tasks {
-        let (code, reason) = (StopCode::ServiceSchedulerInitiated, String::new());
-        trial.apply(&Command::StopTasks(StopTasks { service: None, tasks: vec![id], code, reason }));
+        trial.stop(vec![id]);
         report(trial, id, TaskStatus::Stopped);
         trial.apply(&Command::WithdrawRoom(service.clone(), id));
     }
@@ -72,8 +71,15 @@ fn end(trial: &mut Trial, service: &ServiceKey, tasks: impl Iterator<Item = Task
 
 pub(super) fn report(trial: &mut Trial, id: TaskId, last_status: TaskStatus) {
     let Some(task) = trial.state.task(id) else { return };
-    let observed =
-        Observed { last_status, report_version: task.observed.report_version + 1, ..task.observed.clone() };
+    let is_checked =
+        trial.state.task_definition(&task.definition).is_some_and(|known| known.facts.has_health_check());
+    let health = if is_checked { Health::Healthy } else { Health::Unknown };
+    let observed = Observed {
+        last_status,
+        health,
+        report_version: task.observed.report_version + 1,
+        ..task.observed.clone()
+    };
     trial.apply(&Command::ReportTasks {
         instance: task.instance,
         reports: vec![TaskReport { task: id, observed }],

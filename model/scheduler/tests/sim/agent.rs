@@ -16,6 +16,7 @@ use berth_types::ecs::task::{
 };
 
 const SLOW_PULL: Duration = Duration::from_secs(30);
+const LATE_LISTEN: Duration = Duration::from_secs(20);
 
 /// The simulated behaviour of the tasks of a task definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub(crate) enum Behaviour {
     Exits(i32),
     /// Healthy, but a host's first pull of the image takes [`SLOW_PULL`].
     SlowPull,
+    /// Runs at once, but answers only after [`LATE_LISTEN`].
+    ListensLate,
     /// Runs for this many seconds.
     Job(u64),
 }
@@ -58,6 +61,7 @@ pub(crate) struct LocalTask {
     /// Whether the task is only being prepared.
     pub(crate) is_standby: bool,
     is_checked: bool,
+    pulled_at: Timestamp,
     /// When the task next changes status spontaneously, if it will.
     next_at: Option<Timestamp>,
     /// Whether the task has a change that has not been reported yet.
@@ -113,7 +117,7 @@ impl Agent {
         seeded_rng: &mut SeededRng,
     ) {
         for task in state.tasks_on(self.offer.id).filter(|task| task.is_on_manifest()) {
-            let should_run = task.desired == DesiredStatus::Running;
+            let should_run = task.desired_for_agent() == DesiredStatus::Running;
             let local = self.tasks.entry(task.id).or_insert_with(|| {
                 let facts = state.task_definition(&task.definition).map(|definition| &definition.facts);
                 let behaviour = match (task.awaited_by(), fates.get(&task.definition)) {
@@ -136,6 +140,7 @@ impl Agent {
                     definition: task.definition.clone(),
                     memory_mib: task.needs.memory_mib,
                     behaviour,
+                    pulled_at,
                     is_checked: facts.is_some_and(|facts| facts.has_health_check()),
                     next_at: Some(pulled_at.plus(Duration::from_millis(200 + seeded_rng.below(2500)))),
                     is_unreported: false,
@@ -191,6 +196,15 @@ impl Agent {
 // === impl LocalTask ===
 
 impl LocalTask {
+    pub(crate) fn has_image(&self, now: Timestamp) -> bool {
+        self.behaviour != Behaviour::FailsToStart && self.pulled_at <= now
+    }
+
+    pub(crate) fn answers(&self, now: Timestamp) -> bool {
+        let delay = if self.behaviour == Behaviour::ListensLate { LATE_LISTEN } else { Duration::ZERO };
+        self.observed.started_at.is_some_and(|at| now.since(at) >= delay)
+    }
+
     fn change(&mut self, change: impl FnOnce(&mut Observed)) {
         change(&mut self.observed);
         self.observed.report_version += 1;
@@ -235,6 +249,7 @@ impl LocalTask {
                     Behaviour::Crashes => after(500 + seeded_rng.below(8000)),
                     Behaviour::Exits(_) => after(200 + seeded_rng.below(2000)),
                     Behaviour::Job(seconds) => after(1000 * seconds),
+                    Behaviour::ListensLate if self.is_checked => Some(now.plus(LATE_LISTEN)),
                     _ if self.is_checked => after(1000 + seeded_rng.below(2000)),
                     _ => None,
                 };
@@ -251,7 +266,10 @@ impl LocalTask {
             (TaskStatus::Running, Behaviour::NeverHealthy) if self.is_checked => {
                 self.change(|observed| observed.health = Health::Unhealthy);
             }
-            (TaskStatus::Running, Behaviour::Healthy | Behaviour::SlowStart) if self.is_checked => {
+            (
+                TaskStatus::Running,
+                Behaviour::Healthy | Behaviour::SlowStart | Behaviour::SlowPull | Behaviour::ListensLate,
+            ) if self.is_checked => {
                 self.change(|observed| observed.health = Health::Healthy);
             }
             (TaskStatus::Running | TaskStatus::Stopping, _) => self.stop(now),

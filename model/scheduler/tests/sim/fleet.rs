@@ -25,6 +25,8 @@ pub(crate) type Setting = fn(&mut Service, &mut TaskDefinition);
 
 pub(crate) const PLAIN: Setting = |_, _| {};
 
+pub(crate) const CHECKED: Setting = |_, definition| definition.facts.containers[0].health_check = true;
+
 pub(crate) const WITH_VOLUME: Setting = |service, definition| {
     let name = service.key.name.to_string();
     definition.facts.volumes.push(Claim { source: Source::Docker(name.clone()), name, is_writable: true });
@@ -177,7 +179,7 @@ impl World {
 /// Three hosts of 4 GiB. The first runs `shop0`, and the others run `others` services of 512 MiB.
 pub(crate) fn shop_beside(others: u32, priority: i32, setting: Setting) -> World {
     let mut world = World::with_hosts(1, &[4096; 3]);
-    world.launch("shop", 1, 2560, 0, PLAIN);
+    world.launch("shop", 1, 2560, 0, CHECKED);
     for host in [2, 3] {
         let pinned = |id: u128| if id == host { None } else { Some(InstanceId::new(id)) };
         let away: Vec<_> =

@@ -10,7 +10,6 @@
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 mod agent;
 mod availability;
@@ -20,20 +19,26 @@ mod codedeploy_commands;
 mod faults;
 mod fleet;
 mod full_fleet;
+mod giving_way;
 mod load_balancers;
+mod operations;
 mod oracle;
 mod queue;
 mod recorded;
+mod rivals;
 mod room;
 mod scaling_commands;
+mod stops;
 mod what_if;
 mod world;
 
 use full_fleet::FullFleet;
+use rivals::{Reached, Rivals};
 use world::World;
 
 const DEFAULT_SEEDS: u64 = 200;
 const DEFAULT_FULL_FLEETS: u64 = 24;
+const DEFAULT_RIVALRIES: u64 = 12;
 
 fn seeds(default: u64) -> Range<u64> {
     let requested =
@@ -68,11 +73,34 @@ fn services_stay_up_on_a_full_fleet() {
     });
 }
 
+#[test]
+#[expect(clippy::print_stdout, reason = "the counts show what the seeds have reached")]
+fn nothing_stops_in_vain() {
+    let counts = for_each_seed(DEFAULT_RIVALRIES, |seed| {
+        let (violations, reached) = Rivals::new(seed).run();
+        assert!(violations.is_empty(), "seed {seed}: {violations:#?}");
+        reached
+    });
+    let mut reached = Reached::new();
+    for (what, count) in counts.into_iter().flatten() {
+        *reached.entry(what).or_default() += count;
+    }
+    println!("reached: {reached:#?}");
+    // A few seeds that are run to reproduce a failure cannot reach everything.
+    if seeds(DEFAULT_RIVALRIES).count() as u64 >= DEFAULT_RIVALRIES {
+        let actions = rivals::ACTIONS.map(|action| format!("{action:?}"));
+        let causes = stops::CAUSES.map(|cause| format!("stop: {cause:?}"));
+        for required in actions.into_iter().chain(causes) {
+            assert!(reached.contains_key(&required), "no seed has reached {required}");
+        }
+    }
+}
+
 /// These seeds once left room unused: for a daemon's deployment, a larger revision or a standby task. The others kept a
-/// database on a missing image, and gave a standby task's room away.
+/// database on a missing image, gave a standby task's room away, and forgot which revision a database had run.
 #[test]
 fn services_stay_up_in_rare_cases() {
-    for seed in [1053, 1803, 2245, 2535, 3058] {
+    for seed in [1053, 1803, 2245, 2535, 3058, 3775, 5140] {
         assert_eq!(FullFleet::new(seed).run(), Default::default(), "seed {seed}");
     }
 }
@@ -87,20 +115,26 @@ fn the_oracles_detect_stops_without_preparation() {
     assert!((0..5).any(is_found));
 }
 
-fn for_each_seed(default: u64, run: fn(u64)) {
+/// Runs every seed, also after a failure, and returns the results.
+fn for_each_seed<T: Send>(default: u64, run: fn(u64) -> T) -> Vec<T> {
     // Each run is single-threaded and independent of the others, so seeds can run in parallel.
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let failed = AtomicU64::new(u64::MAX);
-    std::thread::scope(|scope| {
-        for first in 0..threads {
-            let (mut seeds, failed) = (seeds(default).skip(first).step_by(threads), &failed);
-            let fails = |seed: &u64| catch_unwind(AssertUnwindSafe(|| run(*seed))).is_err();
-            scope.spawn(move || seeds.find(fails).map(|seed| failed.fetch_min(seed, Ordering::Relaxed)));
-        }
+    let run_share = |first: usize| {
+        let share = seeds(default).skip(first).step_by(threads);
+        Vec::from_iter(share.map(|seed| catch_unwind(AssertUnwindSafe(|| run(seed))).map_err(|_| seed)))
+    };
+    let results: Vec<_> = std::thread::scope(|scope| {
+        let shares = Vec::from_iter((0..threads).map(|first| scope.spawn(move || run_share(first))));
+        shares.into_iter().flat_map(|share| share.join().expect("panics are caught")).collect()
     });
-    let seed = failed.into_inner();
-    let next = seed.saturating_add(1);
-    assert!(seed == u64::MAX, "reproduce with: BERTH_SEEDS={seed}..{next} cargo test --workspace --test sim");
+    let failed = Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()));
+    if let Some(seed) = failed.iter().min() {
+        let next = *seed + 1;
+        panic!(
+            "{failed:?} failed; reproduce with: BERTH_SEEDS={seed}..{next} cargo test --workspace --test sim"
+        );
+    }
+    results.into_iter().flatten().collect()
 }
 
 #[test]

@@ -6,7 +6,9 @@ use berth_state::fixture;
 use berth_state::state::{State, invariant};
 use berth_types::core::id::ServiceKey;
 use berth_types::core::time::Timestamp;
+use berth_types::ecs::boot::Phase;
 use berth_types::ecs::capacity_provider::ATTRIBUTE;
+use berth_types::ecs::interruption::is_task_interrupted;
 use berth_types::ecs::service::{Rollout, Service, ServiceStatus};
 use berth_types::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
 
@@ -62,7 +64,8 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
         "{key}: {occupied} of {ceiling}, {plan:?}"
     );
 
-    let stopped: Vec<_> = plan.commands.iter().filter_map(stops).flatten().collect();
+    let mut stopped: Vec<_> = plan.commands.iter().filter_map(stops).flatten().collect();
+    stopped.retain(|id| !state.task(*id).is_some_and(|task| is_past_deadline(state, task, now)));
     let healthy: Vec<&&Task> =
         tasks.iter().filter(|task| is_healthy(state, service, task, now, policy)).collect();
     let left = healthy.iter().filter(|task| !stopped.contains(&task.id)).count();
@@ -79,6 +82,15 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
             "{id} is lost, and its deployment is not over"
         );
     }
+}
+
+/// Returns whether a task's host cannot wait any longer for its replacement.
+fn is_past_deadline(state: &State, task: &Task, now: Timestamp) -> bool {
+    state.instance(task.instance).is_some_and(|host| {
+        host.drain.as_ref().and_then(|drain| drain.deadline).is_some_and(|at| at <= now)
+            || host.boot.has_reached(Phase::Stopping)
+            || is_task_interrupted(task, host)
+    })
 }
 
 /// Asserts that a daemon's plan starts tasks only on instances that accept tasks and have no pending or running task of

@@ -16,7 +16,7 @@ use berth_types::ecs::priority;
 use berth_types::ecs::task::Queueing;
 
 use crate::agent::Behaviour;
-use crate::fleet::{PLAIN, Setting, WITH_VOLUME, shop_beside};
+use crate::fleet::{CHECKED, PLAIN, Setting, WITH_VOLUME, shop_beside};
 use crate::world::World;
 
 /// Returns the stop reasons that name the shop's newest task.
@@ -208,7 +208,7 @@ fn a_flapping_host_causes_a_bounded_number_of_moves() {
 
 fn after_drains(reboots: bool) -> World {
     let mut world = World::with_hosts(1, &[8192; 3]);
-    world.launch("app", 18, 512, 0, PLAIN);
+    world.launch("app", 18, 512, 0, CHECKED);
     assert_eq!(world.spread(""), [6, 6, 6]);
     for host in 1..=3 {
         world.mark(host, InstanceStatus::Draining);

@@ -23,6 +23,9 @@ use crate::oracle;
 /// The amount by which the simulated clock advances in each step.
 const TICK: Duration = Duration::from_millis(500);
 
+/// How long a controller waits for a heartbeat before it calls the host silent.
+const LIVENESS_WINDOW: Duration = Duration::from_secs(3);
+
 /// The duration of the fault phase.
 const FAULT_PHASE: Duration = Duration::from_secs(120);
 
@@ -59,6 +62,7 @@ pub(crate) struct World {
     pub(crate) drops_recovery: bool,
     /// Whether hosts and services have capacity providers.
     pub(crate) has_providers: bool,
+    pub(crate) with_open_connections: BTreeSet<ServiceKey>,
     rebalance_at: Timestamp,
     /// When the queue planner is next due to run.
     pub(crate) queue_at: Option<Timestamp>,
@@ -105,6 +109,7 @@ impl World {
             drops_wakes: false,
             drops_recovery: false,
             has_providers: seed % 4 == 2,
+            with_open_connections: BTreeSet::new(),
             checked: None,
             check_interval_ms: 2000,
             rebalance_at: START,
@@ -165,7 +170,7 @@ impl World {
         applied.reply
     }
 
-    fn wake(&mut self, key: ServiceKey, at: Timestamp) {
+    pub(crate) fn wake(&mut self, key: ServiceKey, at: Timestamp) {
         let wake = self.wakes.entry(key).or_insert(at);
         *wake = at.min(*wake);
     }
@@ -174,6 +179,8 @@ impl World {
         self.now = self.now.plus(TICK);
         self.step_agents();
         self.plan_instances();
+        self.plan_reboots();
+        self.plan_connections();
         self.plan_services();
         self.plan_queue();
         if self.reap_at <= self.now {
@@ -182,7 +189,10 @@ impl World {
             self.reap_at = self.now.plus(Duration::from_secs(5));
         }
         self.rebalance();
-        for command in berth_scheduler::drain::plan(&self.state, self.now).commands {
+        let mut plan = berth_scheduler::drain::plan(&self.state, self.now);
+        plan.merge(berth_scheduler::interruption::plan(&self.state, self.now));
+        plan.merge(berth_scheduler::service::quarantine::plan(&self.state, self.now));
+        for command in plan.commands {
             // Like a service planner's command, a drain command may be stale and get rejected.
             let _ = self.propose(command);
         }
@@ -276,6 +286,14 @@ impl World {
             );
         }
         assert!(silent.len() < connected.len() || plan.has_no_commands(), "all are silent: {plan:?}");
+        if plan.has_no_commands() {
+            let overdue = silences.into_iter().filter(|(_, silence)| *silence > LIVENESS_WINDOW).collect();
+            plan.commands.extend(berth_planners::ecs::instance::plan_silence(
+                &self.state,
+                &overdue,
+                &self.policy,
+            ));
+        }
         plan.commands.into_iter().for_each(|command| self.must_apply(command));
     }
 

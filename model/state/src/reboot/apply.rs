@@ -1,11 +1,13 @@
 //! Applies the commands of reboots.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use berth_types::ecs::boot::Cause;
+use berth_types::ecs::boot::{Cause, Phase};
 use berth_types::reboot::{Action, Command};
 
 use crate::apply::{APPLIED, Context, gone};
+use crate::change::Change;
 use crate::command::Reply;
 
 pub(crate) fn apply(context: &mut Context<'_>, Command { host: id, action }: &Command) -> Reply {
@@ -47,6 +49,10 @@ pub(crate) fn apply(context: &mut Context<'_>, Command { host: id, action }: &Co
         context.instance_changed(*id, cluster.clone(), offers_more);
         context.wake_services_on(*id);
         context.wake_daemons(&cluster);
+    }
+    if to.as_ref().is_some_and(|reboot| reboot.phase == Phase::Stopping) {
+        let services = BTreeSet::from_iter(context.state.tasks_on(*id).filter_map(|task| task.service()));
+        services.into_iter().for_each(|key| context.changed(Change::Service(key)));
     }
     if failure.is_some() {
         context.announce_maintenance("REBOOT_FAILED", &message);

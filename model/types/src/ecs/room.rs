@@ -15,6 +15,9 @@ pub const LEVEL: u32 = 28;
 /// The feature level of promised room.
 pub const PROMISE_LEVEL: u32 = 29;
 
+/// The feature level from which a task gives way only to an heir that stands by, and priorities have a ceiling.
+pub const HEIR_LEVEL: u32 = 35;
+
 /// The attribute of instances whose agent can prepare a task without starting it.
 pub const STANDBY_CAPABILITY: &str = "berth.capability.standby";
 
@@ -37,7 +40,14 @@ pub struct Promise {
     pub leaving: Vec<TaskId>,
 }
 
-/// Promises room to a task, and moves or stops the tasks that hold it. A command that is out of date changes nothing but
+/// The task that is to get the room of another one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heir {
+    pub service: ServiceKey,
+    pub task: TaskId,
+}
+
+/// Promises room to a task, and asks the tasks that hold it to leave. A command that is out of date changes nothing but
 /// is not rejected, because it may share its log entry with the loss of a host.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MakeRoom {
@@ -45,6 +55,7 @@ pub struct MakeRoom {
     pub kept: KeptRoom,
     /// Starts the replacements of the tasks that move.
     pub moves: Vec<StartTasks>,
+    /// Empty from [`HEIR_LEVEL`], like the next two fields. The planners of the leaving tasks then stop them.
     pub stops: Vec<StopTasks>,
     /// Queued copies of the jobs that stop.
     pub reruns: Vec<Task>,

@@ -1,6 +1,5 @@
 //! Tests that quarantine removes tasks with findings, and never takes their service down.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_proto::admin::v1 as admin;
@@ -15,7 +14,7 @@ use berth_types::ecs::task::DesiredStatus;
 use berth_types::elbv2::TaskTargetStatus;
 use berth_validation::ecs::{quarantine as validate, task_endpoint};
 
-use super::super::quarantine::{expire, plan};
+use super::super::quarantine::{expire, plan, plan_service};
 use super::{World, percent};
 
 /// Brings the service up, turns quarantine on, and reports a finding in the task that it returns.
@@ -34,7 +33,8 @@ fn report(world: &mut World, id: TaskId, severity: u8) {
 
 fn planned(world: &World) -> Vec<Command> {
     let (state, now) = (&world.machine.state, world.machine.now);
-    [plan(state, &BTreeMap::new(), now, &world.policy).commands, expire(state, now).commands].concat()
+    let own = plan_service(state, world.service(), now, &world.policy);
+    [own.commands, plan(state, now).commands, expire(state, now).commands].concat()
 }
 
 fn respond(world: &mut World) {
@@ -197,9 +197,10 @@ fn a_scale_in_and_a_quarantine_that_race_leave_a_task() {
 
 #[test]
 fn a_task_on_a_silent_host_is_no_survivor() {
-    let (world, id) = begin(World::new(2));
-    let silent = BTreeMap::from([(world.wanted()[1].instance, Duration::from_secs(4))]);
-    let commands = plan(&world.machine.state, &silent, world.machine.now, &world.policy).commands;
+    let (mut world, id) = begin(World::new(2));
+    let silent = vec![(world.wanted()[1].instance, true)];
+    world.machine.must_apply(Command::SetSilent(silent));
+    let commands = planned(&world);
     assert_eq!(commands, [Command::Quarantine(Step::Replace(id))]);
 }
 

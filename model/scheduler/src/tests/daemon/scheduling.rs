@@ -163,3 +163,22 @@ fn a_rollback_restores_every_setting_and_a_deleted_definition() {
     let daemon = world.daemon();
     assert!(world.view().daemons().settings(&daemon.key, daemon.deployments[0].id).unwrap().is_critical);
 }
+
+#[test]
+fn a_service_returns_to_its_room_although_a_critical_daemon_finds_none() {
+    let mut world = World::new(&["a"]);
+    world.machine.must_apply(berth_state::command::Command::RaiseLevel(berth_state::level::SUPPORTED));
+    let web = fixture::definition("web", 1, 100, 950);
+    world.machine.define(&web);
+    world.machine.create(&fixture::service("web", 1, &web.key));
+    world.run(10);
+    world.create(json!({})).unwrap();
+    world.run(10);
+    let first = world.view().tasks_of(&fixture::service_key("web")).next().unwrap().id;
+    world.machine.end(first);
+    world.run(10);
+    assert_eq!(
+        world.view().tasks_of(&fixture::service_key("web")).filter(|task| !task.is_stopped()).count(),
+        1
+    );
+}

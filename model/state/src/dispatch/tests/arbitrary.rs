@@ -68,10 +68,8 @@ pub(super) fn command(state: &Installation, now: Timestamp, seeded_rng: &mut See
         }),
         69 => Command::DeregisterInstance { id: instance_id(seeded_rng), force: seeded_rng.percent(50) },
         70 => Command::EndAgent(instance_id(seeded_rng)),
-        71 if seeded_rng.percent(50) => {
-            Command::SetSilent(vec![(instance_id(seeded_rng), seeded_rng.percent(50))])
-        }
-        71..=72 => {
+        71 => Command::SetSilent(vec![(instance_id(seeded_rng), seeded_rng.percent(50))]),
+        72 => {
             Command::SetInstanceConnected { id: instance_id(seeded_rng), connected: seeded_rng.percent(50) }
         }
         73..=74 => Command::PutAttributes(vec![

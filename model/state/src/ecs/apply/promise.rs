@@ -1,17 +1,19 @@
-//! Promises room to tasks that are not placed yet, in the log entry that makes other tasks leave it (ADR 100).
+//! Promises room to tasks that are not placed yet, in the log entry that asks other tasks to leave it (ADR 100).
+
+use std::sync::Arc;
 
 use berth_types::core::id::{ServiceKey, TaskId};
 use berth_types::core::limits::TASKS_PER_COMMAND;
 use berth_types::ecs::resource::fits;
-use berth_types::ecs::room::{MakeRoom, purpose};
+use berth_types::ecs::room::{HEIR_LEVEL, Heir, MakeRoom, purpose};
 use berth_types::ecs::task::DesiredStatus;
 
 use super::{service, task};
 use crate::apply::{APPLIED, Context, UNCHANGED};
 use crate::change::Change;
 use crate::command::Reply;
-use crate::ecs::view::kept_room;
 use crate::ecs::view::placement::obstacles;
+use crate::ecs::view::{heir, kept_room};
 use crate::state::State;
 
 pub(crate) fn make(context: &mut Context<'_>, command: &MakeRoom) -> Reply {
@@ -30,22 +32,20 @@ pub(crate) fn make(context: &mut Context<'_>, command: &MakeRoom) -> Reply {
     }
     context.state.kept_room.entry(key.clone()).or_default().push_back(kept.clone());
     context.changed(Change::Service(key.clone()));
-    let announce = |context: &mut Context<'_>, verb: &str, id: TaskId| {
-        let Some(owner) = context.state.task(id).map(|task| task.service()) else { return };
-        let of = owner.as_ref().map(|it| format!(" of (service {})", it.name)).unwrap_or_default();
-        let message = format!("(task {id}){of} is being {verb} {}.", purpose(key, kept.task));
-        owner.iter().chain([key]).for_each(|it| service::record_event(context, it, &message));
-    };
+    let heir = Arc::new(Heir { service: key.clone(), task: kept.task });
+    if context.shared.level >= HEIR_LEVEL {
+        leaving.iter().for_each(|id| ask_to_leave(context, *id, &heir));
+    }
     for start in &command.moves {
         start
             .tasks
             .iter()
             .filter_map(|it| it.scheduling.replaces)
-            .for_each(|id| announce(context, "moved", id));
+            .for_each(|id| announce(context, "moved", id, &heir));
         task::start(context, start)?;
     }
     for stop in &command.stops {
-        stop.tasks.iter().for_each(|id| announce(context, "stopped", *id));
+        stop.tasks.iter().for_each(|id| announce(context, "stopped", *id, &heir));
         task::stop(context, stop)?;
         if let Some((owner, _)) = &stop.service {
             context.service_mut(owner)?.steady = false;
@@ -53,6 +53,38 @@ pub(crate) fn make(context: &mut Context<'_>, command: &MakeRoom) -> Reply {
     }
     command.reruns.iter().for_each(|job| task::enqueue(context, job));
     APPLIED
+}
+
+/// Tells both services that a task which is about to be stopped gives way to its heir, if it does.
+pub(super) fn announce_stop(context: &mut Context<'_>, id: TaskId) {
+    let Some(task) = context.state.task(id).filter(|task| heir::is_displaced(context.state, task)).cloned()
+    else {
+        return;
+    };
+    if let Some(heir) = &task.scheduling.heir {
+        announce(context, "stopped", id, heir);
+    }
+    if let Some(owner) = task.service().and_then(|key| context.service_mut(&key).ok()) {
+        owner.steady = false;
+    }
+}
+
+fn announce(context: &mut Context<'_>, verb: &str, id: TaskId, heir: &Heir) {
+    let Some(owner) = context.state.task(id).map(|task| task.service()) else { return };
+    let of = owner.as_ref().map(|key| format!(" of (service {})", key.name)).unwrap_or_default();
+    let message = format!("(task {id}){of} is being {verb} {}.", purpose(&heir.service, heir.task));
+    owner.iter().chain([&heir.service]).for_each(|key| service::record_event(context, key, &message));
+}
+
+/// A task that already leaves for an earlier promise keeps that heir.
+fn ask_to_leave(context: &mut Context<'_>, id: TaskId, heir: &Arc<Heir>) {
+    let state = &mut *context.state;
+    let is_free = state.task(id).is_some_and(|task| !task.is_stopped() && heir::of(state, task).is_none());
+    let Some(task) = state.tasks.get_mut(&id).filter(|_| is_free) else { return };
+    Arc::make_mut(task).scheduling.heir = Some(Arc::clone(heir));
+    if let Some(owner) = task.service() {
+        context.changed(Change::Service(owner));
+    }
 }
 
 pub(crate) fn withdraw(context: &mut Context<'_>, service: &ServiceKey, task: TaskId) -> Reply {
@@ -88,7 +120,7 @@ fn is_current(state: &State, command: &MakeRoom) -> bool {
                     task.service().as_ref() == start.service.as_ref().map(|(key, _)| key)
                         && task.scheduling.queue.is_none()
                         && task.scheduling.replaces.as_ref().is_some_and(is_wanted)
-                        && obstacles(state, task, None).is_empty()
+                        && obstacles(state, task, &[]).is_empty()
                 })
         })
         && state.instance(kept.host).zip(kept.promise.as_ref()).is_some_and(|(host, promise)| {

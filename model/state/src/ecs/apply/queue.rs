@@ -57,7 +57,7 @@ pub(crate) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
     let mut refused = Vec::new();
     for placing in &place.placings {
         let Some(task) = placed(context, placing) else { continue };
-        let reasons = obstacles(context.state, &task, None);
+        let reasons = obstacles(context.state, &task, &[]);
         if reasons.is_empty() {
             context.state.remove_task(task.id);
             if task.scheduling.is_standby {

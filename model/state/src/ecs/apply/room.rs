@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use berth_types::core::id::{InstanceId, ServiceKey};
 use berth_types::ecs::resource::fits;
-use berth_types::ecs::room::{KeptRoom, LEVEL};
+use berth_types::ecs::room::{HEIR_LEVEL, KeptRoom, LEVEL};
 use berth_types::ecs::task::{DesiredStatus, Task, TaskStatus};
 
 use crate::apply::Context;
 use crate::change::Change;
+use crate::ecs::view::heir;
 use crate::ecs::view::kept_room::{self, has_predecessor, missing_tasks};
 use crate::state::State;
 
@@ -41,7 +42,13 @@ pub(super) fn keep(context: &mut Context<'_>, task: &Task) {
     let Some(key) = task.service() else { return };
     let mut room = task.needs.clone();
     if task.scheduling.is_standby {
+        let awaits_room =
+            context.shared.level >= HEIR_LEVEL && !heir::awaited_by(context.state, task).is_empty();
         if let Some(entries) = context.state.kept_room.get_mut(&key) {
+            if let Some(promised) = entries.iter_mut().find(|entry| awaits_room && entry.task == task.id) {
+                promised.room = room;
+                return;
+            }
             entries.retain(|entry| entry.promise.is_none() || entry.task != task.id);
         }
     } else {
@@ -103,7 +110,9 @@ pub(crate) fn trim(context: &mut Context<'_>) {
             .filter(|task| task.is_standing_by())
             .filter_map(|task| task.scheduling.predecessor)
             .collect();
-        let promised = entries.iter().filter(|entry| entry.promise.is_some()).count();
+        let is_open =
+            |entry: &KeptRoom| entry.promise.is_some() && !kept_room::has_standby(context.state, entry);
+        let promised = entries.iter().filter(|entry| is_open(entry)).count();
         let mut surplus = if promised == 0 {
             0
         } else {
@@ -115,7 +124,9 @@ pub(crate) fn trim(context: &mut Context<'_>) {
             let is_vacant = !succeeded.contains(&entry.task)
                 && !task
                     .is_some_and(|task| task.scheduling.is_standby && has_predecessor(context.state, task));
-            let stays = if entry.promise.is_some() {
+            let stays = if entry.promise.is_some() && kept_room::has_standby(context.state, &entry) {
+                is_standing_by
+            } else if entry.promise.is_some() {
                 surplus.checked_sub(1).inspect(|rest| surplus = *rest).is_none()
             } else if is_standing_by {
                 true

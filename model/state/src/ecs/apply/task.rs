@@ -5,20 +5,23 @@ use std::sync::Arc;
 use berth_types::core::error::{ApiError, Exception};
 use berth_types::core::id::{ClusterName, InstanceId, TaskId};
 use berth_types::core::limits::TASKS_PER_COMMAND;
+use berth_types::ecs::boot::Phase;
 use berth_types::ecs::capacity_provider::is_custom;
 use berth_types::ecs::command::{StartTasks, StopTasks, TaskNote, TaskProtection};
 use berth_types::ecs::limits::{QUEUED_TASKS, TASK_NOTE_BYTES, TASKS_PER_EVENT};
 use berth_types::ecs::placement::rejection::Reason;
 use berth_types::ecs::quota::Usage;
 use berth_types::ecs::resource::Requirements;
+use berth_types::ecs::room::HEIR_LEVEL;
 use berth_types::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
 
-use super::{quarantine, rollout, room, service};
+use super::{promise, quarantine, rollout, room, service};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::command::{Outcome, RejectedTask, Rejection, Reply};
 use crate::ec2::view::{network, vpc};
 use crate::ecs::view::capacity_provider::rules_of;
 use crate::ecs::view::fit::Conditions;
+use crate::ecs::view::heir;
 use crate::ecs::view::placement::obstacles_under;
 use crate::state::{EndedResource, State};
 
@@ -114,8 +117,12 @@ fn start_batch(
         if context.state.tasks.contains_key(&task.id) {
             continue;
         }
-        let leaving = task.scheduling.predecessor.and_then(|id| context.state.task(id)).map(AsRef::as_ref);
-        let reasons = obstacles_under(context.state, task, leaving, conditions.as_ref());
+        let predecessor = task.scheduling.predecessor.and_then(|id| context.state.task(id));
+        let mut leaving = Vec::from_iter(predecessor.map(AsRef::as_ref));
+        if task.scheduling.is_standby && context.shared.level >= HEIR_LEVEL {
+            leaving.extend(heir::awaited_by(context.state, task));
+        }
+        let reasons = obstacles_under(context.state, task, &leaving, conditions.as_ref());
         if reasons.is_empty() {
             started.push(task.id);
             if let Some(conditions) = &mut conditions {
@@ -214,6 +221,7 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
         if context.state.task(*id).filter(stops).is_none() {
             continue;
         }
+        promise::announce_stop(context, *id);
         let reason = quarantine::on_stop(context, *id).unwrap_or_else(|| Arc::clone(&reason));
         let Some(task) = context.state.tasks.get_mut(id) else { continue };
         let task = Arc::make_mut(task);
@@ -245,7 +253,15 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
 }
 
 pub(crate) fn require_running(context: &Context<'_>, tasks: &[TaskId]) -> Reply {
-    match tasks.iter().find(|id| !context.state.task(**id).is_some_and(|task| task.is_running())) {
+    let state = &*context.state;
+    // A reboot decides on the stops of its host's tasks a moment before their planners make them.
+    let is_about_to_stop = |task: &Task| {
+        context.shared.level >= HEIR_LEVEL
+            && state.instance(task.instance).is_some_and(|host| host.boot.has_reached(Phase::Stopping))
+    };
+    let keeps_running =
+        |id: TaskId| state.task(id).is_some_and(|task| task.is_running() && !is_about_to_stop(task));
+    match tasks.iter().find(|id| !keeps_running(**id)) {
         Some(id) => Err(gone("running task", id)),
         None => UNCHANGED,
     }

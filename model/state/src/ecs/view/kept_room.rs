@@ -11,6 +11,7 @@ use berth_types::ecs::task::{DesiredStatus, Task};
 
 use crate::ecs::view::capacity_provider::is_pinned;
 use crate::ecs::view::fit::Conditions;
+use crate::ecs::view::heir;
 use crate::state::State;
 
 /// Free room on a host that is kept for one task of a service.
@@ -67,7 +68,9 @@ fn deduct_leaving<'a: 'b, 'b>(view: &State, all: impl Iterator<Item = &'b mut Ke
     waiting.sort_by_key(|kept| (kept.entry.promise.as_ref().map(|it| it.at), leaving(kept.entry).len()));
     let mut unassigned: BTreeMap<TaskId, Requirements> = BTreeMap::new();
     for kept in waiting {
-        for task in leaving(kept.entry).iter().filter_map(|id| view.task(*id)) {
+        let tasks = leaving(kept.entry).iter().filter_map(|id| view.task(*id));
+        // A task on another host leaves only for the sake of the quota.
+        for task in tasks.filter(|task| task.instance == kept.entry.host) {
             let held = unassigned.entry(task.id).or_insert_with(|| task.held.clone());
             (kept.room, *held) = (kept.room.minus(held), held.minus(&kept.room));
         }
@@ -86,11 +89,13 @@ pub fn taken_after(view: &State, host: &ContainerInstance, also_leaving: &[TaskI
         gone.extend(leaving(kept.entry));
         if kept.entry.promise.is_some() {
             taken.add(&kept.entry.room);
+            gone.extend(kept.standby.and_then(|id| view.task(id)?.scheduling.predecessor.as_ref()));
         } else if !also_leaving.contains(&kept.entry.task) {
             taken.add(&kept.room);
         }
     }
-    gone.into_iter().filter_map(|id| view.task(*id)).for_each(|task| taken.subtract(&task.held));
+    let gone = gone.into_iter().filter_map(|id| view.task(*id));
+    gone.filter(|task| task.instance == host.id).for_each(|task| taken.subtract(&task.held));
     taken
 }
 
@@ -100,20 +105,29 @@ pub fn promised(view: &State) -> impl Iterator<Item = (&ServiceKey, &KeptRoom)> 
     all.filter(|(_, entry)| entry.promise.is_some())
 }
 
+/// Returns the room that is promised to a service, and for which no task stands by yet.
 pub fn promised_to<'a>(view: &'a State, key: &ServiceKey) -> impl Iterator<Item = &'a KeptRoom> + use<'a> {
-    view.kept_room.get(key).into_iter().flatten().filter(|entry| entry.promise.is_some())
+    let entries = view.kept_room.get(key).into_iter().flatten();
+    entries.filter(|entry| entry.promise.is_some() && !has_standby(view, entry))
+}
+
+pub(crate) fn has_standby(view: &State, entry: &KeptRoom) -> bool {
+    view.task(entry.task).is_some_and(|task| task.scheduling.is_standby)
 }
 
 /// Returns the service and the task for which a task leaves its room.
-pub fn heir_of(view: &State, task: TaskId) -> Option<(&ServiceKey, TaskId)> {
+pub(crate) fn heir_of(view: &State, task: TaskId) -> Option<(&ServiceKey, TaskId)> {
     promised(view).find(|(_, entry)| leaving(entry).contains(&task)).map(|(key, entry)| (key, entry.task))
 }
 
 /// Counts the tasks of a service to which room may be promised.
-pub(crate) fn unplaced_tasks(view: &State, key: &ServiceKey) -> usize {
+pub fn unplaced_tasks(view: &State, key: &ServiceKey) -> usize {
     let Some(service) = view.service(key) else { return 0 };
     let refused = service.refused.as_ref().map_or(0, |it| it.unplaced.min(service.desired_count));
-    let is_active = |task: &&Task| view.instance(task.instance).is_some_and(|host| host.drain.is_none());
+    let is_active = |task: &&Task| {
+        view.instance(task.instance).is_some_and(|host| host.drain.is_none())
+            && !heir::is_displaced(view, task)
+    };
     (service.desired_count as usize)
         .saturating_sub(staying_tasks(view, key).filter(is_active).count())
         .max(refused as usize)

@@ -15,8 +15,8 @@ use crate::ecs::view::fit::{Conditions, Images, InstanceLoad};
 use crate::ecs::view::{fargate, gpu, kept_room};
 use crate::state::State;
 
-/// Returns the reasons why a task cannot start on its instance, even after `leaving` has stopped.
-pub fn obstacles(state: &State, task: &Task, leaving: Option<&Task>) -> Vec<Reason> {
+/// Returns the reasons why a task cannot start on its instance, even after the `leaving` tasks have stopped.
+pub fn obstacles(state: &State, task: &Task, leaving: &[&Task]) -> Vec<Reason> {
     let rules = rules_of(task, state);
     let service = task.service().and_then(|key| state.service(&key)).map(AsRef::as_ref);
     let conditions = state.task_definition(&task.definition).map(|known| {
@@ -34,7 +34,7 @@ pub fn obstacles(state: &State, task: &Task, leaving: Option<&Task>) -> Vec<Reas
 pub(crate) fn obstacles_under(
     state: &State,
     task: &Task,
-    leaving: Option<&Task>,
+    leaving: &[&Task],
     conditions: Option<&Conditions<'_>>,
 ) -> Vec<Reason> {
     let lender = task.scheduling.decision.as_ref().and_then(|decision| decision.lender.as_ref());
@@ -44,7 +44,7 @@ pub(crate) fn obstacles_under(
     let same_group = |other: &&Arc<Task>| {
         !other.is_stopped()
             && !other.scheduling.is_standby
-            && leaving.is_none_or(|it| it.id != other.id)
+            && leaving.iter().all(|gone| gone.id != other.id)
             && other.group == task.group
             && other.cluster == task.cluster
     };
@@ -59,7 +59,7 @@ pub(crate) fn obstacles_under(
             reserved.add(&kept.room);
         }
     }
-    if let Some(leaving) = leaving.filter(|it| state.is_counted(it)) {
+    for leaving in leaving.iter().filter(|gone| state.is_counted(gone)) {
         budget.used.remove_task(&leaving.needs);
         if leaving.instance == instance.id {
             reserved.subtract(&leaving.held);

@@ -8,6 +8,7 @@ use crate::core::id::{InstanceId, TaskId};
 use crate::core::time::Timestamp;
 use crate::ec2::network::Interface;
 use crate::ecs::placement::{Decision, PlacementRules};
+use crate::ecs::room::Heir;
 use crate::volume::Attachment;
 
 /// The inputs of a task's placement, and its results other than the chosen instance.
@@ -52,6 +53,9 @@ pub struct Scheduling {
     /// The lasting host name of a volume's writer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_name: Option<Arc<str>>,
+    /// The task for which this one was last asked to leave its room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heir: Option<Arc<Heir>>,
 }
 
 /// A host's failure to start a queued task. The task never returns to that host, whose agent knows it as stopped.
