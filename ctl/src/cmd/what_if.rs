@@ -43,14 +43,27 @@ pub(crate) struct WhatIf {
     check: bool,
 }
 
+/// Asks what a drain of these instances would do.
+pub(crate) async fn ask_about_drain(session: &Session, ids: &[String]) -> Result<WhatIfResponse, Failure> {
+    send(
+        session,
+        WhatIfRequest { container_instances: ids.to_vec(), drain: true, ..WhatIfRequest::default() },
+    )
+    .await
+}
+
 /// Asks what would happen without these instances and this zone, either of which may be empty.
-pub(crate) async fn ask(session: &Session, ids: &[String], zone: &str) -> Result<WhatIfResponse, Failure> {
+async fn ask(session: &Session, ids: &[String], zone: &str) -> Result<WhatIfResponse, Failure> {
     let request = WhatIfRequest {
-        cluster: session.cluster.clone(),
         container_instances: ids.to_vec(),
         availability_zone: zone.to_owned(),
         ..WhatIfRequest::default()
     };
+    send(session, request).await
+}
+
+async fn send(session: &Session, request: WhatIfRequest) -> Result<WhatIfResponse, Failure> {
+    let request = WhatIfRequest { cluster: session.cluster.clone(), ..request };
     session.client.call(request).await.map_err(|failure| {
         if failure.is("UnknownOperationException") || failure.message.ends_with("Unimplemented") {
             return Failure::rejected("the controllers are too old to say what the loss of a host would do")
@@ -69,7 +82,7 @@ pub(crate) fn show(context: &Context, answer: &WhatIfResponse) -> Result<(), Fai
 /// Warns of what a drain would cost. It is silent without an answer, because a drain must also work with older
 /// controllers and with keys that may not ask.
 pub(crate) async fn warn_of_drain(context: &Context, session: &Session, ids: &[String]) {
-    if let Ok(Ok(answer)) = tokio::time::timeout(WARNING_TIMEOUT, ask(session, ids, "")).await {
+    if let Ok(Ok(answer)) = tokio::time::timeout(WARNING_TIMEOUT, ask_about_drain(session, ids)).await {
         for warning in view::drain_warnings(&answer) {
             context.output.prompt(&format!("warning: {warning}"));
         }

@@ -1,6 +1,7 @@
 //! Answers "what if?" with the planner that will decide when it happens, on a copy of the state (ADR 100).
 //!
-//! The answer is that planner's first pass. Later passes can only add tasks, so "does not survive" may be too careful.
+//! A service counts as safe only if that planner's first pass finds room for it, so "does not survive" may be too careful.
+//! Later passes are played through only to find the services that they would stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,11 @@ use crate::room::{Need, Step, Trial};
 
 mod cure;
 mod deployments;
+mod later;
 pub mod risk;
+mod standstill;
+
+use standstill::Standstill;
 
 /// The memory that tasks use now, in MiB.
 pub type Usage = BTreeMap<TaskId, u32>;
@@ -34,13 +39,15 @@ pub fn answer(
     usage: &Usage,
     now: Timestamp,
 ) -> pb::WhatIfResponse {
-    let trial = run(Trial::new(view, now, view.revision().into()), cluster, question);
-    let forecast = Forecast { view, cluster, trial: &trial };
-    let (shortfalls, overloads) = (forecast.shortfalls(), forecast.overloads(usage));
-    let mut without = match question {
-        Question::Without(hosts) => hosts.iter().map(|id| forecast.host(*id)).collect(),
-        Question::Deployments(_) => Vec::new(),
+    let standstill = Standstill::of(view, question);
+    let start = Trial::new(view, now, view.revision().into());
+    let trial = match standstill {
+        Some(standstill) => standstill.play(start, question),
+        None => later::add_stops(run(start, cluster, question)),
     };
+    let forecast = Forecast { view, cluster, trial: &trial, standstill };
+    let (shortfalls, overloads) = (forecast.shortfalls(), forecast.overloads(usage));
+    let mut without = Vec::from_iter(question.hosts().into_iter().flatten().map(|id| forecast.host(*id)));
     without.sort_by(|one, other| one.host_name.cmp(&other.host_name));
     let subject = match without.as_slice() {
         [] => "With these deployments".to_owned(),
@@ -55,23 +62,31 @@ pub fn answer(
     );
     let needs_machine = trial.steps.iter().any(|step| step.action == Action::NewMachine);
     let condition = if needs_machine { ", once a capacity provider has added machines" } else { "" };
+    let survives = consequence.is_none();
+    let summary = match (standstill, consequence) {
+        (Some(standstill), consequence) => format!("{subject}, {}", standstill.summary(consequence)),
+        (None, Some(consequence)) => format!("{subject}, {consequence}."),
+        (None, None) => format!("{subject}, every service gets all its tasks{condition}."),
+    };
     pb::WhatIfResponse {
-        survives: consequence.is_none(),
-        summary: format!(
-            "{subject}, {}.",
-            consequence.unwrap_or_else(|| format!("every service gets all its tasks{condition}"))
-        ),
+        survives,
+        summary,
+        loses_quorum: standstill == Some(Standstill::NoQuorum),
         steps: trial.steps.iter().map(|step| forecast.step(step)).collect(),
-        cure: cure::smallest_host(view, cluster, question, &trial),
+        cure: if standstill.is_some() { None } else { cure::smallest_host(view, cluster, question, &trial) },
         without,
         shortfalls,
         overloads,
     }
 }
 
-fn run(trial: Trial, cluster: &ClusterName, question: &Question) -> Trial {
+fn run(mut trial: Trial, cluster: &ClusterName, question: &Question) -> Trial {
     match question {
-        Question::Without(hosts) => trial.lose(hosts, usize::MAX),
+        Question::Without(hosts) | Question::WithoutQuorum(hosts) => trial.lose(hosts, usize::MAX),
+        Question::Drain(hosts) => {
+            trial.is_drain = true;
+            trial.lose(hosts, usize::MAX)
+        }
         Question::Deployments(services) => deployments::complete(trial, cluster, services),
     }
 }
@@ -146,6 +161,7 @@ struct Forecast<'a> {
     view: &'a State,
     cluster: &'a ClusterName,
     trial: &'a Trial,
+    standstill: Option<Standstill>,
 }
 
 // === impl Forecast ===
@@ -155,7 +171,11 @@ impl Forecast<'_> {
         let mut unmet: Vec<_> = self.trial.unmet.iter().collect();
         unmet.sort_by_key(|need| (-need.priority(), &need.service.key));
         let shortfall = |needs: &[&Need]| {
-            let (service, (cause, detail)) = (&needs[0].service, diagnose(self.trial, needs[0]));
+            let service = &needs[0].service;
+            let (cause, detail) = match self.standstill {
+                Some(standstill) => standstill.diagnose(service),
+                None => diagnose(self.trial, needs[0]),
+            };
             pb::Shortfall {
                 service: self.service(Some(&service.key)),
                 priority: needs[0].priority(),

@@ -4,7 +4,7 @@ use berth_process::compute;
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::forecasts_server::Forecasts;
 use berth_scheduler::what_if::{Usage, answer};
-use berth_validation::scheduling::what_if::question;
+use berth_validation::scheduling::what_if::{Question, loses_quorum, question};
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
@@ -18,6 +18,14 @@ impl Forecasts for Handlers {
         note_cluster(request.cluster());
         let view = shared.linearized_view(region.as_ref()).await?;
         let (cluster, question) = question(&request, &view).map_err(Error::from)?;
+        let controllers = shared.parts.membership.controllers().await.map_err(Error::from)?;
+        let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let question = match question {
+            Question::Without(hosts) if loses_quorum(&view, &controllers, &own_name, &hosts) => {
+                Question::WithoutQuorum(hosts)
+            }
+            other => other,
+        };
         let (usage, now) = (memory_in_use(shared).await?, shared.now());
         Ok(Response::new(
             compute::run_for_request(move || answer(&view, &cluster, &question, &usage, now)).await,

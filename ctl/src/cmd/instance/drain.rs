@@ -73,7 +73,7 @@ impl Drain {
             volumes => volumes?,
         };
         if self.dry_run {
-            what_if::show(context, &what_if::ask(session, &ids, "").await?)?;
+            what_if::show(context, &what_if::ask_about_drain(session, &ids).await?)?;
             self.explain_dry_run(context, &volumes);
             return Ok(());
         }

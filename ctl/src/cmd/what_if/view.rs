@@ -148,6 +148,8 @@ fn cause(cause: ShortfallCause) -> &'static str {
         ShortfallCause::Constraint => "constraint",
         ShortfallCause::Quota => "quota",
         ShortfallCause::Deployment => "deployment",
+        ShortfallCause::Quorum => "quorum",
+        ShortfallCause::Partition => "partition",
         ShortfallCause::Unspecified => "other",
     }
 }

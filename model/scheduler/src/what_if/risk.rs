@@ -48,7 +48,7 @@ pub fn indispensable_hosts(
         let mut trial = Trial::new(view, now, view.revision().into()).lose(&[host.id].into(), usize::MAX);
         // A service that waits for room even now has a condition of its own.
         trial.unmet.retain(|need| need.priority() >= 0 && need.service.refused.is_none());
-        let forecast = Forecast { view, cluster: &host.cluster, trial: &trial };
+        let forecast = Forecast { view, cluster: &host.cluster, trial: &trial, standstill: None };
         let mut shortfalls = forecast.shortfalls();
         shortfalls.retain(|it| matches!(it.cause(), Cause::Room | Cause::Priority));
         work += trial.work + trial.steps.len();

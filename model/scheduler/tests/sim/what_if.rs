@@ -1,7 +1,5 @@
 //! Asks "what if?", and then lets it happen.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-
 use berth_proto::scheduler::v1::{HostSize, ShortfallCause as Cause};
 use berth_scheduler::what_if::{Usage, risk};
 use berth_state::fixture::service_key;
@@ -10,20 +8,33 @@ use berth_types::ecs::placement::{Constraint, PackField, Strategy};
 use berth_types::ecs::priority;
 use berth_validation::scheduling::what_if::Question;
 
-use crate::fleet::{DAEMON, PLAIN, Setting, WITH_VOLUME, shop_beside};
+use crate::fleet::{CHECKED, DAEMON, PLAIN, Setting, WITH_VOLUME, shop_beside};
 use crate::world::World;
 
 const DISTINCT: Setting = |service, _| service.placement.constraints.push(Constraint::DistinctInstance);
 
-/// Fills three to six hosts so far that the loss of one is a close call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loss {
+    Host,
+    Zone,
+}
+
+/// Fills a few hosts so far that the loss of one is a close call.
 fn random_fleet(seed: u64) -> World {
+    fleet_that_loses(seed, Loss::Host)
+}
+
+fn fleet_that_loses(seed: u64, loss: Loss) -> World {
     let mut world = World::with_hosts(seed, &[]);
-    let sizes: Vec<u32> = (0..3 + world.rng.below(4)).map(|_| *world.rng.pick(&[4096, 4096, 6144])).collect();
+    let more_hosts = if loss == Loss::Zone { 2 + world.rng.below(5) } else { world.rng.below(4) };
+    let sizes: Vec<u32> = (0..3 + more_hosts).map(|_| *world.rng.pick(&[4096, 4096, 6144])).collect();
     sizes.iter().for_each(|memory_mib| world.join(4096, *memory_mib));
     if world.rng.percent(30) {
         world.declare("logs", [0, 64, 128], 0, DAEMON);
     }
-    let target = (sizes.iter().sum::<u32>() - 4096) * (65 + world.rng.small(35)) / 100;
+    let total: u32 = sizes.iter().sum();
+    let left = if loss == Loss::Zone { total * 2 / 3 } else { total - 4096 };
+    let target = left * (65 + world.rng.small(35)) / 100;
     for number in 10..50 {
         let rng = &mut world.rng;
         let size = [
@@ -37,6 +48,7 @@ fn random_fleet(seed: u64) -> World {
             3..=5 => |service, _| service.bounds.maximum_percent = 100,
             6 => |service, _| service.placement.strategy.push(Strategy::Binpack(PackField::Memory)),
             7 => |service, _| service.placement.strategy.push(Strategy::Random),
+            8..=15 => CHECKED,
             _ => PLAIN,
         };
         let (name, priority) = (format!("s{number}"), *rng.pick(&[-100, 0, 0, 0, 10]));
@@ -54,17 +66,20 @@ fn random_fleet(seed: u64) -> World {
 }
 
 /// Returns whether the fleet was said to survive, and whether it did. Fails if some service does worse than was said.
-fn ask_and_kill(mut world: World) -> Result<(bool, bool), String> {
+fn ask_and_kill(mut world: World, loss: Loss) -> Result<(bool, bool), String> {
     let before = world.tasks_ever();
     world.pass(20);
     assert_eq!(world.tasks_ever(), before, "an unchanging fleet has moved a task");
     let host = 1 + u128::from(world.rng.below(world.agents.len() as u64));
-    let answer = world.without(host);
+    let zone = world.agents[&InstanceId::new(host)].offer.zone();
+    let hosts = if loss == Loss::Zone { world.hosts_in(zone) } else { vec![host] };
+    let answer =
+        world.ask(&Question::Without(hosts.iter().copied().map(InstanceId::new).collect()), &Usage::new());
     let services: Vec<_> = world.state.services().filter(|it| !it.is_daemon()).cloned().collect();
     let counts =
         |world: &World| Vec::from_iter(services.iter().map(|it| world.running(it.key.name.as_str())));
     let had = counts(&world);
-    world.cut_power(host, 10_000);
+    hosts.into_iter().for_each(|host| world.cut_power(host, 10_000));
     let (left, top) = (counts(&world), services.iter().map(|it| priority::of_service(it)).max());
     for _ in 0..60 {
         world.pass(2);
@@ -73,11 +88,9 @@ fn ask_and_kill(mut world: World) -> Result<(bool, bool), String> {
         }
     }
     let survived = counts(&world).iter().zip(&had).all(|(has, had)| has >= had);
-    // Later passes for a service that lacks tasks may stop those below it.
-    let highest_short = answer.shortfalls.first().map(|it| it.priority);
     for ((service, had), has) in services.iter().zip(had).zip(counts(&world)) {
         let is_named = answer.shortfalls.iter().any(|it| it.service == service.key.name.as_str());
-        if has < had && !is_named && Some(priority::of_service(service)) >= highest_short {
+        if has < had && !is_named {
             return Err(format!(
                 "{} has {has} of {had} tasks: {answer:#?}\n{:#?}",
                 service.key, service.events
@@ -89,14 +102,23 @@ fn ask_and_kill(mut world: World) -> Result<(bool, bool), String> {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "docs/reference/performance.md quotes these counts")]
 fn survives_is_never_wrong() {
-    static COUNTS: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
-    crate::for_each_seed(50, |seed| {
-        let (said, survived) = ask_and_kill(random_fleet(seed)).unwrap_or_else(|error| panic!("{error}"));
-        COUNTS[usize::from(said) + usize::from(survived)].fetch_add(1, Relaxed);
-    });
-    let [failed, too_careful, survived] = COUNTS.each_ref().map(|count| count.load(Relaxed));
+    report(&crate::for_each_seed(40, |seed| forecast_and_outcome(seed, Loss::Host)));
+}
+
+#[test]
+fn survives_is_never_wrong_for_a_zone() {
+    report(&crate::for_each_seed(20, |seed| forecast_and_outcome(seed, Loss::Zone)));
+}
+
+fn forecast_and_outcome(seed: u64, loss: Loss) -> (bool, bool) {
+    ask_and_kill(fleet_that_loses(seed, loss), loss).unwrap_or_else(|error| panic!("seed {seed}: {error}"))
+}
+
+#[expect(clippy::print_stdout, reason = "docs/reference/performance.md quotes these counts")]
+fn report(results: &[(bool, bool)]) {
+    let [failed, too_careful, survived] = [(false, false), (false, true), (true, true)]
+        .map(|kind| results.iter().filter(|result| **result == kind).count());
     println!(
         "survived as foretold: {survived}; failed as foretold: {failed}; survived against the forecast: {too_careful}"
     );
@@ -108,7 +130,7 @@ fn the_oracle_detects_services_that_race_for_room() {
     assert!((0..200).any(|seed| {
         let mut world = random_fleet(seed);
         world.drops_recovery = true;
-        ask_and_kill(world).is_err()
+        ask_and_kill(world, Loss::Host).is_err()
     }));
 }
 
@@ -185,4 +207,21 @@ fn a_deployment_fits_if_and_only_if_that_was_foretold() {
         world.pass(60);
         assert_eq!((answer.survives, world.is_steady()), (fits, fits), "{answer:#?}");
     }
+}
+
+#[test]
+fn nothing_is_replaced_without_a_quorum_or_in_a_partition() {
+    let mut world = World::with_hosts(1, &[4096; 4]);
+    world.launch("app", 4, 512, 0, PLAIN);
+    let hosts = |count: u128| (1..=count).map(InstanceId::new).collect();
+    let answer = world.ask(&Question::WithoutQuorum(hosts(1)), &Usage::new());
+    assert_eq!(Vec::from_iter(answer.shortfalls.iter().map(|lack| lack.cause())), [Cause::Quorum]);
+    assert!(answer.loses_quorum && !answer.survives && answer.steps.is_empty(), "{answer:#?}");
+    assert!(world.ask(&Question::Drain(hosts(3)), &Usage::new()).survives);
+
+    let answer = world.ask(&Question::Without(hosts(3)), &Usage::new());
+    assert_eq!(Vec::from_iter(answer.shortfalls.iter().map(|lack| lack.cause())), [Cause::Partition; 3]);
+    (1..=3).for_each(|host| world.cut_power(host, 10_000));
+    world.pass(900);
+    assert_eq!(world.tasks_ever(), 4);
 }

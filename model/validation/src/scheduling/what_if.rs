@@ -1,20 +1,36 @@
 //! Validates WhatIf.
 
+use core::net::IpAddr;
 use std::collections::BTreeSet;
 
+use berth_proto::admin::v1::Controller;
 use berth_proto::scheduler::v1::WhatIfRequest;
 use berth_state::ecs::view::name;
 use berth_state::state::State;
 use berth_types::core::error::ApiError;
 use berth_types::core::id::{ClusterName, InstanceId, ServiceKey};
 use berth_types::core::limits::NAMES_PER_DESCRIBE;
-use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
 
 pub enum Question {
     /// What if these hosts were lost?
     Without(BTreeSet<InstanceId>),
+    /// The same, for hosts that take the controllers' quorum with them.
+    WithoutQuorum(BTreeSet<InstanceId>),
+    /// What if these hosts were drained?
+    Drain(BTreeSet<InstanceId>),
     /// Will the deployments of these services find room?
     Deployments(BTreeSet<ServiceKey>),
+}
+
+impl Question {
+    /// Returns the hosts that the question does without.
+    pub fn hosts(&self) -> Option<&BTreeSet<InstanceId>> {
+        match self {
+            Self::Without(hosts) | Self::WithoutQuorum(hosts) | Self::Drain(hosts) => Some(hosts),
+            Self::Deployments(_) => None,
+        }
+    }
 }
 
 pub fn question(request: &WhatIfRequest, view: &State) -> Result<(ClusterName, Question), ApiError> {
@@ -61,5 +77,84 @@ pub fn question(request: &WhatIfRequest, view: &State) -> Result<(ClusterName, Q
         }
         lost.extend(named.map(|host| host.id));
     }
-    Ok((cluster, Question::Without(lost)))
+    Ok((cluster, if request.drain { Question::Drain(lost) } else { Question::Without(lost) }))
+}
+
+/// Returns whether a majority of the voters would be down without these hosts. `own_name` is the host name of this machine,
+/// on which a controller with a loopback address runs.
+pub fn loses_quorum(
+    view: &State,
+    controllers: &[Controller],
+    own_name: &str,
+    lost: &BTreeSet<InstanceId>,
+) -> bool {
+    let is_lost = |controller: &Controller| {
+        let hosts = view.instances().filter(|host| host.status != InstanceStatus::Inactive);
+        let mut own = hosts.filter(|host| is_machine_of(host, controller, own_name)).peekable();
+        // Agents that share a machine are lost together, so a question about only one of them is not about the machine.
+        own.peek().is_some() && own.all(|host| lost.contains(&host.id))
+    };
+    let voters = || controllers.iter().filter(|controller| controller.voter);
+    let left = voters().filter(|voter| voter.reachable && !is_lost(voter)).count();
+    voters().any(is_lost) && 2 * left <= voters().count()
+}
+
+fn is_machine_of(host: &ContainerInstance, controller: &Controller, own_name: &str) -> bool {
+    let machine = controller.address.rsplit_once(':').unwrap_or_default().0;
+    let name = match machine.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) if address.is_loopback() => own_name,
+        Ok(address) => return host.address.map(IpAddr::V4) == Some(address) || host.host_name() == machine,
+        Err(_) if machine == "localhost" => own_name,
+        Err(_) => machine,
+    };
+    let is_short_for = |short: &str, long: &str| !short.is_empty() && long.split('.').next() == Some(short);
+    host.host_name() == name || is_short_for(host.host_name(), name) || is_short_for(name, host.host_name())
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::ecs::v1 as pb;
+    use berth_state::fixture::{Machine, instance};
+    use berth_types::core::wire::Wire;
+
+    use super::*;
+
+    #[test]
+    fn a_quorum_needs_a_majority_of_reachable_voters() {
+        let mut machine = Machine::new();
+        for (number, name) in (1..).zip(["a", "b", "c"]) {
+            let mut host = instance(number.into(), name, 1, 1);
+            host.spec = Wire::new(pb::ContainerInstance {
+                ec2_instance_id: Some(name.to_owned()),
+                ..Default::default()
+            });
+            host.address = Some([10, 0, 0, number].into());
+            machine.register(host);
+        }
+        // A controller whose address begins with `!` is unreachable.
+        for (addresses, lost, expected) in [
+            ("10.0.0.1:1", vec![1], true),
+            ("10.0.0.1:1", vec![2], false),
+            ("127.0.0.1:1", vec![3], true),
+            ("b.example.org:1", vec![2], true),
+            ("10.0.0.1:1 10.0.0.2:1 10.0.0.3:1", vec![1], false),
+            ("10.0.0.1:1 10.0.0.2:1 10.0.0.3:1", vec![1, 2], true),
+            ("10.0.0.1:1 10.0.0.2:1 !10.0.0.3:1", vec![1], true),
+            ("10.0.0.1:1 10.0.0.2:1 !10.0.0.3:1", vec![3], false),
+        ] {
+            let voter = |address: &str| Controller {
+                address: address.trim_start_matches('!').to_owned(),
+                voter: true,
+                reachable: !address.starts_with('!'),
+                ..Default::default()
+            };
+            let controllers = Vec::from_iter(addresses.split(' ').map(voter));
+            let hosts = lost.iter().copied().map(InstanceId::new).collect();
+            assert_eq!(
+                loses_quorum(&machine.state, &controllers, "c", &hosts),
+                expected,
+                "{addresses} {lost:?}"
+            );
+        }
+    }
 }
