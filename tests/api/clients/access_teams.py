@@ -4,8 +4,9 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 
-from access import TASKS, Caller, admin, allow, arn, denied, role, user
+from access import TASKS, Caller, admin, allow, arn, denied, document, role, user
 from berth import refused, until
 
 ecs = admin("ecs")
@@ -57,7 +58,9 @@ class Team:
             allow(["ecs:*", "berth:ReadLogs", "berth:OpenConduit", "ssm:StartSession"], ArnLike={"ecs:service": services}),
             allow(["ecs:DescribeTasks", "ecs:StopTask", "ecs:ExecuteCommand", "berth:ReadLogs", "berth:OpenConduit", "ssm:StartSession"],
                   ArnLike={"ecs:task-definition": arn("ecs", f"task-definition/{name}-*")}),
-            allow(["ecs:ListClusters", "ecs:DescribeClusters", "ecs:ListServices", "ecs:ListTasks"]),
+            allow(["ecs:ListClusters", "ecs:DescribeClusters", "ecs:ListServices", "ecs:ListTasks", "ecs:ListTaskDefinitions",
+                   "elasticloadbalancing:DescribeLoadBalancers", "application-autoscaling:DescribeScalableTargets",
+                   "application-autoscaling:DescribeScalingPolicies"]),
             allow("iam:PassRole", arn("iam", f"role/{name}-*")),
             allow("secretsmanager:*", secrets),
             allow("*", effect="Deny", Bool={"berth:host-access": "true"}),
@@ -115,6 +118,29 @@ for we, they in ((a, b), (b, a)):
     denied("explicit deny", own.register_task_definition, **box(job, volumes=[{"name": "etc", "host": {"sourcePath": "/etc"}}]))
     denied("explicit deny", own.register_task_definition, **box(job, volumes=volume(f"{we.name}-db") + volume(f"{they.name}-db")))
     own.register_task_definition(**box(job, volumes=volume(f"{we.name}-db")))
+
+# A team deploys its files, but a priority that would stop the other team's tasks takes a permission on the cluster.
+with tempfile.NamedTemporaryFile("w", suffix=".json") as manifest:
+    json.dump({"name": "a", "taskDefinitions": [box("a-batch")], "services": [{"serviceName": "a-batch", "taskDefinition": "a-batch", "desiredCount": 0}]}, manifest)
+    manifest.flush()
+    a.user.berth("apply", "-f", manifest.name, "--wait")
+own, batch = a.user("ecs"), arn("ecs", "service/default/a-batch")
+
+
+def priority(value):
+    return [{"key": "berth:priority", "value": str(value)}]
+
+
+denied("berth:RaisePriority", own.create_service, serviceName="a-high", taskDefinition="a-batch", desiredCount=0, tags=priority(1))
+denied("berth:RaisePriority", own.tag_resource, resourceArn=batch, tags=priority(1))
+a.user.berth_fails("berth:RaisePriority", "service", "update", "a-batch", "--priority", "1")
+ecs.tag_resource(resourceArn=batch, tags=priority(50))
+for kept_or_lower in (50, 20, -5, 0):
+    own.tag_resource(resourceArn=batch, tags=priority(kept_or_lower))
+admin("iam").put_user_policy(UserName="a", PolicyName="ceiling", PolicyDocument=document(
+    allow("berth:RaisePriority", arn("ecs", "cluster/default"), NumericLessThanEquals={"berth:priority": "10"})))
+own.tag_resource(resourceArn=batch, tags=priority(10))
+denied("berth:RaisePriority", own.tag_resource, resourceArn=batch, tags=priority(11))
 
 # Our execution role cannot fetch their secret.
 a.user("ecs").register_task_definition(**box("a-job", "true", secret=b.secret, executionRoleArn=a.execution_role))

@@ -5,6 +5,9 @@ use berth_proto::ecs::v1 as pb;
 use berth_state::ecs::view::name;
 use berth_state::state::State;
 use berth_types::core::arn::resource_part;
+use berth_types::core::id::ServiceKey;
+use berth_types::ecs::priority;
+use berth_types::ecs::service::ServiceStatus;
 use berth_validation::ecs::gateway;
 
 use crate::api::authorization::resources::{self, pairs};
@@ -177,6 +180,7 @@ fn tags(operations: &mut Operations) {
     declare!(operations, TagResourceRequest, |request, needs| {
         needs.request_tags(pairs(&request.tags));
         needs.on(tagged(request.resource_arn(), needs.view).unwrap_or_default());
+        raise_priority(&request.tags, tagged_service(request.resource_arn(), needs.view).as_ref(), needs);
     });
     declare!(operations, UntagResourceRequest, |request, needs| {
         needs.tag_keys(&request.tag_keys);
@@ -197,6 +201,32 @@ fn tag_new(resource: Resource, tags: &[pb::Tag], needs: &mut Needs<'_>) {
     if !tags.is_empty() {
         needs.request_tags(pairs(tags));
         needs.also("ecs:TagResource", resource.key("ecs:CreateAction", needs.operation()));
+    }
+}
+
+/// Requires the permission for a priority above the ceiling, if these tags give a service one. It is on the cluster, because
+/// the priority acts on all services there, and a team may well be allowed everything on its own.
+fn raise_priority(tags: &[pb::Tag], service: Option<&ServiceKey>, needs: &mut Needs<'_>) {
+    let Some(key) = service else { return };
+    let existing = needs.view.service(key).filter(|service| service.status == ServiceStatus::Active);
+    let before = existing.map_or(0, |service| priority::of_service(service));
+    let given = tags
+        .iter()
+        .filter(|tag| tag.key() == priority::TAG)
+        .filter_map(|tag| priority::from_tag(tag.value()));
+    if let Some(after) = given.max().filter(|after| priority::needs_permission(before, *after)) {
+        let cluster = resources::cluster(key.cluster.as_str(), needs.view);
+        needs.also(priority::RAISE_ACTION, cluster.key(priority::CONDITION_KEY, after.to_string()));
+    }
+}
+
+/// The service or daemon that the ARN of a tagging operation names.
+fn tagged_service(arn: &str, view: &State) -> Option<ServiceKey> {
+    let (kind, path) = arn.strip_prefix("arn:")?.splitn(5, ':').nth(4)?.split_once('/')?;
+    match kind {
+        "service" => resources::service_key(path.split('/').next()?, arn, view),
+        "daemon" => berth_state::ecs::view::daemon::key(arn, view),
+        _ => None,
     }
 }
 

@@ -81,6 +81,8 @@ kinds! {
         "correct what it waits for, or run `berth compose -p PROJECT cancel`";
     ReplicasShareHost: "replicas-share-host", "services", HOUR,
         "run `berth service rebalance SERVICE`, which moves a task or says why it cannot";
+    PriorityAboveCeiling: "priority-above-ceiling", "services", HOUR,
+        "run `berth service update SERVICE --priority 0`. To keep the priority, an administrator then sets it again";
     TaskWaiting: "task-waiting", "services", 15 * MINUTE,
         "correct what `berth task explain TASK` shows, or stop the task";
     HostDisk: "host-disk", "disks", 10 * MINUTE,

@@ -101,7 +101,7 @@ const SECRETS: &str = "secretsmanager:*Secret secretsmanager:*SecretValue secret
 const OPERATE: &str = "ecs:CreateCluster ecs:UpdateCluster* ecs:DeleteCluster ecs:ExecuteCommand \
     ecs:UpdateContainerInstancesState ecs:PutAttributes ecs:DeleteAttributes ssm:StartSession berth:OpenConduit \
     berth:DrainInstances berth:MoveVolume berth:ReleaseVolume berth:DeleteVolume berth:BackupVolume berth:RestoreVolume \
-    berth:CancelVolumeOperation berth:AcceptVolume";
+    berth:CancelVolumeOperation berth:AcceptVolume berth:RaisePriority";
 
 /// A preset role for an access key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

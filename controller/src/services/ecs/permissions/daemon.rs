@@ -9,7 +9,7 @@ use berth_state::state::State;
 use berth_types::core::id::ServiceKey;
 use berth_validation::ecs::daemon::definition::as_task_definition;
 
-use super::{create, providers, task};
+use super::{create, providers, raise_priority, task};
 use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, resources};
 
 pub(super) fn declare(operations: &mut Operations) {
@@ -27,7 +27,8 @@ pub(super) fn declare(operations: &mut Operations) {
         let cluster = name::cluster(request.cluster_arn.as_deref(), needs.view).ok();
         let key = cluster.and_then(|cluster| daemon::key_of(cluster.as_str(), request.daemon_name()));
         needs.in_cluster(request.cluster_arn());
-        create(key.map(|key| daemon_of(&key, needs.view)).unwrap_or_default(), &request.tags, needs);
+        create(key.as_ref().map(|key| daemon_of(key, needs.view)).unwrap_or_default(), &request.tags, needs);
+        raise_priority(&request.tags, key.as_ref(), needs);
         run(request.daemon_task_definition_arn(), &request.capacity_provider_arns, needs);
         needs.key("ecs:enable-execute-command", request.enable_execute_command());
         needs.key("ecs:enable-ecs-managed-tags", request.enable_ecs_managed_tags());

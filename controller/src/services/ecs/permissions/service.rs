@@ -11,7 +11,7 @@ use berth_types::ecs::service::ServiceStatus;
 use berth_types::ecs::task_definition::TaskDefinition;
 use berth_validation::ecs::{express_gateway_service as express, service_deployment};
 
-use super::{create, launch_keys, pairs};
+use super::{create, launch_keys, pairs, raise_priority};
 use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, resources};
 
 pub(super) fn declare(operations: &mut Operations) {
@@ -34,6 +34,7 @@ pub(super) fn declare(operations: &mut Operations) {
         );
         needs.run_definition(request.task_definition(), None);
         let key = resources::service_key(request.cluster(), request.service_name(), needs.view);
+        raise_priority(&with_priority(&request.tags, request.priority), key.as_ref(), needs);
         run_hooks(hooks(request.deployment_configuration.as_ref()), key.as_ref(), needs);
     });
     declare!(operations, UpdateServiceRequest, |request, needs| update(request, needs));
@@ -123,6 +124,7 @@ fn set_priority(given: Option<i32>, key: Option<&ServiceKey>, needs: &mut Needs<
     if let Some(key) = key.filter(|_| given.is_some()) {
         needs.request_tags(pairs(&with_priority(&[], given)));
         needs.also("ecs:TagResource", resources::service_of(key, needs.view));
+        raise_priority(&with_priority(&[], given), Some(key), needs);
     }
 }
 
@@ -213,6 +215,7 @@ fn express(operations: &mut Operations) {
             needs,
         );
         let key = resources::service_key(request.cluster(), name, needs.view);
+        raise_priority(&with_priority(&request.tags, request.priority), key.as_ref(), needs);
         needs.network_keys(Some(&express::network(request.network_configuration.as_ref(), needs.view)));
         run_hooks(&request.lifecycle_hooks, key.as_ref(), needs);
         if let Some(reference) = &request.task_definition_arn {

@@ -92,6 +92,18 @@ fn steps(kind: Kind) -> (Step, Step) {
             },
             |it| it.update("pair", json!({"desiredCount": 3, "placementStrategy": {}})),
         ),
+        Kind::PriorityAboveCeiling => (
+            |site| {
+                site.update("web", json!({"priority": 5}));
+                // As if an earlier version had stored it, for a key that has been deleted since.
+                let service = Arc::make_mut(
+                    site.state.services.get_mut(&berth_state::fixture::service_key("web")).unwrap(),
+                );
+                assert!(std::mem::take(&mut service.records.is_priority_permitted));
+                service.created_by = "arn:aws:iam::000000000000:user/team".to_owned();
+            },
+            |site| site.update("web", json!({"priority": 0})),
+        ),
         Kind::TaskWaiting => (queue_task, stop_queued_task),
         Kind::HostCopied => (super::identity::boot_copy, super::identity::forget),
         Kind::HostAddressChanged => (super::identity::change_address, super::identity::forget),

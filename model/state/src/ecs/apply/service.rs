@@ -6,6 +6,8 @@ use berth_types::core::limits::EVENTS_PER_SERVICE;
 use berth_types::ecs::command::{
     AdvanceService, NewDeployment, RecordAvailability, RecordPlacementFailure, ServiceUpdate,
 };
+use berth_types::ecs::priority;
+use berth_types::ecs::room::HEIR_LEVEL;
 use berth_types::ecs::service::rollout::ServiceDeploymentStatus;
 use berth_types::ecs::service::task_set::Controller;
 use berth_types::ecs::service::{
@@ -52,7 +54,8 @@ pub(crate) fn create(context: &mut Context<'_>, service: &Service) -> Reply {
     // Continue from the generation of any earlier service with this name, so that commands planned for the earlier
     // service are rejected as stale.
     let earlier = context.state.service(key).map_or(0, |earlier| earlier.generation);
-    let created = Service { generation: service.generation.max(earlier + 1), ..service.clone() };
+    let mut created = Service { generation: service.generation.max(earlier + 1), ..service.clone() };
+    note_priority(&mut created, 0, context.shared.level);
     context.state.gateways.express.remove(key);
     context.state.put_service(created);
     context.record_event(
@@ -73,6 +76,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &ServiceUpdate) -> Reply
         return Err(gone("task definition", definition));
     }
     let now = context.now;
+    let level = context.shared.level;
     let service = current(context, key, update.generation)?;
     if service.status != ServiceStatus::Active {
         return Err(ApiError::service_not_active().into());
@@ -88,7 +92,9 @@ pub(crate) fn update(context: &mut Context<'_>, update: &ServiceUpdate) -> Reply
         service.placement = placement.clone();
     }
     if let Some(spec) = &update.spec {
+        let before = priority::of_service(service);
         service.spec = spec.clone();
+        note_priority(service, before, level);
     }
     if let Some(settings) = &update.settings {
         service.settings = settings.clone();
@@ -103,6 +109,13 @@ pub(crate) fn update(context: &mut Context<'_>, update: &ServiceUpdate) -> Reply
     }
     context.changed(Change::Service(key.clone()));
     APPLIED
+}
+
+/// Records that a priority which has just risen has passed the check of its ceiling.
+pub(super) fn note_priority(service: &mut Service, before: i32, level: u32) {
+    if level >= HEIR_LEVEL && priority::needs_permission(before, priority::of_service(service)) {
+        service.records.is_priority_permitted = true;
+    }
 }
 
 /// Wakes a service that is being changed, if it is asleep. A deployment without tasks would succeed whatever it deploys.

@@ -27,7 +27,9 @@ pub(crate) fn tag(context: &mut Context<'_>, tagging: &Tagging) -> Reply {
             let mut spec = service.spec.to_owned_message();
             spec.tags = render(&merged(&parse_stored(&spec.tags), tagging)?);
             let service = Arc::make_mut(service);
+            let before = berth_types::ecs::priority::of_service(service);
             service.spec = Wire::new(spec);
+            super::service::note_priority(service, before, context.shared.level);
             // The new generation rejects an update that was validated earlier, which would bring back the old tags.
             service.generation += u64::from(context.shared.level >= TRANSACTION_LEVEL);
             Some(Change::Service(key.clone()))

@@ -34,6 +34,9 @@ pub struct Records {
     /// Whether any task of the service has passed its image's HEALTHCHECK.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_passed_image_check: bool,
+    /// Whether the priority was raised with a permission. One from before there was a ceiling was not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_priority_permitted: bool,
     /// Set by the first release that changes the service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bake_policy: Option<BakePolicy>,
