@@ -10,7 +10,7 @@ use berth_state::fixture::SeededRng;
 #[path = "quality/policies.rs"]
 mod policies;
 
-use policies::{Fleet, POLICIES, Size};
+use policies::{Fleet, Models, POLICIES, Size};
 
 const SEEDS: u32 = 10;
 
@@ -34,12 +34,20 @@ const WITH_GPUS: Mix = &[
     ([16_384, 65_536, 2], 7),
     ([65_536, 262_144, 8], 3),
 ];
-const GPU_HOSTS: [Size; 4] =
-    [[98_304, 393_216, 8], [98_304, 393_216, 8], [32_768, 131_072, 2], [98_304, 393_216, 0]];
+const GPU_HOSTS: [(Size, Models); 4] = [
+    ([98_304, 393_216, 8], 1),
+    ([98_304, 393_216, 8], 2),
+    ([32_768, 131_072, 2], 4),
+    ([98_304, 393_216, 0], 0),
+];
+
+/// The models that the small GPU tasks of a workload name in turn. More than half take any.
+const NAMED_MODELS: [Models; 7] = [0, 2, 0, 4, 0, 2 | 4, 0];
 
 struct Deployment {
     minutes: std::ops::Range<u32>,
     size: Size,
+    models: Models,
     replicas: u32,
 }
 
@@ -59,12 +67,21 @@ fn main() -> Result<(), String> {
             compare(&samples, [1024 * cores, 4096 * cores, gpus]);
         }
     }
-    println!("60 hosts, and tasks that ask for all their GPUs");
+    let mut samples = generated(WITH_GPUS);
+    compare_gpus("60 hosts, and tasks that ask for all their GPUs", &samples);
+    let small = samples.iter_mut().flatten().filter(|deployment| deployment.size[2] == 1);
+    small.zip(NAMED_MODELS.into_iter().cycle()).for_each(|(deployment, models)| deployment.models = models);
+    compare_gpus("the same, if some tasks name GPU models", &samples);
+    Ok(())
+}
+
+fn compare_gpus(title: &str, samples: &[Vec<Deployment>]) {
+    println!("{title}");
     for (name, policy) in POLICIES {
-        let idle: f64 = generated(WITH_GPUS).iter().map(|workload| stranded_percent(workload, policy)).sum();
+        let idle: f64 =
+            samples.iter().map(|workload| stranded_percent(workload, GPU_HOSTS.repeat(15), policy)).sum();
         println!("    {name:<20} {:.1} % of GPUs stranded", idle / f64::from(SEEDS));
     }
-    Ok(())
 }
 
 fn compare(samples: &[Vec<Deployment>], host: Size) {
@@ -80,7 +97,7 @@ fn compare(samples: &[Vec<Deployment>], host: Size) {
     for (name, policy) in POLICIES {
         let fewest = samples.iter().filter_map(|workload| {
             (lower_bound(workload, host)..)
-                .find_map(|count| Some((count, replay(workload, policy(vec![host; count]))?)))
+                .find_map(|count| Some((count, replay(workload, policy(vec![(host, 0); count]))?)))
         });
         let (hosts, together) = fewest.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
         println!(
@@ -97,6 +114,7 @@ fn generate(mix: Mix, seed: u32) -> Vec<Deployment> {
     let one = |number: u32| Deployment {
         minutes: 12 * number..12 * number + rng.pick(&[60, 60, 120, 120, 240, 600, 1500, 99_999]),
         size: *rng.pick(&sizes),
+        models: 0,
         replicas: *rng.pick(&[1, 1, 1, 1, 1, 1, 2, 2, 3, 5]),
     };
     (0..400).map(one).collect()
@@ -112,7 +130,7 @@ fn parse(text: &str) -> Result<Vec<Deployment>, String> {
                 "line {number} is not six numbers with commas, for at most 64 GPUs and 1 to 100 replicas"
             ));
         };
-        workload.push(Deployment { minutes: start..end, size: [cpu, memory, gpus], replicas });
+        workload.push(Deployment { minutes: start..end, size: [cpu, memory, gpus], models: 0, replicas });
     }
     workload.sort_by_key(|it| it.minutes.start);
     Ok(workload)
@@ -133,7 +151,7 @@ fn replay(workload: &[Deployment], mut fleet: Box<dyn Fleet>) -> Option<usize> {
     for (number, next) in workload.iter().enumerate() {
         live.extract_if(.., |it| workload[*it].minutes.end <= next.minutes.start)
             .for_each(|it| fleet.stop(it));
-        let hosts = Some(fleet.start(number, next.size, next.replicas))
+        let hosts = Some(fleet.start(number, next.size, next.models, next.replicas))
             .filter(|it| it.len() == next.replicas as usize)?;
         together += usize::from(hosts.len() > 1 && hosts.iter().all(|host| *host == hosts[0]));
         live.push(number);
@@ -142,15 +160,14 @@ fn replay(workload: &[Deployment], mut fleet: Box<dyn Fleet>) -> Option<usize> {
 }
 
 /// Starts tasks until they have asked for every GPU, and returns the share that is still idle.
-fn stranded_percent(workload: &[Deployment], policy: policies::Policy) -> f64 {
-    let hosts = GPU_HOSTS.repeat(15);
-    let total: u32 = hosts.iter().map(|host| host[2]).sum();
+fn stranded_percent(workload: &[Deployment], hosts: Vec<(Size, Models)>, policy: policies::Policy) -> f64 {
+    let total: u32 = hosts.iter().map(|(size, _)| size[2]).sum();
     let (mut fleet, mut asked, mut used) = (policy(hosts), 0, 0);
     for (number, next) in workload.iter().enumerate() {
         let gpus = next.size[2] * next.replicas;
         if asked < total && asked + gpus <= total {
             asked += gpus;
-            used += next.size[2] * fleet.start(number, next.size, next.replicas).len() as u32;
+            used += next.size[2] * fleet.start(number, next.size, next.models, next.replicas).len() as u32;
         }
     }
     100.0 * f64::from(total - used) / f64::from(total)

@@ -47,6 +47,7 @@ mod explain;
 mod packing;
 mod promised;
 mod ranked;
+mod scarcity;
 mod share;
 mod successor;
 mod trouble;
@@ -400,7 +401,7 @@ impl<'a> Placer<'a> {
         }
         let elsewhere = self.request.zone.is_some_and(|zone| zone != instance.zone());
         let (strands_gpus, tie) = match &self.packing {
-            Some(packing) => packing.rank(&instance.capacity, candidate.held(), needs),
+            Some(packing) => packing.rank(instance, candidate.held(), needs),
             None => (false, load_ppm(&instance.capacity, candidate.held())),
         };
         let drawbacks =

@@ -8,6 +8,7 @@ use berth_scheduler::{room, service};
 use berth_state::command::Command;
 use berth_state::fixture::{self, CLUSTER, Machine, service_key};
 use berth_types::core::id::Ids;
+use berth_types::ecs::placement::Constraint;
 use berth_types::ecs::service::ServiceStatus;
 use berth_types::ecs::task::DesiredStatus;
 use berth_types::ecs::task_definition::TaskDefinition;
@@ -15,23 +16,27 @@ use berth_types::ecs::task_definition::TaskDefinition;
 /// CPU units, MiB and GPUs.
 pub(crate) type Size = [u32; 3];
 
-pub(crate) type Policy = fn(Vec<Size>) -> Box<dyn Fleet>;
+/// GPU models, one bit for each. A task with 0 takes any.
+pub(crate) type Models = u8;
+
+pub(crate) type Policy = fn(Vec<(Size, Models)>) -> Box<dyn Fleet>;
 
 pub(crate) const POLICIES: [(&str, Policy); 3] = [
-    ("Nomad's score", |hosts| Box::new(Nomad { free: hosts.clone(), hosts, placed: BTreeMap::new() })),
+    ("Nomad's score", |hosts| Box::new(Nomad::new(hosts))),
     ("Berth, as jobs", |hosts| Box::new(Jobs(machine(hosts)))),
     ("Berth, as services", |hosts| Box::new(Services(machine(hosts)))),
 ];
 
 pub(crate) trait Fleet {
     /// Returns the hosts of the replicas that found room.
-    fn start(&mut self, deployment: usize, size: Size, replicas: u32) -> Vec<usize>;
+    fn start(&mut self, deployment: usize, size: Size, models: Models, replicas: u32) -> Vec<usize>;
     fn stop(&mut self, deployment: usize);
 }
 
 /// The mean of `ScoreFitBinPack` and the penalty for replicas on one host. Unlike Nomad, it scores every host.
 struct Nomad {
     hosts: Vec<Size>,
+    models: Vec<Models>,
     free: Vec<Size>,
     placed: BTreeMap<usize, (Size, Vec<usize>)>,
 }
@@ -41,8 +46,15 @@ struct Jobs(Machine);
 
 struct Services(Machine);
 
+impl Nomad {
+    fn new(hosts: Vec<(Size, Models)>) -> Self {
+        let (hosts, models): (Vec<_>, _) = hosts.into_iter().unzip();
+        Self { free: hosts.clone(), hosts, models, placed: BTreeMap::new() }
+    }
+}
+
 impl Fleet for Nomad {
-    fn start(&mut self, deployment: usize, size: Size, replicas: u32) -> Vec<usize> {
+    fn start(&mut self, deployment: usize, size: Size, models: Models, replicas: u32) -> Vec<usize> {
         let mut chosen = Vec::new();
         for _ in 0..replicas {
             let score = |host: usize| {
@@ -55,8 +67,9 @@ impl Fleet for Nomad {
                     others => (fit - (others + 1) as f64 / f64::from(replicas)) / 2.0,
                 }
             };
-            let fitting =
-                (0..self.hosts.len()).filter(|host| (0..3).all(|at| size[at] <= self.free[*host][at]));
+            let suitable =
+                (0..self.hosts.len()).filter(|host| models == 0 || models & self.models[*host] != 0);
+            let fitting = suitable.filter(|host| (0..3).all(|at| size[at] <= self.free[*host][at]));
             let Some(best) = fitting.min_by(|one, other| score(*other).total_cmp(&score(*one))) else {
                 break;
             };
@@ -74,9 +87,9 @@ impl Fleet for Nomad {
 }
 
 impl Fleet for Jobs {
-    fn start(&mut self, deployment: usize, size: Size, replicas: u32) -> Vec<usize> {
+    fn start(&mut self, deployment: usize, size: Size, models: Models, replicas: u32) -> Vec<usize> {
         let (group, cluster, rules) = (deployment.to_string(), CLUSTER.into(), Default::default());
-        let definition = define(&mut self.0, &group, size);
+        let definition = define(&mut self.0, &group, size, models);
         let mut placer = Placer::new(&Request {
             view: &self.0.state,
             cluster: &cluster,
@@ -105,9 +118,9 @@ impl Fleet for Jobs {
 }
 
 impl Fleet for Services {
-    fn start(&mut self, deployment: usize, size: Size, replicas: u32) -> Vec<usize> {
+    fn start(&mut self, deployment: usize, size: Size, models: Models, replicas: u32) -> Vec<usize> {
         let name = deployment.to_string();
-        let definition = define(&mut self.0, &name, size);
+        let definition = define(&mut self.0, &name, size, models);
         self.0.create(&fixture::service(&name, replicas, &definition.key));
         self.converge();
         let key = service_key(&name);
@@ -160,21 +173,35 @@ impl Services {
     }
 }
 
-fn machine(hosts: Vec<Size>) -> Machine {
+fn machine(hosts: Vec<(Size, Models)>) -> Machine {
     let mut machine = Machine::new();
     machine.must_apply(Command::RaiseLevel(berth_state::level::SUPPORTED));
-    for (number, [cpu_units, memory_mib, gpus]) in hosts.into_iter().enumerate() {
+    for (number, ([cpu_units, memory_mib, gpus], model)) in hosts.into_iter().enumerate() {
         let mut host =
             fixture::instance(number as u128 + 1, ["a", "b", "c"][number % 3], cpu_units, memory_mib);
         host.capacity.gpu_ids = (0..gpus).map(|gpu| gpu.to_string()).collect();
+        host.attributes.put("model", Some(&model.to_string()));
         machine.register(host);
     }
     machine
 }
 
-fn define(machine: &mut Machine, family: &str, [cpu_units, memory_mib, gpus]: Size) -> TaskDefinition {
+fn define(
+    machine: &mut Machine,
+    family: &str,
+    [cpu_units, memory_mib, gpus]: Size,
+    models: Models,
+) -> TaskDefinition {
     let mut definition = fixture::definition(family, 1, cpu_units, memory_mib);
     definition.facts.containers[0].gpus = gpus;
+    if models != 0 {
+        let names = (0..Models::BITS)
+            .map(|bit| 1 << bit)
+            .filter(|model| models & model != 0)
+            .map(|model| model.to_string());
+        let expression = format!("attribute:model in [{}]", Vec::from_iter(names).join(", "));
+        definition.facts.constraints.push(Constraint::MemberOf(expression));
+    }
     machine.define(&definition);
     definition
 }

@@ -1,16 +1,22 @@
 //! The default choice among hosts that keep a service's replicas equally far apart: spread while that is free, and pack
 //! when room is short (ADR 100).
 
+use std::collections::BTreeMap;
+
+use berth_types::core::id::InstanceId;
 use berth_types::ecs::container_instance::ContainerInstance;
 use berth_types::ecs::resource::{Capacity, Requirements};
 
-use super::{CountScope, Request};
+use super::{CountScope, Request, scarcity};
 
 /// A whole host, in the unit of shares.
 const WHOLE: u64 = 1_000_000;
 
 /// Larger than any load or sum of squared shares, so that it separates the tiers of the order.
 const TIER: u64 = 1 << 56;
+
+/// Larger than any sum of squared shares, so that the scarcity of a host's GPUs counts before the fit.
+const SCARCITY_STEP: u64 = 1 << 42;
 
 /// What Compose services and `berth run` reserve for a container unless told otherwise. It says nothing about real use.
 const DEFAULT_RESERVATION_MIB: usize = 128;
@@ -27,6 +33,8 @@ pub(super) struct Packing {
     /// The MiB and CPU units of the cluster's task with the most memory, and of that with the most CPU.
     largest: [(u32, u32); 2],
     default_mib: usize,
+    /// Empty unless the task needs GPUs.
+    scarcity: BTreeMap<InstanceId, u64>,
 }
 
 /// Returns the reserved share of a host's CPU or of its memory, whichever is higher, in parts per million.
@@ -37,7 +45,15 @@ pub(crate) fn load_ppm(capacity: &Capacity, held: &Requirements) -> u64 {
 // === impl Packing ===
 
 impl Packing {
-    pub(super) fn new<'a>(request: &Request<'_>, hosts: impl Iterator<Item = &'a ContainerInstance>) -> Self {
+    pub(super) fn new<'a>(
+        request: &Request<'_>,
+        hosts: impl Iterator<Item = &'a ContainerInstance> + Clone,
+    ) -> Self {
+        let mut scarcity = BTreeMap::new();
+        if request.facts.containers.iter().any(|container| container.gpus > 0) {
+            let with_gpus = hosts.clone().filter(|host| host.connected && host.capacity.gpus() > 0);
+            scarcity = scarcity::of_hosts(request.view, &Vec::from_iter(with_gpus));
+        }
         let (mut count, mut spare, mut most) = (0, (0, 0), (0, 0));
         for ContainerInstance { capacity, held, .. } in
             hosts.filter(|host| host.connected && host.drain.is_none())
@@ -55,12 +71,19 @@ impl Packing {
             is_short: spare.0 < 0 || spare.1 < 0 || (is_job && count >= HOSTS_FOR_PACKED_JOBS),
             largest: [sizes().next(), sizes().max_by_key(|(_, cpu)| *cpu)].map(Option::unwrap_or_default),
             default_mib: DEFAULT_RESERVATION_MIB * request.facts.containers.len(),
+            scarcity,
         }
     }
 
     /// Returns whether the task would leave a host's free GPUs with less than half of their part of its CPU or memory,
     /// and the host's place in the order, lowest first.
-    pub(super) fn rank(&self, capacity: &Capacity, held: &Requirements, needs: &Requirements) -> (bool, u64) {
+    pub(super) fn rank(
+        &self,
+        host: &ContainerInstance,
+        held: &Requirements,
+        needs: &Requirements,
+    ) -> (bool, u64) {
+        let capacity = &host.capacity;
         let free = (
             capacity.memory_mib.saturating_sub(held.memory_mib),
             capacity.cpu_units.saturating_sub(held.cpu_units),
@@ -78,7 +101,8 @@ impl Packing {
         let order = if needs.gpus == 0 && gpus_left > 0 {
             2 * TIER + WHOLE + gpus - memory.min(cpu)
         } else {
-            TIER + memory * memory + cpu * cpu + gpus * gpus
+            let scarcity = self.scarcity.get(&host.id).copied().unwrap_or(0);
+            TIER + scarcity * SCARCITY_STEP + memory * memory + cpu * cpu + gpus * gpus
         };
         (2 * memory.min(cpu) < gpus, order)
     }

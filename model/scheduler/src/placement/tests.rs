@@ -278,7 +278,7 @@ impl Case {
                     task.instance == instance.id && code == Some(StopCode::TaskFailedToStart)
                 });
             let (strands_gpus, tie) = packing
-                .map_or((false, fullest), |it| it.rank(capacity, held, &definition.facts.requirements()));
+                .map_or((false, fullest), |it| it.rank(instance, held, &definition.facts.requirements()));
             (has_failed, elsewhere, strands_gpus, ranks, tie, instance.id)
         };
         let candidates = state.instances().filter(|instance| self.admits(state, instance, definition));
