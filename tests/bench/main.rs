@@ -23,6 +23,7 @@ mod metrics;
 mod monitoring;
 mod names;
 mod network;
+mod outage;
 mod peers;
 mod placement;
 mod proxy;
@@ -41,8 +42,18 @@ use berth_tests::harness::{require_docker, require_hosts, require_registry};
 use gauge::Gauge;
 
 /// The benchmarks that can compare two builds.
-const COMPARABLE: [&str; 9] =
-    ["changed-variable", "placement", "scale", "writes", "watch", "proxy", "counts", "backup", "peers"];
+const COMPARABLE: [&str; 10] = [
+    "changed-variable",
+    "placement",
+    "outage",
+    "scale",
+    "writes",
+    "watch",
+    "proxy",
+    "counts",
+    "backup",
+    "peers",
+];
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -67,6 +78,9 @@ async fn main() -> Result<()> {
     }
     if is_wanted("placement") {
         gauge.repeat(10, placement::measure).await;
+    }
+    if is_wanted("outage") {
+        gauge.repeat(1, outage::measure).await;
     }
     if is_wanted("events") {
         Box::pin(events::measure()).await;
