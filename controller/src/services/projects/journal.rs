@@ -1,12 +1,13 @@
 //! Records the progress of a release in the log. The change of a service and the record of it are one entry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use berth_client::{Context, Failure, Session};
 use berth_proto::ecs::v1::TaskDefinition;
 use berth_release::{Committed, Desired, Journal, Missing, Purpose, Rollout, Wait};
 use berth_state::ecs::view::name;
+use berth_state::project::view::active;
 use berth_types::core::id::{Ids, TaskDefinitionKey};
 use berth_types::ecs::service::trial::BakePolicy;
 use berth_types::project::{Edit, Key, Release};
@@ -92,21 +93,23 @@ impl Recorder {
         after.map(drop).ok_or_else(has_ended)
     }
 
-    /// Fails if an automatic rollback would replace a version that has started on its volume since the rollback began.
-    fn check_volumes(&self, name: &str) -> Result<(), Failure> {
+    /// Returns whether this is an automatic rollback, and the failed version has meanwhile started on the service's volume.
+    fn is_held(&self, name: &str) -> bool {
         let view = self.calls.view();
         let failed = self.release().and_then(|release| release.rollback.as_ref()?.after_failure_of);
-        let Some((project, service)) =
-            view.projects.get(&self.key).zip(view.service(&self.key.service(name)))
-        else {
-            return Ok(());
-        };
-        match failed.and_then(|number| project.release(number)) {
-            Some(failed) if !undo::touched_in(&view, project, failed, service).is_empty() => {
-                Err(Failure::wait_failed(undo::held_reason(&[name.to_owned()].into())))
-            }
-            _ => Ok(()),
-        }
+        let found = view.projects.get(&self.key).zip(active(&view, &self.key, name));
+        found.is_some_and(|(project, service)| {
+            let failed = failed.and_then(|number| project.release(number));
+            failed.is_some_and(|failed| !undo::touched_in(&view, project, failed, service).is_empty())
+        })
+    }
+
+    /// Returns the services that a rollback has left as they are for the sake of their data.
+    pub(super) fn held_services(&self) -> BTreeSet<String> {
+        let Some(release) = self.release() else { return BTreeSet::new() };
+        let due = release.plan.iter().flat_map(|plan| &plan.due);
+        let skipped = due.filter(|name| !release.deployed.contains_key(*name) && self.is_held(name));
+        release.rollback.iter().flat_map(|rollback| &rollback.held).chain(skipped).cloned().collect()
     }
 
     /// Returns the edits that follow the deployment of a service, as far as all controllers support them.
@@ -220,8 +223,11 @@ impl berth_release::Transaction for Change {
                 {
                     return Ok(Committed::Yes);
                 }
-                Purpose::Deploy(_) | Purpose::Delete => recorder.check_volumes(&service)?,
-                Purpose::Adjust => {}
+                // The other services still return to their earlier versions.
+                Purpose::Deploy(_) | Purpose::Delete if recorder.is_held(&service) => {
+                    return Ok(Committed::Yes);
+                }
+                Purpose::Deploy(_) | Purpose::Delete | Purpose::Adjust => {}
             }
             let key = recorder.key.service(&service);
             let earlier = recorder.take_edits();

@@ -134,13 +134,14 @@ impl Runner<'_> {
         if release.rolls_back_on_failure {
             self.await_bake_time(recorder).await?;
         }
-        Ok(match release.rollback.as_ref().filter(|it| !it.held.is_empty()) {
+        let held = recorder.held_services();
+        Ok(match release.rollback.as_ref().filter(|_| !held.is_empty()) {
             Some(partial) => {
                 let hint = format!(
                     "if the earlier version can read that data, run {}",
                     submit::command(&shown, &format!("rollback {}", partial.to))
                 );
-                self.failed(Failure::wait_failed(undo::held_reason(&partial.held)).hint(hint))
+                self.failed(Failure::wait_failed(undo::held_reason(&held)).hint(hint))
             }
             None => self.ending(Status::Succeeded, String::new()),
         })

@@ -138,6 +138,9 @@ impl History<'_> {
             for key in SERVERS.into_iter().filter(|key| *key != "worker" || !after.worker_has_volume) {
                 assert_eq!(before.versions(key), after.versions(key), "{key} was not rolled back: {story}");
             }
+            if before.versions("worker") != after.versions("worker") {
+                self.count("a rollback that leaves a version on its volume");
+            }
         }
     }
 
