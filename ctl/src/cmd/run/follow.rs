@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_proto::ecs::v1::{Container, StopTaskRequest, Task};
+use berth_proto::ecs::v1::{Container, StopTaskRequest, Task, TaskStopCode};
 use futures::StreamExt as _;
 use tokio::time::Instant;
 
@@ -81,16 +81,31 @@ pub(crate) async fn follow_task(
 /// Returns the exit code of the stopped task's `container`, or an error with the stop reasons if it has no exit code.
 fn outcome(task: &Task, container: &str) -> Result<Exit, Failure> {
     let main = task.containers.iter().find(|one| one.name() == container).or_else(|| task.containers.first());
+    let id = short_id(task.task_arn());
     if let Some(code) = main.and_then(|one| one.exit_code) {
+        // A program may exit with 0 when it is told to stop, although its work is not done.
+        if code == 0 && was_interrupted(task) {
+            let message = format!("task {id} was stopped before it had finished: {}", task.stopped_reason());
+            return Err(Failure::wait_failed(message)
+                .hint("run it again, unless `berth ps -a` shows a copy of it that waits in the queue"));
+        }
         return Ok(Exit::Container(u8::try_from(code & 0xff).unwrap_or(u8::MAX)));
     }
     let mut reasons: Vec<&str> = vec![task.stopped_reason()];
     reasons.extend(task.containers.iter().map(Container::reason));
     reasons.retain(|reason| !reason.is_empty());
     reasons.dedup();
-    let id = short_id(task.task_arn());
     Err(Failure::wait_failed(format!("task {id} did not run: {}", reasons.join("; ")))
         .hint(format!("see `berth task describe {id}` for details")))
+}
+
+fn was_interrupted(task: &Task) -> bool {
+    matches!(
+        task.stop_code(),
+        TaskStopCode::ServiceSchedulerInitiated
+            | TaskStopCode::SpotInterruption
+            | TaskStopCode::TerminationNotice
+    )
 }
 
 fn has_exited(task: &Task) -> bool {
@@ -271,6 +286,13 @@ mod tests {
             outcome(&task(&[("app", Some(137), "")]), "app").expect("the container has an exit code").code(),
             137
         );
+    }
+
+    #[test]
+    fn a_job_that_gave_way_has_not_succeeded() {
+        let stop_code = Some(TaskStopCode::ServiceSchedulerInitiated.into());
+        let failure = outcome(&Task { stop_code, ..task(&[("app", Some(0), "")]) }, "app");
+        assert_eq!(failure.expect_err("its work is not done").exit, Exit::WaitFailed);
     }
 
     #[test]
