@@ -84,7 +84,7 @@ impl Judge<'_> {
                 self.removed(region, host);
                 continue;
             }
-            (members, connected) = (members + 1, connected + usize::from(host.has_agent()));
+            (members, connected) = (members + 1, connected + usize::from(host.is_heard()));
             reboot.into_iter().for_each(|reboot| self.reboot(region, host, reboot));
             let is_cut_off = host.health.is_silent && partitioned.contains(&region.region());
             self.host(region, host, reboot.is_some_and(|it| it.status == "REBOOTING"), is_cut_off);

@@ -125,10 +125,17 @@ impl Judge<'_> {
             .after(delay)
             .covered_by(cover)
             .with("SERVICE", service.key.name.as_str());
-        if let Some(obstacle) = room::obstacle(region, service, staying) {
+        // The cure goes with the cause that is shown, and the failure of a task comes before a lack of room.
+        let has_failed_task = matches!(found, Some((_, None)));
+        if let Some(obstacle) = room::obstacle(region, service, staying).filter(|_| !has_failed_task) {
             condition.cured_by(&obstacle.cure);
         } else if let Some((_, Some(cure))) = found {
             condition.cured_by(&cure);
+        } else if service.refused.is_some() && kind == unhealthy && !has_failed_task {
+            let name = &service.key.name;
+            condition.cured_by(&format!(
+                "remove the obstacle that `berth service explain {name}` names, or add a host"
+            ));
         }
         running >= desired && !is_down
     }
