@@ -15,6 +15,7 @@ use berth_state::command::Command;
 use berth_state::state::State;
 use berth_types::core::id::InstanceId;
 use berth_types::core::time::Timestamp;
+use berth_types::ecs::boot::Phase;
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use berth_types::ecs::instance_health::SILENCE_LEVEL;
 use berth_types::ecs::task::{DesiredStatus, Task};
@@ -66,12 +67,17 @@ pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestam
 /// many, as long as all other instances are heard.
 pub fn suggests_partition(view: &State, is_silent: impl Fn(InstanceId) -> bool) -> bool {
     let connected = view.instances().filter(|instance| instance.connected);
-    let (silent, heard): (Vec<_>, Vec<_>) = connected.partition(|instance| is_silent(instance.id));
+    let (mut silent, heard): (Vec<_>, Vec<_>) = connected.partition(|instance| is_silent(instance.id));
+    if heard.is_empty() {
+        return !silent.is_empty();
+    }
+    // The silence of a host that was told to reboot has a known cause.
+    silent.retain(|instance| !instance.boot.has_reached(Phase::Rebooting));
     let Some(zone) = silent.first().map(|instance| instance.zone()) else { return false };
     let is_one_zone = silent.iter().all(|instance| instance.zone() == zone)
         && heard.iter().all(|instance| instance.zone() != zone);
     let is_most = 100 * silent.len() >= PARTITION_PERCENT * (silent.len() + heard.len());
-    heard.is_empty() || (is_most && silent.len() >= PARTITION_INSTANCES && !is_one_zone)
+    is_most && silent.len() >= PARTITION_INSTANCES && !is_one_zone
 }
 
 /// Returns the command that records which instances are silent, if that has changed. While all are silent, it records
