@@ -73,7 +73,10 @@ pub(crate) fn before<'a>(
     for daemon in clusters.iter().flat_map(|cluster| view.daemons_in(cluster)) {
         list.add_daemon(daemon);
     }
-    clusters.iter().for_each(|cluster| list.add_moves(cluster));
+    for cluster in clusters {
+        list.add_moves(cluster);
+        list.add_rollbacks(cluster);
+    }
     if !service.is_some_and(Service::is_daemon) {
         list.add_waiting_before(service);
     }
@@ -220,6 +223,32 @@ impl<'a> List<'a, '_> {
                     let claim = Claim::against_jobs(host.id, room);
                     self.claims.push(Claim { rank: Rank::Extra, service: Some(daemon), ..claim });
                 }
+            }
+        }
+    }
+
+    /// Claims what the last good revision needs beyond a smaller one that is not running yet. A volume ties the service to
+    /// its host, so a rollback could go nowhere else.
+    fn add_rollbacks(&mut self, cluster: &'a ClusterName) {
+        let view = self.view;
+        let needs = |key| view.task_definition(key).map(|definition| definition.facts.requirements());
+        for service in view.services_in(cluster).filter(|service| !service.steady && !service.is_daemon()) {
+            let primary = service.primary().filter(|primary| primary.rollout != Rollout::Completed);
+            let Some((new, good)) =
+                primary.and_then(|primary| Some((primary, service.records.last_good(primary.id)?)))
+            else {
+                continue;
+            };
+            let tasks = || view.tasks_of(&service.key).filter(|task| !task.scheduling.volumes.is_empty());
+            let home =
+                tasks().max_by_key(|task| task.created_at).and_then(|task| view.instance(task.instance));
+            if let Some((host, (good, new))) =
+                home.zip(needs(&good.task_definition).zip(needs(&new.task_definition)))
+                && service.desired_count > 0
+                && !good.minus(&new).is_empty()
+                && !tasks().any(|task| task.is_running())
+            {
+                self.grant(Rank::Tied, service, host, good.minus(&new));
             }
         }
     }

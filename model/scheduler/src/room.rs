@@ -19,10 +19,11 @@ use berth_types::core::time::Timestamp;
 use berth_types::ecs::command::QueueTasks;
 use berth_types::ecs::limits::COMMANDS_PER_PLAN;
 use berth_types::ecs::room::{HEIR_LEVEL, KeptRoom};
-use berth_types::ecs::service::Service;
+use berth_types::ecs::service::{Deployment, Service};
 use berth_types::ecs::task::{DesiredStatus, Queueing, Scheduling, StopCode, Task};
 
 use crate::handover::{self, Handover};
+use crate::service::due_stand_in;
 pub(crate) use need::Need;
 pub(crate) use trial::{Step, Trial, with_placer};
 
@@ -77,7 +78,7 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy
             needs.truncate(2 * SERVICES_PER_PASS);
         }
         let mut trial = Trial::new(view, now, ids.number());
-        needs.iter_mut().for_each(|need| trial.meet(need));
+        needs.iter_mut().for_each(|need| trial.meet_if_useful(need));
         // Only room that other tasks must leave is promised, because a service takes free room by itself.
         let made = trial.promises.into_iter().filter(|it| !kept_room::leaving(&it.kept).is_empty());
         plan.commands.extend(made.map(|it| Command::MakeRoom(Box::new(it))));
@@ -129,8 +130,10 @@ pub fn is_coming(view: &State, service: &Service) -> bool {
     kept_room::promised_to(view, &service.key).next().is_some()
         || Need::of_unplaced(view, service, refused.at).into_iter().any(|mut need| {
             let mut trial = Trial::new(view, refused.at, 0);
-            need.count = 1;
-            trial.meet(&mut need);
+            if !need.is_indivisible() {
+                need.count = 1;
+            }
+            trial.meet_if_useful(&mut need);
             !trial.promises.is_empty()
         })
 }
@@ -142,9 +145,13 @@ fn is_wanted(view: &State, service: &Service, entry: &KeptRoom, now: Timestamp) 
         return true;
     }
     let Some(promise) = &entry.promise else { return false };
+    let starts_nothing =
+        |primary: &Deployment| primary.trouble.halted && due_stand_in(view, service).is_none();
     let is_outdated = now.since(promise.at) >= PROMISE_TIMEOUT
         || !view.instance(entry.host).is_some_and(|host| host.takes_tasks())
-        || service.primary().is_some_and(|primary| primary.trouble.halted || primary.created_at > promise.at);
+        || service
+            .primary()
+            .is_some_and(|primary| starts_nothing(primary) || primary.created_at > promise.at);
     match standby {
         _ if is_outdated => false,
         Some(standby) => !fits_without_stops(view, service, entry, standby),

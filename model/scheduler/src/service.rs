@@ -38,7 +38,7 @@ pub use self::departure::Cause;
 use self::inventory::{Inventory, earliest};
 use self::pass::Progress;
 pub(crate) use self::rollout::effective_deployment;
-pub(crate) use self::stand_in::deployment as stand_in_deployment;
+pub(crate) use self::stand_in::due as due_stand_in;
 use super::deployment::Counts;
 
 mod alarms;

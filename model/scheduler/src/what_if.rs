@@ -39,6 +39,8 @@ pub fn answer(
     usage: &Usage,
     now: Timestamp,
 ) -> pb::WhatIfResponse {
+    let (asked, with_silent) = (question, add_silent_hosts(view, question));
+    let question = with_silent.as_ref().unwrap_or(asked);
     let standstill = Standstill::of(view, question);
     let start = Trial::new(view, now, view.revision().into());
     let trial = match standstill {
@@ -47,7 +49,7 @@ pub fn answer(
     };
     let forecast = Forecast { view, cluster, trial: &trial, standstill };
     let (shortfalls, overloads) = (forecast.shortfalls(), forecast.overloads(usage));
-    let mut without = Vec::from_iter(question.hosts().into_iter().flatten().map(|id| forecast.host(*id)));
+    let mut without = Vec::from_iter(asked.hosts().into_iter().flatten().map(|id| forecast.host(*id)));
     without.sort_by(|one, other| one.host_name.cmp(&other.host_name));
     let subject = match without.as_slice() {
         [] => "With these deployments".to_owned(),
@@ -78,6 +80,13 @@ pub fn answer(
         shortfalls,
         overloads,
     }
+}
+
+/// A host that is silent now, but has not been declared lost, would be missing too.
+fn add_silent_hosts(view: &State, question: &Question) -> Option<Question> {
+    let Question::Without(hosts) = question else { return None };
+    let silent = view.instances().filter(|host| host.connected && host.health.is_silent);
+    Some(Question::Without(silent.map(|host| host.id).chain(hosts.iter().copied()).collect()))
 }
 
 fn run(mut trial: Trial, cluster: &ClusterName, question: &Question) -> Trial {

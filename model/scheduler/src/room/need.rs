@@ -21,7 +21,7 @@ use berth_types::ecs::task::{DesiredStatus, Task};
 use crate::claims::{Rank, serves};
 use crate::eligibility::{bounds, suitable_hosts};
 use crate::service::start::Template;
-use crate::service::{effective_deployment, stand_in_deployment};
+use crate::service::{due_stand_in, effective_deployment};
 
 /// Identical tasks of one service.
 #[derive(Clone)]
@@ -60,7 +60,7 @@ impl Need {
             kept_room::staying_tasks(view, &service.key).filter(|it| !is_outgoing(view, it, deployment));
         let left = (service.desired_count as usize).saturating_sub(done.count());
         // A deployment goes on in the room of the tasks that it has replaced, but a drain frees none.
-        let count = if service.deployments.len() > 1 { left.min(1) } else { left };
+        let count = if service.deployments.len() > 1 && !is_shifting(service) { left.min(1) } else { left };
         Self::of(view, service, (Rank::Extra, count.min(most)), most, now)
     }
 
@@ -209,10 +209,9 @@ impl Need {
         Some(Template::new(service, deployment, definition, now).into_task())
     }
 
-    /// Returns whether the tasks are of an earlier version, which stands in for one that has failed. Nothing gives way to
-    /// those, because only the newest deployment can have standby tasks.
-    pub(super) fn is_stand_in(&self) -> bool {
-        stand_in_deployment(&self.service).is_some_and(|earlier| Some(earlier.id) == self.task.deployment())
+    /// Returns whether some of the tasks would be of no use without the others. A traffic shift waits for all new tasks.
+    pub(super) fn is_indivisible(&self) -> bool {
+        self.rank == Rank::Extra && is_shifting(&self.service)
     }
 
     /// Returns the room that a task needs on a host, beyond what its service has there.
@@ -240,9 +239,7 @@ impl Need {
 
 /// Returns the deployment whose tasks the service starts. If its newest has failed, that is the last one that worked.
 fn deployment<'a>(view: &State, service: &'a Service) -> Option<&'a Deployment> {
-    let is_short = || kept_room::staying_tasks(view, &service.key).count() < service.desired_count as usize;
-    let stand_in = stand_in_deployment(service)
-        .filter(|earlier| is_short() && !bounds(view, service, earlier).is_exclusive);
+    let stand_in = due_stand_in(view, service);
     if stand_in.is_some() {
         return stand_in.filter(|_| service.status == ServiceStatus::Active);
     }
@@ -252,6 +249,10 @@ fn deployment<'a>(view: &State, service: &'a Service) -> Option<&'a Deployment> 
         .map(|it| effective_deployment(service, it))
         .or_else(|| set.map(|it| &it.deployment));
     deployment.filter(|_| service.status == ServiceStatus::Active && !service.is_daemon())
+}
+
+fn is_shifting(service: &Service) -> bool {
+    service.deployments.len() > 1 && service.settings.shifting.is_some()
 }
 
 fn is_outgoing(view: &State, task: &Task, deployment: &Deployment) -> bool {

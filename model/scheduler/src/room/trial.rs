@@ -174,6 +174,15 @@ impl Trial {
         needs
     }
 
+    /// Like [`Self::meet`], but changes nothing for a need that is useless unless it is met in full.
+    pub(super) fn meet_if_useful(&mut self, need: &mut Need) {
+        let before = need.is_indivisible().then(|| self.clone());
+        self.meet(need);
+        if let Some(before) = before.filter(|_| need.count > 0) {
+            *self = Self { work: self.work, search_work: self.search_work, ..before };
+        }
+    }
+
     /// Finds room for as many of the tasks as possible, and leaves the others in `need`.
     pub(crate) fn meet(&mut self, need: &mut Need) {
         if need.is_halted {
@@ -185,7 +194,7 @@ impl Trial {
         if need.count > 0 && self.gets_machine(need) {
             (0..need.count).for_each(|_| self.note(need, Action::NewMachine, None));
         }
-        while need.count > 0 && !need.is_stand_in() && self.search_work < SEARCH_BUDGET {
+        while need.count > 0 && self.search_work < SEARCH_BUDGET {
             let before = self.work;
             let found = self.clear_host(need);
             self.search_work += self.work - before;

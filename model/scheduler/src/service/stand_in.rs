@@ -1,14 +1,18 @@
 //! Replaces the lost tasks of the last version that worked, while a newer deployment has failed and cannot replace them.
 
 use berth_state::command::Command;
+use berth_state::ecs::view::kept_room;
+use berth_state::state::State;
 use berth_types::ecs::service::{Deployment, Rollout, Service};
 
-use super::inventory::{Inventory, LiveTask};
+use super::health::Readiness;
+use super::inventory::{Disposition, Inventory, LiveTask};
 use super::traffic_shift::plan_retained_deployment;
 use super::{Planner, backoff};
+use crate::eligibility::bounds;
 
 /// Returns the deployment that stands in for the primary one, if that has failed or keeps crashing.
-pub(crate) fn deployment(service: &Service) -> Option<&Deployment> {
+pub(super) fn deployment(service: &Service) -> Option<&Deployment> {
     let primary = service.primary()?;
     let has_failed = match primary.rollout {
         Rollout::Failed => true,
@@ -20,6 +24,12 @@ pub(crate) fn deployment(service: &Service) -> Option<&Deployment> {
         return None;
     }
     service.deployment(service.records.last_good(primary.id)?.id)
+}
+
+/// Returns the deployment that stands in, if the service lacks a task that it could replace.
+pub(crate) fn due<'a>(view: &State, service: &'a Service) -> Option<&'a Deployment> {
+    let is_short = || kept_room::staying_tasks(view, &service.key).count() < service.desired_count as usize;
+    deployment(service).filter(|earlier| is_short() && !bounds(view, service, earlier).is_exclusive)
 }
 
 // === impl Planner ===
@@ -41,7 +51,14 @@ impl Planner<'_, '_> {
         let counts = inventory.counts();
         let is_earlier = |live: &&LiveTask<'_>| live.task.deployment() == Some(earlier.id);
         let present = u32::try_from(inventory.live.iter().filter(is_earlier).count()).unwrap_or(u32::MAX);
-        let missing = counts.desired.saturating_sub(present.saturating_add(counts.current_healthy));
+        // Tasks of any other version may serve too. A stand-in beside them would be stopped at once, as a surplus.
+        let may_serve = |live: &&LiveTask<'_>| match live.readiness {
+            Readiness::Healthy => true,
+            Readiness::Warming => live.disposition == Disposition::Old,
+            Readiness::Pending | Readiness::Unhealthy => false,
+        };
+        let others = inventory.live.iter().filter(|live| !is_earlier(live)).filter(may_serve).count() as u32;
+        let missing = counts.desired.saturating_sub(present.saturating_add(others));
         let mut count = missing.min(counts.max_running.saturating_sub(counts.occupied));
         if count == 0 {
             return false;
@@ -55,7 +72,7 @@ impl Planner<'_, '_> {
         for command in plan.commands {
             let Command::StartTasks(mut start) = command else { continue };
             // The planner stops an earlier version's task that waits in the queue.
-            start.tasks.retain(|task| !task.scheduling.is_standby && !task.is_queued());
+            start.tasks.retain(|task| task.scheduling.predecessor.is_none() && !task.is_queued());
             start.tasks.truncate(count as usize);
             count -= start.tasks.len() as u32;
             if !start.tasks.is_empty() {

@@ -21,7 +21,7 @@ use berth_types::ecs::task::{DesiredStatus, Task};
 use berth_types::volume::obstacle::Obstacle;
 
 use super::inventory::Inventory;
-use super::{Planner, events, push_stops};
+use super::{Planner, events, push_stops, stand_in};
 use crate::deployment::Starts;
 use crate::eligibility::can_prepare_heir;
 use crate::gpu;
@@ -74,8 +74,11 @@ impl<'a> Heirs<'a> {
             task.desired == DesiredStatus::Running
                 && priority_of(view, task) < Some(priority::of_service(service))
         };
+        // The room is for the version that works, whose tasks are planned apart.
+        let is_for_stand_in = stand_in::due(view, service).is_some();
         let is_open = |entry: &&KeptRoom| {
-            view.task(entry.task).is_none()
+            !is_for_stand_in
+                && view.task(entry.task).is_none()
                 && heir::holders(view, entry).any(may_have_to_stop)
                 && can_prepare_heir(view, policy, entry.host)
         };
@@ -125,6 +128,7 @@ impl<'a> Planner<'a, '_> {
         standbys.sort_by_key(|task| !is_due(view, task));
         let mut present = inventory.live.len() + standbys.iter().filter(|task| is_due(view, task)).count();
         let lacks_room = self.service.refused.is_some() && !self.service.is_daemon();
+        let stand_in = stand_in::deployment(self.service).map(|earlier| earlier.id);
         for task in standbys {
             let mut predecessor = predecessor(view, task);
             // A task that fits beside its predecessor must not sit on the room while the service lacks a task.
@@ -142,7 +146,8 @@ impl<'a> Planner<'a, '_> {
             let is_passing = |reason: &Reason| {
                 inventory.is_any_stopping && matches!(reason, Reason::Volume(_, Obstacle::Writer(_)))
             };
-            let is_deployed = task.deployment() == Some(self.primary.id) && !self.primary.trouble.halted;
+            let is_deployed = (task.deployment() == Some(self.primary.id) && !self.primary.trouble.halted)
+                || task.deployment() == stand_in;
             // Once its predecessor is stopping, a prepared task is the quickest way back, whatever was deployed since.
             let is_needed = wanted > 0
                 && (is_deployed || (is_ready(view, task) && is_due(view, task)))

@@ -5,11 +5,14 @@ use std::time::Duration;
 use berth_proto::ecs::v1 as pb;
 use berth_state::command::Command;
 use berth_state::fixture::{CLUSTER, service_key};
+use berth_types::core::id::InstanceId;
 use berth_types::core::wire::Wire;
 use berth_types::ecs::command::TaskProtection;
 use berth_types::ecs::container_instance::InstanceStatus;
 use berth_types::ecs::quota::{QuotaResource, UpdateQuota};
 use berth_types::ecs::service::Service;
+use berth_types::ecs::service::settings::{CircuitBreaker, Threshold};
+use berth_types::ecs::service::shifting::{ShiftStrategy, Steps};
 
 use crate::agent::Behaviour;
 use crate::fleet::{CHECKED, DAEMON, PLAIN, Setting, WITH_VOLUME, shop_beside};
@@ -208,4 +211,52 @@ fn a_writer_that_was_down_for_long_falls_back_from_a_missing_image() {
     world.set_behaviour("db0", Behaviour::FailsToStart);
     world.pass(200);
     assert_eq!(world.running("db"), 1);
+}
+
+#[test]
+fn previews_give_way_to_the_version_that_works_while_a_newer_one_fails() {
+    let mut world = World::with_hosts(1, &[1024]);
+    world.launch("web", 1, 1024, 100, PLAIN);
+    world.pass(12);
+    world.join(4096, 1024);
+    world.declare("other", [1, 0, 1024], PREVIEW, PLAIN);
+    world.pass(12);
+    world.resize("web0", 1024);
+    world.set_behaviour("web0", Behaviour::FailsToStart);
+    assert_eq!(world.fewest_during(120, "other"), 1);
+
+    world.cut_power(1, 3_600);
+    world.pass(40);
+    let mut tasks = world.state.tasks_on(InstanceId::new(2)).filter(|task| task.is_running());
+    assert_eq!(tasks.next().map(|task| task.definition.to_string()).as_deref(), Some("web0:1"));
+}
+
+#[test]
+fn the_room_goes_back_when_the_breaker_halts_a_new_service() {
+    let with_breaker: Setting = |service, _| {
+        let threshold = Threshold::Count(3);
+        service.settings.breaker =
+            Some(CircuitBreaker { rollback: true, reset_on_healthy_task: false, threshold });
+    };
+    let mut world = web_beside(1, 0, PLAIN);
+    world.declare("new", [1, 0, 1024], 1, with_breaker);
+    world.set_behaviour("new", Behaviour::Crashes);
+    assert_eq!(world.fewest_during(120, "other"), 0);
+    assert!(world.service("new").deployments[0].trouble.halted);
+    assert_eq!(world.running("other"), 1);
+}
+
+#[test]
+fn nothing_gives_way_to_a_part_of_a_blue_green_deployment() {
+    let blue_green: Setting = |service, _| {
+        service.settings.shifting = Some(ShiftStrategy { steps: Steps::AtOnce, bake: Duration::ZERO });
+    };
+    for (previews, left) in [(1, 1), (2, 0)] {
+        let mut world = World::with_hosts(1, &[1024 * (2 + previews)]);
+        world.declare("web", [2, 0, 1024], 100, blue_green);
+        world.declare("other", [previews, 0, 1024], PREVIEW, PLAIN);
+        world.pass(30);
+        world.resize("web", 1024);
+        assert_eq!(world.fewest_during(60, "other"), left);
+    }
 }

@@ -131,7 +131,11 @@ impl Witness {
                 continue;
             }
             let silence = world.now.since(*self.off_since.entry(host.id().number()).or_insert(world.now));
-            if silence > DETECTION && world.state.instance(host.id()).is_some_and(|known| known.connected) {
+            // A host may reboot in the moment in which its power returns.
+            let known = world.state.instance(host.id()).filter(|known| known.connected);
+            if silence > DETECTION
+                && known.is_some_and(|known| world.now.since(known.connected_at) > DETECTION)
+            {
                 self.report(world, Rule::Detection, "logs");
             }
             let new = world.state.tasks_on(host.id()).find(|task| before.task(task.id).is_none());
@@ -148,7 +152,9 @@ impl Witness {
         };
         let stop = task.stop.as_ref().expect("the task was stopped");
         let host = world.state.instance(task.instance).expect("hosts stay registered");
-        let is_host_well = host.placement_status() == InstanceStatus::Active && !host.are_tasks_withdrawn();
+        let is_host_well = host.connected
+            && host.placement_status() == InstanceStatus::Active
+            && !host.are_tasks_withdrawn();
         let is_choice = is_host_well
             && stop.code == StopCode::ServiceSchedulerInitiated
             && before.quarantine().status(task.id).is_none()
@@ -177,8 +183,16 @@ impl Witness {
         if heir.priority <= victim.priority || heir.project == victim.project {
             self.report(world, Rule::Entitlement, &victim.name);
         }
-        // The controllers do not count a host's tasks for a moment after it has returned.
-        let present = wanted(world, &heir.name).count();
+        // A task that moves and its replacement count as one.
+        let is_moving = |task: &&Task| {
+            let old = task.scheduling.replaces.and_then(|old| world.state.task(old));
+            task.is_running()
+                && task.stop.is_none()
+                && old.is_some_and(|old| old.is_running() && old.stop.is_none())
+        };
+        let key = service_key(&heir.name);
+        let moves = world.state.tasks_of(&key).map(AsRef::as_ref).filter(is_moving).count();
+        let present = wanted(world, &heir.name).count().saturating_sub(moves);
         let minimum = (victim.count * victim.minimum_percent).div_ceil(100).max(1);
         let is_harmed = victim.priority > PREVIEW && wanted(world, &victim.name).count() < minimum as usize;
         if present >= heir.required as usize && is_harmed {
@@ -212,7 +226,9 @@ impl Witness {
             let mut containers = world.agents.values().filter_map(|host| host.tasks.get(&victim));
             let holds_room = containers.any(|local| local.observed.last_status != TaskStatus::Stopped);
             let is_untouched = self.changed_at.get(&heir).is_none_or(|changed_at| *changed_at < at);
-            if holds_room && is_untouched && self.off_since.is_empty() && wanted(world, &heir).count() == 0 {
+            let is_fleet_well =
+                self.off_since.is_empty() && world.state.instances().all(|host| !host.are_tasks_withdrawn());
+            if holds_room && is_untouched && is_fleet_well && wanted(world, &heir).count() == 0 {
                 self.report(world, Rule::Handover, &heir);
             }
         }
@@ -243,9 +259,10 @@ fn is_stopped_for(cause: Cause, state: &State, task: &Task) -> bool {
     }
 }
 
-/// Returns the running containers of a service that nobody has told to stop.
+/// Returns the running containers of a service that nobody has told to stop, on the hosts that are not taken for lost.
 fn wanted<'a>(world: &'a World, name: &'a str) -> impl Iterator<Item = &'a LocalTask> {
-    let containers = world.agents.values().flat_map(|host: &Agent| &host.tasks);
+    let is_connected = |host: &&Agent| world.state.instance(host.id()).is_some_and(|known| known.connected);
+    let containers = world.agents.values().filter(is_connected).flat_map(|host| &host.tasks);
     containers
         .filter(move |(id, local)| {
             local.definition.family.as_str() == name

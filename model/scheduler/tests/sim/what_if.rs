@@ -224,4 +224,5 @@ fn nothing_is_replaced_without_a_quorum_or_in_a_partition() {
     (1..=3).for_each(|host| world.cut_power(host, 10_000));
     world.pass(900);
     assert_eq!(world.tasks_ever(), 4);
+    assert!(!world.ask(&Question::Without(hosts(1)), &Usage::new()).survives, "the others are silent too");
 }

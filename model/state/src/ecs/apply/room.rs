@@ -131,7 +131,10 @@ pub(crate) fn trim(context: &mut Context<'_>) {
             } else if is_standing_by {
                 true
             } else {
-                let is_needed = is_vacant && missing > 0 && kept_room::is_usable(context.state, &key, &entry);
+                let is_needed = is_vacant
+                    && missing > 0
+                    && kept_room::is_usable(context.state, &key, &entry)
+                    && !(context.shared.level >= HEIR_LEVEL && kept_room::has_given_up(context.state, &key));
                 missing -= usize::from(is_needed);
                 is_needed
             };

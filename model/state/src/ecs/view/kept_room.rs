@@ -151,6 +151,18 @@ pub(crate) fn is_usable(view: &State, key: &ServiceKey, entry: &KeptRoom) -> boo
     })
 }
 
+/// Returns whether the circuit breaker has halted the service's only deployment. A service that a volume ties to its host
+/// does not count, because its corrected version could go nowhere else.
+pub(crate) fn has_given_up(view: &State, key: &ServiceKey) -> bool {
+    let Some(service) = view.service(key).filter(|service| service.deployments.len() == 1) else {
+        return false;
+    };
+    let halted = service.primary().filter(|primary| primary.trouble.halted);
+    halted
+        .and_then(|primary| view.task_definition(&primary.task_definition))
+        .is_some_and(|definition| !is_pinned(view, &key.cluster, Some(service), &definition.facts))
+}
+
 /// Returns whether some revision that the service runs or deploys suits the host.
 fn can_return(view: &State, service: &Service, host: &ContainerInstance) -> bool {
     let deployments = service.deployments.iter().chain(service.task_sets.iter().map(|set| &set.deployment));
