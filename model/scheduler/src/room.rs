@@ -145,8 +145,14 @@ fn is_wanted(view: &State, service: &Service, entry: &KeptRoom, now: Timestamp) 
         return true;
     }
     let Some(promise) = &entry.promise else { return false };
-    let starts_nothing =
-        |primary: &Deployment| primary.trouble.halted && due_stand_in(view, service).is_none();
+    // A halted deployment starts no tasks, but an earlier one may stand in for it.
+    let starts_nothing = |primary: &Deployment| {
+        primary.trouble.halted
+            && standby.map_or_else(
+                || due_stand_in(view, service).is_none(),
+                |task| task.deployment() == Some(primary.id),
+            )
+    };
     let is_outdated = now.since(promise.at) >= PROMISE_TIMEOUT
         || !view.instance(entry.host).is_some_and(|host| host.takes_tasks())
         || service

@@ -39,7 +39,8 @@ pub fn answer(
     usage: &Usage,
     now: Timestamp,
 ) -> pb::WhatIfResponse {
-    let (asked, with_silent) = (question, add_silent_hosts(view, question));
+    let asked = question;
+    let with_silent = add_silent_hosts(view, asked);
     let question = with_silent.as_ref().unwrap_or(asked);
     let standstill = Standstill::of(view, question);
     let start = Trial::new(view, now, view.revision().into());

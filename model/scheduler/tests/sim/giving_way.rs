@@ -213,33 +213,37 @@ fn a_writer_that_was_down_for_long_falls_back_from_a_missing_image() {
     assert_eq!(world.running("db"), 1);
 }
 
+const HALTS: Setting = |service, _| {
+    let threshold = Threshold::Count(1);
+    service.settings.breaker =
+        Some(CircuitBreaker { rollback: false, reset_on_healthy_task: false, threshold });
+};
+
 #[test]
 fn previews_give_way_to_the_version_that_works_while_a_newer_one_fails() {
-    let mut world = World::with_hosts(1, &[1024]);
-    world.launch("web", 1, 1024, 100, PLAIN);
-    world.pass(12);
-    world.join(4096, 1024);
-    world.declare("other", [1, 0, 1024], PREVIEW, PLAIN);
-    world.pass(12);
-    world.resize("web0", 1024);
-    world.set_behaviour("web0", Behaviour::FailsToStart);
-    assert_eq!(world.fewest_during(120, "other"), 1);
+    for (setting, is_halted) in [(PLAIN, false), (HALTS, true)] {
+        let mut world = World::with_hosts(1, &[1024]);
+        world.launch("web", 1, 1024, 100, setting);
+        world.pass(12);
+        world.join(4096, 1024);
+        world.declare("other", [1, 0, 1024], PREVIEW, PLAIN);
+        world.pass(12);
+        world.resize("web0", 1024);
+        world.set_behaviour("web0", Behaviour::FailsToStart);
+        assert_eq!(world.fewest_during(120, "other"), 1);
+        assert_eq!(world.service("web0").primary().unwrap().trouble.halted, is_halted);
 
-    world.cut_power(1, 3_600);
-    world.pass(40);
-    let mut tasks = world.state.tasks_on(InstanceId::new(2)).filter(|task| task.is_running());
-    assert_eq!(tasks.next().map(|task| task.definition.to_string()).as_deref(), Some("web0:1"));
+        world.cut_power(1, 3_600);
+        world.pass(40);
+        let mut tasks = world.state.tasks_on(InstanceId::new(2)).filter(|task| task.is_running());
+        assert_eq!(tasks.next().map(|task| task.definition.to_string()).as_deref(), Some("web0:1"));
+    }
 }
 
 #[test]
 fn the_room_goes_back_when_the_breaker_halts_a_new_service() {
-    let with_breaker: Setting = |service, _| {
-        let threshold = Threshold::Count(3);
-        service.settings.breaker =
-            Some(CircuitBreaker { rollback: true, reset_on_healthy_task: false, threshold });
-    };
     let mut world = web_beside(1, 0, PLAIN);
-    world.declare("new", [1, 0, 1024], 1, with_breaker);
+    world.declare("new", [1, 0, 1024], 1, HALTS);
     world.set_behaviour("new", Behaviour::Crashes);
     assert_eq!(world.fewest_during(120, "other"), 0);
     assert!(world.service("new").deployments[0].trouble.halted);
