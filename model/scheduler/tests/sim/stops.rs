@@ -9,7 +9,7 @@ use berth_state::fixture::{START, service_key};
 use berth_state::state::State;
 use berth_types::core::id::TaskId;
 use berth_types::core::time::Timestamp;
-use berth_types::ecs::container_instance::InstanceStatus;
+use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use berth_types::ecs::task::{StopCode, Task, TaskStatus};
 
 use crate::agent::{Agent, LocalTask};
@@ -117,7 +117,7 @@ impl Witness {
     pub(crate) fn finish(mut self, world: &World, tenants: &[Tenant]) -> (Violations, Reached) {
         // A volume ties a service to its host, which others of the same priority may have filled.
         for tenant in tenants.iter().filter(|tenant| !tenant.has_volume) {
-            if wanted(world, &tenant.name).count() != tenant.count as usize {
+            if count_wanted(world, &tenant.name) != tenant.count as usize {
                 self.report(world, Rule::Recovery, &tenant.name);
             }
         }
@@ -152,10 +152,7 @@ impl Witness {
         };
         let stop = task.stop.as_ref().expect("the task was stopped");
         let host = world.state.instance(task.instance).expect("hosts stay registered");
-        let is_host_well = host.connected
-            && host.placement_status() == InstanceStatus::Active
-            && !host.are_tasks_withdrawn();
-        let is_choice = is_host_well
+        let is_choice = is_well(host)
             && stop.code == StopCode::ServiceSchedulerInitiated
             && before.quarantine().status(task.id).is_none()
             && world.state.quarantine().status(task.id).is_none();
@@ -183,18 +180,17 @@ impl Witness {
         if heir.priority <= victim.priority || heir.project == victim.project {
             self.report(world, Rule::Entitlement, &victim.name);
         }
-        // A task that moves and its replacement count as one.
-        let is_moving = |task: &&Task| {
-            let old = task.scheduling.replaces.and_then(|old| world.state.task(old));
-            task.is_running()
-                && task.stop.is_none()
-                && old.is_some_and(|old| old.is_running() && old.stop.is_none())
-        };
-        let key = service_key(&heir.name);
-        let moves = world.state.tasks_of(&key).map(AsRef::as_ref).filter(is_moving).count();
-        let present = wanted(world, &heir.name).count().saturating_sub(moves);
+        let present = count_wanted(world, &heir.name);
         let minimum = (victim.count * victim.minimum_percent).div_ceil(100).max(1);
-        let is_harmed = victim.priority > PREVIEW && wanted(world, &victim.name).count() < minimum as usize;
+        // The controllers cannot know of a container that has died in the last moment.
+        let key = service_key(&victim.name);
+        let reported = world.state.tasks_of(&key).filter(|other| {
+            other.is_running()
+                && other.stop.is_none()
+                && world.state.instance(other.instance).is_some_and(|host| host.is_heard())
+        });
+        let left = wanted(world, &victim.name).count().max(reported.count());
+        let is_harmed = victim.priority > PREVIEW && left < minimum as usize;
         if present >= heir.required as usize && is_harmed {
             self.report(world, Rule::Minimum, &victim.name);
         }
@@ -226,8 +222,8 @@ impl Witness {
             let mut containers = world.agents.values().filter_map(|host| host.tasks.get(&victim));
             let holds_room = containers.any(|local| local.observed.last_status != TaskStatus::Stopped);
             let is_untouched = self.changed_at.get(&heir).is_none_or(|changed_at| *changed_at < at);
-            let is_fleet_well =
-                self.off_since.is_empty() && world.state.instances().all(|host| !host.are_tasks_withdrawn());
+            let host = world.state.task(victim).and_then(|task| world.state.instance(task.instance));
+            let is_fleet_well = self.off_since.is_empty() && host.is_some_and(|host| is_well(host));
             if holds_room && is_untouched && is_fleet_well && wanted(world, &heir).count() == 0 {
                 self.report(world, Rule::Handover, &heir);
             }
@@ -257,6 +253,19 @@ fn is_stopped_for(cause: Cause, state: &State, task: &Task) -> bool {
         Cause::Reboot => host.boot.reboot.is_some(),
         Cause::Spot => stop.code == StopCode::SpotInterruption,
     }
+}
+
+fn is_well(host: &ContainerInstance) -> bool {
+    host.connected && host.placement_status() == InstanceStatus::Active && !host.are_tasks_withdrawn()
+}
+
+/// Counts the [`wanted`] containers. A task that moves and its replacement count as one.
+fn count_wanted(world: &World, name: &str) -> usize {
+    let stays = |task: &Task| task.is_running() && task.stop.is_none();
+    let key = service_key(name);
+    let replacements = world.state.tasks_of(&key).filter(|task| stays(task));
+    let moving = replacements.filter_map(|task| world.state.task(task.scheduling.replaces?));
+    wanted(world, name).count().saturating_sub(moving.filter(|old| stays(old)).count())
 }
 
 /// Returns the running containers of a service that nobody has told to stop, on the hosts that are not taken for lost.
