@@ -162,10 +162,16 @@ impl<'a> Planner<'a, '_> {
         let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, only);
         let counts = census.counts();
         self.stop_stray_hooks();
-        if self.plan_rollout(&census, &counts) || self.fall_back(&census) || self.start_stand_ins(&census) {
+        if self.plan_rollout(&census, &counts)
+            || self.fall_back(&census)
+            || self.stand_in_for_failed_version(&census)
+        {
             return;
         }
         let mut progress = self.start_and_stop_tasks(&census);
+        if self.stand_in_for_unplaced_version(&census) {
+            return;
+        }
         progress.events.extend(self.respect_group());
         self.advance(&census, &counts, progress);
         self.keep_previous_revision();

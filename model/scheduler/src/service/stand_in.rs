@@ -1,4 +1,4 @@
-//! Replaces the lost tasks of the last version that worked, while a newer deployment has failed and cannot replace them.
+//! Replaces the lost tasks of the last version that worked, while a newer deployment has failed or fits nowhere.
 
 use berth_state::command::Command;
 use berth_state::ecs::view::kept_room;
@@ -11,41 +11,59 @@ use super::traffic_shift::plan_retained_deployment;
 use super::{Planner, backoff};
 use crate::eligibility::bounds;
 
-/// Returns the deployment that stands in for the primary one, if that has failed or keeps crashing.
+/// Returns the deployment that stands in for the primary one, if that has failed, keeps crashing or lacks room.
 pub(super) fn deployment(service: &Service) -> Option<&Deployment> {
     let primary = service.primary()?;
-    let has_failed = match primary.rollout {
-        Rollout::Failed => true,
-        Rollout::InProgress => primary.crashes >= backoff::CRASH_LOOP_THRESHOLD,
-        Rollout::Completed => false,
-    };
+    let lacks_room = primary.rollout == Rollout::InProgress && service.refused.is_some();
     // A restart policy decides by itself whether a task runs again.
-    if !has_failed || service.spec.restart_policy.is_some() || service.is_daemon() {
+    if !(has_failed(service) || lacks_room) || service.spec.restart_policy.is_some() || service.is_daemon() {
         return None;
     }
     service.deployment(service.records.last_good(primary.id)?.id)
 }
 
-/// Returns the deployment that stands in, if the service lacks a task that it could replace.
+/// Returns the deployment for whose missing tasks room is to be made, instead of for those of a failed one.
 pub(crate) fn due<'a>(view: &State, service: &'a Service) -> Option<&'a Deployment> {
     let is_short = || kept_room::staying_tasks(view, &service.key).count() < service.desired_count as usize;
-    deployment(service).filter(|earlier| is_short() && !bounds(view, service, earlier).is_exclusive)
+    deployment(service)
+        .filter(|earlier| has_failed(service) && is_short() && !bounds(view, service, earlier).is_exclusive)
+}
+
+fn has_failed(service: &Service) -> bool {
+    service.primary().is_some_and(|primary| match primary.rollout {
+        Rollout::Failed => true,
+        Rollout::InProgress => primary.crashes >= backoff::CRASH_LOOP_THRESHOLD,
+        Rollout::Completed => false,
+    })
 }
 
 // === impl Planner ===
 
 impl Planner<'_, '_> {
-    /// Starts the tasks that the service lacks from the earlier version. Returns whether it started any.
-    pub(super) fn start_stand_ins(&mut self, inventory: &Inventory<'_>) -> bool {
+    /// Starts tasks of the earlier version before the failed one gets another attempt. Returns whether it started any.
+    pub(super) fn stand_in_for_failed_version(&mut self, inventory: &Inventory<'_>) -> bool {
+        // A task that would only be stopped again for the next attempt is of no use. A version without room makes none.
+        let keeps_stopping = inventory.bounds.may_stop_first()
+            && !self.target.trouble.halted
+            && self.target.failed_tasks == 0
+            && self.service.refused.is_none();
+        has_failed(self.service) && !keeps_stopping && self.start_stand_ins(inventory)
+    }
+
+    /// Starts tasks of the earlier version in free room, after this pass has found none for the new one. Returns whether
+    /// it started any.
+    pub(super) fn stand_in_for_unplaced_version(&mut self, inventory: &Inventory<'_>) -> bool {
+        let is_stuck = self.service.refused.is_some()
+            && self.plan.has_no_commands()
+            && inventory.current().next().is_none()
+            && inventory.standbys.is_empty()
+            && kept_room::promised_to(self.view, &self.service.key).next().is_none();
+        is_stuck && self.start_stand_ins(inventory)
+    }
+
+    fn start_stand_ins(&mut self, inventory: &Inventory<'_>) -> bool {
         let Some(earlier) = deployment(self.service) else { return false };
-        // A task that would only be stopped again for the next attempt is of no use.
-        let keeps_stopping =
-            inventory.bounds.may_stop_first() && !self.target.trouble.halted && self.target.failed_tasks == 0;
-        if keeps_stopping
-            || self.keeps_old()
-            || inventory.bounds.is_exclusive
-            || self.touched_volume().is_some()
-        {
+        if self.keeps_old() || inventory.bounds.is_exclusive || self.touched_volume().is_some() {
             return false;
         }
         let counts = inventory.counts();

@@ -10,9 +10,9 @@ use berth_types::core::wire::Wire;
 use berth_types::ecs::command::TaskProtection;
 use berth_types::ecs::container_instance::InstanceStatus;
 use berth_types::ecs::quota::{QuotaResource, UpdateQuota};
-use berth_types::ecs::service::Service;
 use berth_types::ecs::service::settings::{CircuitBreaker, Threshold};
 use berth_types::ecs::service::shifting::{ShiftStrategy, Steps};
+use berth_types::ecs::service::{Rollout, Service};
 
 use crate::agent::Behaviour;
 use crate::fleet::{CHECKED, DAEMON, PLAIN, Setting, WITH_VOLUME, shop_beside};
@@ -262,5 +262,33 @@ fn nothing_gives_way_to_a_part_of_a_blue_green_deployment() {
         world.pass(30);
         world.resize("web", 1024);
         assert_eq!(world.fewest_during(60, "other"), left);
+    }
+}
+
+#[test]
+fn the_version_that_works_replaces_a_lost_task_while_a_newer_one_fits_nowhere() {
+    let half: Setting = |service, _| service.bounds.minimum_healthy_percent = 50;
+    // A deployment fails if its task would not even fit on an empty host, and otherwise waits.
+    let sizes = [(8192, Rollout::Failed), (4096, Rollout::InProgress)];
+    let services = [(1, PLAIN), (2, PLAIN), (2, half)];
+    for ((memory_mib, rollout), (count, setting)) in
+        sizes.into_iter().flat_map(|size| services.map(|service| (size, service)))
+    {
+        let mut world = World::with_hosts(1, &[4096; 3]);
+        world.launch("db", 3, 512, 0, WITH_VOLUME);
+        world.declare("web", [count, 0, 1024], 0, setting);
+        world.pass(30);
+        world.resize("web", memory_mib);
+        world.pass(30);
+        assert_eq!(world.service("web").primary().unwrap().rollout, rollout);
+        let host = world.state.tasks_of(&service_key("web")).next().unwrap().instance;
+        world.cut_power(host.number(), 3_600);
+        world.pass(30);
+        assert_eq!(world.fewest_during(120, "web"), count as usize);
+        assert_eq!(world.state.tasks_of(&service_key("web")).count(), count as usize + 1);
+
+        world.join(4096, 16_384);
+        world.pass(60);
+        assert_eq!(world.spread("web")[3], count as usize);
     }
 }

@@ -37,6 +37,7 @@ pub(crate) enum Action {
     Deploy,
     DeploySlowImage,
     DeployMissingImage,
+    DeployOversized,
     Create,
     CreateWithMissingImage,
     AutoScale,
@@ -52,10 +53,11 @@ pub(crate) enum Action {
     ZoneLoss,
 }
 
-pub(crate) const ACTIONS: [Action; 16] = [
+pub(crate) const ACTIONS: [Action; 17] = [
     Action::Deploy,
     Action::DeploySlowImage,
     Action::DeployMissingImage,
+    Action::DeployOversized,
     Action::Create,
     Action::CreateWithMissingImage,
     Action::AutoScale,
@@ -193,6 +195,8 @@ impl Rivals {
             Action::Deploy => self.deploy(at, Behaviour::Healthy),
             Action::DeploySlowImage => self.deploy(at, Behaviour::SlowPull),
             Action::DeployMissingImage => self.deploy(at, Behaviour::FailsToStart),
+            Action::DeployOversized if !self.is_steady(at) => return,
+            Action::DeployOversized => self.deploy_oversized(at),
             Action::Create => drop(self.create(Behaviour::SlowPull)),
             Action::CreateWithMissingImage => drop(self.create(Behaviour::FailsToStart)),
             Action::AutoScale => self.auto_scale(at),
@@ -222,9 +226,23 @@ impl Rivals {
 
     fn deploy(&mut self, at: usize, behaviour: Behaviour) {
         self.tenants[at].has_image = behaviour != Behaviour::FailsToStart;
-        let tenant = self.tenants[at].clone();
+        self.roll_out(&self.tenants[at].clone(), behaviour);
+    }
+
+    /// Deploys a version that needs a whole host, or more than any has. It is never corrected.
+    fn deploy_oversized(&mut self, at: usize) {
+        let memory_mib = *self.world.rng.pick(&[HOST_MIB - 128, 100 * HOST_MIB]);
+        let tenant = Tenant { memory_mib, ..self.tenants[at].clone() };
+        self.roll_out(&tenant, Behaviour::Healthy);
+    }
+
+    fn is_steady(&self, at: usize) -> bool {
+        self.world.state.service(&service_key(&self.tenants[at].name)).is_some_and(|service| service.steady)
+    }
+
+    fn roll_out(&mut self, tenant: &Tenant, behaviour: Behaviour) {
         let deployment = NewDeployment {
-            task_definition: self.define(&tenant, behaviour).key,
+            task_definition: self.define(tenant, behaviour).key,
             id: self.world.rng.ids().deployment(),
             record: Some(self.world.new_record()),
         };
