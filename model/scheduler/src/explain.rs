@@ -27,6 +27,7 @@ use crate::placement::{CountScope, Placer, Rejections, Request};
 use crate::queue::{self, Position};
 
 mod holders;
+mod priorities;
 
 /// An explanation of why a task was placed on its instance, or why it cannot be placed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,7 +99,11 @@ fn of_service(view: &State, service: &Service, now: Timestamp) -> Result<Explana
     let next = || pool(Distribution::new(launching.strategy, tasks.iter().copied()).add());
     let pool = queued.first().map_or_else(next, |task| task.pool());
     let rules = (launching.is_fargate, &*launching.rules(pool));
-    let response = for_service(view, service, rules, (facts, &facts.requirements()), None);
+    let mut response = for_service(view, service, rules, (facts, &facts.requirements()), None);
+    if service.refused.is_some() && response.chosen.is_none() {
+        let hosts = Vec::from_iter(holders::closest(&response.instance_results).map(|host| host.instance));
+        response.holders.push_str(&priorities::describe(view, service, &hosts, now));
+    }
     let TaskCounts { running, pending, lost } = task_count::of_service(view, service).into_values().sum();
     let mut summary =
         format!("{running} of {} tasks are running and {pending} are pending. ", service.desired_count);

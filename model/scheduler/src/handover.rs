@@ -34,6 +34,17 @@ pub(crate) struct Claimant<'a> {
     pub(crate) is_extra: bool,
 }
 
+/// Why a task does not stop for a claimant.
+#[derive(Clone, Copy)]
+pub(crate) enum Objection {
+    /// The task has no lower priority in the claimant's cluster.
+    NotBelow,
+    Irreplaceable(mobility::Obstacle),
+    SameProject,
+    /// The claimant's task is an extra one, and the task's service is at its minimum.
+    Minimum,
+}
+
 /// How far promised room is from being free.
 pub(crate) enum Handover<'a> {
     /// A task that holds the room will not leave it.
@@ -86,24 +97,37 @@ pub(crate) fn stop_reason(service: &Service, entry: &KeptRoom) -> String {
 
 /// Returns whether all these tasks may stop for one task of the claimant.
 pub(crate) fn may_displace(view: &State, claimant: Claimant<'_>, tasks: &[&Task], now: Timestamp) -> bool {
+    objection(view, claimant, tasks, now).is_none()
+}
+
+/// Returns the first rule that keeps these tasks from stopping for one task of the claimant.
+pub(crate) fn objection(
+    view: &State,
+    claimant: Claimant<'_>,
+    tasks: &[&Task],
+    now: Timestamp,
+) -> Option<Objection> {
     let mut by_service: BTreeMap<ServiceKey, Vec<&Task>> = BTreeMap::new();
     for task in tasks {
         let is_below =
             priority_of(view, task).is_some_and(|own| own < priority::of_service(claimant.service));
-        if !is_below
-            || task.cluster != claimant.service.key.cluster
-            || mobility::reason_to_keep(view, task, now).is_some()
-        {
-            return false;
+        if !is_below || task.cluster != claimant.service.key.cluster {
+            return Some(Objection::NotBelow);
+        }
+        if let Some(obstacle) = mobility::reason_to_keep(view, task, now) {
+            return Some(Objection::Irreplaceable(obstacle));
         }
         if let Some(key) = task.service() {
             by_service.entry(key).or_default().push(task);
         }
     }
-    by_service.iter().all(|(key, tasks)| {
-        let Some(owner) = view.service(key) else { return false };
-        let is_fellow = project(owner).is_some() && project(owner) == project(claimant.service);
-        !is_fellow && (!claimant.is_extra || is_preview(view, owner) || can_spare(view, owner, tasks))
+    by_service.iter().find_map(|(key, tasks)| {
+        let Some(owner) = view.service(key) else { return Some(Objection::NotBelow) };
+        if project(owner).is_some() && project(owner) == project(claimant.service) {
+            return Some(Objection::SameProject);
+        }
+        let is_needed = claimant.is_extra && !is_preview(view, owner) && !can_spare(view, owner, tasks);
+        is_needed.then_some(Objection::Minimum)
     })
 }
 

@@ -7,18 +7,23 @@ use berth_types::core::id::ClusterName;
 use berth_types::ecs::resource::{Requirements, Shortage};
 
 use crate::claims::{Claim, Rank, amount};
-use crate::placement::{Rejections, Request};
+use crate::placement::{InstanceRejection, Rejections, Request};
 
 /// How many hosts are described, and how many holders on each.
 const HOSTS: usize = 3;
 const HOLDERS: usize = 5;
 
-/// Returns a sentence, with a leading space, for each of the closest hosts that lack nothing but room.
-pub(super) fn describe(request: &Request<'_>, claims: &[Claim<'_>], rejections: &Rejections) -> String {
+/// Returns the closest of the hosts that lack nothing but room.
+pub(super) fn closest(rejections: &Rejections) -> impl Iterator<Item = &InstanceRejection> {
     let mut short: Vec<_> =
         rejections.iter().filter(|it| it.reasons.iter().all(|it| it.shortage().is_some())).collect();
     short.sort_by_key(|rejection| rejection.distance());
-    let sentences = short.into_iter().take(HOSTS).filter_map(|rejection| {
+    short.into_iter().take(HOSTS)
+}
+
+/// Returns a sentence, with a leading space, for each of the [`closest`] hosts.
+pub(super) fn describe(request: &Request<'_>, claims: &[Claim<'_>], rejections: &Rejections) -> String {
+    let sentences = closest(rejections).filter_map(|rejection| {
         let (host, shortage) =
             (request.view.instance(rejection.instance)?, rejection.reasons.first()?.shortage()?);
         let mut amounts: BTreeMap<String, u32> = BTreeMap::new();

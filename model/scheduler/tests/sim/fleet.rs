@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use berth_proto::ecs::v1 as pb;
-use berth_proto::scheduler::v1::WhatIfResponse;
+use berth_proto::scheduler::v1::{ExplainRequest, WhatIfResponse, explain_request};
+use berth_scheduler::explain::explain;
 use berth_scheduler::what_if::{Usage, answer};
 use berth_state::command::Command;
 use berth_state::fixture::{self, CLUSTER};
-use berth_types::core::id::InstanceId;
+use berth_types::core::id::{Ids, InstanceId};
 use berth_types::core::wire::Wire;
 use berth_types::ecs::command::{NewDeployment, SetInstanceStatus};
 use berth_types::ecs::container_instance::InstanceStatus;
@@ -16,6 +17,7 @@ use berth_types::ecs::service::Service;
 use berth_types::ecs::task::TaskStatus;
 use berth_types::ecs::task_definition::TaskDefinition;
 use berth_types::volume::{Claim, Source};
+use berth_validation::Admission;
 use berth_validation::scheduling::what_if::Question;
 
 use crate::agent::Agent;
@@ -169,6 +171,22 @@ impl World {
 
     pub(crate) fn ask(&self, question: &Question, usage: &Usage) -> WhatIfResponse {
         answer(&self.state, &CLUSTER.into(), question, usage, self.now)
+    }
+
+    pub(crate) fn explain(&self, service: &str) -> String {
+        let mut admission = Admission {
+            now: self.now,
+            ids: Ids::from_seed(1),
+            principal: String::new(),
+            traceparent: None,
+            pool: Default::default(),
+            domain: String::new(),
+            has_issuer: false,
+            installation: Default::default(),
+        };
+        let subject = Some(explain_request::Subject::Service(service.to_owned()));
+        let request = ExplainRequest { cluster: CLUSTER.to_owned(), subject };
+        explain(&request, &self.state, &mut admission).expect("the service exists").summary
     }
 
     pub(crate) fn without(&self, host: u128) -> WhatIfResponse {

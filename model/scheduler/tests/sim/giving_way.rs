@@ -51,6 +51,8 @@ fn a_deployment_takes_only_what_others_can_spare() {
         world.resize("web0", 1024);
         assert_eq!(world.fewest_during(60, "other"), left);
         assert_eq!(world.service("web0").steady, left < count as usize);
+        let rule = "Service other has a lower priority, but is at its minimum";
+        assert_eq!(world.explain("web0").contains(rule), left == count as usize);
         assert_eq!(world.running("other"), count as usize);
     }
 }
@@ -90,6 +92,11 @@ fn a_service_does_not_stop_its_own_project() {
     let mut world = web_beside(1, 0, of_shop);
     world.declare("new", [1, 0, 1024], 1, of_shop);
     assert_eq!(world.fewest_during(60, "other"), 1);
+    let (explanation, rules) = (
+        world.explain("new"),
+        "Service other has a lower priority, but belongs to the same project. Service web0 has a higher priority (100, against 1).",
+    );
+    assert!(explanation.ends_with(rules), "{explanation}");
 }
 
 #[test]
