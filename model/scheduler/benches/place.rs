@@ -37,6 +37,9 @@ fn main() {
     for memory_mib in [12_000, 24_000, 26_000] {
         foresee(memory_mib);
     }
+    for services in [50, 500] {
+        rehearse(services);
+    }
 }
 
 fn strategies() -> [(&'static str, Vec<Strategy>); 7] {
@@ -208,6 +211,22 @@ fn foresee(memory_mib: u32) {
     print_line(&format!(
         "  1000 instances, {percent} % reserved: no-spare-room {check:.1?} a check, what if {host:.1?} for a host, {zone:.1?} for a zone"
     ));
+}
+
+/// Measures the forecast of a dry run that creates services of which only a third fit.
+fn rehearse(services: u32) {
+    let mut machine = fleet(u64::from(services) / 25);
+    let mut keys = BTreeSet::new();
+    for number in 0..services {
+        let definition = definition(&format!("s{number}"), 1, 100, 30_000);
+        let service = service(&format!("s{number}"), 1, &definition.key);
+        machine.define(&definition);
+        machine.create(&service);
+        keys.insert(service.key);
+    }
+    let (question, usage, begin) = (Question::Deployments(keys), what_if::Usage::new(), now());
+    black_box(what_if::answer(&machine.state, &CLUSTER.into(), &question, &usage, machine.now));
+    print_line(&format!("  a dry run of {services} services that do not all fit: {:.1?}", begin.elapsed()));
 }
 
 fn rate(count: u32, took: Duration) -> String {
