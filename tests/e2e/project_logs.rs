@@ -73,6 +73,8 @@ async fn logs_of_earlier_tasks_are_shown_and_outlast_their_host() {
     }
     shows(&fleet, "logs shop-kept --tail 3", "runs 1, begins 2, runs 2").await;
     shows(&fleet, "logs shop-kept --until 1h", "").await;
+    let (printed, note) = run(&fleet, "logs shop-kept --since 1h --until 2h").await.unwrap();
+    assert!(printed.is_empty() && note.contains("--since is later than --until"), "{printed}{note}");
     shows(&fleet, "compose -p shop logs kept local --grep ^b.*s", "begins 1, begins 1, begins 2, begins 2")
         .await;
     shows(&fleet, "compose -p shop logs kept --grep 1$ --tail 1", "runs 1").await;

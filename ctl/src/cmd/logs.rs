@@ -70,6 +70,11 @@ pub(crate) struct Filter {
 
 impl Logs {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        let (since_ms, until_ms) = self.filter.span_ms(context.now_unix_ms());
+        if since_ms > until_ms {
+            // A script may pass such a span, so it stays a success without lines.
+            context.output.note("no line can match, because --since is later than --until");
+        }
         let session = context.connect()?;
         let session = if self.follow { session.for_waits() } else { session };
         let (origins, found) = Box::pin(Origins::find(&self, context, session)).await?;
