@@ -163,6 +163,21 @@ def failed_deployment():
     berth(rollback)
 
 
+def failed_release():
+    def apply(image, **more):
+        definition = {"family": "cart", "containerDefinitions": [{"name": "app", "image": image, "memory": 16}]}
+        service = {"serviceName": "cart", "taskDefinition": "cart", "desiredCount": 1}
+        (folder / "cart.json").write_text(json.dumps({"name": "cart", "taskDefinitions": [definition], "services": [service]}))
+        berth(f"apply -f {folder}/cart.json --wait", **more)
+
+    apply("app")
+    apply("sim/start-fail", check=False)
+    yield "release-failed:default/cart"
+    cells = person.script("[...document.querySelectorAll('a[href*=releases]')].map(link => link.parentElement.innerText)")
+    assert "Release cart" in cells, cells
+    apply("app")
+
+
 def stuck_deployment():
     serve("large")
     define("large", memory=10**6)
@@ -283,7 +298,7 @@ with Person(sys.argv[2]) as person, tempfile.TemporaryDirectory() as name:
         (no_backups, draining_host, kept_copy, webhook),
         (failing_backup, lost_host, heartbeat, ingress),
         (outage, failed_deployment, stuck_deployment, waiting_task),
-        (schedule, stack, rule, alarm, disabled_backups),
+        (schedule, stack, rule, alarm, disabled_backups, failed_release),
         (ca_file, full_state),
         (controller,),
     ):
