@@ -172,7 +172,7 @@ pub struct Args {
     /// Take a snapshot after this much Raft log data, if that comes first [default: 128].
     #[arg(long, value_name = "MIB")]
     snapshot_mib: Option<u64>,
-    /// Maximum disk space for container logs on this controller [default: 10240].
+    /// Maximum disk space for container logs on this controller, beside a journal of about 64 MiB [default: 10240].
     #[arg(long, value_name = "MIB")]
     log_archive_mib: Option<u64>,
     /// Maximum disk space for the audit trail on this controller [default: 1024].
