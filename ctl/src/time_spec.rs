@@ -17,6 +17,10 @@ pub(crate) fn parse_time_spec(text: &str) -> Result<TimeSpec, String> {
     if let Ok(seconds @ 1_000_000_000..4_000_000_000) = text.parse() {
         return Ok(TimeSpec::At(Timestamp { seconds, nanos: 0 }));
     }
+    // The AWS CLI takes it in milliseconds.
+    if let Ok(ms @ 1_000_000_000_000..4_000_000_000_000) = text.parse() {
+        return Ok(TimeSpec::At((std::time::UNIX_EPOCH + Duration::from_millis(ms)).into()));
+    }
     let at = || {
         text.parse()
             .map(TimeSpec::At)
@@ -57,5 +61,6 @@ mod tests {
     fn a_number_is_an_age_unless_it_is_a_unix_time() {
         let seconds = |text: &str| parse_time_spec(text).unwrap().at(1_800_000_000_000).seconds;
         assert_eq!([seconds("90"), seconds("1799101522")], [1_799_999_910, 1_799_101_522]);
+        assert_eq!(seconds("1799101522999"), 1_799_101_522);
     }
 }

@@ -36,7 +36,8 @@ pub(super) async fn read(
     let slot = shared.load.open_stream()?;
     let view = shared.linearized_view(region).await?;
     let now_ms = shared.now().unix_ms();
-    let ago = |seconds| Timestamp::from_unix_ms(now_ms.saturating_sub(i64::from(seconds) * 1_000));
+    // Docker finds no line since a time before 1970.
+    let ago = |seconds| Timestamp::from_unix_ms(now_ms.saturating_sub(i64::from(seconds) * 1_000).max(0));
     let range = LogRange {
         follow: request.follow,
         tail: request.tail,
