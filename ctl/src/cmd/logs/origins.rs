@@ -8,7 +8,7 @@ use super::Logs;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::logs::{self, LogStream, Prefix, Source, Start};
-use crate::names::{cluster_of, short};
+use crate::names::{cluster_of, short, short_id};
 use crate::time::unix_ms;
 use crate::{api, service_tasks};
 
@@ -136,13 +136,23 @@ impl<'a> Origins<'a> {
             api::services(&self.session, &[service.to_owned()]).await.unwrap_or_default().services;
         let created_ms = described.first().and_then(|it| it.created_at.as_ref()).map(unix_ms);
         let (since_ms, until_ms) = self.logs.filter.span_ms(self.context.now_unix_ms());
-        let mut all = Vec::new();
+        let (mut all, mut of_deleted) = (Vec::new(), Vec::new());
         for task in &tasks {
-            let is_history = !self.logs.skips_stopped
-                && task.created_at.as_ref().map(unix_ms) >= created_ms
+            let is_wanted = !self.logs.skips_stopped
                 && task.stopped_at.as_ref().is_none_or(|at| unix_ms(at) + CLOCK_SKEW_MS >= since_ms);
+            let is_history = is_wanted && task.created_at.as_ref().map(unix_ms) >= created_ms;
+            if is_wanted && !is_history && task.started_at.is_some() && task.stopped_at.is_some() {
+                of_deleted.push(task);
+            }
             let own = self.of_task(task, service).into_iter();
             all.extend(own.filter(|it| it.begins_ms <= until_ms && (is_history || !it.is_earlier)));
+        }
+        if let Some(last) = of_deleted.iter().max_by_key(|task| task.created_at.as_ref().map(unix_ms)) {
+            self.context.output.note(&format!(
+                "The logs from before {service} was deleted and created again are not shown. `berth logs {}` shows \
+                 those of its last task.",
+                short_id(last.task_arn())
+            ));
         }
         if !self.logs.skips_stopped {
             let (service, container) = (service.to_owned(), self.logs.container.clone().unwrap_or_default());

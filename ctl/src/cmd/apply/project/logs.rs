@@ -3,6 +3,7 @@
 use berth_proto::ecs::v1 as ecs;
 use clap::Args;
 
+use super::super::compose::service_name;
 use super::Files;
 use super::members::Members;
 use crate::cmd::logs::Filter;
@@ -58,9 +59,10 @@ impl Logs {
     pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
         let members = Members::find(context, files, &self.services).await?;
         if members.services.is_empty() {
-            context.output.note(
-                "No such service is deployed. `berth logs SERVICE` shows the kept logs of a deleted one.",
-            );
+            let name = service_name(&members.prefix, self.services.first().map_or("SERVICE", String::as_str));
+            context.output.note(&format!(
+                "No such service is deployed. `berth logs {name}` shows the kept logs of a deleted one."
+            ));
         }
         let Some(index) = self.index else { return self.show(context, &members).await };
         if self.services.len() != 1 {
