@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use berth_process::clock::Clock;
 use berth_proto::admin::v1::ReadLogsRequest;
-use berth_proto::agent::v1::LogChunk;
+use berth_proto::agent::v1::{LogChunk, LogSource};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::Streaming;
 
@@ -37,6 +37,10 @@ pub struct Start {
 
 /// The maximum number of consecutive reconnects that deliver no new log chunk. After that, following the log fails.
 const MAX_RECONNECTS: u32 = 5;
+/// How far a resumed log reaches back before its newest chunk. It covers [`SLOW_OPENING_MS`] and the rounding of an age.
+const OVERLAP_MS: i64 = 3_000;
+/// A request names its start by an age, which is outdated if opening the log took longer than this.
+const SLOW_OPENING_MS: i64 = 1_000;
 
 struct Follower {
     client: Client,
@@ -44,7 +48,10 @@ struct Follower {
     source: Source,
     /// The service whose forgotten tasks are read instead of `source.task`, or empty.
     service: String,
-    start: Start,
+    tail: Option<u32>,
+    /// The time of the oldest line to read.
+    since_ms: Option<i64>,
+    began_ms: i64,
     chunks: Option<Streaming<LogChunk>>,
     /// The timestamp of the newest chunk of each container and output stream, to skip duplicates after a reconnect.
     newest: BTreeMap<(String, i32), (i64, i32)>,
@@ -73,18 +80,7 @@ pub fn open_forgotten(
 }
 
 fn open_any(client: &Client, clock: &Clock, source: Source, service: String, start: Start) -> LogStream {
-    let follower = Follower {
-        client: client.clone(),
-        clock: clock.clone(),
-        source,
-        service,
-        start,
-        chunks: None,
-        newest: BTreeMap::new(),
-        resumed: BTreeMap::new(),
-        reconnects: 0,
-        ended: false,
-    };
+    let follower = Follower::new(client, clock, source, service, start);
     stream::unfold(follower, |mut follower| async move { follower.next().await.map(|item| (item, follower)) })
         .boxed()
 }
@@ -92,10 +88,29 @@ fn open_any(client: &Client, clock: &Clock, source: Source, service: String, sta
 // === impl Follower ===
 
 impl Follower {
+    fn new(client: &Client, clock: &Clock, source: Source, service: String, start: Start) -> Self {
+        let began_ms = clock.unix_ms();
+        let ago = |age: Duration| began_ms.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+        Self {
+            client: client.clone(),
+            clock: clock.clone(),
+            source,
+            service,
+            tail: start.tail,
+            since_ms: start.since.map(ago),
+            began_ms,
+            chunks: None,
+            newest: BTreeMap::new(),
+            resumed: BTreeMap::new(),
+            reconnects: 0,
+            ended: false,
+        }
+    }
+
     async fn next(&mut self) -> Option<Result<LogChunk, Failure>> {
         while !self.ended {
             if self.chunks.is_none() {
-                match self.client.open(self.request()).await {
+                match self.open().await {
                     Ok(chunks) => self.chunks = Some(chunks),
                     Err(failure) => return self.end_with(failure),
                 }
@@ -121,34 +136,46 @@ impl Follower {
         None
     }
 
+    async fn open(&mut self) -> Result<Streaming<LogChunk>, Failure> {
+        let asked_ms = self.clock.unix_ms();
+        let chunks = self.client.open(self.request()).await?;
+        if self.since_ms.is_none() || self.clock.unix_ms() - asked_ms <= SLOW_OPENING_MS {
+            return Ok(chunks);
+        }
+        drop(chunks);
+        self.client.open(self.request()).await
+    }
+
     fn end_with(&mut self, failure: Failure) -> Option<Result<LogChunk, Failure>> {
         self.ended = true;
         Some(Err(failure))
     }
 
     fn request(&self) -> ReadLogsRequest {
+        let age_seconds =
+            self.since_ms.map(|since_ms| self.clock.unix_ms().saturating_sub(since_ms).max(0) / 1_000);
         ReadLogsRequest {
             cluster: self.source.cluster.clone(),
             task: self.source.task.clone(),
             container: self.source.container.clone(),
             service: self.service.clone(),
             follow: self.source.follow,
-            tail: self.start.tail,
-            since_seconds: self.start.since.map(|since| u32::try_from(since.as_secs()).unwrap_or(u32::MAX)),
+            tail: self.tail,
+            since_seconds: age_seconds.map(|age| u32::try_from(age).unwrap_or(u32::MAX)),
         }
     }
 
-    /// Prepares to reconnect after a lost connection. Reading restarts two seconds before the newest chunk, and
-    /// duplicates are skipped.
+    /// Prepares to reconnect after a lost connection. Reading restarts shortly before the newest chunk, and duplicates are
+    /// skipped.
     fn resume(&mut self) {
         self.reconnects += 1;
         self.chunks = None;
         self.resumed.clone_from(&self.newest);
-        if let Some((seconds, _)) = self.newest.values().max() {
-            let ago_ms = self.clock.unix_ms().saturating_sub(seconds.saturating_mul(1_000)).max(0);
-            let since =
-                Duration::from_millis(u64::try_from(ago_ms).unwrap_or_default()) + Duration::from_secs(2);
-            self.start = Start { tail: None, since: Some(since) };
+        let newest = self.newest.values().max();
+        let reached_ms = newest.map(|(seconds, _)| seconds.saturating_mul(1_000).saturating_sub(OVERLAP_MS));
+        // Asking for the last lines again would skip those that were written in between.
+        if let Some(since_ms) = reached_ms.or_else(|| self.tail.map(|_| self.began_ms)) {
+            (self.tail, self.since_ms) = (None, Some(since_ms));
         }
     }
 
@@ -158,7 +185,12 @@ impl Follower {
         };
         let key = (chunk.container.clone(), chunk.source);
         let at = (time.seconds, time.nanos);
-        if self.resumed.get(&key).is_some_and(|shown| at <= *shown) {
+        // A resumed log may come from the archive instead of the host, and the archive does not tell the streams apart.
+        let is_same_log = |(container, source): &(String, i32)| {
+            let is_merged = [*source, chunk.source].contains(&LogSource::Unspecified.into());
+            *container == chunk.container && (is_merged || *source == chunk.source)
+        };
+        if self.resumed.iter().any(|(key, shown)| is_same_log(key) && at <= *shown) {
             return false;
         }
         self.newest.insert(key, at);
@@ -189,18 +221,8 @@ mod tests {
             container: String::new(),
             follow: true,
         };
-        Follower {
-            client: Client::new(&connection, &clock),
-            clock,
-            source,
-            service: String::new(),
-            start: Start { tail: Some(10), since: None },
-            chunks: None,
-            newest: BTreeMap::new(),
-            resumed: BTreeMap::new(),
-            reconnects: 0,
-            ended: false,
-        }
+        let start = Start { tail: Some(10), since: None };
+        Follower::new(&Client::new(&connection, &clock), &clock, source, String::new(), start)
     }
 
     fn chunk(container: &str, seconds: i64) -> LogChunk {
@@ -214,10 +236,11 @@ mod tests {
         assert!(follower.is_new(&chunk("app", 100)) && follower.is_new(&chunk("sidecar", 103)));
         follower.resume();
         let request = follower.request();
-        assert_eq!((request.tail, request.since_seconds), (None, Some(9)));
+        assert_eq!((request.tail, request.since_seconds), (None, Some(10)));
         assert!(!follower.is_new(&chunk("app", 100)));
         assert!(follower.is_new(&chunk("app", 102)), "each container has a place of its own");
         assert!(!follower.is_new(&chunk("sidecar", 103)));
         assert!(follower.is_new(&chunk("sidecar", 103 + 1)));
+        assert!(!follower.is_new(&LogChunk { source: LogSource::Stderr.into(), ..chunk("app", 100) }));
     }
 }

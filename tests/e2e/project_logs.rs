@@ -1,6 +1,7 @@
 //! Tests of the logs that projects keep by default, of reading a service's history, and of tasks that are slow to stop.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use berth_client::logs::{Start, open_forgotten};
@@ -71,6 +72,7 @@ async fn logs_of_earlier_tasks_are_shown_and_outlast_their_host() {
     for service in ["kept", "local", "grouped"] {
         shows(&fleet, &format!("logs shop-{service} --since 1h"), all).await;
     }
+    shows(&fleet, "logs shop-local --since 0001-01-01T00:00:00Z", all).await;
     shows(&fleet, "logs shop-kept --tail 3", "runs 1, begins 2, runs 2").await;
     shows(&fleet, "logs shop-kept --until 1h", "").await;
     let (printed, note) = run(&fleet, "logs shop-kept --since 1h --until 2h").await.unwrap();
@@ -100,6 +102,60 @@ async fn logs_of_earlier_tasks_are_shown_and_outlast_their_host() {
     assert!(said.contains("stopped tasks of shop-local are not shown"), "{said}");
     fleet.start(Member::Agent(0)).await;
     fleet.allow_disturbance();
+
+    run(&fleet, "compose -p shop down").await.unwrap();
+    up(&fleet, &PROJECT.replace("VERSION", "4"), "").await;
+    let note = run(&fleet, "logs shop-kept").await.unwrap().1;
+    let command = note.split('`').nth(1).expect(&note).trim_start_matches("berth ");
+    shows(&fleet, command, "begins 3, runs 3").await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_followed_log_misses_no_line_while_its_agent_and_controller_restart() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
+    fleet.allow_disturbance();
+    let counting =
+        PROJECT.replace("echo begins VERSION;", "for line in $$(seq 9999); do echo $$line; sleep .2; done;");
+    up(&fleet, &counting, "").await;
+    let mut followers = Vec::new();
+    for service in ["shop-kept", "shop-local", "shop-grouped"] {
+        let mut command = fleet.berth_command(&["logs", service, "--follow"]).unwrap();
+        let mut process = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        followers.push((service, BufReader::new(process.stdout.take().unwrap()).lines(), 0, process));
+    }
+    let restarts = [(Member::Agent(0), false), (Member::Agent(0), true), (Member::Controller(0), true)];
+    for restart in [None].into_iter().chain(restarts.map(Some)) {
+        if let Some((member, is_killed)) = restart {
+            if is_killed {
+                fleet.kill(member)
+            } else {
+                fleet.stop(member).await
+            }
+            // Longer than a resumed log reaches back.
+            tokio::time::sleep(Duration::from_secs(6)).await;
+            fleet.start(member).await;
+        }
+        let newest: u32 = lines(&fleet, "logs shop-local --tail 1").await.unwrap().parse().unwrap();
+        for (service, followed, seen, _) in &mut followers {
+            while *seen < newest + 10 {
+                let line = tokio::time::timeout(SOON, followed.next_line())
+                    .await
+                    .expect(service)
+                    .unwrap()
+                    .expect(service);
+                *seen += 1;
+                assert!(
+                    line.ends_with(&format!("| {seen}")),
+                    "{service} after {restart:?}: {line} instead of {seen}"
+                );
+            }
+        }
+    }
+    drop(followers);
     fleet.finish().await;
 }
 

@@ -1,6 +1,7 @@
 //! Streams container logs to users. A controller requests a log on the session, and receives it on a separate stream.
 
 use std::collections::HashMap;
+use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -65,8 +66,12 @@ impl Logs {
                 };
                 chunks(&request, located, &*runtime)
             };
-            let chunks = stream::iter([first_chunk(&request)]).chain(chunks);
-            let chunks = Chunks(chunks.take_until(token.cancelled_owned()).boxed());
+            // A request stream cannot end with an error, so the first chunk is repeated to say that the log is not whole.
+            let closed = token.clone();
+            let break_off =
+                stream::iter([first_chunk(&request)]).filter(move |_| ready(closed.is_cancelled()));
+            let chunks = chunks.take_until(token.cancelled_owned()).chain(break_off);
+            let chunks = Chunks(stream::iter([first_chunk(&request)]).chain(chunks).boxed());
             let result = client.push_logs(chunks).await;
             if !is_refused {
                 open.lock().remove(&request.request_id);
@@ -120,8 +125,9 @@ async fn locate_finished(request: &wire::OpenLogs, runtime: &dyn Runtime) -> Vec
 
 fn chunks(request: &wire::OpenLogs, located: Vec<ContainerRef>, runtime: &dyn Runtime) -> Chunks {
     if located.is_empty() {
-        let container = if request.container.is_empty() { "container" } else { &request.container };
-        return failure(request, format!("task {} has no {container} on this instance", request.task_id));
+        let container = format!("container {}", request.container);
+        let reason = format!("task {} has no {} on this instance", request.task_id, container.trim_end());
+        return failure(request, reason);
     }
     let options = LogOptions {
         follow: request.follow,

@@ -33,8 +33,10 @@ pub enum OpenError {
 pub struct Logs {
     registry: Registry,
     entropy: Entropy,
-    waiting: Arc<Mutex<BTreeMap<String, mpsc::Sender<pb::LogChunk>>>>,
+    waiting: Arc<Mutex<BTreeMap<String, mpsc::Sender<Received>>>>,
 }
+
+type Received = Result<pb::LogChunk, SessionEnded>;
 
 /// The error when the agent's session ends before its log stream does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,7 +46,7 @@ pub struct SessionEnded;
 /// The receiving end of a log stream.
 #[derive(Debug)]
 pub struct LogStream {
-    chunks: mpsc::Receiver<pb::LogChunk>,
+    chunks: mpsc::Receiver<Received>,
     /// Cancelled when the agent's session ends, after which no more chunks are expected.
     session_end: CancellationToken,
     is_finished: bool,
@@ -96,9 +98,13 @@ impl Logs {
         let Some(first) = chunks.next().await.transpose()? else { return Ok(()) };
         let request_id = first.request_id.clone();
         let Some(receiver) = self.waiting.lock().get(&request_id).cloned() else { return Ok(()) };
-        let result = forward_chunks(first, &mut chunks, &receiver).await;
+        let is_whole = forward_chunks(first, &mut chunks, &receiver).await;
+        // A client that saw a normal end would take the log for complete, instead of opening it again.
+        if !matches!(is_whole, Ok(true)) {
+            drop(receiver.send(Err(SessionEnded)).await);
+        }
         self.finish(&request_id);
-        result
+        is_whole.map(drop)
     }
 
     /// Closes a request's channel, which ends its log stream.
@@ -107,20 +113,21 @@ impl Logs {
     }
 }
 
+/// Returns whether the log was whole. An agent that has to break off sends the empty chunk that announced the log again.
 async fn forward_chunks(
     first: pb::LogChunk,
     chunks: &mut (impl Stream<Item = Result<pb::LogChunk, Status>> + Unpin),
-    receiver: &mpsc::Sender<pb::LogChunk>,
-) -> Result<(), Status> {
-    let mut next = Some(first);
+    receiver: &mpsc::Sender<Received>,
+) -> Result<bool, Status> {
+    let is_empty = |chunk: &pb::LogChunk| chunk.bytes.is_empty() && chunk.error.is_empty();
+    let mut next = if is_empty(&first) { chunks.next().await.transpose()? } else { Some(first) };
     while let Some(chunk) = next {
-        let is_announcement = chunk.bytes.is_empty() && chunk.error.is_empty();
-        if !is_announcement && receiver.send(chunk).await.is_err() {
-            break;
+        if is_empty(&chunk) || receiver.send(Ok(chunk)).await.is_err() {
+            return Ok(false);
         }
         next = chunks.next().await.transpose()?;
     }
-    Ok(())
+    Ok(true)
 }
 
 // === impl LogStream ===
@@ -137,7 +144,7 @@ impl LogStream {
         let next = tokio::select! {
             biased;
             // Cancel-safe: a chunk that was not received stays in the channel.
-            chunk = self.chunks.recv() => chunk.map(Ok),
+            chunk = self.chunks.recv() => chunk,
             // Cancel-safe: the token stays cancelled.
             () = self.session_end.cancelled() => Some(Err(SessionEnded)),
         };

@@ -82,3 +82,15 @@ async fn a_reader_gets_an_error_when_the_agent_disconnects() {
     assert_eq!(next(&mut stream).await, Some(Err(SessionEnded)));
     assert_eq!(next(&mut stream).await, None);
 }
+
+#[tokio::test]
+async fn a_log_that_is_cut_short_ends_with_an_error() {
+    for is_orderly in [true, false] {
+        let mut agent = Agent::connected();
+        let (mut stream, id) = agent.open_stream();
+        let last = if is_orderly { Ok(chunk(&id, "")) } else { Err(Status::unknown("connection reset")) };
+        drop(agent.logs.receive(stream::iter([Ok(chunk(&id, "")), Ok(chunk(&id, "one")), last])).await);
+        assert_eq!(next(&mut stream).await, Some(Ok(chunk(&id, "one"))));
+        assert_eq!(next(&mut stream).await, Some(Err(SessionEnded)));
+    }
+}
