@@ -77,7 +77,11 @@ fn batching_interval(retention: Duration) -> Duration {
 /// Returns whether a resource must be kept. A deregistered instance or a deleted cluster may still contain others.
 fn is_needed(view: &State, what: &EndedResource) -> bool {
     match what {
-        EndedResource::Task(id) => view.task(*id).is_some_and(|task| is_last_run(view, task)),
+        // The successor of the last task shows that a deployment stopped that task, and not the user.
+        EndedResource::Task(id) => [Some(*id), view.task(*id).and_then(|task| task.scheduling.predecessor)]
+            .into_iter()
+            .filter_map(|id| view.task(id?))
+            .any(|task| is_last_run(view, task)),
         EndedResource::Service(_) => false,
         EndedResource::Instance(id) => {
             view.tasks_on(*id).next().is_some() || view.volumes().any(|volume| volume.host == Some(*id))
