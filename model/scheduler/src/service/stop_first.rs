@@ -93,6 +93,10 @@ impl<'a> Planner<'a, '_> {
                     allowance = rest;
                     stops.extend(is_ready(self.view, successor).then_some(old.task.id));
                 }
+                // The old task has become healthy since, and so will only stop for a task that runs beside it.
+                (Some(successor), None) if counts.min_healthy >= counts.desired && !is_moving => {
+                    stops.push(successor.id);
+                }
                 (Some(_), None) => {}
             }
         }
