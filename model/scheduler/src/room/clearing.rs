@@ -102,7 +102,7 @@ impl Trial {
             self.work += HOLDER_WORK * (1 + host.running_count as usize);
             let mut clearing = Clearing::new(view, need, self.claimant(need, host.id), host, gap, self.now);
             claimed.get(&host.id).inspect(|room| clearing.taken.add(room));
-            if clearing.is_possible() {
+            if clearing.is_possible() && !clearing.awaits_claimant() {
                 found.extend(self.choose_leavers(need, clearing));
                 self.state = view.clone();
                 tries += 1;
@@ -254,6 +254,15 @@ impl<'a> Clearing<'a> {
         let mut taken = self.taken.clone();
         self.holders.iter().filter(|it| it.may_move || it.may_stop).for_each(|it| taken.subtract(&it.room));
         self.shortages(&taken).is_empty()
+    }
+
+    /// Returns whether a task of the claimant leaves this host only once it is replaced. Its replacement would wait for it.
+    fn awaits_claimant(&self) -> bool {
+        self.leaving.iter().filter_map(|id| self.view.task(*id)).any(|task| {
+            task.service().is_some_and(|key| key == self.claimant.service.key)
+                && task.desired == DesiredStatus::Running
+                && mobility::replacement(self.view, task).is_some()
+        })
     }
 
     /// Returns the next holder to try, from the lowest class: the smallest whose room is enough, or else the largest.

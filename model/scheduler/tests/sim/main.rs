@@ -98,10 +98,11 @@ fn nothing_stops_in_vain() {
 
 /// These seeds once left room unused: for a daemon's deployment, a larger revision or a standby task. The others kept a
 /// database on a missing image, gave a standby task's room away, forgot which revision a database had run, started and
-/// stopped stand-ins in a loop, and gave away the room that a database needed after its rollback.
+/// stopped stand-ins in a loop, gave away the room that a database needed after its rollback, forgot why a database had
+/// stopped, and waited for the stop of a task that the minimum kept running.
 #[test]
 fn services_stay_up_in_rare_cases() {
-    for seed in [1053, 1803, 2245, 2535, 3058, 3775, 5140, 10149, 10968] {
+    for seed in [1053, 1803, 2245, 2535, 3058, 3775, 5140, 10149, 10968, 40076, 40364] {
         assert_eq!(FullFleet::new(seed).run(), Default::default(), "seed {seed}");
     }
 }
@@ -109,6 +110,11 @@ fn services_stay_up_in_rare_cases() {
 #[test]
 fn nothing_stops_in_vain_while_a_reboot_meets_the_loss_of_a_zone() {
     assert_eq!(Rivals::new(10990).run().0, Default::default());
+}
+
+#[test]
+fn a_moved_task_does_not_wait_for_room_on_the_host_that_it_leaves() {
+    assert_eq!(Rivals::new(40493).run().0, Default::default());
 }
 
 #[test]
