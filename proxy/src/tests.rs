@@ -144,10 +144,11 @@ async fn start(targets: &[&Server]) -> (Traffic, u16, Shutdown) {
 
 /// Starts a proxy with the given table on a free port, and waits until all its targets are healthy.
 async fn start_with(table: impl Fn(u16) -> wire::Table) -> (Traffic, u16, Shutdown) {
-    let port = TcpListener::bind("127.0.0.1:0")
-        .and_then(|free| free.local_addr())
-        .expect("a loopback port is free")
-        .port();
+    // A socket that does not listen keeps other tests off the port, and still lets the proxy bind it.
+    let reservation = tokio::net::TcpSocket::new_v4().expect("a socket is created");
+    reservation.set_reuseaddr(true).expect("the option is set");
+    reservation.bind(([127, 0, 0, 1], 0).into()).expect("a loopback port is free");
+    let port = reservation.local_addr().expect("the socket is bound").port();
     let shutdown = Shutdown::new();
     let traffic = Traffic::new(shutdown.child(), Threads::default(), Sockets::default());
     traffic.serve(&table(port));
