@@ -1,7 +1,6 @@
 //! Tests of the logs that projects keep by default, of reading a service's history, and of tasks that are slow to stop.
 
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use berth_client::logs::{Start, open_forgotten};
@@ -127,6 +126,11 @@ async fn a_followed_log_misses_no_line_while_its_agent_and_controller_restart() 
         let mut process = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         followers.push((service, BufReader::new(process.stdout.take().unwrap()).lines(), 0, process));
     }
+    let mut containers = fleet.containers(0).unwrap().into_iter();
+    let container = containers.find(|it| it.labels.values().any(|name| name == "local")).unwrap().id;
+    let written = |fleet: &Fleet| -> Result<u32> {
+        Ok(fleet.engine(0).docker(&["logs", "--tail=1", &container])?.trim().parse()?)
+    };
     let restarts = [(Member::Agent(0), false), (Member::Agent(0), true), (Member::Controller(0), true)];
     for restart in [None].into_iter().chain(restarts.map(Some)) {
         if let Some((member, is_killed)) = restart {
@@ -135,11 +139,15 @@ async fn a_followed_log_misses_no_line_while_its_agent_and_controller_restart() 
             } else {
                 fleet.stop(member).await
             }
-            // Longer than a resumed log reaches back.
-            tokio::time::sleep(Duration::from_secs(6)).await;
+            let before = written(&fleet).unwrap();
+            until("more is written than a resumed log reaches back", SOON, async || {
+                ensure!(written(&fleet)? > before + 30);
+                Ok(())
+            })
+            .await;
             fleet.start(member).await;
         }
-        let newest: u32 = lines(&fleet, "logs shop-local --tail 1").await.unwrap().parse().unwrap();
+        let newest = written(&fleet).unwrap();
         for (service, followed, seen, _) in &mut followers {
             while *seen < newest + 10 {
                 let line = tokio::time::timeout(SOON, followed.next_line())
