@@ -10,6 +10,7 @@ mod earlier;
 mod hosts;
 mod ipv6;
 mod mistakes;
+mod power_cuts;
 mod preflight;
 mod release;
 mod restarts;

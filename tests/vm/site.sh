@@ -3,7 +3,7 @@
 # 1400 and no way out.
 #   site.sh FOLDER serve DISK ID PROGRAMS   is the network. Every machine ends with this process
 #   site.sh FOLDER on NAME...               boots machines, with the disk that they had, and waits for their services
-#   site.sh FOLDER off NAME...              cuts their power
+#   site.sh FOLDER off NAME...              cuts their power, which loses what they have not synced
 #   site.sh FOLDER wipe NAME...             cuts their power, and discards their disks
 #   site.sh FOLDER copy FROM TO             gives a machine that is off a snapshot of another's disk
 #   site.sh FOLDER renumber NAME NUMBER     gives a machine the address 10.0.0.NUMBER, at once if it is on
@@ -23,6 +23,8 @@ HERE=$(cd "$(dirname "$0")" && pwd)
 FOLDER=${1:-}
 MTU=1400
 GATEWAY=10.0.0.1
+# The file is sparse.
+DISK_SIZE=64G
 # Long enough for a host that reboots to be declared lost, as a real one is.
 FIRMWARE_SECONDS=12
 BOOT_SECONDS=$((180 * ${BERTH_PATIENCE:-1}))
@@ -87,8 +89,27 @@ copy_disk() {
     [ ! -f "$FOLDER/$2/pid" ] || die "$2 is on"
     rm -rf --one-file-system "${FOLDER:?}/$2"
     mkdir "$FOLDER/$2"
-    # Files of a running machine vanish meanwhile.
-    ! { LC_ALL=C cp -a --reflink=auto "$FOLDER/$1"/{upper,docker,containerd} "$FOLDER/$2" 2>&1 || true; } | grep -v 'No such file' >&2
+    if mountpoint -q "$FOLDER/$1/disk"; then
+        # Nothing can end the processes that wait for a frozen disk.
+        # shellcheck disable=SC2064 # The arguments are gone by then.
+        trap "fsfreeze --unfreeze $(printf %q "$FOLDER/$1/disk")" EXIT
+        fsfreeze --freeze "$FOLDER/$1/disk"
+    fi
+    cp --reflink=auto "$FOLDER/$1/disk.ext4" "$FOLDER/$2"
+}
+
+# A host's disk is a file system of its own, so that a power cut can discard its page cache.
+mount_disk() {
+    mkdir -p "$1"
+    [ -f "$1.ext4" ] || mkfs.ext4 -q -m 0 -E lazy_itable_init,lazy_journal_init "$1.ext4" $DISK_SIZE
+    # What has reached the file survives a cut, so the file needs no barriers.
+    mount -o loop,nobarrier,noinit_itable "$1.ext4" "$1"
+}
+
+unmount_disk() {
+    umount --lazy "$1"
+    # A machine that is just booting has a copy of the mount, and the next mount would share its stopped file system.
+    while [ -n "$(losetup --associated "$1.ext4")" ]; do sleep 0.1; done
 }
 
 plug_behind_router() {
@@ -143,6 +164,7 @@ prepare() {
     echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
     for home in /root /var/admin; do mkdir -p $home/.ssh && echo "$2" >$home/.ssh/authorized_keys; done
     chown -R admin: /var/admin
+    sync --file-system /
 }
 
 client_mounts() {
@@ -153,7 +175,7 @@ client_mounts() {
 
 # Returns when the machine is off.
 run_machine() {
-    local name=$1 disk id programs first=(/sbin/init) link status=0
+    local name=$1 files=$FOLDER/$1 disk id programs first=(/sbin/init) link status=0
     { read -r disk; read -r id; read -r programs; } <"$FOLDER/settings"
     ip netns add "$name"
     if [ -f "$FOLDER/$name/nat" ]; then plug_behind_router "$name"; else plug "$name" "$name"; fi
@@ -161,11 +183,15 @@ run_machine() {
     if [ "$name" = client ]; then
         client_mounts "$programs" >"$FOLDER/$name/mounts"
         first=(bash -c 'touch /run/up; while :; do sleep infinity & wait; done')
+    else
+        files+=/disk
+        mount_disk "$files"
     fi
-    setsid nsenter --net="/run/netns/$name" "$HERE/container.sh" start "$disk" "$FOLDER/$name" "$id/$name" \
+    setsid nsenter --net="/run/netns/$name" "$HERE/container.sh" start "$disk" "$files" "$id/$name" \
         bash -ec "$(declare -f prepare); prepare \"\$1\" \"\$2\"; exec \"\${@:3}\"" - "$name" "$(cat "$FOLDER/key.pub")" "${first[@]}" &
     echo $! >"$FOLDER/$name/pid"
     wait $! || status=$?
+    [ "$name" = client ] || unmount_disk "$files"
     nft delete table netdev "$name"
     for link in to public lan; do ip link delete "$link-$name" 2>/dev/null || true; done
     ip netns delete "$name"
@@ -197,9 +223,9 @@ await() {
 is_booting() { grep -qsz '^container=berth-test$' "/proc/$(first_process "$1")/environ"; }
 
 power_off() {
-    local name first=()
-    for name in "$@"; do first+=("$(first_process "$name")"); done
-    kill -KILL "${first[@]}"
+    local name machines=()
+    for name in "$@"; do machines+=("$(first_process "$name"):$FOLDER/$name/disk"); done
+    "$HERE/cut_power.py" "${machines[@]}"
     for name in "$@"; do
         while [ -f "$FOLDER/$name/pid" ]; do sleep 0.1; done
     done
@@ -225,7 +251,8 @@ load() {
     IFS=, read -ra images <<<"$1"
     docker save --output "$FOLDER/images.tar" "${images[@]}"
     for name in "${@:2}"; do
-        "$0" "$FOLDER" run "$name" 'docker load --quiet' <"$FOLDER/images.tar" &
+        # These stand for images that a host has had for long, and Docker does not sync them.
+        "$0" "$FOLDER" run "$name" 'docker load --quiet; sync --file-system /' <"$FOLDER/images.tar" &
         loads+=($!)
     done
     for load in "${loads[@]}"; do wait "$load"; done

@@ -52,7 +52,7 @@ pub struct Site {
 
 /// Returns the root file system of `system`, and builds it if it is missing. `None` means that the test is skipped.
 pub fn require_system(system: System) -> Option<PathBuf> {
-    if !require_hosts() {
+    if !require_hosts() || !require("loop devices", || Path::new("/dev/loop-control").exists()) {
         return None;
     }
     let suite = match system {
@@ -186,7 +186,7 @@ impl Site {
         Ok(command)
     }
 
-    /// Kills all processes of these hosts at once. What they wrote stays, also if they did not sync it.
+    /// Kills all processes of these hosts at once, and discards what they have not synced.
     pub fn power_off(&self, hosts: &[&str]) -> Result<()> {
         output(self.script("off").args(hosts)).map(drop)
     }
