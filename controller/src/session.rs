@@ -97,8 +97,8 @@ pub struct Sessions {
     samples: Samples,
     entropy: Entropy,
     turns: TurnQueue,
-    /// Whether liveness reports to the leader keep failing. New sessions are rejected meanwhile.
-    is_cut_off: Arc<AtomicBool>,
+    /// Whether this controller is not current; see [`liveness`]. New sessions are rejected meanwhile.
+    is_outdated: Arc<AtomicBool>,
     /// Notified when the next liveness report should not wait for its turn.
     report_now: Arc<Notify>,
     shutdown: Shutdown,
@@ -137,7 +137,7 @@ impl Sessions {
             addressing,
             fleet,
             names,
-            is_cut_off: Arc::default(),
+            is_outdated: Arc::default(),
             report_now: Arc::default(),
             shutdown,
         }
@@ -296,7 +296,7 @@ impl Sessions {
                 "this controller has reached its limit of {SESSIONS} sessions; try another"
             )));
         }
-        if self.is_cut_off.load(Ordering::Relaxed) || !self.await_leader().await {
+        if self.is_outdated.load(Ordering::Relaxed) || !self.await_leader().await {
             return Err(Status::unavailable("this controller has no leader; try another"));
         }
         let mut hello = first_message(&mut inbound).await?;

@@ -129,7 +129,7 @@ async fn credentials_outlive_the_agent_while_no_controller_runs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_server_feeds_the_watchdog_even_without_a_quorum() {
     let mut fleet = Fleet::builder().controllers(2).agents(1).simulated().start().await;
-    fleet.allow("cannot reach the leader; disconnecting agents");
+    fleet.allow("disconnecting agents");
     fleet.allow_disturbance();
     let mut proxy = fleet.start_proxy("proxy").await.unwrap();
     fleet.kill(Member::Controller(1));

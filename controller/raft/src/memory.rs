@@ -13,7 +13,7 @@ use std::time::Duration;
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::overlap::{self, Syncing};
 use crate::proposal::Proposal;
@@ -27,6 +27,7 @@ pub struct MemoryDisk {
     pub(super) snapshot: Arc<Mutex<Option<InMemory>>>,
     /// Returns the duration of each sync. With `None`, writes are durable immediately.
     latency: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
+    is_full: watch::Sender<bool>,
     /// An injected bug for tests: a leader's append is reported as synced before it is.
     acks_before_sync: bool,
 }
@@ -69,6 +70,16 @@ impl MemoryDisk {
         log.last() > log.synced.0
     }
 
+    /// While the disk is full, its writes wait, as those of the real log do.
+    pub fn set_full(&self, is_full: bool) {
+        self.is_full.send_replace(is_full);
+    }
+
+    async fn wait_for_space(&self) {
+        // This cannot fail while `self` holds the sender.
+        drop(self.is_full.subscribe().wait_for(|is_full| !is_full).await);
+    }
+
     /// Simulates a power failure by dropping all unsynced data. The disk's controller must already be stopped.
     pub fn lose_power(&self) {
         let mut log = self.log.lock();
@@ -100,6 +111,7 @@ impl MemoryDisk {
         }
         let (disk, written) = (self.clone(), (log.last(), log.committed));
         async move {
+            disk.wait_for_space().await;
             if let Some(latency) = &disk.latency {
                 tokio::time::sleep(latency()).await;
             }
@@ -165,6 +177,7 @@ impl RaftLogStorage<TypeConfig> for MemoryDisk {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+        self.wait_for_space().await;
         self.log.lock().vote = Some(*vote);
         Ok(())
     }

@@ -1,8 +1,10 @@
 //! Reports to the leader, every second, which agents and proxies are connected to this controller. The call carries
 //! nothing else, except which neighbours those agents cannot reach.
 //!
-//! If a controller cannot reach the leader, its agents' instances would be declared lost although the agents are
-//! connected. So it disconnects them, and they connect to another controller.
+//! A controller keeps its sessions only while it is *current*: lately the leader has taken its report, and its state
+//! has had every acknowledged write. Otherwise its hosts would follow outdated manifests and routes, and be declared lost
+//! although they are connected. The rule does not ask why, so it covers a partition, a full or hung disk, and a
+//! controller that is far behind.
 //!
 //! An election that produces a leader in time disconnects no agents. It affects every controller alike, and reconnects
 //! would add load.
@@ -12,8 +14,9 @@ use std::time::Duration;
 
 use berth_proto::peer::v1::ReportSessionsRequest;
 use berth_raft::Leadership;
-use futures::FutureExt as _;
-use tokio::time::{Instant, MissedTickBehavior};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::MissedTickBehavior;
 
 use super::leases::Leases;
 use super::{Sessions, witnesses};
@@ -26,16 +29,17 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The delay of an extra report about silent neighbours, which also limits their rate.
 const EXTRA_REPORT_DELAY: Duration = Duration::from_millis(50);
 
-/// After this many consecutive failed liveness reports, the controller disconnects its agents.
-const MAX_FAILURES: u32 = 4;
+/// A controller is current for this many rounds from the start of one that succeeds. Its agents then have as long
+/// again to find another controller, before their hosts are declared lost.
+const CURRENT_ROUNDS: u64 = 5;
 
-/// Reports count as failed once Raft has shown no progress for this long. Its probe takes up to three intervals.
-const STALLED_AFTER: Duration = Duration::from_secs(5);
-
-/// The count of consecutive failed liveness reports.
+/// Tells whether this controller is current. It counts rounds instead of measuring time, so that a pause of the process
+/// counts as one.
 #[derive(Default)]
-struct Failures {
-    count: u32,
+struct Currency {
+    round: u64,
+    /// The newest round that has succeeded.
+    confirmed: u64,
     /// The last term whose leader was known.
     term: u64,
 }
@@ -44,41 +48,53 @@ struct Failures {
 pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, proxy_reports: ProxyReports) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut failures = Failures::default();
-    let (mut progress, mut progressed_at) =
-        (Box::pin(sessions.consensus.clone().shows_progress()), Instant::now());
+    let mut currency = Currency::default();
+    let report = || report_to_leader(&sessions, &leases, (&proxies, &proxy_reports));
+    let consensus = &sessions.consensus;
+    // Rounds overlap, because on slow links a read takes longer than the interval. Its timeout bounds their number.
+    let mut reads = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
+            // Cancel-safe: the reads stay in the set.
+            Some((round, is_confirmed)) = reads.next() => {
+                if is_confirmed {
+                    currency.confirm(round);
+                }
+            }
             // Cancel-safe: a tick that is not taken stays due.
-            _ = ticks.tick() => {}
+            _ = ticks.tick() => {
+                let round = currency.begin_round(&consensus.leadership().borrow());
+                if !currency.is_current() {
+                    end_sessions(&sessions, &leases, &proxies);
+                }
+                if report().await {
+                    reads.push(async move { (round, consensus.linearize().await.is_ok()) });
+                }
+            }
             // Cancel-safe: `Notify` retains a permit that was not consumed. After a failure only ticks count, so that
-            // agents are not disconnected sooner.
-            () = sessions.report_now.notified(), if failures.count == 0 => {
+            // reports that time out do not delay the rounds.
+            () = sessions.report_now.notified(), if currency.confirmed + 1 >= currency.round => {
                 tokio::time::sleep(EXTRA_REPORT_DELAY).await;
+                report().await;
             }
         }
-        let reported = report_to_leader(&sessions, &leases, (&proxies, &proxy_reports)).await;
-        let has_progressed = (&mut progress).now_or_never().is_some();
-        if has_progressed {
-            (progress, progressed_at) =
-                (Box::pin(sessions.consensus.clone().shows_progress()), Instant::now());
-        }
-        // A controller whose disk hangs still reaches the leader, but its manifests and routes are outdated.
-        let is_current = progressed_at.elapsed() < STALLED_AFTER;
-        let is_cut_off = failures.record(reported && is_current, &sessions.consensus.leadership().borrow());
-        sessions.is_cut_off.store(is_cut_off, Ordering::Relaxed);
-        if is_cut_off && !sessions.registry().is_empty() {
-            tracing::warn!(
-                sessions = sessions.registry().len(),
-                "cannot reach the leader; disconnecting agents"
-            );
-            sessions.registry().end_all();
-        }
-        if is_cut_off {
-            proxies.end_all();
-        }
+        sessions.is_outdated.store(!currency.is_current(), Ordering::Relaxed);
     }
+}
+
+fn end_sessions(sessions: &Sessions, leases: &Leases, proxies: &Proxies) {
+    sessions.is_outdated.store(true, Ordering::Relaxed);
+    if !sessions.registry().is_empty() {
+        tracing::warn!(
+            sessions = sessions.registry().len(),
+            "this controller is not current; disconnecting agents"
+        );
+        sessions.registry().end_all();
+    }
+    proxies.end_all();
+    // A leader whose disk was full may resume its term. The silence until then was no fault of the hosts.
+    leases.reset();
 }
 
 async fn report_to_leader(
@@ -109,18 +125,25 @@ async fn report_to_leader(
     matches!(tokio::time::timeout(INTERVAL, client.report_sessions(request)).await, Ok(Ok(_)))
 }
 
-// === impl Failures ===
+// === impl Currency ===
 
-impl Failures {
-    /// Records the result of a liveness report, and returns whether this controller is cut off from the leader. A
-    /// leader change resets the failure count, because a new leader restarts all leases.
-    fn record(&mut self, has_succeeded: bool, leadership: &Leadership) -> bool {
-        let has_new_leader = leadership.leader.is_some() && leadership.term != self.term;
-        if has_new_leader {
+impl Currency {
+    /// Returns the number of the new round. A new leader counts as a success, because it restarts all leases.
+    fn begin_round(&mut self, leadership: &Leadership) -> u64 {
+        self.round += 1;
+        if leadership.leader.is_some() && leadership.term != self.term {
             self.term = leadership.term;
+            self.confirm(self.round);
         }
-        self.count = if has_succeeded || has_new_leader { 0 } else { self.count.saturating_add(1) };
-        self.count >= MAX_FAILURES
+        self.round
+    }
+
+    fn confirm(&mut self, round: u64) {
+        self.confirmed = self.confirmed.max(round);
+    }
+
+    fn is_current(&self) -> bool {
+        self.round < self.confirmed + CURRENT_ROUNDS
     }
 }
 
@@ -130,27 +153,42 @@ mod tests {
 
     use super::*;
 
-    /// Returns whether the controller is cut off from the leader after a series of failed reports, one for each
-    /// `(term, has_leader)` pair.
-    fn is_cut_off(terms: &[(u64, bool)]) -> bool {
-        let mut failures = Failures { count: 0, term: 1 };
-        let fail = |_, (term, has_leader): &(u64, bool)| {
-            let leader = has_leader.then(|| Leader { id: 7.into(), address: String::new() });
-            failures.record(false, &Leadership { term: *term, leader, is_leader: false })
-        };
-        terms.iter().fold(false, fail)
+    fn leadership(term: u64, has_leader: bool) -> Leadership {
+        let leader = has_leader.then(|| Leader { id: 7.into(), address: String::new() });
+        Leadership { term, leader, is_leader: false }
+    }
+
+    /// Returns whether the controller is current after a series of failed rounds, one for each `(term, has_leader)`.
+    fn is_current(rounds: &[(u64, bool)]) -> bool {
+        let mut currency = Currency { term: 1, ..Currency::default() };
+        for (term, has_leader) in rounds {
+            currency.begin_round(&leadership(*term, *has_leader));
+        }
+        currency.is_current()
     }
 
     #[test]
     fn a_series_of_new_leaders_disconnects_no_agents() {
-        assert!(!is_cut_off(&[(2, false), (2, true), (3, false), (4, true), (4, true), (5, false)]));
+        assert!(is_current(&[(2, false), (2, true), (3, false), (4, true), (4, true), (5, false)]));
     }
 
     #[test]
-    fn a_controller_without_a_reachable_leader_is_cut_off() {
-        assert!(!is_cut_off(&[(1, true); 3]));
-        assert!(is_cut_off(&[(1, true); 4]));
-        assert!(is_cut_off(&[(1, true), (2, false), (3, false), (4, false)]));
-        assert!(is_cut_off(&[(2, true); 5]));
+    fn a_controller_whose_rounds_fail_is_not_current() {
+        assert!(is_current(&[(1, true); 4]));
+        assert!(!is_current(&[(1, true); 5]));
+        assert!(!is_current(&[(1, true), (2, false), (3, false), (4, false), (5, false)]));
+        assert!(!is_current(&[(2, true); 6]));
+    }
+
+    #[test]
+    fn a_controller_that_advances_but_stays_far_behind_is_not_current() {
+        for (lag, expected) in [(CURRENT_ROUNDS - 1, true), (CURRENT_ROUNDS, false)] {
+            let mut currency = Currency::default();
+            for _ in 0..20 {
+                let round = currency.begin_round(&leadership(1, true));
+                currency.confirm(round.saturating_sub(lag));
+            }
+            assert_eq!(currency.is_current(), expected, "{lag} rounds behind");
+        }
     }
 }

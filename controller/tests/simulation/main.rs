@@ -11,6 +11,7 @@ mod divergence;
 mod elections;
 mod external;
 mod failover;
+mod full_disks;
 mod guardduty;
 mod host_loss;
 mod isolation;

@@ -369,6 +369,12 @@ impl World {
         self.0.machines[controller].max_sync_ms.store(longest_sync_ms, Ordering::Relaxed);
     }
 
+    pub(crate) fn fill_disk(&self, controller: usize) {
+        info!(controller, "FAULT: full disk");
+        let disk = self.0.machines[controller].disk.clone();
+        self.inject(move |_| disk.set_full(true));
+    }
+
     /// Skews one controller's clock and corrects all others. A cluster cannot determine the time if most of its clocks
     /// are wrong.
     pub(crate) fn step_clock(&self, controller: usize, offset_s: i64) {
@@ -384,6 +390,8 @@ impl World {
         for (number, machine) in self.0.machines.iter().enumerate() {
             machine.clock_offset_ms.set(0);
             machine.max_sync_ms.store(Machine::SYNC_MS, Ordering::Relaxed);
+            let disk = machine.disk.clone();
+            self.inject(move |_| disk.set_full(false));
             self.restart(number);
         }
     }

@@ -48,7 +48,7 @@ pub use traffic_shifting::BlueGreenBalancer;
 /// and because the controllers stop one after another at the end of a test.
 const BACKGROUND: [&str; 3] = [
     "a controller is unreachable",
-    "cannot reach the leader; disconnecting agents",
+    "disconnecting agents",
     // Any leader election can fail a request in flight. The request's client gets the error, and decides whether the
     // test fails.
     "a request got no response",
@@ -327,7 +327,8 @@ impl Fleet {
         seat
     }
 
-    fn namespaces(&self, member: Member) -> Result<Namespaces> {
+    /// Returns the namespaces in which a member runs.
+    pub fn namespaces(&self, member: Member) -> Result<Namespaces> {
         match (&self.hosts, self.member_state(member).host) {
             (Some(hosts), Some(host)) => hosts.namespaces(host),
             _ => Ok(Namespaces::Current),
