@@ -50,6 +50,9 @@ pub struct Args {
     /// leader is reachable. Runs once; restart without the flag to re-enable it.
     #[arg(long)]
     recover: bool,
+    /// Let --recover drop the acknowledged writes after this revision. It names the revision if there are any.
+    #[arg(long, value_name = "REVISION")]
+    drop_after: Option<u64>,
     /// Restore the cluster from this backup; requires a controller without data.
     #[arg(long, value_name = "FILE")]
     restore: Option<PathBuf>,
@@ -220,6 +223,8 @@ pub struct Config {
     pub join: Vec<String>,
     /// Whether to recover from a permanent loss of quorum with this controller's data.
     pub recover: bool,
+    /// The revision after which a recovery may drop acknowledged writes.
+    pub drop_after: Option<u64>,
     /// The backup file to restore the Raft cluster from.
     pub restore: Option<PathBuf>,
     /// The directory for periodic backups. `None` disables them.
@@ -383,6 +388,7 @@ impl Args {
             bootstrap: self.bootstrap || file.bootstrap,
             join: if self.join.is_empty() { file.join } else { self.join },
             recover: self.recover || file.recover,
+            drop_after: self.drop_after.or(file.drop_after),
             restore: self.restore.or(file.restore),
             backup_dir: self.backup_dir.or(file.backup_dir),
             backup_every: self.backup_every.unwrap_or(file.backup_every),

@@ -437,3 +437,6 @@ pub const IMAGE_SLOT_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 pub const IMAGE_READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between heartbeats to an agent while its blob download has no data to send.
 pub const IMAGE_HEARTBEAT: Duration = Duration::from_secs(5);
+
+/// The most hosts whose servers are listed as unable to start. Further hosts are shown without that cause.
+pub const START_FAILURE_HOSTS: usize = 200;

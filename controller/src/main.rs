@@ -12,6 +12,7 @@ use berth_process::files;
 use berth_process::identity::ClusterIdentity;
 use berth_process::net::{self, Connector};
 use berth_process::shutdown::Shutdown;
+use berth_process::start_failure::{Records, Server};
 use berth_process::telemetry;
 use berth_raft::Storage;
 use clap::Parser;
@@ -21,16 +22,18 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     berth_process::version::set_commit(option_env!("BERTH_COMMIT"));
-    match start() {
+    let records = Records::of_this_host();
+    match start(&records) {
         Ok(code) => code,
         Err(error) => {
+            records.write_exit(Server::Controller, &format!("{error:#}"));
             print_error(&format!("berth-controller: {error:#}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn start() -> anyhow::Result<ExitCode> {
+fn start(records: &Records) -> anyhow::Result<ExitCode> {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     // `berth upgrade` asks both the installed controller and the new one.
     if arguments == ["feature-level"] {
@@ -44,7 +47,13 @@ fn start() -> anyhow::Result<ExitCode> {
         print(&tokio::runtime::Runtime::new()?.block_on(fetched)?);
         return Ok(ExitCode::SUCCESS);
     }
-    let mut config = match Args::parse().resolve()? {
+    let args = Args::try_parse().unwrap_or_else(|error| {
+        if error.use_stderr() {
+            records.write(Server::Controller, &error.to_string());
+        }
+        error.exit()
+    });
+    let mut config = match args.resolve()? {
         Intent::Run(config) => config,
         Intent::Checked => return Ok(ExitCode::SUCCESS),
         Intent::Print(text) => {

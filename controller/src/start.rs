@@ -42,7 +42,8 @@ use audit::Audit;
 use certificates::Certificates;
 use components::Components;
 use serve::{
-    advertised_address, follow_readiness, listen_error, local_address, serve_aws, serve_ops, write_ready_file,
+    advertised_address, follow_readiness, listen_error, local_address, record_wait, serve_aws, serve_ops,
+    write_ready_file,
 };
 
 /// How long calls and sessions may take to finish at shutdown, while Raft still runs. The server gives calls two
@@ -185,7 +186,13 @@ pub async fn run<L: Listen>(
         readiness: readiness.clone(),
         shutdown: shutdown.clone(),
     };
-    let consensus = Box::pin(Consensus::start(setup)).await?;
+    let consensus = tokio::select! {
+        biased;
+        // Never cancelled, because the other branch does not end.
+        started = Box::pin(Consensus::start(setup)) => started?,
+        // Cancel-safe: it only observes.
+        never = record_wait(&readiness) => match never {},
+    };
     let audit =
         Audit::start((directory.as_deref(), config.audit_mib), identity, &consensus, &entropy, &shutdown)?;
     let mut registry = Registry::default();
@@ -271,6 +278,7 @@ fn origin(config: &Config, identity: &ClusterIdentity) -> ClusterOptions {
         seeds: config.join.iter().chain(&identity.endpoints).cloned().collect(),
         joins: !config.join.is_empty(),
         recovery: config.recovery_source(),
+        drop_after: config.drop_after,
     }
 }
 

@@ -204,6 +204,10 @@ impl api::Membership for Members {
         self.2.ask(&self.0, controller, request).await
     }
 
+    fn record_start_failures(&self, report: berth_proto::host::v1::ReportStartFailuresRequest) {
+        self.2.start_failures.record(report);
+    }
+
     async fn reset_time(&self) -> Result<(Timestamp, Timestamp), api::ProposeError> {
         self.0.follow_host_clock();
         let (before, time) = (self.0.now(), Timestamp::from_unix_ms(self.0.clock().unix_ms()));

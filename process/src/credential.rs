@@ -7,7 +7,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -15,14 +14,17 @@ use tracing::{debug, info, warn};
 
 use crate::clock::Clock;
 use crate::entropy::Entropy;
-use crate::identity::{self, AgentIdentity, Component, HostIdentity, ProxyIdentity, file};
+use crate::identity::{self, AgentIdentity, Component, HostIdentity, ProxyIdentity};
 use crate::net::Connector;
 use crate::telemetry::chain;
 use crate::tls::{self, Trust};
 use crate::token::{HostKey, Key, Signer};
 
+mod stored;
+
+use stored::StoredCredential;
+
 const FILE: &str = "credential.json";
-const KIND: &str = "credential";
 
 /// The number of host keys retained. With weekly renewal, controllers restored from a backup up to a year old still
 /// accept one of these keys.
@@ -85,22 +87,6 @@ pub enum Error {
     Ca(#[from] tls::Error),
 }
 
-/// The contents of the credential file in the data directory.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct StoredCredential {
-    /// The key id, `HOST_ID/COMPONENT`, to which the stored keys belong.
-    key_id: String,
-    /// The renewed host keys, newest first.
-    keys: Vec<HostKey>,
-    /// A new key that the controllers may or may not have recorded.
-    pending: Option<HostKey>,
-    /// The CA certificates last seen in the identity file. If the operator edits the certificates in that file, the
-    /// edited ones replace `ca_pem`.
-    configured_ca_pem: String,
-    ca_pem: String,
-    ca_version: u64,
-}
-
 // === impl Credential ===
 
 impl Credential {
@@ -110,9 +96,7 @@ impl Credential {
         let (cluster_id, ca_pem, key_id, key) = read_identity(component, identity)?;
         let path =
             (!data_dir.as_os_str().is_empty()).then(|| data_dir.join(format!("{}-{FILE}", component.name())));
-        let existing = path.as_deref().filter(|path| path.exists());
-        let mut stored: StoredCredential =
-            existing.map(|path| file::read(KIND, path)).transpose()?.unwrap_or_default();
+        let mut stored = path.as_deref().map(StoredCredential::read).transpose()?.unwrap_or_default();
         if stored.key_id != key_id {
             (stored.key_id, stored.keys, stored.pending) = (key_id.clone(), Vec::new(), None);
         }
@@ -146,6 +130,9 @@ impl Credential {
     where
         F: Future<Output = Result<RefreshResponse, Status>>,
     {
+        if self.path.as_deref().is_some_and(stored::needs_repair) {
+            self.save();
+        }
         let (mut requests, mut interval) = (self.signer.refresh_requests(), REFRESH_INTERVAL);
         let mut was_rejected = false;
         loop {
@@ -252,8 +239,7 @@ impl Credential {
     /// Writes the credential file. Returns whether it was written.
     fn save(&self) -> bool {
         let Some(path) = &self.path else { return false };
-        let directory = path.parent().map_or(Ok(()), file::create_directory);
-        let written = directory.and_then(|()| file::write(KIND, path, &self.stored));
+        let written = self.stored.write(path);
         written.inspect_err(|error| warn!(error = %chain(error), "cannot store the credential")).is_ok()
     }
 }

@@ -19,6 +19,7 @@
 pub mod backoff;
 pub mod backup;
 pub mod boot;
+pub mod checked_json;
 pub mod clock;
 pub mod compute;
 pub mod config;
@@ -39,6 +40,7 @@ pub mod region;
 pub mod shutdown;
 pub mod signing_key;
 pub mod sled_snapshot;
+pub mod start_failure;
 pub mod telemetry;
 pub mod tls;
 pub mod token;

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::checked_json;
+
 /// How often a server checks its address.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// An address that only a default route covers. Source: RFC 5737.
@@ -70,7 +72,7 @@ impl OwnAddress {
     /// choice wins.
     pub fn open(configured: Ipv4Addr, data_dir: &Path) -> Self {
         let file = data_dir.join(FILE);
-        let seen = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice::<Seen>(&bytes).ok());
+        let seen = std::fs::read(&file).ok().and_then(|bytes| checked_json::decode::<Seen>(&bytes).ok());
         Self { configured, seen: seen.filter(|seen| seen.configured == configured), file }
     }
 
@@ -157,7 +159,7 @@ fn store(path: &Path, seen: &Seen) -> io::Result<()> {
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     let beside = path.with_extension("tmp");
     let mut file = std::fs::File::create(&beside)?;
-    file.write_all(&serde_json::to_vec(seen)?)?;
+    file.write_all(&checked_json::encode(seen)?)?;
     file.sync_all()?;
     std::fs::rename(beside, path)
 }

@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::ensure;
 use berth_tests::harness::command::run;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::require_hosts;
-use berth_tests::harness::wait::until;
+use berth_tests::harness::wait::{throughout, until};
 
 use super::{LATER, SOON, deploy};
 
@@ -79,7 +80,12 @@ async fn a_full_disk_crashes_nothing_and_work_resumes_once_space_is_free() {
     assert!(error.contains("disk is full") && error.contains(directory.to_str().unwrap()), "{error}");
     assert!(!fleet.berth(&["cluster", "list"]).await.unwrap().contains("later"));
     fleet.berth(&["backup", "save", fleet.scratch("full.backup").to_str().unwrap()]).await.unwrap();
-    assert!(fleet.is_running(controller), "it waits for room");
+    throughout("it waits for room, and keeps its agent", Duration::from_secs(8), async || {
+        ensure!(fleet.is_running(controller) && fleet.readiness(agent)?.ends_with("200"));
+        Ok(())
+    })
+    .await;
+    await_named_disk(&fleet, controller).await;
     disks[0].free();
     until("it takes writes again", SOON, async || {
         fleet.berth(&["cluster", "create", "later"]).await.map(drop)
@@ -89,4 +95,59 @@ async fn a_full_disk_crashes_nothing_and_work_resumes_once_space_is_free() {
     fleet.allow("cannot write metrics to disk");
     fleet.allow_disturbance();
     fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hosts_leave_a_leader_whose_disk_is_full_and_status_names_the_disk() {
+    if !require_hosts() {
+        return;
+    }
+    let mut fleet = Fleet::builder().agents(0).spare_agents(3).simulated().start().await;
+    let mut disks = Vec::new();
+    for controller in (0..3).map(Member::Controller) {
+        fleet.stop(controller).await;
+        disks.push(SmallDisk::below(&fleet.data_dir(controller), 96));
+        fleet.start(controller).await;
+    }
+    let leader = fleet.leader().await;
+    let other = (leader + 1) % 3;
+    // Only one host is with the leader, because none is declared lost while most are silent.
+    for (agent, controller) in [leader, other, other].into_iter().enumerate() {
+        let address = fleet.controller_address(controller).to_owned();
+        fleet.daemon_mut(Member::Agent(agent)).set_flag("--controllers", &address);
+        fleet.join(agent).await;
+    }
+    deploy(&fleet, "web", 3).await;
+
+    disks[leader].fill();
+    until("the others take a write", SOON, async || {
+        fleet.berth(&["parameter", "put", "/later", "value"]).await.map(drop)
+    })
+    .await;
+    await_named_disk(&fleet, Member::Controller(leader)).await;
+    throughout("no host is lost", Duration::from_secs(20), async || {
+        ensure!(fleet.instances_declared_lost() == 0);
+        Ok(())
+    })
+    .await;
+    assert!(fleet.log(Member::Controller(leader)).contains("disconnecting agents"));
+    disks[leader].free();
+    until("the controller resumes", SOON, async || fleet.api_of(leader).cluster().await).await;
+    fleet.allow("is full");
+    fleet.allow("cannot write metrics to disk");
+    fleet.allow_disturbance();
+    fleet.finish().await;
+}
+
+async fn await_named_disk(fleet: &Fleet, controller: Member) {
+    let cause = format!("is full at {}", fleet.data_dir(controller).display());
+    until("status names the disk, and advises no restart", SOON, async || {
+        let status = String::from_utf8(fleet.berth_output(&["status"]).await?.stdout)?;
+        ensure!(
+            status.contains(&cause) && !status.contains("restart") && !status.contains("no leader"),
+            "{status}"
+        );
+        Ok(())
+    })
+    .await;
 }

@@ -82,6 +82,8 @@ pub struct ClusterOptions {
     pub joins: bool,
     /// If set, recovers the cluster from this source after a permanent loss of quorum.
     pub recovery: Option<RecoverySource>,
+    /// The revision after which a recovery may drop writes that are known to have been acknowledged.
+    pub drop_after: Option<u64>,
 }
 
 /// Where the Raft log and the snapshots are stored.

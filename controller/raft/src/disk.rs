@@ -19,7 +19,7 @@ pub(super) struct Disk {
 }
 
 /// The subdirectory of the data directory that holds sled's files.
-const DIR: &str = "raft";
+pub(super) const DIR: &str = "raft";
 
 /// The size of sled's page cache. The log store caches the newest entries itself, so this cache only serves startup and
 /// followers that are far behind.
@@ -183,7 +183,8 @@ fn open_when_unlocked(config: &sled::Config, dir: &Path) -> io::Result<sled::Db>
         match config.open().map_err(io::Error::from) {
             Err(busy) if is_locked(&busy) && Instant::now() < deadline => std::thread::sleep(RELEASE_POLL),
             Err(error)
-                if error.kind() == io::ErrorKind::InvalidData && sled_snapshot::remove_broken(dir)? => {}
+                if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput)
+                    && sled_snapshot::remove_broken(dir)? => {}
             opened => return opened,
         }
     }
@@ -216,6 +217,26 @@ mod tests {
         drop(disk);
         let disk = Disk::open(dir.path()).unwrap();
         assert_eq!(disk.tree("t").unwrap().get(b"k").unwrap().as_deref(), Some(&b"v"[..]));
+    }
+
+    #[test]
+    fn damaged_settings_of_sled_lose_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::open(dir.path()).unwrap();
+        disk.tree("t").unwrap().insert(b"k", b"v").unwrap();
+        disk.sync().unwrap();
+        drop(disk);
+        let path = dir.path().join(DIR).join("conf");
+        let whole = fs::read(&path).unwrap();
+        for position in (0..whole.len()).step_by(7) {
+            let mut flipped = whole.clone();
+            flipped[position] ^= 1;
+            for damaged in [&flipped[..], &whole[..position]] {
+                fs::write(&path, damaged).unwrap();
+                let disk = Disk::open(dir.path()).unwrap();
+                assert!(disk.tree("t").unwrap().contains_key(b"k").unwrap(), "at {position}");
+            }
+        }
     }
 
     #[test]

@@ -109,6 +109,11 @@ impl DiskSpace {
         self.free >= bytes + 2 * MARGIN
     }
 
+    /// Returns whether not even the smallest proposal has room.
+    pub fn is_full(self) -> bool {
+        !self.has_room_for_proposal(0)
+    }
+
     /// Returns whether the free space has fallen below Raft's reserve.
     pub fn is_below_reserve(self) -> bool {
         self.free < self.reserve()

@@ -136,6 +136,7 @@ impl Consensus {
             acknowledged: replicated.and_then(|logs| logs.get(&id).copied().flatten()).map(|log| log.index),
             level: level::SUPPORTED,
             copying,
+            revision: self.view().revision(),
             addresses: self.directory().borrow().to_vec(),
             has_cluster: metrics.membership_config.membership().nodes().next().is_some(),
             host_clock_ms: Some(self.bounded_clock().host().unix_ms()),

@@ -8,6 +8,7 @@ mod change;
 mod entry_format;
 mod footprint;
 mod journal;
+pub(super) mod salvage;
 mod tail;
 mod watermark;
 mod writer;
@@ -236,25 +237,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let purged = self.writer.write(Change::Purge { upto: log_id }).await;
         purged.map_err(|error| log_error(ErrorVerb::Delete, &error))
     }
-}
-
-/// Reads consecutive entries from `first` on, for recovery. Also returns the reason if they stop before the true end of
-/// the log.
-pub(super) fn readable(disk: &Disk, first: u64) -> Result<(Option<String>, Vec<Entry>), DiskError> {
-    let log = disk.tree(TREE)?;
-    replay_journal(disk, &log, &VoteStore::open(disk)?)?;
-    let mut entries = Vec::new();
-    for index in first.. {
-        match entry_format::read(&log, index..index + 1, usize::MAX) {
-            Ok(found) if found.is_empty() => break,
-            Ok(found) => entries.extend(self::entries(found)),
-            Err(error) => return Ok((Some(error.to_string()), entries)),
-        }
-    }
-    let synced = WatermarkFile::open(disk.data_dir()).map_err(DiskError::Read)?.recorded().last;
-    let last = entries.last().map(|last| last.log_id.index).or_else(|| first.checked_sub(1));
-    let short = synced.filter(|synced| last < Some(*synced));
-    Ok((short.map(|synced| DiskError::Truncated { last, synced }.to_string()), entries))
 }
 
 /// Replays the journal into sled, which may lack the most recent changes, and starts a new journal generation.

@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use berth_process::checked_json;
 use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -42,9 +43,7 @@ pub(super) const FILE: &str = "standing.json";
 
 /// Returns the last known addresses of all controllers, without opening Raft's data.
 pub fn stored_addresses(data_dir: &Path) -> Vec<String> {
-    let file = fs::read(data_dir.join(FILE))
-        .ok()
-        .and_then(|text| serde_json::from_slice::<MembershipFile>(&text).ok());
+    let file = fs::read(data_dir.join(FILE)).and_then(|text| checked_json::decode::<MembershipFile>(&text));
     file.unwrap_or_default().controllers.into_iter().map(|it| it.address).collect()
 }
 
@@ -54,7 +53,7 @@ impl MembershipFile {
     /// Reads the membership file in `data_dir`. Returns the default if it is missing or unreadable.
     pub(super) fn read(data_dir: &Path) -> Self {
         let path = data_dir.join(FILE);
-        let read = fs::read(&path).and_then(|text| serde_json::from_slice(&text).map_err(io::Error::other));
+        let read = fs::read(&path).and_then(|text| checked_json::decode(&text));
         read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 warn!(
@@ -72,7 +71,7 @@ impl MembershipFile {
         let path = data_dir.join(FILE);
         let draft = path.with_extension("tmp");
         let mut file = File::create(&draft)?;
-        file.write_all(&serde_json::to_vec(self).map_err(io::Error::other)?)?;
+        file.write_all(&checked_json::encode(self)?)?;
         file.sync_all()?;
         fs::rename(&draft, &path)?;
         sync_dir(data_dir)

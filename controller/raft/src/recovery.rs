@@ -12,23 +12,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use berth_process::backup;
-use berth_process::telemetry::chain;
-use berth_proto::peer::v1::GreetRequest;
 use berth_state::state::Installation;
 use berth_types::core::time::Timestamp;
-use openraft::storage::RaftStateMachine as _;
 use openraft::{BasicNode, CommittedLeaderId, Membership};
 use tracing::{info, warn};
 
 use crate::consensus::Setup;
-use crate::disk::{Disk, DiskError, sync_dir};
+use crate::disk::{Disk, sync_dir};
 use crate::membership_file::{ControllerAddress, MembershipFile};
 use crate::peers::Peers;
 use crate::snapshot_store::SnapshotStore;
 use crate::start_error::StartError;
 use crate::startup_check::{DATA_FILES, QUARANTINE_DIR, move_if_exists};
-use crate::state_machine::StateMachine;
-use crate::{LogId, SnapshotMeta, StoredMembership, greeting, identity, log_store};
+use crate::{LogId, SnapshotMeta, StoredMembership, identity, log_store};
+
+mod survivor;
+
+use survivor::Loss;
 
 /// The source that a cluster is recovered from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,26 +50,17 @@ pub enum RecoveryError {
         /// The leader's address.
         leader: String,
     },
-    #[error("there is no data in {} to recover; use `--restore FILE` to restore a backup", path.display())]
+    #[error(
+        "there is no usable data in {} to recover. To restore a backup, move its directory `raft` away if it has one, \
+         and use `--restore FILE`",
+        path.display())]
     NoData {
         /// The data directory.
         path: PathBuf,
     },
-    /// Recovering from the snapshot alone would drop every write after it, so the operator has to ask for that.
-    #[error(
-        "the log in {} cannot be opened, and without it all writes after revision {revision} are lost. Recover from \
-         another controller, or move that directory away and use `--restore FILE`. To accept the loss, move it away, \
-         create an empty one in its place, and use --recover again",
-        path.display()
-    )]
-    LogUnreadable {
-        /// The directory of the log.
-        path: PathBuf,
-        /// The revision of the newest snapshot, or 0 if there is none.
-        revision: u64,
-        #[source]
-        source: DiskError,
-    },
+    /// The recovery would drop acknowledged writes, so the operator has to ask for that.
+    #[error(transparent)]
+    WouldDrop(Loss),
     #[error("cannot read the backup {}", path.display())]
     Unreadable {
         path: PathBuf,
@@ -176,8 +167,8 @@ pub(super) async fn run(
             return Err(RecoveryError::NoData { path: dir.to_owned() }.into());
         }
         RecoverySource::Survivor => {
-            check_no_leader(&before, setup, peers).await?;
-            (rebuild_state(dir, &setup.cluster.cluster_id).await?, before.generation)
+            let others = survivor::greet_others(&before, setup, peers).await?;
+            (survivor::rebuild_state(dir, &setup.cluster, &others).await?, before.generation)
         }
     };
     build_data_dir(dir, state, generation + 1, (setup, source.flag())).await?;
@@ -215,51 +206,6 @@ pub(super) fn finish(dir: &Path) -> Result<(), StartError> {
         sync_dir(dir)
     };
     exchange().map_err(|source| RecoveryError::Replace { path: dir.to_owned(), source }.into())
-}
-
-/// Returns an error if the cluster still has a leader, because recovery would create a second cluster next to the live
-/// one.
-async fn check_no_leader(before: &MembershipFile, setup: &Setup, peers: &Peers) -> Result<(), StartError> {
-    let everybody = before.controllers.iter().map(|place| place.address.clone());
-    let others = everybody.chain(setup.cluster.seeds.iter().cloned()).filter(|other| *other != setup.address);
-    let request = GreetRequest { address: setup.address.clone(), ..GreetRequest::default() };
-    let heard = greeting::greet(peers, &request, others.collect()).await;
-    match greeting::newest_leader(&heard, 0) {
-        Some(leader) => Err(RecoveryError::HasLeader { leader: leader.address.clone() }.into()),
-        None => Ok(()),
-    }
-}
-
-/// Rebuilds the state from the newest local snapshot and all readable log entries after it.
-async fn rebuild_state(dir: &Path, cluster_id: &str) -> Result<Installation, StartError> {
-    let (snapshots, newest) = SnapshotStore::open(dir)?;
-    let snapshot = newest.as_ref().and_then(|(meta, _state)| meta.last_log_id).map(|last| last.index);
-    let (publisher, _feed) = crate::feed::channel();
-    let mut state_machine = StateMachine::new(Default::default(), snapshots, newest, publisher);
-    let first = snapshot.map_or(0, |snapshot| snapshot + 1);
-    let (damage, entries) = match Disk::open(dir).and_then(|disk| log_store::readable(&disk, first)) {
-        Ok(readable) => readable,
-        Err(source) if source.is_corruption() => {
-            let (path, revision) = (dir.join("raft"), snapshot.unwrap_or(0));
-            return Err(RecoveryError::LogUnreadable { path, revision, source }.into());
-        }
-        Err(error) => return Err(error.into()),
-    };
-    if snapshot.is_none() && entries.is_empty() {
-        return Err(RecoveryError::NoData { path: dir.to_owned() }.into());
-    }
-    let applied = state_machine.apply(entries).await;
-    applied.map_err(|error| StartError::Raft(chain(&error).to_string()))?;
-    let state = state_machine.into_state();
-    check(dir, &state, cluster_id)?;
-    warn!(
-        revision = state.revision(),
-        damage,
-        "recovering the cluster from this controller's data; writes that only other controllers had \
-         acknowledged are lost: the last seconds before they failed, and everything since this controller \
-         was last connected"
-    );
-    Ok(state)
 }
 
 /// Reads a backup, and returns its state and its cluster's generation (number of recoveries).
@@ -383,28 +329,5 @@ mod tests {
     fn a_second_restore_runs_once_the_log_is_moved_away() {
         let restore = RecoverySource::Backup("file".into());
         assert_eq!(restore.pending(recovered(&restore).path(), false), Some(&restore));
-    }
-
-    #[tokio::test]
-    async fn a_log_that_cannot_be_opened_is_not_taken_for_an_empty_one() {
-        let dir = tempfile::tempdir().unwrap();
-        let (dir, log) = (dir.path(), dir.path().join("raft"));
-        let refusal = async || match rebuild_state(dir, "").await {
-            Ok(_) => None,
-            Err(StartError::Recovery(error)) => Some(error),
-            Err(other) => panic!("{other:?}"),
-        };
-        assert!(matches!(refusal().await, Some(RecoveryError::NoData { .. })));
-
-        let last_log_id = Some(LogId::new(CommittedLeaderId::new(0, 1.into()), 7));
-        let meta = SnapshotMeta { last_log_id, snapshot_id: "7-0-1".to_owned(), ..SnapshotMeta::default() };
-        SnapshotStore::open(dir).unwrap().0.save(meta, Installation::default()).await.unwrap();
-        fs::write(log.join("conf"), "not the settings of sled").unwrap();
-        assert!(matches!(refusal().await, Some(RecoveryError::LogUnreadable { revision: 7, .. })));
-
-        // This is how the error says to accept the loss.
-        fs::rename(&log, dir.join("damaged")).unwrap();
-        fs::create_dir(&log).unwrap();
-        assert!(refusal().await.is_none());
     }
 }

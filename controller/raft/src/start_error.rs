@@ -26,7 +26,7 @@ pub enum StartError {
     },
     /// The data is corrupt, and there is no other controller to replicate it from.
     #[error(
-        "the data in {} is damaged; use --recover to recover the cluster from the readable data, or \
+        "the data in {} is damaged; use --recover, which first says what it would drop, or \
          move its directory `raft` away and use --restore FILE to restore a backup",
         path.display()
     )]

@@ -179,7 +179,11 @@ pub(super) async fn open(dir: &Path, setup: &Setup, peers: &Peers) -> Result<Che
             Ok(CheckedDataDir { stores: found?, membership_file, joining: Some(joining()) })
         }
         Verdict::Proceed | Verdict::Wait(_) => {
-            Ok(CheckedDataDir { stores: found?, membership_file: known(membership_file), joining: None })
+            // A membership file that was lost has lost the generation too. Those who count this member know it.
+            let fellows = heard.iter().filter(|one| one.response.takes_part);
+            let generation = fellows.map(|one| one.response.generation).fold(own.generation, u64::max);
+            let membership_file = known(MembershipFile { generation, ..membership_file });
+            Ok(CheckedDataDir { stores: found?, membership_file, joining: None })
         }
     }
 }

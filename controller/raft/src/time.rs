@@ -112,7 +112,8 @@ impl Consensus {
     pub(super) fn resume_expiry_time(&self) {
         let newest = Expiry { unix_ms: self.view().last_command_at().unix_ms(), hold_ms: 0 };
         let stored = self.data_dir().and_then(|directory| fs::read(directory.join(EXPIRY_FILE)).ok());
-        let stored = stored.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or(newest);
+        let stored =
+            stored.and_then(|text| berth_process::checked_json::decode(&text).ok()).unwrap_or(newest);
         if stored.unix_ms > 0 {
             self.bounded_clock().resume(stored);
         }
@@ -154,7 +155,7 @@ fn is_confirmed(jump_ms: i64, lasted: Duration, voters: usize, heard: &[PeerRepo
 fn write(directory: &Path, expiry: Expiry) -> io::Result<()> {
     let path = directory.join(EXPIRY_FILE);
     let draft = path.with_extension("tmp");
-    fs::write(&draft, serde_json::to_vec(&expiry)?)?;
+    fs::write(&draft, berth_process::checked_json::encode(&expiry)?)?;
     fs::File::open(&draft)?.sync_all()?;
     fs::rename(draft, path)
 }

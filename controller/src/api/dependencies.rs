@@ -98,6 +98,9 @@ pub trait Membership: Send + Sync + 'static {
         None
     }
 
+    /// Remembers which servers of a host cannot start, for this controller's next inspections.
+    fn record_start_failures(&self, _: berth_proto::host::v1::ReportStartFailuresRequest) {}
+
     /// Collects the key status of every controller. `own` is the status of this controller.
     async fn keys(&self, own: ControllerKeys) -> Vec<ControllerKeys> {
         vec![own]

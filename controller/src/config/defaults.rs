@@ -12,6 +12,7 @@ impl Default for Config {
             bootstrap: false,
             join: Vec::new(),
             recover: false,
+            drop_after: None,
             restore: None,
             backup_dir: None,
             backup_every: NonZeroDuration::from_secs(24 * 3600),

@@ -7,6 +7,7 @@ use std::path::Path;
 use berth_process::net::{self, Listen, Protocol};
 use berth_process::ops::{self, Metrics, Readiness};
 use berth_process::shutdown::{OnError, Shutdown};
+use berth_process::start_failure::{self, Records, Server};
 use berth_process::tls;
 use berth_raft::Consensus;
 use tonic::service::Routes;
@@ -42,6 +43,17 @@ pub(super) fn follow_readiness(consensus: &Consensus, readiness: Readiness, shut
         token.run_until_cancelled(follow).await;
         Ok::<(), std::convert::Infallible>(())
     });
+}
+
+/// Records why the startup check waits, as the cause of a start that has failed so far.
+pub(super) async fn record_wait(readiness: &Readiness) -> std::convert::Infallible {
+    // The check sets a reason only if it waits. The sender is alive, so this cannot fail.
+    drop(readiness.watch().changed().await);
+    let records = Records::of_this_host();
+    loop {
+        tokio::time::sleep(start_failure::INTERVAL).await;
+        records.write(Server::Controller, &readiness.current().reason);
+    }
 }
 
 pub(super) fn serve_ops(listen: net::TcpListen, metrics: Metrics, readiness: Readiness, shutdown: &Shutdown) {

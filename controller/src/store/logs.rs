@@ -23,6 +23,7 @@ pub(crate) mod backfill;
 mod catch_up;
 mod completeness;
 mod copy;
+mod damage;
 mod disk;
 mod eviction;
 pub(crate) mod kept;

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use berth_process::compute;
 use berth_process::footprint::{Survey, quoted};
@@ -22,6 +23,11 @@ use crate::services::acm::parse::{last_not_after, not_after};
 use crate::session::usage::DISK_TIMEOUT;
 use crate::store::blobs::Blobs;
 
+mod start_failures;
+
+/// How long a controller that Raft calls unreachable is waited for. It responds if only its disk is full.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub(crate) struct Inspector {
     /// `None` in a simulation.
     data_dir: Option<PathBuf>,
@@ -30,6 +36,7 @@ pub(crate) struct Inspector {
     authorities: Vec<PathBuf>,
     started_at: Instant,
     trend: Mutex<Trend>,
+    pub(super) start_failures: start_failures::StartFailures,
 }
 
 impl Inspector {
@@ -45,6 +52,7 @@ impl Inspector {
                 .collect(),
             started_at: Instant::now(),
             trend: Mutex::default(),
+            start_failures: Default::default(),
         })
     }
 
@@ -59,7 +67,8 @@ impl Inspector {
         if controller.controller_id.parse::<ControllerId>().is_ok_and(|id| id == consensus.id()) {
             return timeout(patience, self.own(request)).await.ok();
         }
-        let mut peer = controller.reachable.then(|| consensus.peer_at(&controller.address))?;
+        let patience = if controller.reachable { patience } else { UNREACHABLE_TIMEOUT };
+        let mut peer = consensus.peer_at(&controller.address);
         Some(timeout(patience, peer.inspect(request)).await.ok()?.ok()?.into_inner())
     }
 
@@ -81,7 +90,10 @@ impl Inspector {
         let mut entries: Vec<PathBuf> =
             fs::read_dir(data_dir).into_iter().flatten().flatten().map(|it| it.path()).collect();
         entries.sort();
+        let is_full = DiskSpace::of(data_dir).is_ok_and(DiskSpace::is_full);
         Inspection {
+            full_directory: if is_full { data_dir.display().to_string() } else { String::new() },
+            start_failures: self.start_failures.recent(),
             room,
             missing_blobs,
             kept_copies: entries

@@ -11,6 +11,8 @@ use crate::output::{Output, TextStyle};
 use crate::terminal::one_line;
 use crate::time::{age, span_ms, unix_ms};
 
+mod silence;
+
 /// The number of findings that a section shows, unless `-o wide` is given. It keeps a large outage on one screen.
 const FINDINGS_SHOWN: usize = 5;
 
@@ -59,6 +61,9 @@ impl Status {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let listed = match context.connect()?.client.call(ListConditionsRequest {}).await {
             Err(failure) if failure.exit == Exit::Rejected => unread(&failure),
+            Err(failure) if failure.exit == Exit::Unreachable => {
+                return Err(silence::explain(failure, context).await);
+            }
             listed => listed?,
         };
         let report = report(&listed);

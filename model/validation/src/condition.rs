@@ -28,6 +28,7 @@ mod releases;
 pub mod resilience;
 mod services;
 pub mod settings;
+mod starts;
 
 /// The description of the CA in the identity file.
 pub const INSTALLATION_CA: &str = "the installation's CA";
@@ -93,7 +94,8 @@ pub fn assess(whole: &Installation, observed: &Observed, may_see: MaySee<'_>, no
     let found =
         Assessment { sees_controllers: may_see(whole, &Resource::Controllers), ..Assessment::default() };
     let mut judge = Judge { whole, observed, may_see, now, found, absent: BTreeMap::new() };
-    // Disks and hosts come first, because their conditions explain others.
+    // Failed starts, disks and hosts come first, because their conditions explain others.
+    judge.starts();
     judge.disks();
     judge.hosts();
     judge.controllers();

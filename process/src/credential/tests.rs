@@ -128,3 +128,21 @@ async fn an_outdated_controller_does_not_bring_back_an_old_ca() {
         assert_eq!(world.start().stored.ca_pem, new);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_renewed_key_survives_damage_to_either_copy() {
+    let world = World::new();
+    world.renew(&mut world.start()).await;
+    let path = world.directory.path().join("data/agent-credential.json");
+    for copy in [path.clone(), path.with_added_extension("copy")] {
+        let mut bytes = std::fs::read(&copy).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        std::fs::write(&copy, bytes).unwrap();
+        let credential = world.start();
+        assert!(world.accepts(credential.signer()), "{copy:?}");
+        let maintained = credential.maintain(|_call| ready(Err(Status::unavailable("no controller"))));
+        timeout(Duration::from_secs(1), maintained).await.unwrap_err();
+        assert!(copy.with_added_extension("damaged").exists() && !stored::needs_repair(&path), "{copy:?}");
+    }
+}

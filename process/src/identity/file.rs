@@ -80,6 +80,16 @@ pub(crate) fn write<T: Serialize>(kind: &'static str, path: &Path, identity: &T)
     replace(path, &encode(kind, identity))
 }
 
+/// Like [`write`], with a checksum. It is for files that people do not edit.
+pub(crate) fn write_checked<T: Serialize>(
+    kind: &'static str,
+    path: &Path,
+    identity: &T,
+) -> Result<(), Error> {
+    let text = crate::checked_json::encode(&Document { version: VERSION, kind, identity });
+    replace(path, &text.map_err(io_error("write", path))?)
+}
+
 pub(super) fn encode<T: Serialize>(kind: &'static str, identity: &T) -> Vec<u8> {
     let document = Document { version: VERSION, kind, identity };
     let mut text =

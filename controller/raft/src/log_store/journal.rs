@@ -97,6 +97,31 @@ impl Journal {
     }
 }
 
+/// Returns every whole record in the journal in `dir` with its generation, oldest first. It skips damaged parts, and
+/// changes nothing.
+pub(super) fn salvage(dir: &Path) -> io::Result<Vec<(u64, OwnedRecord)>> {
+    let bytes = match std::fs::read(dir.join(FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        read => read?,
+    };
+    let mut records = Vec::new();
+    let mut rest = &bytes[..];
+    while let Some(header) = rest.first_chunk::<HEADER_BYTES>() {
+        // Generations count restarts and are small, which spares nearly all other positions their checksum.
+        let generation = header.last_chunk().map(|bytes| u64::from_be_bytes(*bytes));
+        let generation = generation.filter(|generation| (1..=u32::MAX.into()).contains(generation));
+        match generation.and_then(|generation| Some((generation, next(rest, generation)?))) {
+            Some((generation, (record, after))) => {
+                records.push((generation, record));
+                rest = after;
+            }
+            None => rest = &rest[1..],
+        }
+    }
+    records.sort_by_key(|(generation, _)| *generation);
+    Ok(records)
+}
+
 /// Extends the file with zeros. A block that was written before can be synced without a metadata update, whereas a
 /// block that is only allocated needs one.
 fn fill(file: &File) -> io::Result<()> {

@@ -74,7 +74,7 @@ fn action(path: &str) -> String {
 }
 
 fn may_call(role: Role, path: &str) -> bool {
-    if path == super::host::REFRESH {
+    if super::host::OF_ANY_HOST.contains(&path) {
         return matches!(role, Role::Agent | Role::Proxy);
     }
     match role {

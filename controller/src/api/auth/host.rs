@@ -28,8 +28,11 @@ use crate::config::region::SelectedRegion;
 
 /// This method needs no access key: the join token in the request authenticates the caller.
 pub(super) const JOIN: &str = "/berth.host.v1.HostCredentials/JoinHost";
-/// Only agents and proxies may call this method.
-pub(super) const REFRESH: &str = "/berth.host.v1.HostCredentials/RefreshHostCredential";
+/// Only agents and proxies may call these methods, which belong to no region.
+pub(super) const OF_ANY_HOST: [&str; 2] = [
+    "/berth.host.v1.HostCredentials/RefreshHostCredential",
+    "/berth.host.v1.HostCredentials/ReportStartFailures",
+];
 
 const AGENTS: &str = "/berth.agent.v1.";
 const PROXIES: &str = "/berth.traffic.v1.";
@@ -114,7 +117,7 @@ impl Authenticator {
         }
         let (credential, view) = (self.keyring.credential(Arc::clone(key_id)), self.consensus.view());
         credential.check(&view)?;
-        if let Some(id) = credential.host().filter(|_| path != REFRESH) {
+        if let Some(id) = credential.host().filter(|_| !OF_ANY_HOST.contains(&path)) {
             if active(id, &view)?.region.as_ref() != SelectedRegion::of(request.extensions()) {
                 return Err(denied(format!("Host {id} joined in another region.")).into());
             }

@@ -1,10 +1,11 @@
-//! The handlers that hosts call: joining, and refreshing a credential.
+//! The handlers that hosts call: joining, refreshing a credential, and reporting servers that cannot start.
 
 use berth_process::identity::{AccessKey, Role};
 use berth_process::tls::Pin;
 use berth_process::token;
 use berth_proto::host::v1 as pb;
 use berth_proto::host::v1::host_credentials_server::HostCredentials;
+use berth_raft::keyring::HostCredential;
 use berth_types::host::{ID_PREFIX, parse_key_id};
 use berth_validation::host::{self as validate, HashedToken};
 use ring::digest::{SHA256, digest};
@@ -87,6 +88,18 @@ impl HostCredentials for Handlers {
             shared.authenticator.keyring().identity().published_ca(view.hosts().key_generation);
         let renew_in_ms = renew_in.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         Ok(Response::new(pb::RefreshHostCredentialResponse { ca_pem, ca_version, renew_in_ms }))
+    }
+
+    async fn report_start_failures(
+        &self,
+        request: Request<pb::ReportStartFailuresRequest>,
+    ) -> RpcResult<pb::ReportStartFailuresResponse> {
+        let parts = &self.shared().parts;
+        let credential = HostCredential::of(request.extensions())?;
+        let mut report = request.into_inner();
+        report.host_name = credential.host_name(&report.host_name, &parts.consensus.view())?;
+        parts.membership.record_start_failures(report);
+        Ok(Response::new(pb::ReportStartFailuresResponse {}))
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use super::catch_up::Status;
 use super::slices::Slices;
 use super::writer::{Change, QueuedChange, WriteError, Writer};
-use super::{Kind, copy, key, read};
+use super::{Kind, copy, damage, key, read};
 use crate::limits::{ARCHIVE_CACHE_BYTES, ARCHIVE_READS, ARCHIVE_WRITES};
 
 /// The maximum journal size. This is the smallest value that fjall accepts, and twice what the memtables of a few of
@@ -109,23 +108,8 @@ impl Disk {
             catch_up: Status::default(),
             reads: Semaphore::new(ARCHIVE_READS),
         };
-        if let Err(source) = files.open() {
-            if !is_corruption(&source) {
-                return Err(OpenError { path, source });
-            }
-            // Move the corrupt archive aside and start with an empty one, which is refilled from the other controllers.
-            let aside = path.with_extension("damaged");
-            tracing::warn!(
-                error = %source,
-                kept = %aside.display(),
-                "the log archive is damaged; starting with an empty one"
-            );
-            let moved = berth_raft::set_aside::vacate(&aside).and_then(|()| std::fs::rename(&path, &aside));
-            moved
-                .map_err(fjall::Error::from)
-                .and_then(|()| files.open().map(drop))
-                .map_err(|source| OpenError { path, source })?;
-        }
+        damage::open_or_replace(&path, || files.open().map(drop))
+            .map_err(|source| OpenError { path, source })?;
         let files = Arc::new(files);
         let (orders, queue) = mpsc::channel(ARCHIVE_WRITES);
         Ok((Self { files: Arc::clone(&files), queue: orders }, Writer::new(files, queue)))
@@ -291,15 +275,6 @@ impl Files {
     /// Returns how many bytes the archive's events may currently use.
     pub(super) fn allowance(&self, disk_space: DiskSpace, used: u64) -> u64 {
         self.kind.allowance(disk_space, used, self.max_bytes)
-    }
-}
-
-/// Returns whether an error means that the data is corrupt, rather than just inaccessible.
-fn is_corruption(error: &fjall::Error) -> bool {
-    match error {
-        fjall::Error::Io(error) => matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof),
-        fjall::Error::Locked | fjall::Error::InvalidVersion(_) | fjall::Error::Poisoned => false,
-        _ => true,
     }
 }
 

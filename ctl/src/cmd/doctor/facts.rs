@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use berth_process::clock::Clock;
+use berth_process::start_failure::{Failure, Records, Server};
 use futures::future::{OptionFuture, join_all};
 use ipnet::Ipv4Net;
 use serde::Deserialize;
@@ -30,6 +31,7 @@ pub(super) struct Facts {
     pub(super) peers: Vec<(Ipv4Addr, Option<Route>)>,
     /// What the agent says about its readiness. Absent if it does not answer.
     pub(super) agent: Option<Result<(), String>>,
+    pub(super) start_failures: Vec<Failure>,
     pub(super) probes: Probes,
     pub(super) rules: Rules,
     /// `docker info`, as JSON.
@@ -137,6 +139,7 @@ pub(super) async fn gather(settings: Settings, clock: &Clock) -> Facts {
     let docker_settings = std::fs::read_to_string(DOCKER_SETTINGS).unwrap_or_default();
     Facts {
         disks: disks(&docker).await,
+        start_failures: Records::of_this_host().read(),
         controllers: controllers.into_iter().map(|(_, controller)| controller).collect(),
         routes: routes.unwrap_or_default(),
         docker_settings: serde_json::from_str(&docker_settings).unwrap_or_default(),
@@ -154,6 +157,14 @@ pub(super) async fn gather(settings: Settings, clock: &Clock) -> Facts {
 /// Whether `address` belongs to this host.
 pub(super) fn is_own(links: &[Link], address: Ipv4Addr) -> bool {
     address.is_loopback() || links.iter().flat_map(Link::networks).any(|network| network.addr() == address)
+}
+
+// === impl Facts ===
+
+impl Facts {
+    pub(super) fn cannot_start(&self, server: Server) -> bool {
+        self.start_failures.iter().any(|failure| failure.server == server)
+    }
 }
 
 // === impl Link ===

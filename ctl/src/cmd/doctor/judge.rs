@@ -1,11 +1,13 @@
 //! Turns the facts about a host into checks, without any I/O. This file judges Docker, the clock and the disks.
 
+use berth_process::start_failure::Failure;
 use berth_process::token::LEEWAY;
 use serde_json::Value;
 
 use super::facts::{DOCKER_SETTINGS, Disk, Facts};
 use super::probe::Ran;
 use super::report::{Check, Status};
+use crate::terminal::one_line;
 use crate::time::span_ms;
 
 pub(super) mod firewall;
@@ -25,7 +27,8 @@ const DISK_FULL: (u64, u64) = (256 << 20, 10);
 const DISK_NEARLY_FULL: (u64, u64) = (2 << 30, 15);
 
 pub(super) fn judge(facts: &Facts) -> Vec<Check> {
-    let mut checks = vec![network::address(facts)];
+    let mut checks = Vec::from_iter(facts.start_failures.iter().map(start_failure));
+    checks.push(network::address(facts));
     checks.extend(network::peers(facts));
     checks.extend(firewall::firewall(facts));
     if facts.settings.runs_tasks {
@@ -34,6 +37,11 @@ pub(super) fn judge(facts: &Facts) -> Vec<Check> {
     }
     checks.extend([clock(facts), disk(facts)]);
     checks.into_iter().map(|check| check.on(&facts.settings.host_name)).collect()
+}
+
+fn start_failure(failure: &Failure) -> Check {
+    let detail = format!("{} cannot start: {}", failure.server.program(), one_line(failure.cause.trim()));
+    Check::new("start", Status::Failed, detail).cure("Correct that. It then starts by itself.")
 }
 
 /// Quotes a name from the host for a shell.

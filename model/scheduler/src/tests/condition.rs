@@ -21,6 +21,7 @@ mod cures;
 mod identity;
 mod reboots;
 mod releases;
+mod servers;
 mod site;
 mod verdicts;
 mod walk;

@@ -47,6 +47,8 @@ kinds! {
         "change or delete the resource that `berth reconciler list` names, and report the error as a bug";
     ContentMissing: "content-missing", "controllers", HOUR,
         "make room on its disk. If no controller has them, push or delete them; see docs/deploy/images.md";
+    CannotStart: "cannot-start", "hosts", 30,
+        "correct that on HOST. It then starts by itself";
     HostLost: "host-lost", "hosts", 30,
         "start the machine, or run `systemctl restart berth-agent` on HOST. If the machine is gone, run `berth uninstall --lost HOST`";
     HostImpaired: "host-impaired", "hosts", 2 * MINUTE,

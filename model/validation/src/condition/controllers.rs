@@ -9,7 +9,7 @@ use berth_state::state::State;
 use berth_types::condition::{Kind, Resource};
 use berth_types::{acm, ecr, host, logs, secretsmanager, ssm};
 
-use super::{Judge, hosts, id};
+use super::{Judge, hosts, id, starts};
 
 /// A clock is wrong if it differs from cluster time by more than this.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
@@ -64,12 +64,16 @@ impl Judge<'_> {
     fn controller(&mut self, controller: &Controller) {
         let (whole, address) = (self.whole, &controller.address);
         let host = hosts::of_controller(whole, controller).map(|(_, host)| host);
-        let machine =
-            host.map_or_else(|| address.rsplit_once(':').unwrap_or_default().0, |host| host.host_name());
+        let machine = hosts::machine_of(whole, controller);
         if !controller.reachable {
             let is_up = host.is_some_and(|host| host.has_agent());
             let cure = if is_up { Kind::ControllerDown.cure() } else { RESTART_OR_REMOVE };
-            let cover = host.and_then(|host| self.absent.get(&host.id)).cloned();
+            let inspection = self.observed.inspections.get(&controller.controller_id);
+            let is_full = inspection.is_some_and(|inspection| !inspection.full_directory.is_empty());
+            let cover = is_full
+                .then(|| id(Kind::ControllerDisk, whole, address))
+                .or_else(|| self.start_failure(machine, starts::CONTROLLER))
+                .or_else(|| host.and_then(|host| self.absent.get(&host.id)).cloned());
             self.warn(
                 Kind::ControllerDown,
                 whole,

@@ -59,7 +59,11 @@ impl Judge<'_> {
         self.summarize("disks", summary.as_deref().unwrap_or("none measured"));
         for controller in &observed.controllers {
             let Some(inspection) = observed.inspections.get(&controller.controller_id) else { continue };
-            inspection.room.iter().for_each(|room| self.controller_disk(controller, room));
+            if !inspection.full_directory.is_empty() {
+                self.full_controller_disk(controller, &inspection.full_directory);
+            } else if let Some(room) = &inspection.room {
+                self.controller_disk(controller, room);
+            }
             if !inspection.kept_copies.is_empty() {
                 let cause = format!(
                     "controller {} keeps old data in {}",
@@ -96,6 +100,19 @@ impl Judge<'_> {
         if exhausted.is_some() {
             condition.fails_if(true).after(FAILED_DELAY);
         }
+    }
+
+    /// No host's condition covers this one, because `berth disk prune` needs a controller that can write.
+    fn full_controller_disk(&mut self, controller: &Controller, directory: &str) {
+        let (whole, address) = (self.whole, &controller.address);
+        let cause =
+            format!("the disk of controller {address} is full at {directory}, so it can store no change");
+        self.warn(Kind::ControllerDisk, whole, address, Resource::Controllers, &cause)
+            .fails_if(true)
+            .worse_if(true)
+            .after(FAILED_DELAY)
+            .cured_by("free space on that disk of HOST, or enlarge it. The controller then resumes by itself")
+            .with("HOST", hosts::machine_of(whole, controller));
     }
 
     fn controller_disk(&mut self, controller: &Controller, room: &BlobRoom) {

@@ -9,9 +9,9 @@ use berth_proto::admin::v1::{Controller, HostReboot};
 use berth_state::state::{Installation, State};
 use berth_types::condition::{Kind, Resource, Severity};
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use berth_types::ecs::instance_health::{FaultKind, Withdrawal};
+use berth_types::ecs::instance_health::{Checks, FaultKind, ProxyFault, Withdrawal};
 
-use super::{Judge, id};
+use super::{Judge, id, starts};
 
 /// The statuses of a host that Berth is taking through a reboot.
 const UNDER_WAY: [&str; 5] = ["WITHDRAWING", "DRAINING", "STOPPING", "REBOOTING", "STARTING"];
@@ -30,6 +30,14 @@ pub(super) fn of_controller<'a>(
     let address = machine.parse().ok();
     registered(whole)
         .find(|(_, host)| host.host_name() == machine || (address.is_some() && host.address == address))
+}
+
+/// Returns the name of a controller's host, or else its address.
+pub(super) fn machine_of<'a>(whole: &'a Installation, controller: &'a Controller) -> &'a str {
+    match of_controller(whole, controller) {
+        Some((_, host)) => host.host_name(),
+        None => controller.address.rsplit_once(':').unwrap_or_default().0,
+    }
 }
 
 pub(super) fn resource(host: &ContainerInstance) -> Resource {
@@ -122,7 +130,16 @@ impl Judge<'_> {
         let disk = id(Kind::HostDisk, region, &subject);
         let is_full = kind == Kind::HostImpaired
             && self.found.conditions.iter().any(|it| it.id == disk && it.severity == Severity::Failed);
-        let cover = self.absent.get(&host.id).cloned().or_else(|| is_full.then_some(disk));
+        let stopped = if kind == Kind::HostLost {
+            Some(starts::AGENT)
+        } else {
+            let only_proxy = Checks { proxy: Some(ProxyFault::Stopped), ..Checks::default() };
+            (host.health.checks == only_proxy && host.health.faults.is_empty()).then_some(starts::PROXY)
+        };
+        let cover = stopped
+            .and_then(|program| self.start_failure(host.host_name(), program))
+            .or_else(|| self.absent.get(&host.id).cloned())
+            .or_else(|| is_full.then_some(disk));
         let is_out_of_order =
             [FaultKind::Writes, FaultKind::Address].iter().any(|it| host.health.fault(*it).is_some());
         let fails_clients =

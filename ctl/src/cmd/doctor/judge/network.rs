@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use berth_process::start_failure::Server;
 use ipnet::Ipv4Net;
 
 use super::quoted;
@@ -104,7 +105,7 @@ pub(super) fn peers(facts: &Facts) -> Vec<Check> {
     let mut checks: Vec<Check> = facts.controllers.iter().filter_map(|one| controller(one, facts)).collect();
     match &facts.agent {
         Some(Err(reason)) => checks.push(Check::of_fault(reason)),
-        None if facts.settings.agent_ops.is_some() => checks.push(
+        None if facts.settings.agent_ops.is_some() && !facts.cannot_start(Server::Agent) => checks.push(
             Check::new("agent", Status::Failed, "the agent does not answer")
                 .cure("Start it. `journalctl -u berth-agent` says why it stopped.")
                 .command(RESTART_AGENT),
@@ -151,6 +152,7 @@ fn controller(controller: &Controller, facts: &Facts) -> Option<Check> {
             .cure(format!("Lower the MTU of {link}, and keep that in the host's network configuration."))
             .command(format!("ip link set dev {} mtu {mtu}", quoted(link)))
         }
+        Reach::Refused if controller.is_local && facts.cannot_start(Server::Controller) => return None,
         Reach::Refused => {
             // Before an installation, the controllers do not run yet.
             let is_expected = facts.settings.connector.is_none() && !facts.settings.runs_controller;

@@ -48,6 +48,7 @@ fn steps(kind: Kind) -> (Step, Step) {
             |it| it.observed.reconcilers.clear(),
         ),
         Kind::ContentMissing => (|it| inspection(it).missing_blobs = 3, repair_controller),
+        Kind::CannotStart => (|site| super::servers::fail_start(site, "berth-proxy"), repair_controller),
         Kind::HostLost => (|it| it.power(it.database_host(), false), |it| it.power(it.database_host(), true)),
         Kind::HostImpaired => (
             |it| {
