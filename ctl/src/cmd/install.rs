@@ -29,6 +29,7 @@ mod preflight;
 pub(crate) mod probe;
 mod proof;
 mod restore;
+pub(crate) mod rolling;
 mod safeguards;
 mod steps;
 mod unready;
@@ -323,7 +324,8 @@ async fn work<'a>(
         let is_connected = joined.iter().any(|one| one.host_id == facts.host_id && one.agent_connected);
         let is_complete = is_connected && facts.runs("agent") && facts.runs("proxy");
         let joins = !is_complete || changes.zone.as_deref() != facts.agent_flags.get("--zone");
-        work.push(Work { host, changes, offer, warnings, joins });
+        let replaces_keys = changes.controller.is_some() && keys::is_damaged_on(host).await?;
+        work.push(Work { host, changes, offer, warnings, joins, replaces_keys });
     }
     Ok(work)
 }

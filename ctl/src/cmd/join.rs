@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use berth_process::entropy::Entropy;
-use berth_process::identity::{AgentIdentity, Component, HostIdentity, HostSeed};
+use berth_process::identity::{self, AgentIdentity, Component, HostIdentity, HostSeed};
 use berth_process::net::Connector;
 use berth_process::tls::{Pin, Trust};
 use berth_proto::host::v1::{Host, JoinHostRequest, JoinHostResponse};
@@ -229,8 +229,11 @@ impl Join {
             Some(identity) => Ok(identity.cluster_id),
             None => AgentIdentity::load(&path).map(|identity| identity.cluster_id),
         };
-        let cluster_id = path.exists().then(installation).transpose();
-        let cluster_id = cluster_id.or_usage(|| "reading the host's identity".to_owned())?;
+        let cluster_id = match path.exists().then(installation).transpose() {
+            // The join writes the file again, from the host's seed.
+            Err(identity::Error::Malformed { .. }) => None,
+            read => read.or_usage(|| "reading the host's identity".to_owned())?,
+        };
         let is_in_default =
             cluster_id.is_some() && !agent.flags().is_empty() && agent.get("--config").is_none();
         let system_name =

@@ -1,6 +1,6 @@
 //! `berth rotate`: replaces keys in `controller.json`.
 //!
-//! The CLI generates the new keys, and the operator copies them to the controllers. They never pass through the
+//! The CLI generates the new keys, and copies them to the controllers over SSH. They never pass through the
 //! cluster, because anyone with the old keys could read them there. Every step can be repeated.
 
 use std::path::PathBuf;
@@ -11,13 +11,16 @@ use berth_proto::host::v1::{DescribeKeyRotationRequest, KeyRotation, StartKeyRot
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 
+use super::install::cluster::Selected;
 use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _};
 use crate::time::{date_time, unix_ms};
 use crate::view;
 
+mod distribute;
+
 const ALL: &str = "all";
-const INSTALL: &str = "Install controller.json on every controller and restart them, one at a time";
+const DISTRIBUTE: &str = "Run `berth rotate distribute`, which installs controller.json on every controller";
 
 /// Rotate the CA and the keys in controller.json
 #[derive(Debug, Subcommand)]
@@ -27,11 +30,11 @@ pub(crate) enum Rotate {
 If controller.json has leaked, rotate `all`.
 
 Example:
-  berth rotate prepare ca sealing-key --dir ./berth-keys
-  (install controller.json on the controllers and restart them, one at a time)
-  berth rotate start --dir ./berth-keys
-  berth rotate finish --dir ./berth-keys
-  (install controller.json and restart again)")]
+  berth rotate prepare ca sealing-key
+  berth rotate distribute
+  berth rotate start
+  berth rotate finish
+  berth rotate distribute")]
     Prepare {
         /// The keys to replace
         #[arg(required = true, value_name = "KEY", value_parser = key_names())]
@@ -39,6 +42,8 @@ Example:
         #[command(flatten)]
         directory: Directory,
     },
+    /// After steps 1 and 3: copy the keys to the hosts over SSH, one at a time
+    Distribute(distribute::Distribute),
     /// Step 2: switch to the new keys; the old ones are still accepted
     Start(Directory),
     /// Step 3: remove the old keys from controller.json
@@ -60,7 +65,7 @@ Example:
 
 #[derive(Debug, Args)]
 pub(crate) struct Directory {
-    /// The directory that `berth init` wrote [default: ~/.config/berth, or $BERTH_HOME]
+    /// The directory that `berth init` wrote [default: ~/.config/berth or $BERTH_HOME, or else that of the profile]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -71,17 +76,18 @@ impl Rotate {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         match self {
             Self::Prepare { keys, directory } => prepare(&keys, &directory, context)?,
+            Self::Distribute(distribute) => Box::pin(distribute.run(context)).await?,
             Self::Start(directory) => start(&directory, context).await?,
             Self::Finish { directory, end_sessions, force } => {
                 let rotation = describe(context).await?;
                 let now_unix_ms = if end_sessions { i64::MAX } else { context.now_unix_ms() };
                 directory.update(context, |identity| finish(identity, &rotation, now_unix_ms, force))?;
-                context.output.note(&format!("{INSTALL}. Each rejects the old keys from its restart on."));
+                context.output.note(&format!("{DISTRIBUTE}. Each rejects the old keys from its restart on."));
             }
             Self::Cancel(directory) => {
                 let generation = describe(context).await?.generation;
                 directory.update(context, |identity| cancel(identity, generation))?;
-                context.output.note("controller.json has no prepared keys now. Replace the copies that do.");
+                context.output.note("controller.json has no prepared keys now. `berth rotate distribute` replaces the copies that do.");
             }
             Self::Status => show(&describe(context).await?, context)?,
         }
@@ -96,6 +102,11 @@ impl Directory {
         let path = self.dir.clone().unwrap_or_else(|| context.home.clone());
         if path.join(CONTROLLER_FILE).exists() {
             return Ok(path);
+        }
+        if self.dir.is_none()
+            && let Some(keys) = Selected::load(context)?.keys
+        {
+            return Ok(keys);
         }
         Err(Failure::usage(format!("there is no {CONTROLLER_FILE} in {}", path.display()))
             .hint("pass --dir with the directory that `berth init` wrote"))
@@ -141,7 +152,7 @@ fn prepare(keys: &[String], directory: &Directory, context: &Context) -> Result<
         || vec![fingerprint.clone()],
         || {
             format!(
-                "Prepared new keys {fingerprint}: {}.\n{INSTALL}.{ca}\nThen run `berth rotate start`.",
+                "Prepared new keys {fingerprint}: {}.\n{DISTRIBUTE}.{ca}\nThen run `berth rotate start`.",
                 names(&kinds)
             )
         },
@@ -163,8 +174,8 @@ async fn start(directory: &Directory, context: &Context) -> Result<(), Failure> 
     if identity.rotating().iter().any(|kind| matches!(kind, KeyKind::Agent | KeyKind::Proxy | KeyKind::Admin))
     {
         context.output.note(
-            "agent.json, proxy.json and admin.json now have the new keys. Replace their copies, and restart the agents \
-             and proxies that use them.",
+            "agent.json, proxy.json and admin.json now have the new keys. Replace the copies of admin.json. If hosts \
+             use the shared keys, run `berth rotate distribute`.",
         );
     }
     show(&rotation, context)
@@ -227,6 +238,17 @@ fn blockers(next: &ClusterIdentity, rotation: &KeyRotation, now_unix_ms: i64) ->
     obstacles
 }
 
+fn next_step(rotation: &KeyRotation) -> Option<&'static str> {
+    match rotation.status.as_str() {
+        "PREPARED" => Some("Next: when every controller has the new keys, run `berth rotate start`."),
+        "STARTED" => Some("Next: run `berth rotate finish`, and then `berth rotate distribute`."),
+        "FINISHING" => {
+            Some("Next: run `berth rotate distribute`, to give the other controllers the final keys.")
+        }
+        _ => None,
+    }
+}
+
 fn show(rotation: &KeyRotation, context: &Context) -> Result<(), Failure> {
     let text = || {
         let mut lines = vec![format!("Status: {} (generation {})", rotation.status, rotation.generation)];
@@ -245,17 +267,7 @@ fn show(rotation: &KeyRotation, context: &Context) -> Result<(), Failure> {
                 date_time(Some(expiry))
             ));
         }
-        match rotation.status.as_str() {
-            "PREPARED" => lines
-                .push("Next: when every controller has the new keys, run `berth rotate start`.".to_owned()),
-            "STARTED" => lines.push(
-                "Next: run `berth rotate finish`, and install the resulting controller.json.".to_owned(),
-            ),
-            "FINISHING" => {
-                lines.push("Next: install the final controller.json on the other controllers.".to_owned())
-            }
-            _ => {}
-        }
+        lines.extend(next_step(rotation).map(str::to_owned));
         let table = context.output.table(&view::host::controller_keys(&rotation.controllers), "");
         format!("{}\n\n{table}", lines.join("\n"))
     };

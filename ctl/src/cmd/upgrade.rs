@@ -1,12 +1,8 @@
 //! `berth upgrade`: replaces the package on one host at a time, the leader's last.
-//!
-//! A host has come back when everything on it that worked before works again. That needs no request that older
-//! controllers lack.
 
 use std::os::unix::fs::DirBuilderExt as _;
-use std::time::Duration;
 
-use berth_proto::admin::v1::{Controller, DescribeRebootsRequest};
+use berth_proto::admin::v1::Controller;
 use clap::Args;
 use serde_json::json;
 
@@ -14,16 +10,13 @@ use super::install::catalog::{Catalog, Offer, PackageOptions};
 use super::install::cluster::{self, START_TIMEOUT, Selected, until};
 use super::install::host::{Facts, Host};
 use super::install::package::{Package, Programs, numbers};
+use super::install::rolling;
 use super::uninstall::suggest_lost;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure, OrUsage as _};
 use crate::inventory::{self, Inventory};
 use crate::progress::Progress;
 use crate::ssh::SshOptions;
-
-/// The time between the two looks that must both find a host well. Just after a restart, the controllers still report
-/// the old process, and a server that is about to crash still runs.
-const SETTLE: Duration = Duration::from_secs(2);
 
 /// Upgrade the hosts over SSH, one at a time
 #[derive(Debug, Args)]
@@ -64,7 +57,7 @@ impl Upgrade {
         let destinations = inventory.destinations_or(&self.destinations)?;
         let mut catalog = self.packages.find()?;
         let controllers = cluster::controllers(&session).await?;
-        check_controllers(&controllers).map_err(|failure| {
+        rolling::check_controllers(&controllers).map_err(|failure| {
             failure.hint(
                 "nothing was changed. Start it, or remove it with `berth controller remove`, before you \
                  upgrade",
@@ -90,11 +83,13 @@ impl Upgrade {
         let (mut names, mut lines) = (Vec::new(), Vec::new());
         while !pending.is_empty() {
             if !self.dry_run {
-                await_turn(context, &session).await?;
+                rolling::await_turn(context, &session)
+                    .await
+                    .map_err(|failure| failure.hint("run `berth upgrade` again afterwards"))?;
             }
             // Each restart can cause an election, so the leader is looked up for each host.
-            let controllers = until(START_TIMEOUT, || healthy_controllers(&session)).await?;
-            pending.sort_by_key(|(host, _)| turn(&host.facts, &controllers));
+            let controllers = until(START_TIMEOUT, || rolling::healthy_controllers(&session)).await?;
+            pending.sort_by_key(|(host, _)| rolling::turn(&host.facts, &controllers));
             let (host, offer) = pending.remove(0);
             let name = &host.facts.name;
             if self.dry_run {
@@ -162,22 +157,6 @@ async fn back_up(context: &Context, version: &str) -> Result<Option<String>, Fai
     Ok(Some(file.display().to_string()))
 }
 
-/// Waits while a host is being rebooted. Controllers that do not know the call reboot nothing.
-async fn await_turn(context: &Context, session: &Session) -> Result<(), Failure> {
-    let check = || async {
-        let reason = session
-            .client
-            .call(DescribeRebootsRequest::default())
-            .await
-            .unwrap_or_default()
-            .upgrade_blocked_by;
-        if reason.is_empty() { Ok(()) } else { Err(Failure::rejected(reason)) }
-    };
-    let Err(failure) = check().await else { return Ok(()) };
-    context.output.note(&format!("Waiting, because {}.", failure.message));
-    until(START_TIMEOUT, check).await.map_err(|failure| failure.hint("run `berth upgrade` again afterwards"))
-}
-
 async fn replace(
     context: &Context,
     session: &Session,
@@ -190,85 +169,13 @@ async fn replace(
     let stopped = |failure: Failure| {
         failure.hint("the remaining hosts were not changed. Repair this one, then run `berth upgrade` again")
     };
-    let was_connected = is_connected(session, &host.facts).await;
+    let was_connected = rolling::is_connected(session, &host.facts).await;
     package.install(host).await.map_err(stopped)?;
     progress.update(&format!("waiting for {name} to come back"));
-    let twice = || async move {
-        check_back(session, host, before, was_connected).await?;
-        tokio::time::sleep(SETTLE).await;
-        check_back(session, host, before, was_connected).await
-    };
-    if let Err(failure) = until(START_TIMEOUT, twice).await {
-        let unit = ["controller", "proxy"]
-            .into_iter()
-            .find(|unit| failure.message.contains(unit))
-            .unwrap_or("agent");
-        let failure = Failure::wait_failed(format!("{name} did not come back: {}", failure.message));
-        return Err(stopped(host.with_log(failure, unit).await));
-    }
+    rolling::await_back(session, host, before, was_connected).await.map_err(stopped)?;
     package.record(host).await?;
     progress.done(&format!("upgraded {name}"));
     Ok(())
-}
-
-async fn check_back(
-    session: &Session,
-    host: &Host,
-    before: &[Controller],
-    was_connected: bool,
-) -> Result<(), Failure> {
-    check_units(&host.facts, &Box::pin(host.look()).await?)?;
-    check_caught_up(before, &healthy_controllers(session).await?)?;
-    if was_connected && !is_connected(session, &host.facts).await {
-        return Err(Failure::rejected("its agent is not connected"));
-    }
-    Ok(())
-}
-
-/// False also for a host with the shared keys, which the controllers do not list.
-async fn is_connected(session: &Session, facts: &Facts) -> bool {
-    let joined = cluster::joined(session).await.unwrap_or_default();
-    joined.iter().any(|host| host.host_id == facts.host_id && host.agent_connected)
-}
-
-async fn healthy_controllers(session: &Session) -> Result<Vec<Controller>, Failure> {
-    let controllers = cluster::controllers(session).await?;
-    check_controllers(&controllers)?;
-    Ok(controllers)
-}
-
-fn check_controllers(controllers: &[Controller]) -> Result<(), Failure> {
-    if let Some(down) = controllers.iter().find(|one| !one.reachable) {
-        return Err(Failure::rejected(format!("the controller at {} is down", down.address)));
-    }
-    if !controllers.iter().any(|one| one.leader) {
-        return Err(Failure::rejected("the controllers have no leader"));
-    }
-    Ok(())
-}
-
-/// Checks that every voter votes again, and has the log entries that existed before the restart.
-fn check_caught_up(before: &[Controller], now: &[Controller]) -> Result<(), Failure> {
-    let newest = before.iter().filter_map(|one| one.log_index).max().unwrap_or_default();
-    for old in before.iter().filter(|one| one.voter) {
-        let is_back = |one: &Controller| {
-            one.address == old.address && one.voter && one.log_index.is_none_or(|index| index >= newest)
-        };
-        if !now.iter().any(is_back) {
-            return Err(Failure::rejected(format!("the controller at {} has not caught up", old.address)));
-        }
-    }
-    Ok(())
-}
-
-fn check_units(before: &Facts, now: &Facts) -> Result<(), Failure> {
-    if let Some(unit) = before.active.iter().find(|unit| !now.runs(unit)) {
-        return Err(Failure::rejected(format!("berth-{unit} does not run")));
-    }
-    match before.ready.iter().chain(&now.was_ready).find(|unit| !now.ready.contains(unit)) {
-        Some(unit) => Err(Failure::rejected(format!("berth-{unit} is not ready"))),
-        None => Ok(()),
-    }
 }
 
 /// Compares the versions of the programs and of the packages, and the feature levels, which differ between builds of one
@@ -290,57 +197,9 @@ fn check_not_older(facts: &Facts, package_version: &str, offered: &Programs) -> 
         .hint("a downgrade in place is not supported; see Downgrade in docs/operate/upgrade.md"))
 }
 
-/// Orders the hosts: followers, then hosts without a controller, then the leader.
-fn turn(facts: &Facts, controllers: &[Controller]) -> u8 {
-    match controllers.iter().find(|one| facts.advertised() == Some(one.address.as_str())) {
-        Some(own) if own.leader => 2,
-        Some(_) => 0,
-        None => 1,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn controllers(leader: &str, log_index: u64) -> Vec<Controller> {
-        let one = |address: &str| Controller {
-            address: address.to_owned(),
-            voter: true,
-            reachable: true,
-            leader: address == leader,
-            log_index: Some(log_index),
-            ..Controller::default()
-        };
-        vec![one("a:1"), one("b:1")]
-    }
-
-    #[test]
-    fn the_leader_comes_last() {
-        let host = |flags: &str| Facts { controller_flags: flags.to_owned().into(), ..Facts::default() };
-        let hosts = [host("--advertise a:1"), host("--advertise=b:1"), host("")];
-        assert_eq!(hosts.each_ref().map(|facts| turn(facts, &controllers("a:1", 1))), [2, 0, 1]);
-        assert_eq!(hosts.each_ref().map(|facts| turn(facts, &controllers("b:1", 1))), [0, 2, 1]);
-    }
-
-    #[test]
-    fn a_controller_that_is_down_or_behind_stops_the_upgrade() {
-        let mut all = controllers("a:1", 7);
-        assert!(check_controllers(&all).is_ok() && check_caught_up(&all, &controllers("b:1", 8)).is_ok());
-        assert!(check_caught_up(&all, &controllers("a:1", 6)).is_err());
-        all[1].reachable = false;
-        assert_eq!(check_controllers(&all).unwrap_err().message, "the controller at b:1 is down");
-    }
-
-    #[test]
-    fn what_worked_before_must_work_again() {
-        let running = Facts { active: vec!["proxy".to_owned()], ..Facts::default() };
-        let ready = Facts { ready: vec!["proxy".to_owned()], ..running.clone() };
-        assert!(check_units(&running, &running).is_ok() && check_units(&running, &ready).is_ok());
-        assert!(check_units(&ready, &running).is_err() && check_units(&running, &Facts::default()).is_err());
-        let broken_earlier = Facts { was_ready: vec!["proxy".to_owned()], ..running.clone() };
-        assert!(check_units(&running, &broken_earlier).is_err());
-    }
 
     #[test]
     fn a_downgrade_is_rejected() {

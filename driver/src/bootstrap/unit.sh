@@ -31,5 +31,7 @@ WantedBy=multi-user.target
 UNIT
 (umask 077 && mkdir -p /var/lib/berth-join && printf %s "${join:?}" >/var/lib/berth-join/join)
 systemctl enable berth-join.service
+# Otherwise a power cut could leave the mark below without the files above.
+sync -f /etc /var/lib
 systemctl start --no-block berth-join.service
 printf '%s\n' "$machine" >/var/lib/berth-join/installed

@@ -65,6 +65,8 @@ pub(crate) struct Facts {
     pub(crate) ready: Vec<String>,
     /// Which of them were ready before an upgrade that has not been completed.
     pub(crate) was_ready: Vec<String>,
+    /// Which of them have a file of `berth init`: the controller, and the others unless the host has joined.
+    pub(crate) key_holders: Vec<String>,
     pub(crate) version: String,
     /// The highest feature level of the installed controller, if it prints one.
     pub(crate) level: Option<u32>,

@@ -1,6 +1,6 @@
 #!/bin/sh
-# What `berth install`, `upgrade` and `uninstall` do on a host, as root: `host.sh ACTION ARGUMENT...`.
-# It decides nothing that needs more than this host. Every action can be repeated.
+# What `berth install`, `upgrade`, `rotate distribute` and `uninstall` do on a host, as root: `host.sh ACTION ARGUMENT...`.
+# It decides nothing that needs more than this host. Every action can be repeated, and what it wrote is on disk when it ends.
 set -eu
 export PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin" LC_ALL=C DEBIAN_FRONTEND=noninteractive
 umask 022
@@ -35,6 +35,8 @@ flags_of() {
 is_copy() { [ -e /var/lib/berth-agent/copy ] || [ -e /var/lib/berth-controller/copy ] || [ -e $ETC/copy ]; }
 field() { name=$1; shift; cat "$@" 2>/dev/null | sed -n "s/.*\"$name\": *\"\([^\"]*\)\".*/\1/p" | head -n 1; }
 is_active() { systemctl --quiet is-active "berth-$1"; }
+# Whether a server's keys come from the operator's files. Those of a host that has joined have the kind host-agent or host-proxy.
+holds_keys() { case $(field kind "$ETC/$1.json") in controller | agent | proxy) ;; *) false ;; esac; }
 has_controller_data() { [ -n "$(ls -A /var/lib/private/berth-controller/)$(ls -A /var/lib/berth-controller/)" ]; }
 has_kernel_wireguard() { [ -d /sys/module/wireguard ] || modprobe --dry-run wireguard; }
 deb_version() { dpkg-query --show --showformat '${db:Status-Status} ${Version}' berth 2>/dev/null | sed -n 's/^installed //p'; }
@@ -97,6 +99,7 @@ facts() {
     printf '"hostId":%s,"controllerData":%s,' "$(text "$(field host_id $ETC/agent.json $ETC/proxy.json)")" "$(truth has_controller_data)"
     for unit in controller agent proxy; do printf '"%sFlags":%s,' $unit "$(text "$(flags_of $unit)")"; done
     printf '"active":%s,"ready":%s,' "$(those is_active controller agent proxy)" "$(those is_ready controller agent proxy)"
+    printf '"keyHolders":%s,' "$(those holds_keys controller agent proxy)"
     printf '"wasReady":%s,"isCopy":%s,' "$(those was_ready controller agent proxy)" "$(truth is_copy)"
     printf '"version":%s,' "$(text "$(/usr/bin/berth-agent --version 2>/dev/null | cut -d ' ' -f 2)")"
     printf '"debVersion":%s,' "$(text "$(deb_version)")"
@@ -184,6 +187,7 @@ live_restore() {
         rm -f $ETC/daemon.json.before
         if [ -e $DAEMON ]; then cp -p $DAEMON $ETC/daemon.json.before; cp -p $DAEMON $DAEMON.new; fi
         cat $ETC/daemon.json.after >$DAEMON.new
+        sync $DAEMON.new
         mv $DAEMON.new $DAEMON
     fi
     systemctl reload docker
@@ -284,6 +288,7 @@ close() {
             firewall-cmd --quiet --zone="$zone" --remove-rich-rule="$(rich_rule "$source" "$port")" || true
         fi
     done <$ETC/firewall-rules >$ETC/firewall-rules.new
+    sync $ETC/firewall-rules.new
     mv $ETC/firewall-rules.new $ETC/firewall-rules
 }
 
@@ -305,14 +310,38 @@ fetch_backup() {
     /usr/bin/berth-controller fetch-backup $FETCHED || { rm -rf $FETCHED; exit 1; }
 }
 
+# store_keys UNIT: standard input is its identity file.
+store_keys() {
+    (umask 077 && cat >"$ETC/$1.json.new")
+    [ "$(tail -n 1 "$ETC/$1.json.new")" = "}" ] || die "$1.json arrived incomplete"
+    sync "$ETC/$1.json.new"
+    mv "$ETC/$1.json.new" "$ETC/$1.json"
+    sync $ETC
+}
+
+# replace_keys UNIT: like `store_keys`, and restarts a server that runs with another file. Prints whether it did.
+replace_keys() {
+    store_keys "$1"
+    # This is the copy that systemd gave the server, so a restart that an interrupted run left out is still noticed.
+    if is_active "$1" && ! cmp -s "$ETC/$1.json" "/run/credentials/berth-$1.service/identity"; then
+        systemctl restart "berth-$1"
+        printf '\ntrue\n'
+    else
+        printf '\nfalse\n'
+    fi
+}
+
+controller_keys() { if [ -e $ETC/controller.json ]; then printf '\n%s\n' "$(encoded cat $ETC/controller.json)"; else printf '\nnull\n'; fi; }
+
+# Standard input replaces a damaged controller.json. That is kept, because it may hold the only copy of a newer key.
+repair_keys() {
+    cp $ETC/controller.json "$(mktemp $ETC/controller.json.damaged-XXXXXX)"
+    store_keys controller
+}
+
 # controller start|restart FLAGS: standard input is controller.json. One that is there may have newer keys, and stays.
 controller() {
-    if [ ! -e $ETC/controller.json ]; then
-        (umask 077 && cat >$ETC/controller.json.new)
-        [ "$(tail -n 1 $ETC/controller.json.new)" = "}" ] || die "controller.json arrived incomplete"
-        sync $ETC/controller.json.new
-        mv $ETC/controller.json.new $ETC/controller.json
-    fi
+    [ -e $ETC/controller.json ] || store_keys controller
     case $2 in *--restore*) [ ! -d $FETCHED ] || mv -T $FETCHED /var/lib/private/berth-controller ;; esac
     flags controller "$2"
     systemctl --quiet enable berth-controller
@@ -351,10 +380,10 @@ probe_send() {
 
 probe_clean() { docker rmi --force $PROBE_IMAGE; }
 
-# A deregistered instance cannot register again. Without its ledger, which holds no user data, the agent takes a new ID.
+# A deregistered instance cannot register again. Without these files, which hold no user data, the agent takes a new ID.
 forget_instance() {
     systemctl stop berth-agent
-    rm -rf /var/lib/berth-agent/ledger
+    rm -rf /var/lib/berth-agent/ledger /var/lib/berth-agent/instance.json
 }
 
 # forget_original NAME: makes a copy of a host blank. Volumes stay, and the servers' data moves to the folder that it prints.
@@ -428,3 +457,8 @@ erase() {
 }
 
 "$@"
+# One sync of the file systems also covers what apt, systemctl and the firewall have written.
+case $1 in
+facts | reach | survey | try_package | controller_keys | journal | probe_*) ;;
+*) for folder in /etc /usr/bin /var/lib /var/lib/private; do [ ! -d $folder ] || sync -f $folder; done ;;
+esac

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use base64::Engine as _;
 use berth_process::identity::{ADMIN_FILE, CONTROLLER_FILE, ClusterIdentity};
 
 use super::cluster::Selected;
@@ -20,6 +21,14 @@ pub(super) struct Keys {
     pub(super) installation: Option<String>,
     /// Whether they come from `berth init` or from another machine, so that the installation exists already.
     pub(super) is_adopted: bool,
+}
+
+/// Whether a host has a `controller.json` with which no controller can start.
+pub(super) async fn is_damaged_on(host: &Host) -> Result<bool, Failure> {
+    let printed = host.act("reading the controller's keys", &["controller_keys"]).await?;
+    let Some(encoded) = host.parse::<Option<String>>(&printed)? else { return Ok(false) };
+    let file = base64::engine::general_purpose::STANDARD.decode(encoded);
+    Ok(!is_valid(&file.or_usage(|| format!("{}: reading the controller's keys", host.destination()))?))
 }
 
 // === impl Keys ===
@@ -99,10 +108,42 @@ impl Keys {
     }
 }
 
+/// A file of a later format counts as valid, because this program cannot judge it.
+fn is_valid(file: &[u8]) -> bool {
+    let Ok(document) = serde_json::from_slice::<serde_json::Value>(file) else { return false };
+    match document["version"].as_u64() {
+        Some(2..) => true,
+        Some(_) => {
+            document["kind"] == "controller" && serde_json::from_slice::<ClusterIdentity>(file).is_ok()
+        }
+        None => false,
+    }
+}
+
 fn installation_in(directory: &Path) -> Result<Option<String>, Failure> {
     let path = directory.join(CONTROLLER_FILE);
     if !path.exists() {
         return Ok(None);
     }
     Ok(Some(ClusterIdentity::load(&path).or_usage(|| "reading the keys".to_owned())?.cluster_id))
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_process::entropy::Entropy;
+
+    use super::*;
+
+    #[test]
+    fn only_a_file_that_a_controller_can_read_is_valid() {
+        let identity = ClusterIdentity::generate(&Entropy::seeded(1), "us-east-1", "000000000000", "aws");
+        let whole = String::from_utf8(identity.unwrap().encode()).unwrap();
+        assert!(is_valid(whole.as_bytes()));
+        assert!(is_valid(br#"{"version": 2}"#));
+        for damaged in
+            ["", &whole[..200], &whole.replace("peer_key", "qeer_key"), &whole.replace("kind", "kine")]
+        {
+            assert!(!is_valid(damaged.as_bytes()), "{damaged}");
+        }
+    }
 }

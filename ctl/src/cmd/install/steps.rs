@@ -22,6 +22,8 @@ pub(super) struct Work<'a> {
     pub(super) offer: Option<Offer<'a>>,
     pub(super) warnings: Vec<String>,
     pub(super) joins: bool,
+    /// Whether its `controller.json` is damaged.
+    pub(super) replaces_keys: bool,
 }
 
 pub(super) async fn prepare(context: &Context, work: &[Work<'_>]) -> Result<(), Failure> {
@@ -40,6 +42,10 @@ pub(super) async fn start_controllers(
     inventory: &mut Inventory,
 ) -> Result<(), Failure> {
     let mut progress = Progress::start(&context.output, "starting the controllers");
+    for Work { host, .. } in work.iter().filter(|one| one.replaces_keys) {
+        host.feed("replacing the damaged keys", &["repair_keys"], keys).await?;
+        progress.print_above(&format!("Replaced the damaged controller.json of {}.", host.facts.name));
+    }
     let mut controllers: Vec<(&Host, &Controller)> =
         work.iter().filter_map(|one| Some((one.host, one.changes.controller.as_ref()?))).collect();
     // Those with data start before any is waited for, because none can serve without a majority.
@@ -150,6 +156,9 @@ impl Work<'_> {
         if !changes.openings.is_empty() {
             let rules: Vec<String> = changes.openings.iter().map(|rule| rule.replace(',', " to ")).collect();
             lines.push(format!("allow in {}, unless it does already: {}", facts.firewall, rules.join(", ")));
+        }
+        if self.replaces_keys {
+            lines.push("replace the damaged /etc/berth/controller.json".to_owned());
         }
         if let Some(Controller { flags, step, .. }) = &changes.controller {
             match step {

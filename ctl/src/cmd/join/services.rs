@@ -14,6 +14,7 @@ use crate::failure::{Failure, OrUsage as _};
 
 /// The directory in which the systemd units expect the identity and environment files.
 pub(crate) const CONFIG_DIR: &str = "/etc/berth";
+const ENABLED_UNITS: &str = "/etc/systemd/system/multi-user.target.wants";
 
 /// How long a background process may take to stop. Matches `TimeoutStopSec` of the systemd units.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -84,6 +85,8 @@ impl Services {
         match self.start {
             Start::Systemd => {
                 systemctl("enable", component).await?;
+                // systemctl does not sync its link, without which the server would not start after a power cut.
+                let _ = std::fs::File::open(ENABLED_UNITS).and_then(|folder| folder.sync_all());
                 systemctl("restart", component).await
             }
             Start::Background => self.restart_process(component, flags).await,
