@@ -29,7 +29,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::endpoint::{self, ADDRESS};
-use crate::secret_file;
+use crate::stored_file;
 
 mod aliases;
 mod control_socket;
@@ -270,7 +270,7 @@ impl Dns {
     async fn write(&self) -> usize {
         let (path, table) = (process::path(&self.dir), self.table.lock().encode_to_vec());
         let bytes = table.len();
-        let written = tokio::task::spawn_blocking(move || secret_file::write(&path, &table)).await;
+        let written = tokio::task::spawn_blocking(move || stored_file::write_bytes(&path, &table)).await;
         if let Err(error) = written.map_err(std::io::Error::other).flatten() {
             tracing::debug!(%error, "cannot cache DNS records on disk; after a restart they are unavailable until a controller \
                  responds");

@@ -13,7 +13,7 @@ use berth_process::net::TcpListen;
 use berth_proto::ecs::v1 as ecs;
 
 use crate::manifest::DesiredTask;
-use crate::secret_file;
+use crate::stored_file;
 
 mod address;
 pub(crate) mod credentials;
@@ -61,7 +61,7 @@ pub(crate) struct HostRouting {
 }
 
 /// The endpoint's settings that are stored across agent restarts.
-#[derive(Debug, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 struct StoredEndpoint {
     key_hex: String,
     #[serde(default)]
@@ -96,8 +96,8 @@ async fn try_open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Result<Bo
     let key_hex = known.map_or_else(|| id::new_key(entropy), |known| known.key_hex);
     let ids = IdSigner::new(&key_hex);
     let remembered = StoredEndpoint { key_hex, instance_id: instance_id.to_owned(), port };
-    let text = serde_json::to_vec(&remembered).expect("strings and integers always serialise to JSON");
-    secret_file::write(&path, &text).map_err(|error| format!("write the endpoint's key: {error}"))?;
+    stored_file::write_original(&path, &remembered)
+        .map_err(|error| format!("write the endpoint's key: {error}"))?;
     let redirect = redirect_to(port).await;
     let reported = redirect.is_none().then_some(port);
     let routing = HostRouting { interface, redirect, port };
@@ -121,7 +121,7 @@ async fn redirect_to(port: u16) -> Option<Redirect> {
 }
 
 fn load_stored(path: &Path) -> Option<StoredEndpoint> {
-    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+    stored_file::read_original(path).ok()?
 }
 
 /// Removes the endpoint interfaces and firewall rules left behind by agents that have exited.

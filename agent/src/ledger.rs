@@ -23,6 +23,7 @@ use crate::manifest::DesiredSet;
 
 pub mod disk;
 pub mod memory;
+pub mod repair;
 mod reserve;
 pub mod rules;
 
@@ -37,6 +38,11 @@ pub enum Error {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
+    #[error(
+        "this host's identity is lost, because the ledger and {path} are both damaged or missing. Restore that file from a \
+         backup of the host, or remove the host with `berth uninstall --lost` and install it again"
+    )]
+    IdentityLost { path: String },
     #[error("read {what} from the ledger")]
     Read {
         /// The kind of record that could not be read from the agent's task ledger.

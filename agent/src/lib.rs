@@ -68,6 +68,7 @@ pub mod sandbox;
 mod secret_file;
 pub mod session;
 pub mod session_counter;
+mod stored_file;
 pub mod system;
 pub mod task;
 pub mod task_files;
@@ -239,8 +240,7 @@ fn store_and_runtime(
     let clock = clock.clone();
     match config.runtime {
         RuntimeKind::Docker => {
-            let store =
-                ledger::disk::DiskStore::open(&config.data_dir.join("ledger")).context("open the ledger")?;
+            let store = ledger::repair::open(&config.data_dir)?;
             let endpoint = config.docker_host.clone();
             info!(docker_host = endpoint, "using the container engine");
             let reserve = config.reserve();

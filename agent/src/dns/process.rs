@@ -30,7 +30,7 @@ pub(super) fn path(dir: &Path) -> PathBuf {
 
 /// Loads the stored DNS table. Returns an empty table if the file is missing or invalid.
 pub(super) fn load_table(dir: &Path) -> wire::Names {
-    let kept = std::fs::read(path(dir)).ok();
+    let kept = crate::stored_file::read_bytes(&path(dir));
     kept.and_then(|bytes| wire::Names::read(&bytes).ok()).unwrap_or_default()
 }
 

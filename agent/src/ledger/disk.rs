@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::reserve::DiskReserve;
-use super::{Error, LogProgress, PulledImage, Store, StoredRecords};
+use super::{Error, LogProgress, PulledImage, Store, StoredRecords, repair};
 use crate::disk;
 use crate::limits::WRITE_TEST_PERIOD;
 
@@ -35,6 +35,8 @@ const PULLED_ID: &str = "pulled-id/";
 #[derive(Clone)]
 pub struct DiskStore {
     inner: Arc<Inner>,
+    /// The file that keeps the instance's identity if the ledger is lost.
+    pub(super) identity_file: Option<PathBuf>,
 }
 
 struct Inner {
@@ -102,7 +104,16 @@ impl DiskStore {
             })
         };
         let inner = open().map_err(|source| Error::Open { path: dir.display().to_string(), source })?;
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self { inner: Arc::new(inner), identity_file: None })
+    }
+
+    /// Gives a new ledger the identity that its predecessor had.
+    pub(super) fn restore_proof(&self, proof: &str) -> Result<(), Error> {
+        let write = || -> Result<(), Cause> {
+            self.inner.instance.insert(PROOF, proof.as_bytes())?;
+            self.inner.make_durable()
+        };
+        write().map_err(|source| Error::Write { what: "the instance identity", source })
     }
 
     async fn change(
@@ -131,9 +142,13 @@ impl Store for DiskStore {
     }
 
     async fn put_proof(&self, proof: &str) -> Result<(), Error> {
-        let proof = proof.as_bytes().to_vec();
+        let proof = proof.to_owned();
+        let file = self.identity_file.clone();
         self.change("the instance identity", move |inner| {
-            inner.instance.insert(PROOF, proof)?;
+            if let Some(file) = file {
+                repair::write_identity(&file, &proof)?;
+            }
+            inner.instance.insert(PROOF, proof.as_bytes())?;
             Ok(())
         })
         .await

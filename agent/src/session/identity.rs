@@ -3,11 +3,11 @@
 //! It rises only in a session, so that an older disk cannot catch up unseen, and is reported only once it is synced. Nothing
 //! here waits for a write: while the disk is read-only or hangs, the counter stands still.
 
+use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use berth_process::boot::{self, COPY_MARKER};
 use berth_process::clock::Clock;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::secret_file;
+use crate::stored_file;
 
 const FILE: &str = "counter.json";
 /// How often the counter rises, with and without tasks that have volumes. Each rise is an entry in the controllers' log.
@@ -44,7 +44,7 @@ struct State {
     is_copy: bool,
 }
 
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 struct Counter {
     value: u64,
     written_at_ms: i64,
@@ -63,10 +63,8 @@ pub(super) struct Exchange {
 
 impl Identity {
     pub(crate) fn open(dir: Option<&Path>, clock: Clock) -> Self {
-        let stored = dir.and_then(|dir| match fs::read(dir.join(FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Some(Counter::default()),
-            read => serde_json::from_slice(&read.ok()?).ok(),
-        });
+        let read = dir.and_then(|dir| stored_file::read_original(&dir.join(FILE)).ok());
+        let stored = read.map(Option::unwrap_or_default);
         let is_copy = dir.is_some_and(|dir| dir.join(COPY_MARKER).exists());
         let state = Arc::new(Mutex::new(State { stored, is_copy, ..State::default() }));
         Self {
@@ -97,7 +95,7 @@ impl Identity {
         tracing::warn!(
             "this machine is a copy of a running host, and runs nothing; `berth status` has the cure"
         );
-        in_background(move || drop(write(&dir, COPY_MARKER, b"")));
+        in_background(move || drop(log_failure(stored_file::write_bytes(&dir.join(COPY_MARKER), b""))));
     }
 
     /// Makes the next heartbeat raise the counter, so that a rollback to before now is noticed.
@@ -125,7 +123,7 @@ impl Identity {
             let (dir, shared) = (dir.clone(), self.state.clone());
             state.raised_at = Some(Instant::now());
             state.is_writing = in_background(move || {
-                let written = write(&dir, FILE, &serde_json::to_vec(&next).unwrap_or_default());
+                let written = log_failure(stored_file::write_original(&dir.join(FILE), &next));
                 let mut state = shared.lock();
                 state.is_writing = false;
                 if written.is_ok() {
@@ -145,9 +143,8 @@ fn in_background(work: impl FnOnce() + Send + 'static) -> bool {
     std::thread::Builder::new().spawn(work).is_ok()
 }
 
-fn write(dir: &Path, file: &str, bytes: &[u8]) -> io::Result<()> {
-    let written = secret_file::write(&dir.join(file), bytes).and_then(|()| fs::File::open(dir)?.sync_all());
-    written.inspect_err(|error| tracing::info!(%error, file, "cannot store this machine's identity"))
+fn log_failure(written: io::Result<()>) -> io::Result<()> {
+    written.inspect_err(|error| tracing::info!(%error, "cannot store this machine's identity"))
 }
 
 #[cfg(test)]
@@ -189,7 +186,7 @@ mod tests {
     #[tokio::test]
     async fn a_disk_that_fails_reports_no_counter_but_answers_challenges() {
         let dir = tempfile::tempdir().unwrap();
-        fs::create_dir(dir.path().join(FILE)).unwrap();
+        std::fs::create_dir(dir.path().join(FILE)).unwrap();
         let (identity, mut exchange) = (Identity::open(Some(dir.path()), Clock::system()), session(0));
         assert_eq!(reported(&identity, &mut exchange, (1, true)), None);
         assert_eq!(identity.claim(0, None).unwrap().counter, None);

@@ -3,16 +3,16 @@
 //! The controllers' state can be restored from an old backup, but this record is never rolled back. The agent therefore
 //! relies on this record to decide whether a task may use a copy, and whether a copy may be overwritten.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
 
 use berth_proto::agent::v1::PersistentVolume;
 use berth_types::volume::Source;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::secret_file;
+use crate::stored_file;
 
 /// The record of the copies of persistent volumes on this host. The default value, for simulated hosts without data,
 /// has no file and allows every operation.
@@ -142,16 +142,11 @@ impl Registry {
         let Some(path) = self.0.clone() else { return change(&mut Vec::new()) };
         let update = move || {
             let path = path.lock();
-            let before: Vec<Entry> = match fs::read(&*path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-                bytes => serde_json::from_slice(&bytes?)
-                    .map_err(|error| io::Error::other(format!("{} is damaged: {error}", path.display())))?,
-            };
+            let before: Vec<Entry> = stored_file::read_original(&path)?.unwrap_or_default();
             let mut entries = before.clone();
             let result = change(&mut entries)?;
             if entries != before {
-                secret_file::write(&path, &serde_json::to_vec(&entries)?)?;
-                fs::File::open(path.with_file_name("."))?.sync_all()?;
+                stored_file::write_original(&path, &entries)?;
             }
             Ok(result)
         };
