@@ -244,11 +244,11 @@ fn store_and_runtime(
             let endpoint = config.docker_host.clone();
             info!(docker_host = endpoint, "using the container engine");
             let reserve = config.reserve();
+            let pulls = config.data_dir.join("pulls");
             let (parent, docker_config) = (config.docker_cgroup_parent.clone(), config.docker_config.clone());
             let runtime: MakeRuntime = Box::new(move |id| {
-                Arc::new(
-                    Docker::new(endpoint, id, clock).with_cgroups(parent, reserve).with_config(docker_config),
-                )
+                let docker = Docker::new(endpoint, id, clock).with_cgroups(parent, reserve);
+                Arc::new(docker.with_config(docker_config).with_pull_records(pulls))
             });
             Ok((Box::new(store), runtime))
         }

@@ -8,6 +8,7 @@ mod changes;
 mod drill;
 mod earlier;
 mod hosts;
+mod interrupted_pulls;
 mod ipv6;
 mod mistakes;
 mod power_cuts;

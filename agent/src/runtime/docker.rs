@@ -54,6 +54,7 @@ mod observed;
 mod open_files;
 mod options;
 mod port_ranges;
+mod pull_records;
 mod registry;
 mod secrets;
 mod stall;
@@ -85,6 +86,7 @@ pub struct Docker {
     calls: stall::Calls,
     starts: strays::Starts,
     unreported: stats::Unreported,
+    pulls: pull_records::PullRecords,
     /// When a health check last got a response to `docker info`.
     described_at: Mutex<Option<tokio::time::Instant>>,
     /// The configuration directory of the `docker` command.
@@ -112,6 +114,7 @@ impl Docker {
             calls: stall::Calls::default(),
             starts: strays::Starts::default(),
             unreported: Mutex::default(),
+            pulls: pull_records::PullRecords::default(),
             described_at: Mutex::default(),
             can_limit_disk: AtomicBool::new(true),
             config: login::default_config(),
@@ -226,6 +229,7 @@ impl Runtime for Docker {
     }
 
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
+        self.await_whole_images().await?;
         let _call = self.calls.begin(Duration::ZERO);
         image::find(&self.client().await?, reference).await
     }
@@ -251,7 +255,8 @@ impl Runtime for Docker {
     ) -> Result<(), Error> {
         let client = self.client_with_timeout(limits::PULL_TIMEOUT).await?;
         let credentials = login::for_image(self.config.clone(), reference, credentials).await;
-        let pulled = image::pull(&client, reference, credentials.clone(), progress).await;
+        let pull = || image::pull(&client, reference, credentials.clone(), progress).boxed();
+        let pulled = self.pull_durably(reference, None, progress, &pull).await;
         pulled.map_err(|error| secrets::masked(error, &secrets::of_login(credentials)))
     }
 
@@ -263,7 +268,8 @@ impl Runtime for Docker {
         progress: &PullProgress,
     ) -> Result<(), Error> {
         let client = self.client_with_timeout(limits::PULL_TIMEOUT).await?;
-        image::pull_as(&client, from, credentials, name, progress).await
+        let pull = || image::pull_as(&client, from, credentials, name, progress).boxed();
+        self.pull_durably(name, Some(from), progress, &pull).await
     }
 
     async fn tag(&self, image: &str, name: &str) -> Result<(), Error> {
@@ -272,7 +278,8 @@ impl Runtime for Docker {
 
     async fn import(&self, reference: &str, archive: Vec<u8>, program: &str) -> Result<(), Error> {
         let client = self.client_with_timeout(limits::CREATE_TIMEOUT).await?;
-        image::import(&client, reference, archive, program).await
+        let import = || image::import(&client, reference, archive.clone(), program).boxed();
+        self.pull_durably(reference, None, &PullProgress::default(), &import).await
     }
 
     async fn remove_image(&self, reference: &str) -> Result<bool, Error> {
