@@ -35,6 +35,8 @@ pub(super) struct Candidates {
     pub(super) warm: Vec<Arc<Target>>,
     /// The targets that have been healthy at some time, including ejected ones. Empty unless the group `verifies_targets`.
     pub(super) proven: Vec<Arc<Target>>,
+    /// The targets that this proxy can reach, to which the other lists are limited. Empty if it reaches all, or none.
+    pub(super) reachable: Vec<Arc<Target>>,
     /// How many health changes the target group had seen when these lists of targets were built.
     version: u64,
     expires: Option<Instant>,
@@ -65,7 +67,11 @@ impl Candidates {
     pub(super) fn new(members: Arc<Members>, version: u64, slow_start: Duration) -> Self {
         let (mut made, now) = (Self { version, ..Self::default() }, Instant::now());
         let mut ends = Vec::new();
-        for target in members.all.iter() {
+        if !members.all.iter().all(|target| target.is_reachable()) {
+            made.reachable = members.all.iter().filter(|target| target.is_reachable()).cloned().collect();
+        }
+        let considered = if made.reachable.is_empty() { &members.all[..] } else { &made.reachable[..] };
+        for target in considered {
             if target.is_proven() {
                 made.proven.push(Arc::clone(target));
             }

@@ -142,8 +142,10 @@ impl Group {
         let draw = Selection { turn: self.turn.fetch_add(1, Ordering::Relaxed), tried, entropy };
         let preferred =
             || draw.prefer_same_zone(&candidates).or_else(|| self.choose(healthy, &candidates.warm, &draw));
-        let fail_open =
-            || self.choose(&candidates.proven, &[], &draw).or_else(|| self.choose(all, &[], &draw));
+        let fail_open = || {
+            let lists = [&candidates.proven[..], &candidates.reachable[..], &all[..]];
+            lists.into_iter().find_map(|targets| self.choose(targets, &[], &draw))
+        };
         is_enough.then(preferred).flatten().or_else(fail_open).cloned()
     }
 

@@ -34,6 +34,8 @@ pub(crate) struct Target {
     outlier: OutlierDetector,
     requests: AtomicUsize,
     is_draining: AtomicBool,
+    /// Whether this proxy cannot reach the target, while no controller can take it out of the group.
+    is_unreachable: AtomicBool,
     pub(crate) pool: Pool,
     /// Whether health checks start with a PROXY protocol header.
     pub(crate) expects_proxy_header: AtomicBool,
@@ -103,6 +105,7 @@ impl Target {
             outlier: OutlierDetector::new(Arc::clone(&signal)),
             requests: AtomicUsize::new(0),
             is_draining: AtomicBool::new(false),
+            is_unreachable: AtomicBool::new(false),
             pool: Pool::default(),
             expects_proxy_header: AtomicBool::new(false),
             is_verified: AtomicBool::new(false),
@@ -114,7 +117,17 @@ impl Target {
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
-        self.healthy_since().is_some() && self.ejected_until().is_none()
+        self.healthy_since().is_some() && self.ejected_until().is_none() && self.is_reachable()
+    }
+
+    pub(crate) fn is_reachable(&self) -> bool {
+        !self.is_unreachable.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_reachable(&self, is_reachable: bool) {
+        if self.is_unreachable.swap(!is_reachable, Ordering::Relaxed) == is_reachable {
+            self.signal.invalidate();
+        }
     }
 
     /// Returns when the target became healthy, or `None` if it is not healthy.

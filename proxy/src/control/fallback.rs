@@ -1,15 +1,22 @@
 //! Fallback health checks while no controller is reachable.
 //!
-//! Without a controller, the health results of other proxies do not arrive. The proxy retains the last results. Until
-//! it has a session again, it runs its own checks for the target groups that receive requests. Idle groups stay
-//! unchecked, so that an outage does not make every proxy check every target.
+//! Without a controller, the health results of other proxies do not arrive, and the tasks of a lost host stay in the
+//! routes. The proxy retains the last results. Until it has a session again, it runs its own checks for the target groups
+//! that receive requests, and prefers the targets that it can reach. Idle groups stay unchecked, so that an outage
+//! does not make every proxy check every target.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use futures::StreamExt as _;
+use tokio::time::{sleep, timeout};
 
+use crate::balancing::target::Target;
+use crate::limits::QUICK_CONNECT_TIMEOUT;
 use crate::traffic::Traffic;
+use crate::transport::target::connect_tcp;
 
 /// The interval at which the proxy scans for groups that have received requests.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -18,6 +25,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// controller takes less time than this.
 const GRACE: u32 = 5;
 
+const CONCURRENT_CONNECTIONS: usize = 256;
+
 /// Starts fallback health checks whenever the proxy has no session. Runs until the future is dropped.
 pub(crate) async fn watch(traffic: &Traffic) {
     let (mut requests, mut alone) = (BTreeMap::new(), 0_u32);
@@ -25,17 +34,34 @@ pub(crate) async fn watch(traffic: &Traffic) {
         sleep(PERIOD).await;
         if traffic.has_session() {
             if std::mem::take(&mut alone) > GRACE {
-                traffic.routes().groups.values().for_each(|group| traffic.check_unassigned(group, false));
+                for group in traffic.routes().groups.values() {
+                    traffic.check_unassigned(group, false);
+                    group.targets().iter().for_each(|target| target.set_reachable(true));
+                }
             }
             requests.clear();
             continue;
         }
         alone = alone.saturating_add(1);
+        let mut targets = Vec::new();
         for (arn, group) in &traffic.routes().groups {
             let now = group.counters.requests();
             if *requests.entry(arn.clone()).or_insert(now) != now && alone > GRACE {
                 traffic.check_unassigned(group, true);
+                targets.extend(group.targets().iter().cloned());
             }
         }
+        futures::stream::iter(targets).for_each_concurrent(CONCURRENT_CONNECTIONS, try_to_connect).await;
     }
+}
+
+/// A group's own checks can take minutes to fail a target. A connection shows within a second that its host is gone.
+async fn try_to_connect(target: Arc<Target>) {
+    let connected = timeout(QUICK_CONNECT_TIMEOUT, connect_tcp(target.address)).await;
+    target.set_reachable(match connected {
+        Ok(Ok(_)) => true,
+        // The task is there, and may be starting or serve only UDP.
+        Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
+        Err(_) => false,
+    });
 }

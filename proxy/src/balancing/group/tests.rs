@@ -202,3 +202,20 @@ fn sticky_clients_move_only_when_their_target_fails() {
     assert!(before.iter().zip(ports()).all(|(before, now)| (*before == now) == (*before != 1)));
     assert!(group.with_cookie(b"1").is_none() && group.with_cookie(b"11").is_none());
 }
+
+#[test]
+fn reachable_targets_come_first_even_if_they_are_not_healthy() {
+    let group = group(&wire::TargetGroup::default(), 3, 1_000);
+    let targets = group.targets();
+    let chosen = || {
+        let ports = (0..6).filter_map(|_| group.next(&[], &Entropy::seeded(1))).map(|it| it.address.port());
+        std::collections::BTreeSet::from_iter(ports)
+    };
+    for target in &targets[..2] {
+        target.set_verdict(true);
+        target.set_reachable(false);
+    }
+    assert_eq!(chosen(), [3].into());
+    targets[2].set_reachable(false);
+    assert_eq!(chosen(), [1, 2].into(), "with none left, the last verdicts count");
+}

@@ -1,10 +1,10 @@
 //! Writes the cache on another thread, so that the proxy keeps following the routing table while its disk hangs.
 
 use std::collections::VecDeque;
-use std::fs::{OpenOptions, Permissions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// How long an update waits for its write. Later updates do not wait while that write is overdue.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The updates of this time share one sync.
+const SYNC_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writer(Arc<(Mutex<Queue>, Condvar)>);
@@ -31,6 +34,9 @@ struct Queue {
     has_thread: bool,
     /// Whether the file lacks an update, so that nothing may be appended to it.
     has_gap: bool,
+    /// The file, if it has updates that a power cut would lose.
+    unsynced: Option<PathBuf>,
+    is_syncing: bool,
 }
 
 // === impl Writer ===
@@ -56,10 +62,22 @@ impl Writer {
         while let Some(job) = queue.jobs.pop_front() {
             if job.outdates.is_some() || !queue.has_gap {
                 queue.has_gap = MutexGuard::unlocked(&mut queue, || job.run()).is_err();
+                queue.unsynced = Some(job.path);
             }
         }
         queue.has_thread = false;
         ended.notify_all();
+        // After a power cut, the proxy may have to serve this file without a controller. No update waits for the sync.
+        if std::mem::replace(&mut queue.is_syncing, true) {
+            return;
+        }
+        while queue.unsynced.is_some() {
+            MutexGuard::unlocked(&mut queue, || std::thread::sleep(SYNC_DELAY));
+            let Some(path) = queue.unsynced.take() else { break };
+            // A failure costs only the latest updates, and only after a power cut.
+            let _ = MutexGuard::unlocked(&mut queue, || sync(&path));
+        }
+        queue.is_syncing = false;
     }
 }
 
@@ -77,6 +95,7 @@ impl Job {
                 OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
             file.set_permissions(Permissions::from_mode(0o600))?;
             file.write_all(&self.bytes)?;
+            file.sync_data()?;
             std::fs::rename(&beside, path)?;
             match std::fs::remove_file(outdated) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -87,4 +106,9 @@ impl Job {
             |error| tracing::warn!(%error, path = %path.display(), "cannot cache the configuration"),
         )
     }
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_data()?;
+    File::open(path.with_file_name("."))?.sync_all()
 }
