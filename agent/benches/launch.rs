@@ -129,6 +129,7 @@ async fn main() {
     let outbox = Arc::new(Outbox::default());
     let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
     let parts = engine::Parts {
+        autonomy: berth_agent::autonomy::Autonomy::open(None),
         health: Default::default(),
         has_host_restarted: false,
         volumes: Default::default(),

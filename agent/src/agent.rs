@@ -3,7 +3,6 @@
 //! A process runs one agent, or thousands with the simulated runtime. All external dependencies are injected through
 //! [`Setup`], so a simulation runs the same agent code with its own network, clock and container runtime.
 
-use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +12,11 @@ use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
-use berth_types::ec2::network::{Block, TASK_ENI, VPC_CAPABILITY};
+use berth_types::ec2::network::{TASK_ENI, VPC_CAPABILITY};
 use berth_types::ecs::isolation::{SANDBOX, SHARED};
 use berth_types::ecs::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
 
+use crate::autonomy::Autonomy;
 use crate::channels::Channels;
 use crate::cleanup::{self, Cleanup};
 use crate::controllers::Controllers;
@@ -25,91 +25,30 @@ use crate::dns::Dns;
 use crate::engine::{self, Engine};
 use crate::exec_stream::{self, ExecStreams};
 use crate::fault::{self, Faults};
-use crate::file_system::FileSystems;
 use crate::health::Health;
-use crate::inventory::{InstanceConfig, Inventory};
+use crate::inventory::Inventory;
 use crate::lease::{GuardConfig, Lease};
 use crate::ledger::{self, Ledger, Store};
 use crate::logs::{self, Logs};
 use crate::metrics::Metrics;
 use crate::monitor::Monitor;
-use crate::network::{Network, SimulatedNetwork};
+use crate::network::Network;
 use crate::pause::PauseContainers;
 use crate::report::Outbox;
 use crate::runtime::{Host, Runtime};
 use crate::session::{self, Session};
 use crate::session_counter::SessionCounter;
 use crate::system::System;
-use crate::task::hooks::image::{Images, PullBehavior};
+use crate::task::hooks::image::Images;
 use crate::task::hooks::secrets;
 use crate::task_files::TaskFiles;
 use crate::usage::{Sampler, Usage};
 use crate::volume::{self, registry::Registry};
 use crate::{boot, endpoint, firelens, metadata_server, pull};
 
-/// The settings of an agent.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Controller addresses, as `host:port`.
-    pub controllers: Vec<String>,
-    /// The instance properties that the operator configured, such as its cluster, zone and capacity.
-    pub declared: InstanceConfig,
-    /// The time between SIGTERM and SIGKILL, unless the task definition sets `stopTimeout`.
-    pub stop_timeout: Duration,
-    /// The size of the log buffer that the container runtime retains for each container in blocking log mode.
-    pub log_spool_bytes: u64,
-    /// The NFS export for each EFS file system id.
-    pub file_systems: FileSystems,
-    /// The maximum number of containers that are created and started concurrently.
-    pub launch_concurrency: usize,
-    /// The maximum number of concurrent image pulls.
-    pub pull_concurrency: usize,
-    /// The image pull policy.
-    pub pull_behavior: PullBehavior,
-    /// How long a task waits for other tasks to release the resources that it needs.
-    pub admission_timeout: Duration,
-    /// The interval between full comparisons of the agent's state with the container runtime. `None` disables them.
-    pub resync_period: Option<Duration>,
-    /// The minimum time between two batches of status reports.
-    pub report_delay: Duration,
-    /// Whether the agent samples the resource usage of containers.
-    pub watches_usage: bool,
-    /// The delay before the first resource usage sample. Simulated instances all start together, so this delay spreads
-    /// out their samples, as on real hosts.
-    pub usage_delay: Duration,
-    /// The stand-in for the task network and the DNS resolver on a simulated instance.
-    pub simulated_network: Option<Arc<SimulatedNetwork>>,
-    /// The settings for removing stopped containers and unused images.
-    pub cleanup: cleanup::Options,
-    /// The agent's data directory and Docker's address. `None` if containers are simulated.
-    pub docker: Option<(PathBuf, String)>,
-    /// The directory where the task network stores its key. `None` disables the `awsvpc` network mode.
-    pub task_network_dir: Option<PathBuf>,
-    /// The address at which other hosts reach this host. `None` means the stored one, or else a detected one.
-    pub address: Option<Ipv4Addr>,
-    /// Whether the host is behind NAT.
-    pub behind_nat: bool,
-    /// The command that reboots the host. Empty if the agent must not.
-    pub reboot_command: String,
-    /// The MTU of the network between the hosts. `None` means that of the routes to them.
-    pub network_mtu: Option<u32>,
-    /// The networks outside the cluster that may reach tasks and Service Connect.
-    pub trusted_networks: Vec<Block>,
-    /// The directory where the task metadata endpoint stores its key. `None` disables the endpoint.
-    pub endpoint_dir: Option<PathBuf>,
-    /// Identifies the installation and region. If two agents on one host have different values here, they serve
-    /// different DNS names to their tasks.
-    pub deployment: String,
-    /// Whether the agent can mount files into containers, which requires Docker to run on this host.
-    pub mounts_task_files: bool,
-    /// Whether the agent can enforce task-level resource limits, which requires Docker to run on this host.
-    pub limits_tasks: bool,
-    /// Whether container output is sent to the controllers if the container definition requests it. Simulated
-    /// containers have no output.
-    pub sends_logs: bool,
-    /// An OpenTelemetry collector that also receives container output.
-    pub log_collector: Option<logs::collector::Target>,
-}
+mod options;
+
+pub use options::Options;
 
 /// Creates the container runtime, given the container instance id.
 pub type MakeRuntime = Box<dyn FnOnce(&str) -> Arc<dyn Runtime> + Send>;
@@ -288,7 +227,10 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let logs = options.sends_logs.then(|| Logs::new(log_parts));
     let outbox = Arc::new(Outbox::default());
     let health = Arc::<Health>::default();
+    let autonomy = Autonomy::open(data_dir.as_deref());
+    autonomy.start(network.clone(), ledger.manifest().generation > 0, shutdown);
     let engine_parts = engine::Parts {
+        autonomy: autonomy.clone(),
         health: health.clone(),
         has_host_restarted: data_dir.as_deref().is_some_and(boot::is_new),
         runtime: runtime.clone(),
@@ -417,6 +359,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
             options.docker.as_ref().map(|(dir, _)| dir.as_path()),
         ),
         identity,
+        autonomy,
         behind_nat: options.behind_nat,
         system: system.clone(),
         runtime: runtime.clone(),
@@ -458,42 +401,5 @@ async fn host(runtime: &dyn Runtime, entropy: &Entropy) -> Host {
             Err(error) => tracing::warn!(error = %error, "waiting for the container runtime"),
         }
         tokio::time::sleep(backoff.next_delay()).await;
-    }
-}
-
-// === impl Options ===
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            controllers: Vec::new(),
-            declared: InstanceConfig { cluster: "default".to_owned(), ..InstanceConfig::default() },
-            stop_timeout: Duration::from_secs(30),
-            log_spool_bytes: crate::limits::LOG_SPOOL_MIB << 20,
-            file_systems: FileSystems::new(),
-            launch_concurrency: 16,
-            pull_concurrency: 4,
-            pull_behavior: PullBehavior::Default,
-            admission_timeout: Duration::from_secs(5 * 60),
-            resync_period: Some(crate::limits::RESYNC_PERIOD),
-            report_delay: Duration::from_millis(20),
-            watches_usage: false,
-            usage_delay: Duration::ZERO,
-            simulated_network: None,
-            cleanup: cleanup::Options::default(),
-            docker: None,
-            task_network_dir: None,
-            address: None,
-            behind_nat: false,
-            reboot_command: String::new(),
-            network_mtu: None,
-            trusted_networks: Vec::new(),
-            endpoint_dir: None,
-            deployment: String::new(),
-            mounts_task_files: false,
-            limits_tasks: false,
-            sends_logs: true,
-            log_collector: None,
-        }
     }
 }

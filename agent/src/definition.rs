@@ -66,10 +66,14 @@ impl Definition {
     /// Builds a placeholder definition for an orphan task (one that runs on this host but is not in the manifest). Only
     /// its family, revision and container names are known.
     #[must_use]
-    pub fn of_orphan(family: &str, revision: i32, containers: impl IntoIterator<Item = String>) -> Self {
-        let container = |name| ecs::ContainerDefinition {
+    pub fn of_orphan(
+        family: &str,
+        revision: i32,
+        containers: impl IntoIterator<Item = (String, bool)>,
+    ) -> Self {
+        let container = |(name, is_essential)| ecs::ContainerDefinition {
             name: Some(name),
-            essential: Some(true),
+            essential: Some(is_essential),
             ..ecs::ContainerDefinition::default()
         };
         let message = ecs::TaskDefinition {

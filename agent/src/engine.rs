@@ -25,18 +25,18 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use crate::autonomy::Autonomy;
 use crate::health::Health;
 use crate::ledger::{self, Ledger};
 use crate::limits;
 use crate::manifest::{self, DesiredSet, DesiredTask};
 use crate::metrics::Metrics;
 use crate::report::Outbox;
-use crate::runtime::{self, Event};
-use crate::task::container::{Exit, KILLED};
 use crate::task::{ManifestStatus, Outage, Task};
 
 mod admission;
 mod adoption;
+mod events;
 mod handle;
 mod launches;
 mod operation;
@@ -60,6 +60,7 @@ struct EventLoop {
     clock: Clock,
     metrics: Arc<Metrics>,
     health: Arc<Health>,
+    autonomy: Arc<Autonomy>,
     operator: Arc<Operator>,
     tasks: BTreeMap<String, Task>,
     /// The task id and container index of every existing container, by runtime id.
@@ -99,6 +100,7 @@ impl EventLoop {
             clock: parts.clock,
             metrics,
             health: parts.health,
+            autonomy: parts.autonomy,
             operator,
             tasks: BTreeMap::new(),
             by_runtime_id: HashMap::new(),
@@ -158,6 +160,11 @@ impl EventLoop {
                     self.advance_with(&id, Task::stop_for_shutdown);
                 }
             }
+            Message::SuspendAll => {
+                for id in self.active().tasks {
+                    self.advance_with(&id, Task::suspend);
+                }
+            }
             Message::Snapshot(reply) => {
                 // Ignore a failed send, because the caller may have stopped waiting.
                 let _ = reply.send(self.tasks.values().map(Task::report).collect());
@@ -180,6 +187,9 @@ impl EventLoop {
         let difference = manifest::difference(desired_set, self.tasks.keys());
         for id in difference.wanted.iter().chain(&difference.stopped) {
             self.update_task(id, |task, _| task.set_manifest_status(ManifestStatus::InManifest));
+        }
+        for desired in desired_set.tasks.values() {
+            self.redefine(desired);
         }
         for id in difference.stopped {
             self.advance_with(&id, |task, _| task.stop());
@@ -218,6 +228,10 @@ impl EventLoop {
     fn acknowledge(&mut self, reports: Vec<(String, u64)>) {
         for (id, version) in reports {
             self.update_task(&id, |task, _| task.acknowledge(version));
+            if self.tasks.get(&id).is_some_and(Task::has_held_exits) {
+                self.advance(&id);
+                self.admit_waiting();
+            }
             self.forget_if_finished(&id);
         }
     }
@@ -240,46 +254,6 @@ impl EventLoop {
         self.tasks.insert(id.clone(), Task::new(desired, self.clock.unix_ms()));
         self.end_if_forgotten(&id);
         self.advance(&id);
-    }
-
-    fn on_event(&mut self, event: Event) {
-        match event {
-            Event::Resync => self.resync_after_gap(),
-            // Exit code 137 may be an out-of-memory kill, so inspect the container to find out.
-            Event::Exited { runtime_id, exit_code: KILLED, at_ms } if !self.is_pause(&runtime_id) => {
-                self.operations.push(self.operator.inspect_kill(runtime_id, at_ms))
-            }
-            Event::Exited { runtime_id, exit_code, at_ms } => {
-                let exit = Exit::with_code(exit_code, at_ms);
-                if self.is_pause(&runtime_id) {
-                    self.on_pause_exit(&runtime_id);
-                } else if exit_code != 0 && self.is_unexpected_exit(&runtime_id) {
-                    self.operations.push(self.operator.read_last_log_lines(runtime_id, exit));
-                } else {
-                    self.on_exit(&runtime_id, &exit);
-                }
-            }
-            Event::Health { runtime_id, health } => {
-                if let Some((id, at)) = self.by_runtime_id.get(&runtime_id).cloned() {
-                    self.advance_with(&id, |task, _| task.set_container_health(at, health));
-                }
-            }
-        }
-    }
-
-    /// Returns whether this container's exit is unexpected, because its task is not being stopped.
-    fn is_unexpected_exit(&self, runtime_id: &str) -> bool {
-        let task = self.by_runtime_id.get(runtime_id).and_then(|(id, _)| self.tasks.get(id));
-        task.is_some_and(|task| !task.is_stopping())
-    }
-
-    fn on_exit(&mut self, runtime_id: &str, exit: &Exit) {
-        self.operator.notify_exit(runtime_id);
-        let Some((id, at)) = self.by_runtime_id.get(runtime_id).cloned() else { return };
-        tracing::debug!(task = id, runtime_id, exit_code = exit.code, "container exited");
-        self.advance_with(&id, |task, _| task.exited(at, exit));
-        // Waiting tasks may fit now that the container has released its resources.
-        self.admit_waiting();
     }
 
     fn apply_outcome(&mut self, answer: Outcome) -> Result<(), Error> {
@@ -318,6 +292,10 @@ impl EventLoop {
                 self.advance_with(&id, |task, _| task.failed(at, action, &reason));
                 self.admit_waiting();
             }
+            Outcome::RestartFailed { id, at, reason } => {
+                tracing::info!(task = id, reason, "cannot restart a container without the controllers");
+                self.advance_with(&id, |task, _| task.restart_failed(at));
+            }
             Outcome::Ended { runtime_id, exit } => self.on_exit(&runtime_id, &exit),
             Outcome::Inspected { runtime_id, found } => self.on_inspected(&runtime_id, found.as_ref()),
             Outcome::Listed(listed) => self.on_listed(listed),
@@ -354,21 +332,6 @@ impl EventLoop {
         self.advance_holding(&id, permit);
     }
 
-    fn on_inspected(&mut self, runtime_id: &str, found: Option<&runtime::Container>) {
-        let now = self.clock.unix_ms();
-        match found {
-            None => self.on_exit(runtime_id, &Exit::vanished(now)),
-            Some(found) if found.status == runtime::Status::Exited => {
-                self.on_exit(runtime_id, &Exit::of(found, now))
-            }
-            Some(found) => {
-                if let Some((id, at)) = self.by_runtime_id.get(runtime_id).cloned() {
-                    self.advance_with(&id, |task, _| task.set_container_health(at, found.health));
-                }
-            }
-        }
-    }
-
     fn update_task(&mut self, id: &str, change: impl FnOnce(&mut Task, i64)) {
         let now = self.clock.unix_ms();
         if let Some(task) = self.tasks.get_mut(id) {
@@ -394,7 +357,10 @@ impl EventLoop {
         if task.desired().is_fenced && self.operator.lease.has_lapsed() {
             task.blame(Outage::Lease);
         }
-        let next = task.next(now);
+        let mut next = task.next(now);
+        if task.has_held_exits() {
+            next = task.next_alone(self.autonomy.contact(), now);
+        }
         let wake = next.wake_at_ms.map(|at| (at, id.to_owned()));
         let taken_ports = self.taken_ports(id, &next.begin);
         for (at, action) in next.begin {

@@ -29,6 +29,7 @@ use tracing::info;
 
 pub mod agent;
 mod arn;
+pub mod autonomy;
 mod boot;
 pub mod channels;
 pub mod cleanup;

@@ -42,13 +42,16 @@ pub struct DesiredTask {
     /// The task's images that are in the built-in registry.
     pub builtin_images: BuiltinImages,
     /// Whether the controllers keep the output of containers that have no log configuration.
-    pub keeps_logs: KeepsLogs,
+    pub keeps_logs: Unversioned<bool>,
+    pub local_restart: Unversioned<wire::LocalRestart>,
+    /// Whether the task was found on the host, so that only its containers' labels describe it.
+    pub is_reconstructed: bool,
 }
 
-/// All values of this type compare equal, as those of [`BuiltinImages`] do: an upgrade of the controllers changes the
-/// value but not the manifest's generation.
+/// A value that can change while the manifest's generation does not, as at an upgrade of the controllers. All values compare
+/// equal, because the agent would otherwise reject a manifest for having the same generation but different content.
 #[derive(Debug, Default)]
-pub struct KeepsLogs(pub bool);
+pub struct Unversioned<T>(pub T);
 
 /// References to images in the built-in registry. All values of this type compare equal. Creating or deleting a
 /// repository changes these references but not the manifest's generation, and the agent would otherwise reject the
@@ -109,6 +112,7 @@ impl DesiredTask {
     #[must_use]
     pub fn from_message(message: wire::ManifestTask, interner: &Interner) -> Self {
         let stopped = message.desired_status() == wire::DesiredTaskStatus::Stopped && !message.standby;
+        let local_restart = Unversioned(message.local_restart());
         Self {
             id: message.task_id,
             arn: message.task_arn,
@@ -126,7 +130,9 @@ impl DesiredTask {
             is_host_isolated: message.keeps_off_host,
             search_domain: message.search_domain,
             builtin_images: BuiltinImages(message.builtin_images),
-            keeps_logs: KeepsLogs(message.keeps_logs),
+            keeps_logs: Unversioned(message.keeps_logs),
+            local_restart,
+            is_reconstructed: false,
             awaited_ports: message
                 .awaited_ports
                 .iter()
@@ -162,6 +168,7 @@ impl DesiredTask {
             search_domain: self.search_domain.clone(),
             builtin_images: self.builtin_images.0.clone(),
             keeps_logs: self.keeps_logs.0,
+            local_restart: self.local_restart.0.into(),
             awaited_ports: self.awaited_ports.iter().copied().map(u32::from).collect(),
         }
     }
@@ -183,9 +190,9 @@ impl PartialEq for BuiltinImages {
     }
 }
 
-// === impl KeepsLogs ===
+// === impl Unversioned ===
 
-impl PartialEq for KeepsLogs {
+impl<T> PartialEq for Unversioned<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }

@@ -105,6 +105,8 @@ struct State {
     trusted: Vec<Block>,
     /// The DNS resolver, which needs to know the VPC of each task address.
     names: Option<Arc<Dns>>,
+    /// The blocks of the hosts that do not answer while no controller can take their tasks out of the names.
+    unreachable: Vec<Block>,
 }
 
 /// A task that has been assigned an IP address, whether or not its link is set up yet.
@@ -373,6 +375,7 @@ impl Network {
             state.host_ports.restore(desired);
         }
         state.announce();
+        self.wanted.notify_one();
     }
 
     /// Lets `networks` reach this host's tasks.

@@ -140,7 +140,10 @@ impl PauseContainers {
         let found = found.filter(|found| found.status == Status::Running);
         let pid = found.ok_or("its namespaces disappeared right after they were created")?.pid;
         let holder = RunningPause { runtime_id, pid };
-        self.change(&task.id, |pause| pause.holder = Some(holder.clone()));
+        self.change(&task.id, |pause| {
+            pause.holder = Some(holder.clone());
+            pause.has_ended = false;
+        });
         Ok(holder)
     }
 

@@ -24,6 +24,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::autonomy::Autonomy;
 use crate::channels::{Channels, Client};
 use crate::controllers::Controllers;
 use crate::dns::Dns;
@@ -99,6 +100,7 @@ pub struct Parts {
     /// The address at which other hosts reach this host.
     pub address: HostAddress,
     pub identity: Identity,
+    pub autonomy: Arc<Autonomy>,
     /// Whether the operator says that the host is behind NAT.
     pub behind_nat: bool,
     pub system: Arc<System>,
@@ -217,6 +219,9 @@ impl Session {
                 Err(error) => error,
             };
             self.record_failure(&controller, &error);
+            if self.is_refusal(&controller, &error).await {
+                self.parts.autonomy.refused();
+            }
             let delay = match error {
                 Error::Copy if challenge == 0 => COPY_PAUSE,
                 Error::Copy | Error::Challenged => CHALLENGE_PAUSE,
@@ -229,6 +234,21 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the controllers do not want this machine to run tasks, as after the removal of its host.
+    async fn is_refusal(&self, controller: &str, error: &Error) -> bool {
+        use tonic::Code::{FailedPrecondition, PermissionDenied, Unauthenticated};
+        match error {
+            Error::Challenged | Error::Copy => true,
+            Error::Status(status)
+                if matches!(status.code(), FailedPrecondition | PermissionDenied | Unauthenticated) =>
+            {
+                // A controller without a quorum can have an old state, which lacks this host.
+                berth_process::net::serves(self.parts.channels.get(controller), limits::WELCOME_TIMEOUT).await
+            }
+            _ => false,
+        }
     }
 
     fn record_failure(&self, controller: &str, error: &Error) {
@@ -270,8 +290,8 @@ impl Session {
         let address = self.parts.address.propose(controller, &self.address_book.all()).await;
         self.read_volumes().await;
         let mut hello = self.hello(controller, address).await;
-        hello.identity =
-            self.parts.identity.claim(challenge, self.parts.address.actual(address, controller).await);
+        let actual_address = self.parts.address.actual(address, controller).await;
+        hello.identity = self.parts.identity.claim(challenge, actual_address);
         self.parts.simulated_network.iter().for_each(|network| network.complete(&mut hello));
         if sender.try_send(Box::new(wire::AgentMessage { message: Some(Up::Hello(hello)) })).is_err() {
             return Err(Error::OutboundFull);
@@ -305,6 +325,7 @@ impl Session {
             None => return Err(Error::Ended),
         };
         self.backoff.reset();
+        self.parts.autonomy.session_opened(actual_address);
         if let Some(address) = address {
             self.parts.address.confirm(address).await;
         }
@@ -324,6 +345,7 @@ impl Session {
         let stream = stream::Stream::new(&self.parts, kept, (controller, client), sender, &welcome);
         let result = stream.run(inbound, token).await;
         self.parts.metrics.session_closed();
+        self.parts.autonomy.session_closed();
         self.parts.system.set_orders(None);
         result
     }

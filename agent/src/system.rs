@@ -127,7 +127,8 @@ impl System {
         tracing::info!("the host is shutting down; stopping its tasks");
         self.report.lock().is_shutting_down = true;
         let _ = timeout(RELEASE_TIMEOUT, self.await_release()).await;
-        if timeout(STOP_TIMEOUT, stop_everything(engine, runtime)).await.is_err() {
+        let is_alone = self.orders.borrow().is_none();
+        if timeout(STOP_TIMEOUT, stop_everything(engine, runtime, is_alone)).await.is_err() {
             tracing::warn!("some containers did not stop before the shutdown");
         }
     }
@@ -164,9 +165,15 @@ async fn is_stopping() -> bool {
 
 /// With `live-restore`, Docker leaves its containers to the end of the shutdown. There they get SIGTERM instead of their
 /// stop signal, and one that ignores it holds up the host for 90 s.
-async fn stop_everything(engine: &Handle, runtime: &dyn Runtime) {
-    while engine.active().await.is_some_and(|active| !active.tasks.is_empty()) {
-        engine.stop_all().await;
+///
+/// Without controllers, nobody would replace the tasks, so those of services are only suspended.
+async fn stop_everything(engine: &Handle, runtime: &dyn Runtime, is_alone: bool) {
+    while engine.active().await.is_some_and(|active| active.tasks.len() > active.suspended) {
+        if is_alone {
+            engine.suspend_all().await;
+        } else {
+            engine.stop_all().await;
+        }
         sleep(POLL).await;
     }
     for container in runtime.list().await.unwrap_or_default().iter().filter(|it| it.status == Status::Running)

@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use berth_proto::ecs::v1 as ecs;
 use berth_types::ecs::resource::Requirements;
-use berth_types::ecs::task::host_fault;
-use berth_types::ecs::task::step::{self, Action, DesiredStatus, Stage, Step, StopCause, next_step};
+use berth_types::ecs::task::step::{self, Action, DesiredStatus, Stage, Step, next_step};
 
 use crate::manifest::DesiredTask;
 use crate::runtime;
@@ -18,9 +17,11 @@ use crate::runtime;
 pub mod container;
 mod evidence;
 pub mod hooks;
+mod local_restart;
 mod report;
 mod restore;
 mod standby;
+mod stop;
 
 pub use container::Container;
 pub use report::{timestamp, unix_ms};
@@ -101,6 +102,10 @@ pub struct Task {
     port_wait: PortWait,
     /// The cause of the exits that the next step will find, if they are not the task's own.
     outage: Option<Outage>,
+    /// Set while exits of the task's containers wait for the controllers.
+    hold: Option<local_restart::Hold>,
+    /// The number of local restarts since a container last ran for a while.
+    quick_restarts: u32,
 }
 
 /// The state of the wait for a task to listen on its `awaited_ports`.
@@ -140,6 +145,8 @@ impl Task {
             is_dirty: false,
             port_wait: PortWait::NotStarted,
             outage: None,
+            hold: None,
+            quick_restarts: 0,
         }
     }
 
@@ -247,6 +254,9 @@ impl Task {
             self.reject(fault, now_ms);
         }
         let mut next = NextActions::default();
+        if self.is_holding(now_ms) {
+            return next;
+        }
         while !self.is_finished {
             match self.step(now_ms) {
                 Step::Wait { until_ms } => {
@@ -311,23 +321,14 @@ impl Task {
         }
     }
 
-    /// Stops the task because its pause container exited. The other containers cannot rejoin the shared namespaces.
-    pub fn on_pause_exit(&mut self, now_ms: i64) {
-        let reason = if self.desired.definition.network_mode() == ecs::NetworkMode::Awsvpc {
-            "The network interface of the task was lost: its pause container exited"
-        } else {
-            "The task's shared namespaces were lost: its pause container exited"
-        };
-        self.begin_stopping(
-            Some(ecs::TaskStopCode::EssentialContainerExited),
-            self.exit_reason(reason),
-            now_ms,
-        );
-    }
-
     /// Records that a container has started. It may already have exited.
     pub fn started(&mut self, at: usize, bindings: Vec<ecs::NetworkBinding>, now_ms: i64) {
-        self.update(at, |container| container.started(bindings, now_ms));
+        let has_restarted = self.containers.get(at).is_some_and(|container| container.has_run_before());
+        if has_restarted {
+            self.restarted(at, bindings, now_ms);
+        } else {
+            self.update(at, |container| container.started(bindings, now_ms));
+        }
         self.is_dirty = true;
         self.mark_running(now_ms);
     }
@@ -362,6 +363,9 @@ impl Task {
 
     /// Records that a container exited.
     pub fn exited(&mut self, at: usize, exit: &container::Exit) {
+        if self.hold_exit(at, exit) {
+            return;
+        }
         self.is_dirty |= !self.has_ended(at);
         self.update(at, |container| container.exited(exit));
     }
@@ -409,59 +413,6 @@ impl Task {
             self.update(at, |container| container.abandon_launch(&reason));
         } else {
             self.update(at, |container| container.begin(action));
-        }
-    }
-
-    /// Returns the stop reason for an exit: the outage that caused it, or else `own`.
-    fn exit_reason(&self, own: &str) -> String {
-        match self.outage {
-            Some(Outage::Host) => host_fault::HOST_RESTARTED,
-            Some(Outage::Runtime) => host_fault::RUNTIME_RESTARTED,
-            Some(Outage::Lease) => host_fault::LEASE_EXPIRED,
-            None => own,
-        }
-        .to_owned()
-    }
-
-    fn unresolvable(&self) -> String {
-        format!("TaskDependencyError: Task dependencies cannot be resolved, taskArn: {}", self.desired.arn)
-    }
-
-    fn record_cause(&mut self, cause: StopCause, now_ms: i64) {
-        let reason_of =
-            |at: usize| self.containers.get(at).map(|container| container.reason.clone()).unwrap_or_default();
-        let (code, reason) = match cause {
-            StopCause::Desired => (None, String::new()),
-            StopCause::EssentialExited(at) => {
-                let own = container::essential_exit(&self.desired.definition, at, &reason_of(at));
-                (Some(ecs::TaskStopCode::EssentialContainerExited), self.exit_reason(&own))
-            }
-            StopCause::FailedToStart(at) => (Some(ecs::TaskStopCode::TaskFailedToStart), reason_of(at)),
-            StopCause::Unresolvable(at) => {
-                let reason = self.unresolvable();
-                self.update(at, |container| container.reason.clone_from(&reason));
-                (Some(ecs::TaskStopCode::TaskFailedToStart), reason)
-            }
-        };
-        self.begin_stopping(code, reason, now_ms);
-    }
-
-    fn begin_stopping(&mut self, code: Option<ecs::TaskStopCode>, reason: String, now_ms: i64) {
-        if self.stopping.is_none() {
-            self.stopping = Some(StopReason { code, reason });
-            self.times.stopping = Some(now_ms);
-            self.is_dirty = true;
-        }
-    }
-
-    fn finish(&mut self, now_ms: i64) {
-        self.is_finished = true;
-        self.is_dirty = true;
-        let last_exit = self.containers.iter().filter_map(|container| container.observed.exited_at_ms).max();
-        self.times.execution_stopped = Some(last_exit.unwrap_or(now_ms));
-        self.is_releasing = self.desired.definition.network_mode() == ecs::NetworkMode::Awsvpc;
-        if !self.is_releasing {
-            self.times.stopped = Some(now_ms);
         }
     }
 

@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use crate::tls;
 
 pub use client::{Connector, Dial};
-pub use rotation::Rotation;
+pub use rotation::{Rotation, serves};
 pub use server::{Encrypted, Error, Protocol, TlsVersion, serve, serve_as, serve_with};
 pub use web::WebConnector;
 

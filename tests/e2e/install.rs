@@ -3,6 +3,7 @@
 //!
 //! The tests after the first repeat it on less friendly hosts.
 
+mod alone;
 mod availability;
 mod changes;
 mod drill;

@@ -55,6 +55,7 @@ async fn host_with(options: Options, sim_options: sim::Options) -> Host {
     };
     let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
     let parts = engine::Parts {
+        autonomy: crate::autonomy::Autonomy::open(None),
         health: Default::default(),
         has_host_restarted: false,
         volumes: Default::default(),

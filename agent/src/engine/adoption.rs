@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 
 use super::{EventLoop, Options, Parts, runtime_backoff};
 use crate::definition::Definition;
-use crate::manifest::{BuiltinImages, DesiredSet, DesiredTask, KeepsLogs};
+use crate::manifest::{BuiltinImages, DesiredSet, DesiredTask, Unversioned};
 use crate::runtime::{self, Runtime, Status, label};
 use crate::task::{ManifestStatus, Outage, Task};
 
@@ -66,13 +66,20 @@ pub(super) fn reconstruct(
     let reported =
         report.into_iter().flat_map(|report| &report.containers).map(|container| container.name.clone());
     let names: BTreeSet<String> = labelled.chain(reported).collect();
+    let running = found.iter().filter(|container| container.status == Status::Running);
+    let running: BTreeSet<_> = running.filter_map(|it| it.labels.get(label::CONTAINER_NAME)).collect();
+    // A container that has exited beside running ones, such as one that initialises a volume, was not essential.
+    let containers = names.into_iter().map(|name| {
+        let is_essential = running.is_empty() || running.contains(&name);
+        (name, is_essential)
+    });
     let revision = of_label(label::REVISION).parse().unwrap_or(0);
     DesiredTask {
         id: id.to_owned(),
         arn: of_label(label::TASK_ARN),
         stopped: false,
         is_standby: false,
-        definition: Arc::new(Definition::of_orphan(&of_label(label::FAMILY), revision, names)),
+        definition: Arc::new(Definition::of_orphan(&of_label(label::FAMILY), revision, containers)),
         cluster: of_label(label::CLUSTER),
         group: String::new(),
         traceparent: String::new(),
@@ -85,7 +92,9 @@ pub(super) fn reconstruct(
         awaited_ports: Vec::new(),
         search_domain: String::new(),
         builtin_images: BuiltinImages::default(),
-        keeps_logs: KeepsLogs::default(),
+        keeps_logs: Unversioned::default(),
+        local_restart: Unversioned(wire::LocalRestart::Never),
+        is_reconstructed: true,
     }
 }
 

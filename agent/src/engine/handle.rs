@@ -57,6 +57,8 @@ pub struct ActiveTasks {
     pub images: BTreeSet<String>,
     /// The ids of the quarantined tasks, whose containers are kept after they have finished.
     pub quarantined: Vec<String>,
+    /// How many of `tasks` are suspended for a shutdown.
+    pub suspended: usize,
 }
 
 pub(super) enum Message {
@@ -65,6 +67,7 @@ pub(super) enum Message {
     Acknowledge(Vec<(String, u64)>),
     Supersede(BTreeMap<String, u64>),
     StopAll,
+    SuspendAll,
     Snapshot(oneshot::Sender<Vec<wire::TaskReport>>),
     Active(oneshot::Sender<ActiveTasks>),
     Task(String, oneshot::Sender<Option<TaskSnapshot>>),
@@ -133,6 +136,11 @@ impl Handle {
         self.send(Message::StopAll).await;
     }
 
+    /// Stops every container for a shutdown, but ends only the tasks that the agent cannot restart by itself.
+    pub async fn suspend_all(&self) {
+        self.send(Message::SuspendAll).await;
+    }
+
     /// Returns the current report of every task.
     pub async fn snapshot(&self) -> Vec<wire::TaskReport> {
         let (reply, response) = oneshot::channel();
@@ -176,6 +184,7 @@ impl EventLoop {
         let mut active = ActiveTasks { quarantined: self.ledger.quarantined(), ..ActiveTasks::default() };
         for (id, task) in self.tasks.iter().filter(|(_, task)| !task.is_finished()) {
             active.tasks.insert(id.clone());
+            active.suspended += usize::from(task.is_suspended());
             let containers = task.desired().definition.containers.iter().enumerate();
             for (at, container) in containers.filter(|(at, _)| !task.has_ended(*at)) {
                 let image = container.image();

@@ -5,7 +5,6 @@
 //! launch only delays the launch.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,6 @@ use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::telemetry;
 use berth_proto::agent::v1 as wire;
-use berth_proto::ecs::v1 as ecs;
 use berth_types::ecs::resource::Requirements;
 use berth_types::ecs::task::step::Action;
 use futures::FutureExt as _;
@@ -30,13 +28,13 @@ use crate::dns::Dns;
 use crate::endpoint::Endpoint;
 use crate::file_system::FileSystems;
 use crate::lease::Lease;
-use crate::ledger::{self, Ledger};
+use crate::ledger::Ledger;
 use crate::limits;
 use crate::logs::{self, Logs};
 use crate::metrics::Metrics;
 use crate::network::{Network, SimulatedNetwork};
 use crate::pause::PauseContainers;
-use crate::runtime::{self, Error, ListedContainer, Runtime, label};
+use crate::runtime::{self, Error, Runtime, label};
 use crate::task::container::{Exit, KILLED};
 use crate::task::hooks::{self, image::Images};
 use crate::task::{ManifestStatus, Task};
@@ -50,79 +48,16 @@ mod kind;
 mod launch;
 mod listening;
 mod log_tail;
+mod outcome;
 mod prerequisites;
+mod restart;
 
 pub(super) use launch::has_port_ranges;
 use launch::{Launcher, Ports, host_bindings};
+pub(super) use outcome::{CreatedContainer, Listing, Outcome};
 
 /// The maximum number of concurrent container inspections.
 const INSPECT_CONCURRENCY: usize = 16;
-/// The result of an operation, which is returned to the engine's loop.
-pub(super) enum Outcome {
-    Pulled {
-        id: String,
-        at: usize,
-        image: runtime::Image,
-    },
-    Created(CreatedContainer),
-    Started {
-        id: String,
-        at: usize,
-        bindings: Vec<ecs::NetworkBinding>,
-    },
-    /// The task with this id now listens on all its service ports, or the engine has given up waiting for it.
-    Listening(String),
-    /// A look at a container has ended. There is no evidence if the container no longer runs.
-    Examined {
-        id: String,
-        at: usize,
-        evidence: Option<wire::Evidence>,
-        is_well: bool,
-    },
-    /// The container was created and then removed, because the host ports allocated for it were already in use.
-    PortsLost {
-        id: String,
-        at: usize,
-        runtime_id: String,
-    },
-    Failed {
-        id: String,
-        at: usize,
-        action: Action,
-        reason: String,
-    },
-    Ended {
-        runtime_id: String,
-        exit: Exit,
-    },
-    Inspected {
-        runtime_id: String,
-        found: Option<runtime::Container>,
-    },
-    Listed(Listing),
-    Resynced(Vec<(String, Option<runtime::Container>)>),
-    Recorded(Vec<Arc<wire::TaskReport>>, Result<(), ledger::Error>),
-    Forgotten(Result<(), ledger::Error>),
-    /// The pause container and IP address of the task with this id were released.
-    Released(String),
-}
-
-/// The result of creating a container.
-pub(super) struct CreatedContainer {
-    pub(super) id: String,
-    pub(super) index: usize,
-    pub(super) runtime_id: String,
-    /// The task's IP address, in the `awsvpc` network mode.
-    pub(super) address: Option<Ipv4Addr>,
-    pub(super) permit: Option<OwnedSemaphorePermit>,
-}
-
-/// The runtime's list of containers. Also holds the ids of the containers that the engine believed to be running when
-/// it requested the list.
-pub(super) struct Listing {
-    pub(super) expected_running: Vec<String>,
-    pub(super) listed: Vec<ListedContainer>,
-}
 
 /// Starts the engine's operations, and holds the dependencies that they share.
 pub(super) struct Operator {
@@ -300,7 +235,13 @@ impl Operator {
                 let runtime_id = container.runtime_id.clone()?;
                 let log = hooks::labels(task, index, &self.instance_id)
                     .and_then(|labels| logs::Options::from_labels(&labels, &runtime_id));
-                subject.start(task.desired().clone(), runtime_id, ports, log, permit).boxed()
+                let start =
+                    subject.clone().start(task.desired().clone(), runtime_id, ports, log, permit).boxed();
+                if task.is_restarting(index) {
+                    subject.restart(task.desired().clone(), start).boxed()
+                } else {
+                    start
+                }
             }
             Action::Stop if self.ledger.quarantined().contains(&subject.id) => {
                 self.clone().kill(container.runtime_id.clone()?).boxed()

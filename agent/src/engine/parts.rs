@@ -8,6 +8,7 @@ use berth_process::entropy::Entropy;
 use berth_proto::agent::v1 as wire;
 use berth_types::ecs::resource::Capacity;
 
+use crate::autonomy::Autonomy;
 use crate::controllers::Controllers;
 use crate::dns::Dns;
 use crate::endpoint::Endpoint;
@@ -78,6 +79,8 @@ pub struct Parts {
     pub outbox: Arc<Outbox>,
     /// The host's health checks, which are told of failed starts.
     pub health: Arc<Health>,
+    /// Whether the agent may restart tasks by itself.
+    pub autonomy: Arc<Autonomy>,
     /// Whether the host has restarted since the agent's previous run.
     pub has_host_restarted: bool,
     pub clock: Clock,

@@ -5,8 +5,10 @@
 //! database. Such a task is reported as stopped and is not started again.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::EventLoop;
+use crate::manifest::DesiredTask;
 use crate::task::{ManifestStatus, Task};
 
 // === impl EventLoop ===
@@ -15,12 +17,33 @@ impl EventLoop {
     /// Reports the tasks in `versions` again. Each new report gets a version above the one that the controllers hold.
     pub(super) fn supersede(&mut self, mut versions: BTreeMap<String, u64>) {
         versions.retain(|id, version| {
-            let Some(task) = self.tasks.get_mut(id) else { return true };
+            // A reconstructed task is reported once the manifest has described it, so that it does not seem to have lost
+            // its health checks.
+            let known = self.tasks.get_mut(id).filter(|task| !task.desired().is_reconstructed);
+            let Some(task) = known else { return true };
             task.supersede(*version);
             self.dirty.insert(id.clone());
             false
         });
         self.stale_reports = versions;
+    }
+
+    /// Takes over a task that was found running on the host and is in the manifest, as after the loss of the ledger.
+    pub(super) fn redefine(&mut self, desired: &Arc<DesiredTask>) {
+        let id = &desired.id;
+        let Some(task) = self.tasks.get_mut(id).filter(|task| task.desired().is_reconstructed) else {
+            return;
+        };
+        task.redefine(desired.clone());
+        task.supersede(self.stale_reports.remove(id).unwrap_or_default());
+        self.by_runtime_id.retain(|_, (of, _)| of != id);
+        for (at, container) in task.containers().iter().enumerate() {
+            self.by_runtime_id.extend(container.runtime_id.clone().map(|it| (it, (id.clone(), at))));
+        }
+        if let Some(network) = self.operator.network() {
+            network.restore_task_settings(desired);
+        }
+        self.advance(id);
     }
 
     /// Marks a newly added task as stopped if it already ran on this host and the agent has since deleted its record.

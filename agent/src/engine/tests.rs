@@ -4,5 +4,6 @@ mod adoption;
 mod failure;
 mod host;
 mod lifecycle;
+mod local_restart;
 mod resources;
 mod standby;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use berth_proto::agent::v1 as wire;
+use berth_types::ec2::network::Block;
 use berth_types::servicediscovery::name_update::merge_networks;
 
 use super::virtual_ip::VirtualIps;
@@ -38,11 +39,20 @@ impl Network {
         let _ = tokio::time::timeout(MEMBERSHIP_TIMEOUT, listed).await;
     }
 
+    /// Sends no connections to the tasks in these blocks, if their services have others.
+    pub(crate) fn avoid(&self, unreachable: Vec<Block>) {
+        let mut state = self.state.lock();
+        if state.unreachable != unreachable {
+            state.unreachable = unreachable;
+            self.wanted.notify_one();
+        }
+    }
+
     /// The virtual IP addresses that tasks of this host may use.
     pub(super) fn virtual_ips(&self, state: &State) -> VirtualIps {
         let networks = self.aliases.borrow();
         let used = networks.iter().filter(|one| state.members.values().any(|member| is_in(member, one)));
-        VirtualIps::new(used.flat_map(|network| &network.services))
+        VirtualIps::new(used.flat_map(|network| &network.services)).without(&state.unreachable)
     }
 }
 

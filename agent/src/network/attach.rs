@@ -34,6 +34,10 @@ impl Network {
     pub(crate) async fn attach(&self, task: &DesiredTask) -> Result<Attached, String> {
         let address = self.reserve(task).await?;
         self.claim_host_ports(task).await?;
+        if let Some(member) = self.state.lock().members.get_mut(&task.id) {
+            // A pause container that starts again has a new, empty namespace.
+            member.is_attached &= !self.pauses.has_ended(&task.id);
+        }
         let is_attached = || self.state.lock().members.get(&task.id).is_some_and(|member| member.is_attached);
         // The firewall rules need no namespace, so they are written while the pause container starts.
         let write_rules = async {

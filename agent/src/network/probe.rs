@@ -93,6 +93,16 @@ impl Network {
         });
     }
 
+    /// Returns the blocks of the probed hosts from which nothing came back in the last round.
+    pub(crate) fn silent_blocks(&self) -> Vec<Block> {
+        let report = self.probes.report.lock();
+        let is_silent = |target: &&Target| {
+            let result = report.peers.iter().find(|peer| peer.address == target.address);
+            result.is_some_and(|peer| matches!(peer.status, Status::Silent | Status::Blocked))
+        };
+        self.probes.targets.lock().iter().filter(is_silent).map(|target| target.block).collect()
+    }
+
     /// Returns the range of the task network, once a controller has sent it.
     pub(crate) fn range(&self) -> Option<Block> {
         self.fleet.borrow().as_ref().map(|fleet| fleet.range)

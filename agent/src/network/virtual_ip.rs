@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
 use berth_proto::agent::v1 as wire;
+use berth_types::ec2::network::Block;
 
 /// The modulus for conntrack zone ids: the largest prime that fits their 16 bits.
 pub(super) const ZONES: u64 = 65_521;
@@ -22,6 +23,15 @@ impl VirtualIps {
             Some((service.address.parse().ok()?, targets.collect()))
         };
         Self(services.filter_map(parse).collect())
+    }
+
+    /// Removes the targets in `unreachable`, except for a service that would have none left.
+    pub(super) fn without(mut self, unreachable: &[Block]) -> Self {
+        let is_reachable = |target: &Ipv4Addr| !unreachable.iter().any(|block| block.contains(*target));
+        for targets in self.0.values_mut().filter(|targets| targets.iter().any(is_reachable)) {
+            targets.retain(is_reachable);
+        }
+        self
     }
 
     pub(super) fn addresses(&self) -> Vec<Ipv4Addr> {
@@ -81,6 +91,16 @@ mod tests {
     #[test]
     fn udp_flows_start_again_when_the_targets_change() {
         assert_ne!(rules(&["100.64.0.1"], "zone set"), rules(&["100.64.0.2"], "zone set"));
+    }
+
+    #[test]
+    fn unreachable_tasks_are_avoided_while_others_are_left() {
+        let of = |targets: &[[u8; 4]]| {
+            VirtualIps([(Ipv4Addr::LOCALHOST, targets.iter().map(|it| Ipv4Addr::from(*it)).collect())].into())
+        };
+        let unreachable = ["100.64.1.0/24".parse().unwrap()];
+        assert_eq!(of(&[[100, 64, 0, 1], [100, 64, 1, 1]]).without(&unreachable), of(&[[100, 64, 0, 1]]));
+        assert_eq!(of(&[[100, 64, 1, 1]]).without(&unreachable), of(&[[100, 64, 1, 1]]));
     }
 
     #[test]

@@ -274,6 +274,7 @@ impl<'a> Stream<'a> {
             }
             Some(Down::Orders(orders)) => {
                 self.parts.health.set_public_ports(&orders.public_ports);
+                self.parts.autonomy.remember_floating_ips(&orders.floating_ips);
                 self.parts.system.set_orders(Some(orders));
                 Ok(())
             }
@@ -314,6 +315,7 @@ impl<'a> Stream<'a> {
     fn apply_network(&self) {
         if let Some(network) = &self.parts.network {
             network.apply_update(&self.retained.network);
+            self.parts.autonomy.remember_network(&self.retained.network);
         }
     }
 

@@ -50,9 +50,11 @@ pub struct Container {
     /// The number of times the container was removed because its chosen host ports were in use.
     lost_ports: u32,
     /// An exit that was observed before the call to start the container returned.
-    early_exit: Option<Exit>,
+    pub(super) early_exit: Option<Exit>,
+    /// An exit that is not reported yet, because the agent may restart the container. It still counts as running.
+    pub(super) held_exit: Option<Exit>,
     /// The exit time of the container's previous run, in Unix milliseconds.
-    last_exit_ms: Option<i64>,
+    pub(super) last_exit_ms: Option<i64>,
 }
 
 /// Returns the (container port, host port) pairs of a binding, which is a single port or a range.
@@ -205,8 +207,7 @@ impl Container {
     }
 
     pub(super) fn exited(&mut self, exit: &Exit) {
-        let is_told_again = self.last_exit_ms.is_some_and(|last| exit.at_ms <= last);
-        if self.observed.stage == Stage::Stopped || is_told_again {
+        if self.observed.stage == Stage::Stopped || self.is_earlier_run(exit) {
             return;
         }
         if self.observed.busy == Some(Action::Start) {
@@ -224,6 +225,14 @@ impl Container {
         if !was_asked {
             self.note_failure(exit.out_of_memory);
         }
+    }
+
+    pub(super) fn has_run_before(&self) -> bool {
+        self.held_exit.is_some() || self.last_exit_ms.is_some()
+    }
+
+    pub(super) fn is_earlier_run(&self, exit: &Exit) -> bool {
+        self.last_exit_ms.is_some_and(|last| exit.at_ms <= last)
     }
 
     fn prepare_restart(&mut self) {

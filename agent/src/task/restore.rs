@@ -37,6 +37,7 @@ impl Task {
         if !task.is_finished {
             let names: Vec<_> =
                 task.desired.definition.containers.iter().map(|one| one.name().to_owned()).collect();
+            let mut exits = Vec::new();
             for (at, name) in names.iter().enumerate() {
                 let of_name = |found: &&runtime::Container| {
                     found.labels.get(runtime::label::CONTAINER_NAME) == Some(name)
@@ -47,9 +48,12 @@ impl Task {
                     .filter(of_name)
                     .max_by_key(|found| (found.started_at_ms, found.finished_at_ms));
                 let is_checked = task.may_be_checked(at);
-                task.update(at, |container| container.adopt(found, is_checked, now_ms));
+                task.update(at, |container| {
+                    exits.extend(container.adopt(found, is_checked, now_ms).map(|exit| (at, exit)));
+                });
             }
             task.is_admitted = task.containers.iter().any(|container| container.runtime_id.is_some());
+            task.hold_found_exits(&exits);
             task.mark_running(now_ms);
         }
         // Report again, because the last report may not have reached a controller.
@@ -61,7 +65,19 @@ impl Task {
     #[must_use]
     pub fn may_be_checked(&self, at: usize) -> bool {
         let container = self.desired.definition.containers.get(at);
-        container.is_some_and(|it| it.health_check.is_some() || image_health::is_inherited(it))
+        self.desired.is_reconstructed
+            || container.is_some_and(|it| it.health_check.is_some() || image_health::is_inherited(it))
+    }
+
+    /// Gives a task that was reconstructed from its containers' labels the definition that a manifest has brought.
+    pub fn redefine(&mut self, desired: Arc<DesiredTask>) {
+        let known = |definition: &ecs::ContainerDefinition| {
+            self.containers.get(self.desired.definition.position(definition.name())?).cloned()
+        };
+        self.containers =
+            desired.definition.containers.iter().map(|it| known(it).unwrap_or_default()).collect();
+        self.desired = desired;
+        self.is_dirty = true;
     }
 
     /// Forces a new report with a version greater than `version`.
@@ -130,7 +146,8 @@ impl Container {
             && !self.reason.is_empty();
     }
 
-    fn adopt(&mut self, found: Option<&runtime::Container>, is_checked: bool, now_ms: i64) {
+    /// Returns the exit of a container that was last reported as running, which the caller must record.
+    fn adopt(&mut self, found: Option<&runtime::Container>, is_checked: bool, now_ms: i64) -> Option<Exit> {
         let Some(found) = found else {
             match self.observed.stage {
                 Stage::Running => {
@@ -141,7 +158,7 @@ impl Container {
                 Stage::Waiting | Stage::Pulled | Stage::Created => self.runtime_id = None,
                 Stage::Stopped => {}
             }
-            return;
+            return None;
         };
         self.runtime_id = Some(found.runtime_id.clone());
         self.observed.started_at_ms = found.started_at_ms;
@@ -158,10 +175,14 @@ impl Container {
                     self.observed.health = found.health;
                 }
             }
+            runtime::Status::Exited if self.observed.stage == Stage::Running => {
+                return Some(Exit::of(found, now_ms));
+            }
             runtime::Status::Exited => {
                 self.observed.stage = Stage::Running;
                 self.exited(&Exit::of(found, now_ms));
             }
         }
+        None
     }
 }

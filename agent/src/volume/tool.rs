@@ -82,7 +82,7 @@ fn run_action(action: &str, root: &Path, mut input: impl Read, mut output: impl 
         }
         "occupancy" => write!(output, "{}", if is_occupied(root)? { "in use" } else { EMPTY })?,
         "vacancy" => write!(output, "{}", if unpack::is_vacant(root)? { EMPTY } else { "in use" })?,
-        "seed" => unpack::if_vacant(io::BufReader::new(input), root, unpack::Durability::Synced)?,
+        "seed" => unpack::if_vacant(io::BufReader::new(input), root)?,
         "keep" => keep(root, Path::new(KEPT))?,
         "import" | "replace" => write!(output, "{}", stage(root, input)?.checksum())?,
         "commit" => commit(root)?,

@@ -19,27 +19,17 @@ const ROOT: &str = "content";
 /// The permission bits and the sticky bit. Setuid and setgid are dropped.
 const MODE_BITS: u32 = 0o1777;
 
-/// Whether the files must survive a power cut.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Durability {
-    Synced,
-    Cached,
-}
-
 /// Unpacks an archive as `target`. Changes nothing if a file, a link or a directory with entries is there.
-pub(crate) fn if_vacant(archive: impl Read, target: &Path, durability: Durability) -> io::Result<()> {
+/// The files are synced, because a task can start on them again after a power cut.
+pub(crate) fn if_vacant(archive: impl Read, target: &Path) -> io::Result<()> {
     let staging = target.with_file_name(format!(".berth-unpack-{:016x}", Entropy::system().u64()));
     staging.parent().map(fs::create_dir_all).transpose()?;
     DirBuilder::new().mode(0o700).create(&staging)?;
     let file_system = FileSystem::open(&staging)?;
-    let sync = || match durability {
-        Durability::Synced => file_system.sync(),
-        Durability::Cached => Ok(()),
-    };
     let unpacked = extract(archive, &staging)
-        .and_then(|()| sync())
+        .and_then(|()| file_system.sync())
         .and_then(|()| publish(&staging.join(ROOT), target))
-        .and_then(|()| sync());
+        .and_then(|()| file_system.sync());
     let removed = fs::remove_dir_all(&staging);
     unpacked.and(removed)
 }

@@ -95,6 +95,7 @@ impl Host {
         let outbox = Arc::new(Outbox::default());
         let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
         let parts = engine::Parts {
+            autonomy: berth_agent::autonomy::Autonomy::open(None),
             volumes: Default::default(),
             lease: Arc::default(),
             health: Arc::default(),

@@ -181,6 +181,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
     pb::ManifestTask {
         builtin_images,
         keeps_logs: state.keeps_logs_of(task),
+        local_restart: local_restart(state, task).into(),
         standby: order(task) == Order::Prepare,
         task_id: task.id.to_string(),
         task_arn: state.scope().task(&task.cluster, task.id),
@@ -202,6 +203,16 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
         interface: task.scheduling.interface.as_ref().map(|interface| interface.to_message()),
         awaited_ports: instances::awaited_ports(state, task),
         search_domain: state.search_domain(task).unwrap_or_default().to_owned(),
+    }
+}
+
+/// An agent restarts only what its service would replace, and cannot count attempts for it.
+fn local_restart(state: &State, task: &Task) -> pb::LocalRestart {
+    let service = task.service().and_then(|key| state.service(&key));
+    match service.map(|service| service.spec.restart_policy) {
+        Some(None) => pb::LocalRestart::Always,
+        Some(Some(policy)) if policy.max_attempts.is_none() => pb::LocalRestart::OnFailure,
+        Some(Some(_)) | None => pb::LocalRestart::Never,
     }
 }
 

@@ -77,7 +77,8 @@ impl Rotation {
     }
 }
 
-async fn serves(channel: Channel, limit: Duration) -> bool {
+/// Returns whether a controller says within `limit` that it can serve requests, which needs a quorum.
+pub async fn serves(channel: Channel, limit: Duration) -> bool {
     match timeout(limit, Box::pin(HealthClient::new(channel).check(HealthCheckRequest::default()))).await {
         Ok(Ok(response)) => response.get_ref().status() == ServingStatus::Serving,
         Ok(Err(status)) => status.code() == Code::Unimplemented,

@@ -10,7 +10,7 @@ use berth_tests::harness::wait::try_until;
 use super::{PATIENCE, on_each_host};
 
 pub(super) const IMAGES: [&str; 3] = [POSTGRES, REDIS, SHOP];
-const WAIT: &str = "service wait shop-db shop-queue shop-web shop-worker --timeout 30s";
+pub(super) const WAIT: &str = "service wait shop-db shop-queue shop-web shop-worker --timeout 30s";
 const TASKS: usize = 5;
 /// Enough for their list to need more than one packet of 1,400 bytes.
 const ORDERS: usize = 80;
@@ -95,10 +95,10 @@ pub(super) async fn order_during(site: &Site, work: impl AsyncFnOnce() -> Result
     Ok(())
 }
 
-fn orders(site: &Site, host: &str) -> Result<BTreeSet<usize>> {
+pub(super) fn orders(site: &Site, host: &str) -> Result<BTreeSet<usize>> {
     Ok(serde_json::from_str(&site.run(CLIENT, &format!("{CURL} {}", url(site, host, "/orders")))?)?)
 }
 
-fn url(site: &Site, host: &str, path: &str) -> String {
+pub(super) fn url(site: &Site, host: &str, path: &str) -> String {
     format!("http://{}:8000{path}", site.address(host))
 }

@@ -101,8 +101,5 @@ async fn unpack_through(spool: PathBuf, archive: Archive, target: PathBuf) -> io
     file.flush().await?;
     let mut file = file.into_std().await;
     file.rewind()?;
-    tokio::task::spawn_blocking(move || {
-        unpack::if_vacant(BufReader::new(file), &target, unpack::Durability::Cached)
-    })
-    .await?
+    tokio::task::spawn_blocking(move || unpack::if_vacant(BufReader::new(file), &target)).await?
 }

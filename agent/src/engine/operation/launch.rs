@@ -201,7 +201,7 @@ impl Launcher {
 
     /// Sets up the namespaces and sandbox that the task's containers share, if they need any. Returns the task's IP
     /// address in `awsvpc` mode.
-    async fn attach(
+    pub(super) async fn attach(
         &self,
         desired: &DesiredTask,
         container_spec: &mut ContainerSpec,

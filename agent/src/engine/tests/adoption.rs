@@ -4,7 +4,7 @@ use berth_proto::ecs::v1::TaskStopCode;
 
 use super::super::*;
 use super::host::{Host, container, task};
-use crate::runtime::Runtime as _;
+use crate::runtime::{self, Runtime as _};
 
 #[tokio::test(start_paused = true)]
 async fn running_containers_are_adopted_and_not_started_again() {

@@ -26,6 +26,7 @@ pub(super) struct Host {
 
 pub(super) struct RunningEngine {
     pub(super) engine: Handle,
+    pub(super) autonomy: Arc<Autonomy>,
     pub(super) ledger: Arc<Ledger>,
     pub(super) outbox: Arc<Outbox>,
     pub(super) shutdown: Shutdown,
@@ -107,6 +108,11 @@ impl Host {
         self.start_engine(true).await
     }
 
+    /// Replaces the ledger by an empty one. The simulated runtime ignores the instance's id.
+    pub(super) fn lose_ledger(&mut self) {
+        self.store = MemoryStore::default();
+    }
+
     async fn start_engine(&self, has_host_restarted: bool) -> RunningEngine {
         let opened =
             Ledger::open(Box::new(self.store.clone()), Arc::new(Interner::default()), &self.entropy).await;
@@ -118,7 +124,10 @@ impl Host {
             Images::new(PullBehavior::Default, 4, runtime.clone(), ledger.clone(), clock.clone(), Vec::new());
         let outbox = Arc::new(Outbox::default());
         let pauses = PauseContainers::new(runtime.clone(), ledger.instance_id());
+        let autonomy = Autonomy::open(None);
+        autonomy.session_opened(None);
         let parts = Parts {
+            autonomy: autonomy.clone(),
             volumes: Default::default(),
             lease: Arc::default(),
             health: Arc::default(),
@@ -148,6 +157,7 @@ impl Host {
         let generation = ledger.manifest().generation;
         RunningEngine {
             engine: handle,
+            autonomy,
             ledger,
             outbox,
             shutdown,
@@ -232,6 +242,12 @@ impl RunningEngine {
             self.engine.snapshot().await;
             self.read().await;
         }
+    }
+
+    /// Lets time pass without a controller, and returns the task's report.
+    pub(super) async fn alone_for(&self, seconds: u64, id: &str) -> wire::TaskReport {
+        tokio::time::timeout(Duration::from_secs(seconds), std::future::pending::<()>()).await.ok();
+        self.engine.task(id).await.expect("the task exists").report
     }
 
     pub(super) async fn status(&self, id: &str) -> String {

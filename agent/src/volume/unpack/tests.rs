@@ -31,7 +31,7 @@ fn pack(entries: &[Entry<'_>]) -> Vec<u8> {
 }
 
 fn unpack(archive: &[u8], target: &Path) -> io::Result<()> {
-    if_vacant(archive, target, Durability::Cached)
+    if_vacant(archive, target)
 }
 
 #[test]
