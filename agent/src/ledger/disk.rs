@@ -28,6 +28,9 @@ const GENERATION: &[u8] = b"\0generation";
 const PROOF: &[u8] = b"proof";
 const CONTROLLERS: &[u8] = b"controllers";
 const QUARANTINED: &[u8] = b"quarantined";
+/// The file with a generation that the database has had. sled takes damage for the end of its log, and then opens with
+/// older content.
+const SYNCED_GENERATION: &str = "generation";
 /// The prefix of the keys that hold image ids. The image reference follows it.
 const PULLED_ID: &str = "pulled-id/";
 
@@ -160,14 +163,17 @@ impl Store for DiskStore {
         changed: Vec<wire::ManifestTask>,
         removed: Vec<String>,
     ) -> Result<(), Error> {
-        self.change("a manifest", move |inner| {
+        let write = self.change("a manifest", move |inner| {
             let mut batch = sled::Batch::default();
             removed.iter().for_each(|id| batch.remove(id.as_bytes()));
             changed.iter().for_each(|task| batch.insert(task.task_id.as_bytes(), task.encode_to_vec()));
             batch.insert(GENERATION, &generation.to_be_bytes());
             Ok(inner.manifest.apply_batch(batch)?)
-        })
-        .await
+        });
+        write.await?;
+        // The file may lag behind the database, so it needs no sync, and a failure does no harm.
+        let _ = tokio::fs::write(self.inner.dir.join(SYNCED_GENERATION), generation.to_string()).await;
+        Ok(())
     }
 
     async fn put_reports(&self, reports: Vec<Arc<wire::TaskReport>>) -> Result<(), Error> {
@@ -294,6 +300,10 @@ impl Inner {
             } else {
                 stored.tasks.push(wire::ManifestTask::read(&value)?);
             }
+        }
+        let synced = std::fs::read_to_string(self.dir.join(SYNCED_GENERATION)).unwrap_or_default();
+        if synced.parse().is_ok_and(|synced: u64| stored.generation < synced) {
+            return Err(format!("it has lost the manifests up to generation {synced}").into());
         }
         for record in &self.reports {
             stored.reports.push(wire::TaskReport::read(&record?.1)?);

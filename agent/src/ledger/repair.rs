@@ -169,6 +169,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_ledger_that_has_lost_its_end_is_not_believed() {
+        let dir = tempfile::tempdir().unwrap();
+        used(dir.path()).await;
+        let database = dir.path().join("ledger/db");
+        let older = fs::read(&database).unwrap();
+        let ledger = start(dir.path()).await.unwrap();
+        ledger.accept(wire::Manifest { generation: 9, ..Default::default() }).await.unwrap();
+        drop(ledger);
+        fs::write(database, older).unwrap();
+        assert_eq!(start(dir.path()).await.unwrap().manifest().generation, 0);
+    }
+
+    #[tokio::test]
     async fn a_ledger_that_ends_the_process_is_set_aside_at_the_fourth_attempt() {
         let dir = tempfile::tempdir().unwrap();
         used(dir.path()).await;
