@@ -257,6 +257,29 @@ async fn the_agent_reconnects_when_controller_heartbeats_stop() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_crashed_container_is_restarted_without_a_session_unless_the_host_was_refused() {
+    for (status, expected) in
+        [(tonic::Status::unavailable("no leader"), 1), (tonic::Status::unauthenticated("revoked"), 0)]
+    {
+        let (world, shutdown) = (World::new(), Shutdown::new());
+        let controller = Controller::start(&world.network, "a:1", &shutdown);
+        let agent = world.agent(&["a:1"], &shutdown).await;
+        let (mut peer, _) = controller.welcome().await;
+        let web = wire::ManifestTask { group: "service:web".to_owned(), ..task("t", "sim/crash-after:40s") };
+        peer.send(manifest(1, vec![web])).await;
+        reports(&mut peer).await;
+        drop(peer);
+        let rejections = async {
+            loop {
+                controller.reject(status.clone()).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(70), rejections).await.unwrap_err();
+        assert_eq!(agent.engine.snapshot().await[0].containers[0].restart_count, expected, "{status}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_agent_waits_for_its_cluster_to_be_created() {
     let (world, shutdown) = (World::new(), Shutdown::new());
     let controller = Controller::start(&world.network, "a:1", &shutdown);

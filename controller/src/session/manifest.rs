@@ -224,7 +224,34 @@ fn groups(state: &State, task: &Task, network: &AwsvpcConfig) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use berth_proto::ecs::v1::{Service, ServiceRestartPolicy};
+    use berth_state::fixture::{self, Machine};
+    use berth_types::core::wire::Wire;
+
     use super::*;
+
+    #[test]
+    fn an_agent_may_restart_only_what_a_service_replaces_without_a_limit() {
+        let definition = fixture::definition("web", 1, 1, 1);
+        let on_failure =
+            |max_attempts| Some(ServiceRestartPolicy { only_on_failure: Some(true), max_attempts });
+        for (policy, expected) in [
+            (None, pb::LocalRestart::Always),
+            (on_failure(None), pb::LocalRestart::OnFailure),
+            (on_failure(Some(0)), pb::LocalRestart::Never),
+            (on_failure(Some(3)), pb::LocalRestart::Never),
+        ] {
+            let mut machine = Machine::new();
+            let mut service = fixture::service("web", 1, &definition.key);
+            service.spec = Wire::new(Service { restart_policy: policy, ..service.spec.to_owned_message() });
+            machine.define(&definition);
+            machine.create(&service);
+            let own = fixture::service_task(1, 1, &definition, &service, service.deployments[0].id);
+            assert_eq!(local_restart(&machine.state, &own), expected);
+            let standalone = fixture::task(2, 1, &definition, "service:web");
+            assert_eq!(local_restart(&machine.state, &standalone), pb::LocalRestart::Never);
+        }
+    }
 
     #[test]
     fn a_pinned_image_has_a_digest_in_place_of_its_tag() {

@@ -147,7 +147,7 @@ async fn a_machine_that_is_refused_starts_nothing_and_the_controllers_learn_of_t
     assert_eq!(agent.until_status("t", "STOPPED").await.stopped_reason, "The task's host restarted");
 }
 
-/// Draws exits of any container, restarts of the agent, and controllers that come and go.
+/// Draws exits of any container, restarts of the agent, reboots, power cuts, and controllers that come and go.
 #[tokio::test(start_paused = true)]
 async fn a_task_runs_whole_unless_it_was_reported_as_stopped_and_then_never_again() {
     let mut outcomes = BTreeSet::new();
@@ -166,6 +166,16 @@ async fn a_task_runs_whole_unless_it_was_reported_as_stopped_and_then_never_agai
                     agent.autonomy.session_closed();
                 }
                 7 => {
+                    if draw.below(2) == 0 {
+                        agent.engine.suspend_all().await;
+                        agent.alone_for(1, "t").await;
+                    }
+                    agent.kill().await;
+                    before.iter().for_each(|id| host.sim.exit(id, 255));
+                    agent = host.boot().await;
+                    agent.autonomy.session_closed();
+                }
+                8 => {
                     agent.settle().await;
                     has_met_controllers = true;
                 }
