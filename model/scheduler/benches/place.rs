@@ -224,7 +224,9 @@ fn rehearse(services: u32) {
         machine.create(&service);
         keys.insert(service.key);
     }
-    let (question, usage, begin) = (Question::Deployments(keys), what_if::Usage::new(), now());
+    let question = Question::Deployments(keys);
+    let usage = what_if::Usage::new();
+    let begin = now();
     black_box(what_if::answer(&machine.state, &CLUSTER.into(), &question, &usage, machine.now));
     print_line(&format!("  a dry run of {services} services that do not all fit: {:.1?}", begin.elapsed()));
 }

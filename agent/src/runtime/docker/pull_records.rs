@@ -90,7 +90,8 @@ impl Docker {
             source: source.map(str::to_owned),
             previous_id: id_of(&client, name).await?,
         };
-        let (stored, directories) = (record.clone(), self.data_directories().await);
+        let directories = self.data_directories().await;
+        let stored = record.clone();
         let unsynced = blocking(move || Unsynced::record(dir, &stored, &directories)).await?;
         let mut pulled = pull().await;
         if pulled.is_ok() && self.pulls.broken_off.lock().remove(name) {

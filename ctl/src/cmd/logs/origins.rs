@@ -136,7 +136,8 @@ impl<'a> Origins<'a> {
             api::services(&self.session, &[service.to_owned()]).await.unwrap_or_default().services;
         let created_ms = described.first().and_then(|it| it.created_at.as_ref()).map(unix_ms);
         let (since_ms, until_ms) = self.logs.filter.span_ms(self.context.now_unix_ms());
-        let (mut all, mut of_deleted) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut of_deleted = Vec::new();
         for task in &tasks {
             let is_wanted = !self.logs.skips_stopped
                 && task.stopped_at.as_ref().is_none_or(|at| unix_ms(at) + CLOCK_SKEW_MS >= since_ms);

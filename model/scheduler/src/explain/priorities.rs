@@ -34,7 +34,9 @@ fn sentence(
     (owner, task): (&Service, &Task),
     now: Timestamp,
 ) -> Option<String> {
-    let (name, own, other) = (&owner.key.name, priority::of_service(service), priority::of_service(owner));
+    let name = &owner.key.name;
+    let own = priority::of_service(service);
+    let other = priority::of_service(owner);
     if other > own {
         return Some(format!(" Service {name} has a higher priority ({other}, against {own})."));
     }

@@ -92,10 +92,9 @@ fn a_service_does_not_stop_its_own_project() {
     let mut world = web_beside(1, 0, of_shop);
     world.declare("new", [1, 0, 1024], 1, of_shop);
     assert_eq!(world.fewest_during(60, "other"), 1);
-    let (explanation, rules) = (
-        world.explain("new"),
-        "Service other has a lower priority, but belongs to the same project. Service web0 has a higher priority (100, against 1).",
-    );
+    let explanation = world.explain("new");
+    let rules = "Service other has a lower priority, but belongs to the same project. \
+                 Service web0 has a higher priority (100, against 1).";
     assert!(explanation.ends_with(rules), "{explanation}");
 }
 
