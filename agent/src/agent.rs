@@ -228,7 +228,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let outbox = Arc::new(Outbox::default());
     let health = Arc::<Health>::default();
     let autonomy = Autonomy::open(data_dir.as_deref());
-    autonomy.start(network.clone(), ledger.manifest().generation > 0, shutdown);
+    autonomy.start(network.clone(), ledger.clone(), shutdown);
     let engine_parts = engine::Parts {
         autonomy: autonomy.clone(),
         health: health.clone(),

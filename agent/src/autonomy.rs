@@ -19,6 +19,7 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use crate::ledger::Ledger;
 use crate::network::Network;
 use crate::{stored_file, system};
 
@@ -55,7 +56,7 @@ struct State {
     alone_since: Option<Instant>,
     /// Whether the controllers have accepted or refused this machine since the agent started. The last word counts.
     is_accepted: Option<bool>,
-    /// `None` if the host has had no session yet, or is a copy.
+    /// `None` if the host has had no session yet.
     machine: Option<Machine>,
     is_machine_stored: bool,
     /// The encoded task network, until it is stored.
@@ -75,14 +76,11 @@ struct Machine {
 impl Autonomy {
     #[must_use]
     pub fn open(dir: Option<&Path>) -> Arc<Self> {
-        let machine = match dir {
-            Some(dir) if dir.join(COPY_MARKER).exists() => None,
-            Some(dir) => stored_file::read_json(&dir.join(MACHINE_FILE)).ok().flatten(),
-            None => None,
-        };
+        let is_copy = dir.is_some_and(|dir| dir.join(COPY_MARKER).exists());
+        let machine = dir.and_then(|dir| stored_file::read_original(&dir.join(MACHINE_FILE)).ok()?);
         let state = State {
             alone_since: Some(Instant::now()),
-            is_accepted: None,
+            is_accepted: is_copy.then_some(false),
             machine,
             is_machine_stored: true,
             network: None,
@@ -92,10 +90,9 @@ impl Autonomy {
 
     pub(crate) fn contact(&self) -> Contact {
         let state = self.state.lock();
-        let is_same_machine = || state.machine.as_ref().is_some_and(Machine::is_this_one);
         if state.alone_since.is_none_or(|since| since.elapsed() < GRACE) && state.is_accepted != Some(false) {
             Contact::Expected
-        } else if state.is_accepted.unwrap_or_else(is_same_machine) {
+        } else if state.doubt().is_none() {
             Contact::Lost
         } else {
             Contact::Barred
@@ -132,12 +129,10 @@ impl Autonomy {
     }
 
     /// Keeps storing what the controllers send. Without them, sets up the host's network from that.
-    ///
-    /// `knows_tasks` is false after the loss of the ledger. The stored network would then remove the tasks' security groups.
     pub(crate) fn start(
         self: &Arc<Self>,
         network: Option<Arc<Network>>,
-        knows_tasks: bool,
+        ledger: Arc<Ledger>,
         shutdown: &Shutdown,
     ) {
         let Some(dir) = self.dir.clone() else { return };
@@ -145,7 +140,7 @@ impl Autonomy {
         let run = async move {
             tokio::join!(
                 autonomy.keep_storing(&dir),
-                autonomy.keep_network(&dir, network.as_deref(), knows_tasks)
+                autonomy.keep_network(&dir, network.as_deref(), &ledger)
             )
         };
         let token = shutdown.token().clone();
@@ -178,28 +173,34 @@ impl Autonomy {
         }
     }
 
-    async fn keep_network(&self, dir: &Path, network: Option<&Network>, knows_tasks: bool) {
+    async fn keep_network(&self, dir: &Path, network: Option<&Network>, ledger: &Ledger) {
+        // After the loss of the ledger, the stored network would remove the security groups of the running tasks.
+        let knows_tasks = || ledger.manifest().generation > 0;
         let mut before = Contact::Expected;
         loop {
             sleep(PERIOD).await;
             let contact = self.contact();
             let is_new = std::mem::replace(&mut before, contact) != contact;
             match contact {
+                Contact::Lost if is_new && !knows_tasks() => {
+                    tracing::info!(
+                        "no controller responds, and the ledger is new; no container can be restarted"
+                    );
+                }
                 Contact::Lost if is_new => {
                     tracing::info!("no controller responds; this host keeps its services running by itself");
                     let machine = self.state.lock().machine.clone().unwrap_or_default();
                     if !machine.floating_ips.is_empty() {
                         system::addresses::accept(&machine.floating_ips).await;
                     }
-                    if let Some(network) = network.filter(|network| knows_tasks && network.range().is_none())
-                    {
+                    if let Some(network) = network.filter(|network| network.range().is_none()) {
                         restore_network(dir, network);
                     }
                 }
-                Contact::Barred if is_new => tracing::info!(
-                    "restarting no tasks until a controller accepts this machine: it is new, was refused, or has \
-                     another address or hardware id than in its last session"
-                ),
+                Contact::Barred if is_new => {
+                    let reason = self.state.lock().doubt();
+                    tracing::info!(reason, "restarting no container until a controller accepts this machine");
+                }
                 Contact::Expected | Contact::Lost | Contact::Barred => {}
             }
             if let Some(network) = network {
@@ -212,6 +213,16 @@ impl Autonomy {
 // === impl State ===
 
 impl State {
+    /// Returns why this machine may not be the host.
+    fn doubt(&self) -> Option<String> {
+        match (self.is_accepted, &self.machine) {
+            (Some(true), _) => None,
+            (Some(false), _) => Some("the controllers have refused it".to_owned()),
+            (None, None) => Some(format!("it has no record of an earlier session in {MACHINE_FILE}")),
+            (None, Some(machine)) => machine.difference(),
+        }
+    }
+
     fn change_machine(&mut self, change: impl FnOnce(&mut Machine)) {
         let before = self.machine.clone();
         change(self.machine.get_or_insert_default());
@@ -227,8 +238,15 @@ impl State {
 // === impl Machine ===
 
 impl Machine {
-    fn is_this_one(&self) -> bool {
-        self.address.is_some_and(own_address::is_local) && self.hardware_id == hardware_id()
+    /// Returns how this machine differs.
+    fn difference(&self) -> Option<String> {
+        match self.address {
+            None => Some("its address in its last session is unknown".to_owned()),
+            Some(address) if !own_address::is_local(address) => {
+                Some(format!("it lacks {address}, its address in its last session"))
+            }
+            Some(_) => (self.hardware_id != hardware_id()).then(|| format!("{HARDWARE_ID} has changed")),
+        }
     }
 }
 
@@ -239,7 +257,7 @@ fn hardware_id() -> String {
 
 fn store(dir: &Path, machine: Option<&Machine>, network: Option<&[u8]>) -> std::io::Result<()> {
     if let Some(machine) = machine {
-        stored_file::write_json(&dir.join(MACHINE_FILE), machine)?;
+        stored_file::write_original(&dir.join(MACHINE_FILE), machine)?;
     }
     network.map_or(Ok(()), |network| stored_file::write_bytes(&dir.join(NETWORK_FILE), network))
 }
@@ -277,8 +295,10 @@ mod tests {
             store(dir.path(), Some(&machine), None).unwrap();
             assert_eq!(contact_after_boot(dir.path()).await, expected, "{machine:?}");
         }
+        std::fs::write(dir.path().join(MACHINE_FILE), "").unwrap();
+        assert_eq!(contact_after_boot(dir.path()).await, Contact::Lost, "the second copy is used");
         std::fs::write(dir.path().join(COPY_MARKER), "").unwrap();
-        assert_eq!(contact_after_boot(dir.path()).await, Contact::Barred);
+        assert_eq!(Autonomy::open(Some(dir.path())).contact(), Contact::Barred);
     }
 
     #[tokio::test(start_paused = true)]

@@ -221,6 +221,7 @@ impl Session {
             self.record_failure(&controller, &error);
             if self.is_refusal(&controller, &error).await {
                 self.parts.autonomy.refused();
+                self.parts.session_counter.refused(&error.to_string());
             }
             let delay = match error {
                 Error::Copy if challenge == 0 => COPY_PAUSE,

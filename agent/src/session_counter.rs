@@ -26,6 +26,11 @@ impl SessionCounter {
         Arc::new(Self { agents, open: AtomicUsize::new(0), readiness })
     }
 
+    /// Makes `/readyz` say why the controllers refuse the agent.
+    pub fn refused(&self, reason: &str) {
+        self.readiness.set_ready(false, format!("the controllers refuse this host: {reason}"));
+    }
+
     /// Counts a new session, and reports readiness once every agent has one.
     #[must_use]
     pub fn open(self: &Arc<Self>, controller: &str) -> SessionGuard {

@@ -104,6 +104,8 @@ pub struct Task {
     outage: Option<Outage>,
     /// Set while exits of the task's containers wait for the controllers.
     hold: Option<local_restart::Hold>,
+    /// The exits that [`Self::restore`] has found, until their cause is known.
+    found_exits: Vec<(usize, container::Exit)>,
     /// The number of local restarts since a container last ran for a while.
     quick_restarts: u32,
 }
@@ -146,6 +148,7 @@ impl Task {
             port_wait: PortWait::NotStarted,
             outage: None,
             hold: None,
+            found_exits: Vec::new(),
             quick_restarts: 0,
         }
     }

@@ -131,6 +131,7 @@ impl EventLoop {
         if has_host_restarted {
             state.tasks.values_mut().for_each(|task| task.blame(Outage::Host));
         }
+        state.tasks.values_mut().for_each(Task::settle_found_exits);
         state.adopt_pauses(&found);
         let adopted = state.tasks.values().filter(|task| task.is_admitted() && !task.is_finished()).count();
         if adopted > 0 {

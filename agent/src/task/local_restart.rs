@@ -125,8 +125,10 @@ impl Task {
         true
     }
 
-    /// Holds the exits that a restarted agent has found, if they would end the task. Otherwise records them.
-    pub(super) fn hold_found_exits(&mut self, exits: &[(usize, Exit)]) {
+    /// Holds the exits that a restarted agent has found, if they would end the task. Otherwise records them. Call it after
+    /// [`Self::blame`].
+    pub(crate) fn settle_found_exits(&mut self) {
+        let exits = &std::mem::take(&mut self.found_exits);
         let is_essential = |at: usize| self.desired.definition.order.get(at).is_some_and(|it| it.essential);
         if exits.iter().any(|(at, exit)| is_essential(*at) && self.restarts_after(exit)) {
             self.begin_hold();
@@ -153,6 +155,7 @@ impl Task {
         let has_vanished = held_exits.clone().any(|exit| exit.code.is_none());
         let is_needed = hold.has_lost_pause || hold.is_suspended || held_exits.next().is_some();
         if !is_needed {
+            self.outage = hold.outage;
             self.hold = None;
         } else if !is_wanted || is_answered || may_have_moved || has_vanished {
             self.release_exits(now_ms);
@@ -183,7 +186,13 @@ impl Task {
             LocalRestart::Always | LocalRestart::OnFailure => true,
             LocalRestart::Never => false,
         };
+        let mut containers = self.desired.definition.order.iter().zip(&self.containers);
+        let has_ended = containers.any(|(order, container)| {
+            let seen = &container.observed;
+            order.essential && seen.stage == Stage::Stopped && !step::restarts(order, seen)
+        });
         is_service
+            && !has_ended
             && !self.desired.is_fenced
             && self.manifest_status == ManifestStatus::InManifest
             && self.desired_status == DesiredStatus::Running
@@ -192,7 +201,10 @@ impl Task {
     }
 
     fn restarts_after(&self, exit: &Exit) -> bool {
-        let has_completed = exit.code == Some(0) && self.desired.local_restart.0 == LocalRestart::OnFailure;
+        // A program that a shutdown stops usually exits with 0, although it has not completed.
+        let has_completed = exit.code == Some(0)
+            && self.desired.local_restart.0 == LocalRestart::OnFailure
+            && self.outage != Some(Outage::Host);
         self.may_restart_locally() && exit.code.is_some() && !has_completed
     }
 

@@ -53,7 +53,7 @@ impl Task {
                 });
             }
             task.is_admitted = task.containers.iter().any(|container| container.runtime_id.is_some());
-            task.hold_found_exits(&exits);
+            task.found_exits = exits;
             task.mark_running(now_ms);
         }
         // Report again, because the last report may not have reached a controller.

@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use berth_types::ecs::task_definition::is_secret_file;
 use futures::future::BoxFuture;
 
 use super::Outcome;
 use super::launch::Launcher;
 use crate::manifest::DesiredTask;
 use crate::runtime::ContainerSpec;
+
+const LOST_FILES: &str =
+    "its secret or configuration files were only in memory, so it waits for the controllers";
 
 // === impl Launcher ===
 
@@ -21,11 +25,22 @@ impl Launcher {
         let reason = match Box::pin(self.restore_namespaces(&desired)).await {
             Err(reason) => reason,
             Ok(()) => match start.await {
+                Outcome::Failed { .. } if self.has_lost_files(&desired) => LOST_FILES.to_owned(),
                 Outcome::Failed { reason, .. } => reason,
                 outcome => return outcome,
             },
         };
         Outcome::RestartFailed { id: self.id, at: self.index, reason }
+    }
+
+    /// Returns whether the container mounts files that the agent kept in memory before the host's last boot.
+    fn has_lost_files(&self, desired: &DesiredTask) -> bool {
+        let needs_files = desired.definition.containers.get(self.index).is_some_and(|container| {
+            container.firelens_configuration.is_some()
+                || container.secrets.iter().any(|secret| is_secret_file(secret.name()))
+                || container.docker_options.as_ref().is_some_and(|options| !options.files.is_empty())
+        });
+        needs_files && self.operator.files.as_ref().is_some_and(|files| !files.path(&self.id, "").exists())
     }
 
     async fn restore_namespaces(&self, desired: &DesiredTask) -> Result<(), String> {

@@ -135,6 +135,23 @@ async fn after_a_shutdown_and_a_boot_the_same_containers_run_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_exit_with_0_completes_a_task_unless_a_shutdown_caused_it() {
+    for (has_rebooted, expected) in [(true, "RUNNING"), (false, "STOPPED")] {
+        let host = Host::new();
+        let task =
+            wire::ManifestTask { local_restart: LocalRestart::OnFailure.into(), ..with_pause_and_init() };
+        let (agent, _) = running(&host, task).await;
+        agent.kill().await;
+        alive(&host).await.iter().for_each(|id| host.sim.exit(id, 0));
+        let agent = if has_rebooted { host.boot().await } else { host.start().await };
+        agent.autonomy.session_closed();
+        let report = agent.alone_for(10, "t").await;
+        assert_eq!(report.last_status, expected);
+        assert_eq!(restarts(&report)[0], u32::from(has_rebooted));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_machine_that_is_refused_starts_nothing_and_the_controllers_learn_of_the_boot() {
     let host = Host::new();
     let (agent, _) = running(&host, with_pause_and_init()).await;
