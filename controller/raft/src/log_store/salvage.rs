@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::{fs, io};
 
 use berth_types::core::messagepack;
 
@@ -95,6 +96,24 @@ impl Database {
         Ok(Self { log: disk.tree(TREE)?, generation: VoteStore::open(&disk)?.generation()? })
     }
 
+    /// Opens a copy of the database in `scratch`, without its index. sled rejects an index that reaches past a damaged record.
+    /// Without one it reads up to that record, but erases the rest, which must not happen to the original.
+    pub(crate) fn open_copy(dir: &Path, scratch: &Path) -> Result<Self, DiskError> {
+        let from = dir.join(disk::DIR);
+        let to = scratch.join(disk::DIR);
+        let copy = || -> io::Result<()> {
+            fs::create_dir_all(to.join("blobs"))?;
+            fs::copy(from.join("db"), to.join("db"))?;
+            for blob in fs::read_dir(from.join("blobs")).into_iter().flatten() {
+                let blob = blob?;
+                fs::copy(blob.path(), to.join("blobs").join(blob.file_name()))?;
+            }
+            Ok(())
+        };
+        copy().map_err(DiskError::Write)?;
+        Self::open(scratch)
+    }
+
     fn entry(&self, index: u64) -> Result<Option<Entry>, DiskError> {
         let mut found = entry_format::read(&self.log, index..index + 1, usize::MAX)?;
         Ok(found.pop().map(|(entry, _bytes)| entry))
@@ -123,8 +142,6 @@ impl Replay {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use openraft::{CommittedLeaderId, EntryPayload};
 
     use super::super::journal::{Journal, Record};
@@ -183,6 +200,32 @@ mod tests {
         fs::write(path, bytes).unwrap();
         assert_eq!(salvaged(dir.path(), true), (vec![1, 1, 2], End::Reached));
         assert_eq!(salvaged(dir.path(), false), (vec![], End::At(2)));
+    }
+
+    #[test]
+    fn a_copy_has_the_entries_before_a_damaged_record_of_sled() {
+        let dir = log(&[], (2, &[]), 199);
+        let disk = Disk::open(dir.path()).unwrap();
+        let votes = VoteStore::open(&disk).unwrap();
+        for index in 0..200 {
+            append(1, index).apply(&disk.tree(TREE).unwrap(), &votes).unwrap();
+        }
+        disk.sync().unwrap();
+        drop((disk, votes));
+        // This writes an index that covers every entry.
+        drop(Disk::open(dir.path()).unwrap());
+        let path = dir.path().join("raft/db");
+        let mut bytes = fs::read(&path).unwrap();
+        let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+        bytes[end - 200..end - 100].fill(0x5a);
+        fs::write(&path, &bytes).unwrap();
+
+        let scratch = tempfile::tempdir().unwrap();
+        let database = Database::open_copy(dir.path(), scratch.path()).unwrap();
+        let Salvaged { entries, end } = read(dir.path(), Some(&database), 0).unwrap();
+        assert!(entries.len() > 150, "{} entries", entries.len());
+        assert_eq!(end, End::At(199));
+        assert!(fs::read(&path).unwrap() == bytes, "the original has changed");
     }
 
     #[test]

@@ -10,8 +10,9 @@ use berth_types::core::time::Timestamp;
 use openraft::storage::RaftStateMachine as _;
 use tracing::warn;
 
-use super::{RecoveryError, check};
+use super::{RecoveryError, STAGING_DIR, check};
 use crate::consensus::{ClusterOptions, Setup};
+use crate::disk::DiskError;
 use crate::greeting::{self, GreetingReply};
 use crate::log_store::salvage::{self, Database, End, Salvaged};
 use crate::membership_file::MembershipFile;
@@ -74,7 +75,7 @@ pub(super) async fn rebuild_state(
     let (publisher, _feed) = crate::feed::channel();
     let mut state_machine = StateMachine::new(Default::default(), snapshots, newest, publisher);
     let first = snapshot.map_or(0, |snapshot| snapshot + 1);
-    let Salvaged { entries, end } = salvage::read(dir, open_database(dir).await?.as_ref(), first)?;
+    let Salvaged { entries, end } = read_log(dir, first).await?;
     let revision = entries.last().map(|last| last.log_id.index).or(snapshot);
     state_machine.apply(entries).await.map_err(|error| StartError::Raft(chain(&error).to_string()))?;
     let state = state_machine.into_state();
@@ -101,10 +102,28 @@ pub(super) async fn rebuild_state(
     Ok(state)
 }
 
+async fn read_log(dir: &Path, first: u64) -> Result<Salvaged, StartError> {
+    let original = dir.to_owned();
+    if let Some(database) = unless_damaged(move || Database::open(&original)).await? {
+        return Ok(salvage::read(dir, Some(&database), first)?);
+    }
+    let scratch = dir.join(STAGING_DIR);
+    // What cannot be removed here is removed before the recovered data is written.
+    let remove_scratch = || drop(std::fs::remove_dir_all(&scratch));
+    remove_scratch();
+    let original = dir.to_owned();
+    let copy = scratch.clone();
+    let database = unless_damaged(move || Database::open_copy(&original, &copy)).await;
+    let salvaged = database.and_then(|database| Ok(salvage::read(dir, database.as_ref(), first)?));
+    remove_scratch();
+    salvaged
+}
+
 /// Returns `None` if the database is damaged. sled panics on some kinds of damage.
-async fn open_database(dir: &Path) -> Result<Option<Database>, StartError> {
-    let dir = dir.to_owned();
-    match tokio::task::spawn_blocking(move || Database::open(&dir)).await {
+async fn unless_damaged(
+    open: impl FnOnce() -> Result<Database, DiskError> + Send + 'static,
+) -> Result<Option<Database>, StartError> {
+    match tokio::task::spawn_blocking(open).await {
         Ok(Ok(database)) => Ok(Some(database)),
         Ok(Err(error)) if !error.is_corruption() => Err(error.into()),
         Ok(Err(_)) | Err(_) => Ok(None),
