@@ -45,7 +45,10 @@ pub(super) fn all_controllers_failed(refusals: &[(&str, String)], any_reached: b
              expected CA",
         );
     }
-    failure.hint("is it running? try `berth dev`, or choose another cluster with `--profile`")
+    failure.hint(
+        "is it running? try `berth dev` on this machine or `systemctl start berth-controller` on its host, or \
+         choose another cluster with `--profile`",
+    )
 }
 
 /// Formats the errors of several controllers: `a:7400, b:7400: connection refused` if all are equal, otherwise
