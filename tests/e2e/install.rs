@@ -11,6 +11,7 @@ mod earlier;
 mod hosts;
 mod interrupted_pulls;
 mod ipv6;
+mod memory;
 mod mistakes;
 mod power_cuts;
 mod preflight;
@@ -19,6 +20,7 @@ mod restarts;
 pub(super) mod restore;
 mod rollbacks;
 mod shop;
+mod start_failures;
 mod tutorial;
 
 use std::time::Duration;

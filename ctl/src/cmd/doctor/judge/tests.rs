@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use berth_process::start_failure::Server;
 use serde_json::json;
 
 use super::*;
@@ -60,6 +61,7 @@ fn healthy() -> Facts {
         controllers: vec![controller("10.0.0.1:7400", true), controller("10.0.0.2:7400", false)],
         peers: vec![(Ipv4Addr::new(10, 0, 0, 2), Some(route("", "")))],
         agent: Some(Ok(())),
+        start_failures: Vec::new(),
         probes: Probes::default(),
         rules: Rules {
             filter: Some("-A FORWARD -j DOCKER-USER\n".into()),
@@ -99,6 +101,33 @@ fn a_healthy_host_passes_every_check() {
         checks.iter().map(|check| check.name.as_str()).collect::<Vec<_>>(),
         ["address", "peers", "firewall", "docker", "docker-rules", "live-restore", "ranges", "clock", "disk"]
     );
+}
+
+#[test]
+fn the_cause_of_a_failed_start_replaces_the_advice_to_restart() {
+    fn fail(facts: &mut Facts, server: Server) {
+        facts.start_failures.push(Failure { server, cause: "no key".to_owned() });
+    }
+    assert_named(&[
+        (
+            |facts| {
+                facts.agent = None;
+                fail(facts, Server::Agent);
+            },
+            "start",
+            Status::Failed,
+            "berth-agent cannot start: no key",
+        ),
+        (
+            |facts| {
+                facts.controllers[0].reach = Reach::Refused;
+                fail(facts, Server::Controller);
+            },
+            "start",
+            Status::Failed,
+            "berth-controller cannot start: no key",
+        ),
+    ]);
 }
 
 #[test]
