@@ -141,6 +141,10 @@ struct Tables {
 /// Returns the steps from the observed state to the desired state, in dependency order.
 pub(super) fn plan(desired: &Desired, observed: &Observed) -> Vec<Step> {
     let tables = tables(desired, observed);
+    if let Some(name) = tables.outward.filter(|name| observed.is_of_another_block(name, desired.block)) {
+        let rest = plan(desired, &observed.without_link(name));
+        return std::iter::once(Step::RemoveLink(name.to_owned())).chain(rest).collect();
+    }
     let keeps_peers = desired.peers.is_none();
     let is_wanted = |name: &str| match name {
         OVERLAY | TUNNEL => tables.outward == Some(name) || keeps_peers,
@@ -254,6 +258,28 @@ impl Desired {
 // === impl Observed ===
 
 impl Observed {
+    /// Returns whether the link is left from an earlier container instance on this host. It then has the wrong MAC address
+    /// too.
+    fn is_of_another_block(&self, link: &str, block: Option<Block>) -> bool {
+        let address = self.links.get(link).and_then(|link| link.address);
+        address.zip(block).is_some_and(|(address, block)| address != block.first())
+    }
+
+    /// Returns the state after the removal of the overlay or the WireGuard link.
+    fn without_link(&self, name: &str) -> Self {
+        let mut left = self.clone();
+        left.links.remove(name);
+        left.mtus.remove(name);
+        left.routes.retain(|route| route.link != name);
+        left.neighbours.retain(|neighbour| neighbour.link != name);
+        if name == OVERLAY {
+            left.forwarding.clear();
+        } else {
+            left.tunnels = None;
+        }
+        left
+    }
+
     /// Returns whether the address leads to this host.
     fn is_own(&self, address: Ipv4Addr) -> bool {
         address.is_loopback() || self.subnets.iter().any(|subnet| subnet.own == address)

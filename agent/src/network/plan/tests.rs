@@ -333,3 +333,13 @@ fn the_side_behind_nat_opens_the_tunnel() {
         assert_eq!(plan(&desired, &observed).is_empty(), endpoint.is_none(), "a learnt endpoint stays");
     }
 }
+
+#[test]
+fn a_host_with_a_new_block_gets_a_new_overlay() {
+    let before = wanted(Vec::new(), vec![peer("100.64.1.0/24", "192.0.2.2")]);
+    let observed = after(host(), &plan(&before, &host()));
+    let desired = Desired { block: Some(block("100.64.2.0/24")), ..before };
+    let steps = plan(&desired, &observed);
+    assert_eq!(steps[..2], [Step::RemoveLink(OVERLAY.to_owned()), Step::AddOverlay(address("100.64.2.0"))]);
+    assert_eq!(plan(&desired, &after(observed, &steps)), []);
+}
