@@ -40,7 +40,7 @@ pub enum Error {
     },
     #[error(
         "this host's identity is lost, because the ledger and {path} are both damaged or missing. Restore that file from a \
-         backup of the host, or remove the host with `berth uninstall --lost` and install it again"
+         backup of the host, or follow \"A lost identity\" in the manual's reference/files.md"
     )]
     IdentityLost { path: String },
     #[error("read {what} from the ledger")]
