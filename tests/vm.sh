@@ -3,7 +3,7 @@
 #   vm.sh test         runs in it what other machines skip or see only half of, and stops it
 #   vm.sh test-if-kvm  the same, but skipped without KVM, where it takes ten times as long
 #   vm.sh services     only installs the package, and tests it with cgroup v2, firewalls and a reboot
-#   vm.sh small-host   only runs the shop, a backup and a leak with 1 GiB of memory
+#   vm.sh small-host   with 1 GiB of memory, only fills the host, and runs the shop, a backup and a leak
 #   vm.sh libvirt      tests the libvirt driver with guests of its own; `test` ends with this
 #   vm.sh disk         builds its disk from Debian's packages, if there is none
 #   vm.sh start        starts it and waits until it answers
@@ -181,6 +181,7 @@ start_with_images() {
 test_small_host() {
     MEMORY=1G start_with_images
     services first_host "$1"
+    run tests/vm/full_host.sh
     run tests/vm/small_host.sh
     stop
 }

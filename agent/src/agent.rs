@@ -128,8 +128,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let monitor = Monitor::start(&runtime, data_dir.as_deref(), (&clock, &entropy), shutdown);
     let files = files.map(|files| Arc::new(files.with_disk(data_dir.as_deref())));
     if files.is_some() {
-        host.capabilities.push(berth_types::archive::CAPABILITY.to_owned());
-        host.capabilities.push(SECRET_FILES.to_owned());
+        host.capabilities.extend([berth_types::archive::CAPABILITY, SECRET_FILES].map(str::to_owned));
         host.capabilities.extend(firelens::CAPABILITIES.map(str::to_owned));
         host.log_drivers.push(firelens::DRIVER.to_owned());
     }
@@ -192,7 +191,8 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     host.capabilities.push(berth_types::ecs::room::STANDBY_CAPABILITY.to_owned());
     host.capabilities
         .extend((!runtime.is_simulated()).then(|| berth_types::volume::BACKUP_CAPABILITY.to_owned()));
-    let inventory = Inventory { detected, ..Inventory::new(&options.declared, &host) };
+    let mut inventory = Inventory { detected, ..Inventory::new(&options.declared, &host) };
+    inventory.measure_memory(&options.declared, &*runtime, data_dir.as_deref(), &ledger.manifest());
     let images = Images::new(
         options.pull_behavior,
         options.pull_concurrency,

@@ -7,9 +7,12 @@ use berth_proto::ecs::v1 as ecs;
 use berth_types::ecs::isolation::SANDBOX;
 use berth_types::ecs::resource::{Capacity, PortSet};
 
-use crate::runtime::Host;
+use crate::manifest::DesiredSet;
+use crate::reserve::Reserve;
+use crate::runtime::{Host, Runtime};
 
 mod gpu;
+mod memory;
 
 /// The number of CPU units in one core.
 const CPU_UNITS_PER_CORE: u32 = 1_024;
@@ -36,7 +39,7 @@ pub struct InstanceConfig {
     /// Memory reserved for the system.
     pub reserved_memory_mib: u32,
     /// Set with `--protect-host`.
-    pub reserve: Option<crate::reserve::Reserve>,
+    pub reserve: Option<Reserve>,
     /// Overrides the host's detected disk size.
     pub disk_mib: Option<u32>,
     /// Disk space reserved for the system.
@@ -56,6 +59,9 @@ pub struct Inventory {
     pub host_name: String,
     /// The resources available to tasks, excluding those reserved for the system.
     pub capacity: Capacity,
+    /// The memory that was measured to be there. It limits what the instance registers, but not which tasks the agent
+    /// admits, so that none fails that was placed by an earlier offer.
+    pub measured_memory_mib: Option<u32>,
     /// The custom attributes, the host's properties, and the capabilities of its container runtime.
     pub attributes: Vec<ecs::Attribute>,
     /// The versions of the agent and the container runtime.
@@ -90,6 +96,7 @@ impl Inventory {
                 gpu_ids: gpu::ids(Path::new(gpu::DRIVER_DIR)),
                 disk_mib: disk_mib.map(|mib| mib.saturating_sub(instance_config.reserved_disk_mib)),
             },
+            measured_memory_mib: None,
             attributes: attributes(instance_config, host),
             detected: host.clone(),
             version_info: ecs::VersionInfo {
@@ -98,6 +105,27 @@ impl Inventory {
                 docker_version: Some(host.version.clone()),
             },
         }
+    }
+
+    /// Measures the memory of a protected host, unless the operator has divided it.
+    pub(crate) fn measure_memory(
+        &mut self,
+        instance_config: &InstanceConfig,
+        runtime: &dyn Runtime,
+        data_dir: Option<&Path>,
+        manifest: &DesiredSet,
+    ) {
+        let Some(data_dir) = data_dir else { return };
+        if !instance_config.reserve.is_some_and(Reserve::is_automatic) {
+            return;
+        }
+        let Some(system_mib) = runtime.system_memory_mib() else { return };
+        let host_mib = u32::try_from(self.detected.memory_mib).unwrap_or(u32::MAX);
+        let tasks = manifest.tasks.values().filter(|task| !task.stopped && !task.is_standby);
+        let reserved_mib =
+            tasks.map(|task| task.definition.requirements(|_| true).memory_mib).fold(0, u32::saturating_add);
+        let now = memory::Measurement { host_mib, system_mib, reserved_mib };
+        self.measured_memory_mib = Some(host_mib.saturating_sub(memory::withheld_mib(data_dir, now)));
     }
 
     /// Returns whether the container runtime's version and attributes are still those of `host`.
@@ -141,7 +169,7 @@ impl Inventory {
         };
         let mut resources = vec![
             amount("CPU", self.capacity.cpu_units),
-            amount("MEMORY", self.capacity.memory_mib),
+            amount("MEMORY", self.capacity.memory_mib.min(self.measured_memory_mib.unwrap_or(u32::MAX))),
             ports("PORTS", &self.capacity.reserved_tcp_ports),
             ports("PORTS_UDP", &self.capacity.reserved_udp_ports),
         ];
@@ -213,6 +241,16 @@ mod tests {
         assert_eq!((resources[0].integer_value(), resources[1].integer_value()), (2_000, 4_000));
         assert_eq!(resources[2].string_set_value, ["22"]);
         assert_eq!((resources[4].name(), resources[4].integer_value()), ("DISK", 20_000));
+    }
+
+    #[test]
+    fn the_measured_memory_lowers_the_offer_but_not_what_the_agent_admits() {
+        let mut inventory = Inventory::new(&InstanceConfig::default(), &host());
+        for (measured_mib, offered_mib) in [(3_000, 3_000), (5_000, 4_096)] {
+            inventory.measured_memory_mib = Some(measured_mib);
+            assert_eq!(inventory.resources()[1].integer_value(), offered_mib);
+            assert_eq!(inventory.capacity.memory_mib, 4_096);
+        }
     }
 
     #[test]

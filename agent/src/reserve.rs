@@ -40,8 +40,13 @@ impl std::fmt::Display for Eviction {
 }
 
 impl Reserve {
-    /// Returns how much memory tasks may reserve together. A lower figure in a later version would leave the tasks of
-    /// a full host without room to restart.
+    /// Whether the operator has set neither figure.
+    pub(crate) fn is_automatic(self) -> bool {
+        self.system_mib == 0 && self.declared_mib.is_none()
+    }
+
+    /// Returns the most memory that tasks may reserve together. A lower figure in a later version would leave the tasks
+    /// of a full host without room to restart. A measurement may lower what the host offers (`inventory::memory`).
     pub(crate) fn capacity_mib(self, host_mib: u32) -> u32 {
         match (self.declared_mib, self.system_mib) {
             (None, 0) => host_mib - (384 + host_mib / 10).min(host_mib / 6).min(4_096),

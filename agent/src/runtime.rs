@@ -424,6 +424,10 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
     }
     /// Keeps killing the containers that would exhaust the host's memory. Returns if the host is not protected.
     async fn evict_leaks(&self, _tasks: &dyn crate::reserve::Reservations) {}
+    /// Measures the memory of a protected host that tasks could not have, even if none ran.
+    fn system_memory_mib(&self) -> Option<u32> {
+        None
+    }
     /// Lists all containers of this instance.
     async fn list(&self) -> Result<Vec<ListedContainer>, Error>;
     /// Returns an endless stream of future container events. Only one reader may consume events at a time.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # One host with 1 GiB of memory and cgroup v2 runs the shop through ten deployments, a backup and a leak. It follows
-# `services.sh first_host` in the machine of vm.sh, and needs the shop's images.
+# full_host.sh in the machine of vm.sh, and needs the shop's images.
 set -Eeuo pipefail
 SOURCE=$(cd "$(dirname "$0")/../.." && pwd)
 trap 'journalctl --no-pager --lines 40 --unit "berth-*" >&2; echo "small_host: line $LINENO failed: $BASH_COMMAND" >&2' ERR
@@ -9,9 +9,10 @@ SHOP=http://10.0.0.1:8000
 CEILING=/sys/fs/cgroup/system.slice/system-berth_tasks.slice
 
 say() { printf '   %s\n' "$*"; }
-# Without KVM, frequent health checks and a waiting CLI would take all of the CPU.
+# Without KVM, frequent health checks and a waiting CLI would take all of the CPU. Five default reservations would not fit.
 deploy() {
-    echo 'services: {db: {healthcheck: {interval: 1m}}, queue: {healthcheck: {interval: 1m}}}' |
+    echo 'services: {db: {healthcheck: {interval: 1m}}, queue: {healthcheck: {interval: 1m}, mem_reservation: 32m},
+        web: {mem_reservation: 48m}, worker: {mem_reservation: 48m}}' |
         VERSION=$1 berth apply --quiet --output name --file "$SOURCE/deploy/examples/shop/compose.yaml" --file -
     for _ in $(seq 40); do
         sleep 15
@@ -38,11 +39,6 @@ order() {
 }
 
 cd "$(mktemp -d)"
-[ "$(free --mebi | awk '/^Mem/ { print $2 }')" -le 1024 ]
-# No DNS server answers here, so each pull would wait for one.
-echo 'nameserver 127.0.0.1' >/etc/resolv.conf
-# The agent would ask the stopped firewalld every 30 seconds.
-chmod -x /usr/bin/firewall-cmd
 for version in $(seq 0 10); do deploy "$version"; done
 say "the shop was deployed ten times, with $(($(cat $CEILING/memory.max) >> 20)) MiB for all tasks"
 

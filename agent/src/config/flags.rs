@@ -68,7 +68,7 @@ pub struct Flags {
     /// CPU units reserved for the system [default: 0].
     #[arg(long, env = "BERTH_AGENT_RESERVE_CPU_UNITS")]
     reserve_cpu_units: Option<u32>,
-    /// Memory reserved for the system [default: 0; with --protect-host, 384 and a tenth of the memory, at most a sixth or 4096].
+    /// Memory reserved for the system [default: 0; with --protect-host, what the agent measures].
     #[arg(long, env = "BERTH_AGENT_RESERVE_MEMORY_MIB")]
     reserve_memory_mib: Option<u32>,
     /// Keep all tasks together out of the reserved memory, and limit their processes. `berth join` turns it on [default: false].

@@ -416,6 +416,10 @@ impl Runtime for Docker {
         self.cgroups.evict_leaks(tasks).await;
     }
 
+    fn system_memory_mib(&self) -> Option<u32> {
+        self.cgroups.system_memory_mib()
+    }
+
     async fn list(&self) -> Result<Vec<ListedContainer>, Error> {
         let options =
             ListContainersOptions { all: true, filters: Some(self.instance_filter()), ..Default::default() };

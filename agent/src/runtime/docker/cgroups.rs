@@ -188,17 +188,17 @@ impl TaskCgroups {
         limits: TaskLimits,
     ) -> Result<String, String> {
         let place = self.detect_location(about, socket).await?;
-        Self::create_in(&place, about, &self.name(task_id)?, limits).await
+        let runc = about.runc_commit.as_ref().and_then(|commit| commit.id.as_deref());
+        let weights = WeightFormula::of_runc(runc.unwrap_or_default());
+        Self::create_in(&place, weights, &self.name(task_id)?, limits).await
     }
 
     async fn create_in(
         place: &CgroupLocation,
-        about: &SystemInfo,
+        weights: WeightFormula,
         name: &str,
         limits: TaskLimits,
     ) -> Result<String, String> {
-        let runc = about.runc_commit.as_ref().and_then(|commit| commit.id.as_deref());
-        let weights = WeightFormula::of_runc(runc.unwrap_or_default());
         match &place.parent {
             Parent::Directory(parent) => {
                 let (version, group) = ((place.version, weights), format!("{parent}/{name}"));

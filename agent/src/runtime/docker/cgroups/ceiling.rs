@@ -8,12 +8,16 @@ use bollard::Docker as Client;
 use bollard::models::{ContainerCreateBody, SystemInfo};
 use tokio::time::Instant;
 
+use super::values::{SHARES, WeightFormula};
 use super::{TaskCgroups, docker_cgroup_location};
 use crate::reserve::Reserve;
 use crate::runtime::docker::error::to_runtime_error;
 use crate::runtime::{ContainerSpec, Error, TaskLimits, label};
 
 pub(super) const NAME: &str = "berth_tasks";
+
+/// Three times the shares of a system service. While tasks want every core, a busy service gets at most a third of one.
+const SHARES_PER_CORE: i64 = 3 * 1_024;
 
 /// After this time the cgroup is set up again, because Docker may have restarted with another cgroup driver.
 const TRUSTED_FOR: Duration = Duration::from_secs(60);
@@ -64,11 +68,10 @@ impl TaskCgroups {
             .map(|mib| reserve.ceiling_mib(mib))
             .filter(|mib| *mib > 0)
             .ok_or("no memory is left for tasks")?;
-        let cores = about.ncpu.unwrap_or(1).clamp(1, 256);
-        let limits = TaskLimits { memory_mib: Some(memory_mib), cpu_units: None, cpu_shares: 1_024 * cores };
-        let cgroup =
-            Self::create_in(&docker_cgroup_location(about, self.parent.as_deref())?, about, NAME, limits)
-                .await?;
+        let cpu_shares = SHARES_PER_CORE.saturating_mul(about.ncpu.unwrap_or(1).max(1)).min(SHARES.1);
+        let limits = TaskLimits { memory_mib: Some(memory_mib), cpu_units: None, cpu_shares };
+        let place = docker_cgroup_location(about, self.parent.as_deref())?;
+        let cgroup = Self::create_in(&place, WeightFormula::Proportional, NAME, limits).await?;
         let read = |name| {
             std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse::<i64>().ok()
         };

@@ -172,6 +172,14 @@ impl TaskCgroups {
         kills.kernel_killed_at.is_some_and(|at| at.elapsed() < EXIT_REPORTED_WITHIN)
     }
 
+    /// Returns the memory that is neither available nor held by tasks, or `None` if tasks have no common cgroup.
+    pub(crate) fn system_memory_mib(&self) -> Option<u32> {
+        let tasks_hold = held(&self.ceiling_directory()?);
+        let meminfo = read_to_string("/proc/meminfo").ok()?;
+        let used_kib = field(&meminfo, "MemTotal:")?.saturating_sub(field(&meminfo, "MemAvailable:")?);
+        u32::try_from(used_kib.saturating_mul(1_024).saturating_sub(tasks_hold) / MIB).ok()
+    }
+
     fn ceiling_directory(&self) -> Option<PathBuf> {
         let place = self.reserve.and_then(|_| self.state.lock().location.clone())?;
         let hierarchy = if place.version == Version::V1 { "memory" } else { "" };

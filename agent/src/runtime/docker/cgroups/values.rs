@@ -7,7 +7,7 @@ use crate::runtime::docker::container::{CPU_PERIOD_US, cpu_quota};
 const BYTES_PER_MIB: u64 = 1 << 20;
 /// The valid ranges of CPU weights (cgroup v2) and CPU shares (cgroup v1). Source: the kernel's cgroup documentation.
 const WEIGHTS: (i64, i64) = (1, 10_000);
-const SHARES: (i64, i64) = (2, 262_144);
+pub(super) const SHARES: (i64, i64) = (2, 262_144);
 
 /// The formula with which runc converts CPU shares to a cgroup v2 weight. Newer runc versions map the default shares to
 /// the default weight, so a container with 1,024 shares gets the same weight as one that sets no shares.
@@ -15,6 +15,8 @@ const SHARES: (i64, i64) = (2, 262_144);
 pub(super) enum WeightFormula {
     Linear,
     Curved,
+    /// systemd's formula, for a cgroup that competes with services instead of containers.
+    Proportional,
 }
 
 /// The first runc version with the non-linear conversion of shares to weights. Source: runc's changelog.
@@ -81,6 +83,7 @@ impl WeightFormula {
             Self::Curved if shares <= SHARES.0 => WEIGHTS.0,
             Self::Curved if shares >= SHARES.1 => WEIGHTS.1,
             Self::Curved => curved(shares),
+            Self::Proportional => (shares * 100 / 1_024).clamp(WEIGHTS.0, WEIGHTS.1),
         }
     }
 }
@@ -129,6 +132,12 @@ mod tests {
         ] {
             assert_eq!(WeightFormula::of_runc(version), expected, "{version}");
         }
+    }
+
+    #[test]
+    fn the_default_shares_are_proportional_to_the_weight_of_a_service() {
+        let weights = [2, 1_024, 3_072, 262_144].map(|shares| WeightFormula::Proportional.of(shares));
+        assert_eq!(weights, [1, 100, 300, 10_000]);
     }
 
     #[test]
