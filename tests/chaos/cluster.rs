@@ -1,14 +1,15 @@
-//! The cluster of a chaos run: three hosts, each with its own controller, agent, proxy, Docker daemon, two small disks
-//! and wall clock.
+//! The cluster of a chaos run: three hosts, each with its own controller, agent, proxy, Docker daemon, small disks and
+//! wall clock.
 //!
 //! The cluster also acts as systemd: whenever the run waits, exited processes are restarted, unless an active fault
 //! keeps them down.
 
+mod disks;
 mod setup;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,9 +31,10 @@ use tokio::time::{Instant, sleep_until};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 
+pub(crate) use self::disks::on_disk;
 use crate::kernel::{self, Kernel};
 use crate::progress::print_line;
-use crate::schedule::{Disk, HOSTS, Program};
+use crate::schedule::{HOSTS, Program};
 use crate::violation::{Alarm, Check};
 
 pub(crate) const IMAGES: [&str; 3] = [POSTGRES, REDIS, SHOP];
@@ -66,7 +68,7 @@ pub(crate) struct Cluster {
     started: BTreeMap<(usize, Program), Instant>,
     /// Processes that a fault has killed, and that must not be restarted yet.
     pub(crate) down: BTreeSet<(usize, Program)>,
-    pub(crate) full_disks: BTreeSet<(usize, Disk)>,
+    pub(crate) full_disks: BTreeSet<(usize, Program)>,
     pub(crate) topology: Arc<Mutex<Topology>>,
     pub(crate) kernel: Kernel,
     pub(crate) alarm: Alarm,
@@ -94,11 +96,6 @@ struct Server {
 
 pub(crate) fn host_name(host: usize) -> String {
     format!("host-{}", host + 1)
-}
-
-/// Runs a shell script in which `$0` is the mount point of a disk.
-pub(crate) fn on_disk(point: &Path, script: &str) -> Result<()> {
-    output(Command::new("sh").args(["-ec", script]).arg(point)).map(drop)
 }
 
 // === impl Cluster ===
@@ -141,8 +138,16 @@ impl Cluster {
         self.slot.dir().join(host_name(host))
     }
 
-    pub(crate) fn disk(&self, host: usize, disk: Disk) -> PathBuf {
-        mount_point(&self.host_dir(host), disk)
+    pub(crate) fn disk(&self, host: usize, program: Program) -> PathBuf {
+        disks::mount_point(&self.host_dir(host), program)
+    }
+
+    pub(crate) fn data_dir(&self, host: usize, server: Program) -> PathBuf {
+        self.disk(host, server).join("data")
+    }
+
+    pub(crate) fn has_power(&self, host: usize) -> bool {
+        self.topology.lock().inits[host].is_some()
     }
 
     /// Returns the hosts that hold the virtual IP.
@@ -181,13 +186,16 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn power_off(&mut self, host: usize) {
-        self.topology.lock().inits[host] = None;
+    /// Returns once the host's processes have ended, and its disks have lost what was not synced.
+    pub(crate) fn power_off(&mut self, host: usize) -> Result<()> {
+        let init = self.topology.lock().inits[host].take().context("the host is off")?;
+        disks::cut_power(&self.host_dir(host), init)?;
         self.hosts.power_off(host);
         self.engines[host] = None;
         for (program, _) in OPS_PORTS {
             self.kill(host, program);
         }
+        disks::recover(&self.host_dir(host))
     }
 
     pub(crate) async fn power_on(&mut self, host: usize) -> Result<()> {
@@ -257,7 +265,7 @@ impl Cluster {
         self.reap()?;
         let inits = self.topology.lock().inits;
         for host in (0..HOSTS).filter(|host| inits[*host].is_some()) {
-            for program in [Program::Engine, Program::Controller, Program::Agent, Program::Proxy] {
+            for program in Program::ALL {
                 let key = (host, program);
                 let server = self.servers.get(&key);
                 let runs = server.map_or_else(|| self.engines[host].is_some(), |it| it.daemon.is_started());
@@ -273,8 +281,8 @@ impl Cluster {
     /// Collects exited processes. A server that exits by itself is a violation, unless it failed to start on a full
     /// disk.
     fn reap(&mut self) -> Result<()> {
-        for ((host, _), server) in &mut self.servers {
-            server.had_full_disk |= self.full_disks.contains(&(*host, Disk::Berth));
+        for (key, server) in &mut self.servers {
+            server.had_full_disk |= self.full_disks.contains(key);
             let Some(status) = server.daemon.take_exit() else { continue };
             let name = server.daemon.name();
             if !server.had_full_disk || server.daemon.listen_address("ops").is_some() {
@@ -294,7 +302,7 @@ impl Cluster {
         let place = self.namespaces(host)?;
         self.started.insert((host, program), Instant::now());
         if let Some(server) = self.servers.get_mut(&(host, program)) {
-            server.had_full_disk = self.full_disks.contains(&(host, Disk::Berth));
+            server.had_full_disk = self.full_disks.contains(&(host, program));
             return server.daemon.spawn(&place);
         }
         // Search for the Docker daemon again: a starting process briefly has no arguments, so the last search may have
@@ -326,11 +334,4 @@ impl Cluster {
         let init = self.topology.lock().inits[host];
         Ok(Namespaces::Host { init: init.with_context(|| format!("{} is off", host_name(host)))? })
     }
-}
-
-fn mount_point(host_dir: &Path, disk: Disk) -> PathBuf {
-    host_dir.join(match disk {
-        Disk::Berth => "berth",
-        Disk::Engine => "engine",
-    })
 }

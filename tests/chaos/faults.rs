@@ -12,9 +12,9 @@ use berth_proto::ssm::v1::parameters_client::ParametersClient;
 use berth_tests::harness::command::{output, signal};
 use berth_tests::harness::wait::try_until;
 
-use crate::cluster::{Cluster, OPS_PORTS, RPC_PORT, host_name};
+use crate::cluster::{Cluster, OPS_PORTS, RPC_PORT, host_name, on_disk};
 use crate::kernel::{self, Container};
-use crate::schedule::{Cut, Disk, Fault, HOSTS, Kind, Program};
+use crate::schedule::{Cut, Fault, HOSTS, Kind, Program};
 
 mod half_alive;
 
@@ -55,9 +55,11 @@ pub(crate) async fn inject(
             active.description += &format!(" by {} s", fault.clock_step_s());
         }
         Kind::Partition(cut) => partition(cluster, host, cut, position).await?,
-        Kind::FullDisk(disk) => {
-            cluster.full_disks.insert((host, disk));
-            try_until(EFFECT_DEADLINE, async || fill(cluster, host, disk)).await?;
+        Kind::FullDisk(_) | Kind::FullDisks => {
+            for program in filled_by(fault.kind) {
+                cluster.full_disks.insert((host, program));
+                try_until(EFFECT_DEADLINE, async || fill(cluster, host, program)).await?;
+            }
         }
         Kind::KillContainer | Kind::FreezeContainer => {
             let container =
@@ -74,18 +76,21 @@ pub(crate) async fn inject(
             reaches(pid, Some('T')).await?;
         }
         Kind::KillAllControllers => {
-            for host in 0..HOSTS {
-                if !cluster.down.contains(&(host, Program::Controller)) {
-                    kill(cluster, host, Program::Controller).await?;
-                }
-            }
+            kill_controllers(cluster, 0..HOSTS).await?;
             active.description = format!("{:?}", fault.kind);
         }
-        Kind::PowerCut => {
-            let init = cluster.topology.lock().inits[host].context("the host is off")?;
-            cluster.power_off(host);
-            // The kernel lets an init process exit only after all other processes of its PID namespace have exited.
-            reaches(init, None).await?;
+        Kind::RebootWithoutQuorum => {
+            kill_controllers(cluster, others(host)).await?;
+            cut_power(cluster, host).await?;
+            cluster.power_on(host).await?;
+        }
+        Kind::PowerCut => cut_power(cluster, host).await?,
+        Kind::PowerCutOfOthers => {
+            for other in others(host) {
+                if cluster.has_power(other) {
+                    cut_power(cluster, other).await?;
+                }
+            }
         }
     }
     Ok(active)
@@ -111,9 +116,13 @@ impl ActiveFault {
                 let remaining = topology.cuts.len() - blocked_links(host, cut).len();
                 topology.cuts.truncate(remaining);
             }
-            Kind::FullDisk(disk) => {
-                fs::remove_dir_all(cluster.disk(host, disk).join("ballast"))?;
-                cluster.full_disks.remove(&(host, disk));
+            Kind::FullDisk(_) | Kind::FullDisks => {
+                for program in filled_by(self.kind) {
+                    fs::remove_dir_all(cluster.disk(host, program).join("ballast"))?;
+                    // A later power cut must not bring the ballast back.
+                    on_disk(&cluster.disk(host, program), "sync $0")?;
+                    cluster.full_disks.remove(&(host, program));
+                }
             }
             Kind::HalfAlive(part) => {
                 drop(self.held);
@@ -125,11 +134,44 @@ impl ActiveFault {
             }
             Kind::Kill(program) => cluster.down.retain(|down| *down != (host, program)),
             Kind::Freeze(program) => cluster.signal(host, program, "CONT"),
-            Kind::KillAllControllers => cluster.down.retain(|(_, program)| *program != Program::Controller),
-            Kind::PowerCut => cluster.power_on(host).await?,
+            Kind::KillAllControllers | Kind::RebootWithoutQuorum => {
+                cluster.down.retain(|(_, program)| *program != Program::Controller)
+            }
+            Kind::PowerCut | Kind::PowerCutOfOthers => {
+                for host in 0..HOSTS {
+                    if !cluster.has_power(host) {
+                        cluster.power_on(host).await?;
+                    }
+                }
+            }
         }
         Ok(())
     }
+}
+
+fn others(host: usize) -> impl Iterator<Item = usize> {
+    (0..HOSTS).filter(move |other| *other != host)
+}
+
+/// Returns the programs whose disks a fault fills.
+fn filled_by(kind: Kind) -> Vec<Program> {
+    if let Kind::FullDisk(program) = kind { vec![program] } else { Program::ALL.to_vec() }
+}
+
+async fn cut_power(cluster: &mut Cluster, host: usize) -> Result<()> {
+    let init = cluster.topology.lock().inits[host].context("the host is off")?;
+    cluster.power_off(host)?;
+    // The kernel lets an init process exit only after all other processes of its PID namespace have exited.
+    reaches(init, None).await
+}
+
+async fn kill_controllers(cluster: &mut Cluster, hosts: impl Iterator<Item = usize>) -> Result<()> {
+    for host in hosts {
+        if !cluster.down.contains(&(host, Program::Controller)) {
+            kill(cluster, host, Program::Controller).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn reaches(pid: u32, state: Option<char>) -> Result<()> {
@@ -200,14 +242,17 @@ async fn step_clock(cluster: &Cluster, host: usize, offset_s: i64) -> Result<()>
 }
 
 /// Fills a disk. Fails if a write still succeeds afterwards, which happens if something was deleted meanwhile.
-fn fill(cluster: &Cluster, host: usize, disk: Disk) -> Result<()> {
-    let dir = cluster.disk(host, disk).join("ballast");
+fn fill(cluster: &Cluster, host: usize, program: Program) -> Result<()> {
+    let dir = cluster.disk(host, program).join("ballast");
     fs::create_dir_all(&dir)?;
     // Allocate most of the free space without writing to it, and leave some room for concurrent writers.
     let script = "fallocate --length $(($(stat -f -c '%a * %S' .) - 1048576)) bulk";
     let _ = output(Command::new("sh").args(["-c", script]).current_dir(&dir));
     let mut rest = File::options().create(true).append(true).open(dir.join("rest"))?;
     while rest.write_all(&[1; 4_096]).is_ok() {}
+    // The disk must still be full after a power cut.
+    rest.sync_all()?;
+    File::open(&dir)?.sync_all()?;
     let probe = fs::write(dir.join("probe"), [1; 8_192]);
     ensure!(probe.is_err_and(|error| error.kind() == ErrorKind::StorageFull), "the disk is not full");
     Ok(())

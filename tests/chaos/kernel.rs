@@ -86,8 +86,12 @@ impl Container {
     }
 
     pub(crate) fn label(&self, name: &str) -> Option<String> {
-        let config: Value = serde_json::from_slice(&fs::read(self.dir.join("config.v2.json")).ok()?).ok()?;
-        config["Config"]["Labels"][name].as_str().map(str::to_owned)
+        self.config()?["Config"]["Labels"][name].as_str().map(str::to_owned)
+    }
+
+    /// False also while the labels cannot be read, as between the stop of a host's disks and the end of its processes.
+    pub(crate) fn lacks_label(&self, name: &str) -> bool {
+        self.config().is_some_and(|config| config["Config"]["Labels"][name].is_null())
     }
 
     /// Returns the container's name in the task definition, or `pause`.
@@ -111,6 +115,10 @@ impl Container {
     pub(crate) fn network(&self) -> Option<(PathBuf, BTreeSet<Ipv4Addr>)> {
         let pid = *self.pids().first()?;
         Some((fs::read_link(format!("/proc/{pid}/ns/net")).ok()?, addresses(pid)))
+    }
+
+    fn config(&self) -> Option<Value> {
+        serde_json::from_slice(&fs::read(self.dir.join("config.v2.json")).ok()?).ok()
     }
 }
 

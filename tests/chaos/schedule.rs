@@ -34,7 +34,7 @@ const CHANGES: [Change; 14] = [
     Change::BackUp,
 ];
 
-const KINDS: [Kind; 23] = [
+const KINDS: [Kind; 28] = [
     Kind::ClockForward,
     Kind::ClockBack,
     Kind::Partition(Cut::Isolated),
@@ -44,8 +44,11 @@ const KINDS: [Kind; 23] = [
     Kind::Partition(Cut::Inbound),
     Kind::Partition(Cut::OutboundRpc),
     Kind::Partition(Cut::InboundRpc),
-    Kind::FullDisk(Disk::Berth),
-    Kind::FullDisk(Disk::Engine),
+    Kind::FullDisk(Program::Controller),
+    Kind::FullDisk(Program::Agent),
+    Kind::FullDisk(Program::Proxy),
+    Kind::FullDisk(Program::Engine),
+    Kind::FullDisks,
     Kind::Kill(Program::Controller),
     Kind::Kill(Program::Agent),
     Kind::Kill(Program::Proxy),
@@ -57,7 +60,9 @@ const KINDS: [Kind; 23] = [
     Kind::KillContainer,
     Kind::FreezeContainer,
     Kind::KillAllControllers,
+    Kind::RebootWithoutQuorum,
     Kind::PowerCut,
+    Kind::PowerCutOfOthers,
 ];
 
 /// Every third round has one of these faults, alone and for long enough that Berth must have named it.
@@ -111,13 +116,19 @@ pub(crate) enum Kind {
     ClockForward,
     ClockBack,
     Partition(Cut),
-    FullDisk(Disk),
+    FullDisk(Program),
+    /// All disks of a host are full, as on a machine that has only one.
+    FullDisks,
     KillContainer,
     FreezeContainer,
     Kill(Program),
     Freeze(Program),
     KillAllControllers,
+    /// The controllers of the other hosts are killed, and then this host loses its power and boots.
+    RebootWithoutQuorum,
     PowerCut,
+    /// Only this host keeps its power.
+    PowerCutOfOthers,
     HalfAlive(Part),
 }
 
@@ -150,14 +161,6 @@ pub(crate) enum Cut {
     /// Blocks this host's connections to the other controllers. Connections in the other direction work.
     OutboundRpc,
     InboundRpc,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Disk {
-    /// The data directories of the controller, the agent and the proxy.
-    Berth,
-    /// Docker's disk, with images, containers and volumes.
-    Engine,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -204,6 +207,12 @@ pub(crate) fn rounds(seed: u64) -> impl Iterator<Item = Round> {
     })
 }
 
+// === impl Program ===
+
+impl Program {
+    pub(crate) const ALL: [Self; 4] = [Self::Engine, Self::Controller, Self::Agent, Self::Proxy];
+}
+
 // === impl Fault ===
 
 impl Fault {
@@ -221,6 +230,7 @@ impl Kind {
         let subject = |kind| match kind {
             Self::Freeze(program) => Self::Kill(program),
             Self::ClockBack => Self::ClockForward,
+            Self::FullDisk(_) => Self::FullDisks,
             other => other,
         };
         subject(self) == subject(other)
@@ -230,10 +240,14 @@ impl Kind {
 fn fault(random: &Entropy, kind: Kind) -> Fault {
     let any = Target::Host(index(random, HOSTS));
     let likely = match kind {
-        Kind::Kill(Program::Proxy) | Kind::Freeze(Program::Proxy) => Target::VirtualIp,
+        Kind::Kill(Program::Proxy) | Kind::Freeze(Program::Proxy) | Kind::FullDisk(Program::Proxy) => {
+            Target::VirtualIp
+        }
         Kind::Kill(Program::Agent | Program::Engine)
         | Kind::Freeze(Program::Agent | Program::Engine)
-        | Kind::FullDisk(Disk::Engine)
+        | Kind::FullDisk(Program::Agent | Program::Engine)
+        | Kind::RebootWithoutQuorum
+        | Kind::PowerCutOfOthers
         | Kind::KillContainer
         | Kind::FreezeContainer => Target::Database,
         Kind::HalfAlive(_) => Target::Database,

@@ -46,7 +46,7 @@ pub(crate) async fn watch(
 fn is_of_host(kind: Kind) -> bool {
     match kind {
         Kind::Partition(cut) => !matches!(cut, Cut::InboundRpc | Cut::OutboundRpc),
-        _ => matches!(kind, Kind::PowerCut | Kind::HalfAlive(_)),
+        _ => matches!(kind, Kind::PowerCut | Kind::PowerCutOfOthers | Kind::HalfAlive(_)),
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) async fn finish_reboots(cluster: &mut Cluster, deadline: Duration) ->
                 .into());
         }
         print_line(&format!("  {} reboots", host_name(host)));
-        cluster.power_off(host);
+        cluster.power_off(host)?;
         cluster.power_on(host).await?;
     }
     Ok(())

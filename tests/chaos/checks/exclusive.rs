@@ -102,7 +102,7 @@ fn writers(kernel: &Kernel) -> Vec<String> {
     containers.retain(|container| container.can_write(VOLUME));
     containers.retain(|container| container.can_write(VOLUME));
     // The volume tool runs beside the database for a backup, and fills a copy that is not in use yet for a move.
-    containers.retain(|container| container.label("berth.toolbox").is_none());
+    containers.retain(|container| container.lacks_label("berth.toolbox"));
     containers
         .iter()
         .map(|container| format!("{:.12} on {}", container.id, host_name(container.host)))

@@ -17,20 +17,13 @@ use berth_tests::harness::hosts::{HostOptions, Hosts, copy_images};
 use berth_tests::harness::slot::Slot;
 use berth_tests::harness::{cgroups, wait};
 
-use super::{
-    Cluster, IMAGES, OPS_PORTS, RPC_PORT, SPARE, Server, TASK_NETWORK, host_name, mount_point, on_disk,
-};
+use super::{Cluster, IMAGES, OPS_PORTS, RPC_PORT, SPARE, Server, TASK_NETWORK, disks, host_name, on_disk};
 use crate::checks::disruption::{GROUP, REBOOT_MARK};
 use crate::kernel::Kernel;
-use crate::schedule::{Disk, HOSTS, Program};
+use crate::schedule::{HOSTS, Program};
 use crate::violation::Alarm;
 
 const COMPOSE_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples/shop/compose.yaml");
-/// The scripts that make the disks. The engine's is ext4, because tmpfs can neither hang nor turn read-only.
-const DISKS: [(Disk, &str); 2] = [
-    (Disk::Berth, "mount -t tmpfs -o size=512m disk $0"),
-    (Disk::Engine, "mkfs.ext4 -q -m 0 -N 100000 -e remount-ro $0.ext4 1G; mount -o loop $0.ext4 $0"),
-];
 const START_DEADLINE: Duration = Duration::from_secs(180);
 
 /// A shell script that sets a server's niceness, and also that of its session: each server has its own session, as
@@ -51,13 +44,7 @@ impl Cluster {
     pub(crate) async fn prepare(logs: &Path, limit: Duration) -> Result<Self> {
         let slot = Slot::take_for(limit)?;
         let dirs: Vec<PathBuf> = (0..HOSTS).map(|host| slot.dir().join(host_name(host))).collect();
-        for dir in &dirs {
-            for (disk, script) in DISKS {
-                let point = mount_point(dir, disk);
-                fs::create_dir_all(&point).with_context(|| format!("create {}", point.display()))?;
-                on_disk(&point, script)?;
-            }
-        }
+        dirs.iter().try_for_each(|dir| disks::create(dir))?;
         let hosts = Hosts::start(&slot, &[true; SPARE + 1], HostOptions::default()).await?;
         let addresses: Vec<String> =
             (0..HOSTS).map(|host| format!("{}:{RPC_PORT}", hosts.address(host))).collect();
@@ -76,7 +63,7 @@ impl Cluster {
             topology: Arc::default(),
             kernel: Kernel::new(
                 slot.number(),
-                dirs.iter().map(|dir| mount_point(dir, Disk::Engine)).collect(),
+                dirs.iter().map(|dir| disks::mount_point(dir, Program::Engine)).collect(),
             ),
             alarm: Alarm::default(),
             notes: Vec::new(),
@@ -87,6 +74,8 @@ impl Cluster {
         };
         for host in 0..HOSTS {
             copy_images(&IMAGES, &cluster.hosts.engine(host))?;
+            // These stand for images that a host has had for long, and Docker does not sync them.
+            on_disk(&cluster.disk(host, Program::Engine), "sync --file-system $0")?;
             cluster.finish_boot(host)?;
             cluster.set_clock(host, 0)?;
             for (program, port) in OPS_PORTS {
@@ -123,11 +112,12 @@ impl Cluster {
 
     /// Starts Berth on the spare machine, from a copy of a host's data directories. It runs until the result is dropped.
     pub(crate) fn start_copy(&self, original: usize) -> Result<Vec<Daemon>> {
-        let data = self.disk(original, Disk::Berth);
-        on_disk(
-            &self.disk(SPARE, Disk::Berth),
-            &format!("rm -rf $0; cp -a {} $0 || [ -d $0/agent ]", data.display()),
-        )?;
+        for server in [Program::Controller, Program::Agent] {
+            let data = self.data_dir(original, server);
+            // Files of a running server vanish meanwhile.
+            let copy = format!("rm -rf $0; mkdir -p $0; cp -a {} $0 || [ -d $0/data ]", data.display());
+            on_disk(&self.disk(SPARE, server), &copy)?;
+        }
         self.set_clock(SPARE, 0)?;
         let place = self.hosts.namespaces(SPARE)?;
         output(place.command().args(["mount", "-t", "tmpfs", "tmpfs", "/dev/shm"]))?;
@@ -180,7 +170,7 @@ impl Cluster {
             "NO_FAKE_STAT=1".to_owned(),
             binary::path(&format!("berth-{role}"))?.display().to_string(),
             format!("--identity={}/identity/{role}.json", self.slot.dir().display()),
-            format!("--data-dir={}/{role}", self.disk(host, Disk::Berth).display()),
+            format!("--data-dir={}", self.data_dir(host, program).display()),
             format!("--ops-listen={}:{ops_port}", self.hosts.address(host)),
         ]);
         arguments.extend(self.flags(host, program).split(' ').map(str::to_owned));

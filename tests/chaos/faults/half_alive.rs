@@ -11,8 +11,8 @@ use berth_tests::harness::daemon::Daemon;
 use berth_tests::harness::wait::try_until;
 
 use super::EFFECT_DEADLINE;
-use crate::cluster::{Cluster, SPARE, TASK_NETWORK, on_disk};
-use crate::schedule::{Disk, HOSTS, Part, Program};
+use crate::cluster::{Cluster, OPS_PORTS, SPARE, TASK_NETWORK, on_disk};
+use crate::schedule::{HOSTS, Part, Program};
 use crate::violation::Check;
 
 const TABLE: &str = "bridge part";
@@ -30,7 +30,7 @@ pub(super) struct Held {
 struct Frozen(PathBuf);
 
 pub(super) async fn inject(cluster: &mut Cluster, host: usize, part: Part) -> Result<Held> {
-    let (disk, to_host) = (cluster.disk(host, Disk::Engine), format!("oifname p{}", host + 1));
+    let (disk, to_host) = (cluster.disk(host, Program::Engine), format!("oifname p{}", host + 1));
     // With the overlay, and with plain routes.
     let of_tasks = |more: &str| {
         let kinds = [
@@ -94,11 +94,7 @@ pub(super) async fn heal(cluster: &mut Cluster, host: usize, part: Part) -> Resu
             Ok(())
         }
         Part::ReadOnlyDisk => {
-            cluster.power_off(host);
-            // The repair works on a copy, because the other hosts' namespaces still have the old mount.
-            let repair = "umount --lazy $0; cp $0.ext4 $0.new; mv $0.new $0.ext4; e2fsck -fy $0.ext4 || [ $? = 1 ]; \
-                          mount -o loop $0.ext4 $0";
-            on_disk(&cluster.disk(host, Disk::Engine), repair)?;
+            cluster.power_off(host)?;
             cluster.power_on(host).await
         }
         Part::Path | Part::TaskNetwork | Part::LargePackets | Part::PublicPort => {
@@ -108,13 +104,17 @@ pub(super) async fn heal(cluster: &mut Cluster, host: usize, part: Part) -> Resu
 }
 
 async fn roll_back(cluster: &mut Cluster, host: usize) -> Result<()> {
-    let disk = cluster.disk(host, Disk::Berth);
+    let folders = OPS_PORTS.map(|(server, _)| cluster.data_dir(host, server));
     // The host's counter rises when its agent starts.
     cluster.kill(host, Program::Agent);
-    on_disk(&disk, "cp -a $0 $0.snapshot || [ -d $0.snapshot/agent ]")?;
+    for folder in &folders {
+        on_disk(folder, "cp -a $0 $0.snapshot || [ -d $0.snapshot ]; sync --file-system $0")?;
+    }
     cluster.hold(SNAPSHOT_AGE).await?;
-    cluster.power_off(host);
-    on_disk(&disk, "rm -rf $0/*; mv $0.snapshot/* $0; rmdir $0.snapshot")?;
+    cluster.power_off(host)?;
+    for folder in &folders {
+        on_disk(folder, "rm -rf $0; mv $0.snapshot $0; sync --file-system $0")?;
+    }
     cluster.power_on(host).await
 }
 
