@@ -46,6 +46,7 @@ use crate::usage::{Sampler, Usage};
 use crate::volume::{self, registry::Registry};
 use crate::{boot, endpoint, firelens, metadata_server, pull};
 
+mod alone;
 mod options;
 
 pub use options::Options;
@@ -228,7 +229,9 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let outbox = Arc::new(Outbox::default());
     let health = Arc::<Health>::default();
     let autonomy = Autonomy::open(data_dir.as_deref());
-    autonomy.start(network.clone(), ledger.clone(), shutdown);
+    if data_dir.is_some() {
+        alone::start(autonomy.clone(), network.clone(), ledger.clone(), shutdown);
+    }
     let engine_parts = engine::Parts {
         autonomy: autonomy.clone(),
         health: health.clone(),

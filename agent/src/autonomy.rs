@@ -3,7 +3,6 @@
 //! Only the controllers can prove that a machine is no copy of a host. Without them, the agent acts if the machine has the
 //! address and the hardware id that it had in its last session, and no controller has refused it since.
 
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +10,6 @@ use std::time::Duration;
 
 use berth_process::boot::COPY_MARKER;
 use berth_process::own_address;
-use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1 as wire;
 use berth_proto::rpc::Portable as _;
 use parking_lot::Mutex;
@@ -19,13 +17,11 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::ledger::Ledger;
-use crate::network::Network;
-use crate::{stored_file, system};
+use crate::stored_file;
 
 /// How long the agent must be without a session before it acts alone. An election and a reconnect take less.
 const GRACE: Duration = Duration::from_secs(5);
-/// How often changes are stored, and the contact is looked at.
+/// How often changes are stored.
 const PERIOD: Duration = Duration::from_secs(1);
 const MACHINE_FILE: &str = "machine.json";
 const NETWORK_FILE: &str = "network";
@@ -128,36 +124,32 @@ impl Autonomy {
         self.state.lock().network = Some(network.encode_to_vec());
     }
 
-    /// Keeps storing what the controllers send. Without them, sets up the host's network from that.
-    pub(crate) fn start(
-        self: &Arc<Self>,
-        network: Option<Arc<Network>>,
-        ledger: Arc<Ledger>,
-        shutdown: &Shutdown,
-    ) {
-        let Some(dir) = self.dir.clone() else { return };
-        let autonomy = self.clone();
-        let run = async move {
-            tokio::join!(
-                autonomy.keep_storing(&dir),
-                autonomy.keep_network(&dir, network.as_deref(), &ledger)
-            )
-        };
-        let token = shutdown.token().clone();
-        shutdown.spawn("autonomy", OnError::Shutdown, async move {
-            token.run_until_cancelled(run).await;
-            Ok::<(), Infallible>(())
-        });
+    /// Returns why this machine may not act alone.
+    pub(crate) fn doubt(&self) -> Option<String> {
+        self.state.lock().doubt()
     }
 
-    async fn keep_storing(&self, dir: &Path) {
+    pub(crate) fn floating_ips(&self) -> Vec<String> {
+        self.state.lock().machine.iter().flat_map(|machine| machine.floating_ips.clone()).collect()
+    }
+
+    /// Returns the task network of the last session.
+    pub(crate) fn stored_network(&self) -> Option<wire::FleetNetwork> {
+        let bytes = stored_file::read_bytes(&self.dir.as_ref()?.join(NETWORK_FILE))?;
+        // Whatever a controller sends must replace it, also after a restore from a backup.
+        Some(wire::FleetNetwork { generation: 0, ..wire::FleetNetwork::read(&bytes).ok()? })
+    }
+
+    /// Keeps storing what the controllers have sent. Returns only on a simulated instance.
+    pub(crate) async fn keep_storing(&self) {
+        let Some(dir) = &self.dir else { return };
         loop {
             sleep(PERIOD).await;
             let (machine, network) = self.state.lock().take_unstored();
             if machine.is_none() && network.is_none() {
                 continue;
             }
-            let dir = dir.to_owned();
+            let dir = dir.clone();
             let (done, result) = tokio::sync::oneshot::channel();
             // A thread of the runtime that hangs in the kernel would delay the agent's exit.
             let _ = std::thread::Builder::new().spawn(move || {
@@ -169,42 +161,6 @@ impl Autonomy {
                 let mut state = self.state.lock();
                 state.is_machine_stored = false;
                 state.network = state.network.take().or(network);
-            }
-        }
-    }
-
-    async fn keep_network(&self, dir: &Path, network: Option<&Network>, ledger: &Ledger) {
-        // After the loss of the ledger, the stored network would remove the security groups of the running tasks.
-        let knows_tasks = || ledger.manifest().generation > 0;
-        let mut before = Contact::Expected;
-        loop {
-            sleep(PERIOD).await;
-            let contact = self.contact();
-            let is_new = std::mem::replace(&mut before, contact) != contact;
-            match contact {
-                Contact::Lost if is_new && !knows_tasks() => {
-                    tracing::info!(
-                        "no controller responds, and the ledger is new; no container can be restarted"
-                    );
-                }
-                Contact::Lost if is_new => {
-                    tracing::info!("no controller responds; this host keeps its services running by itself");
-                    let machine = self.state.lock().machine.clone().unwrap_or_default();
-                    if !machine.floating_ips.is_empty() {
-                        system::addresses::accept(&machine.floating_ips).await;
-                    }
-                    if let Some(network) = network.filter(|network| network.range().is_none()) {
-                        restore_network(dir, network);
-                    }
-                }
-                Contact::Barred if is_new => {
-                    let reason = self.state.lock().doubt();
-                    tracing::info!(reason, "restarting no container until a controller accepts this machine");
-                }
-                Contact::Expected | Contact::Lost | Contact::Barred => {}
-            }
-            if let Some(network) = network {
-                network.avoid(if contact == Contact::Lost { network.silent_blocks() } else { Vec::new() });
             }
         }
     }
@@ -260,14 +216,6 @@ fn store(dir: &Path, machine: Option<&Machine>, network: Option<&[u8]>) -> std::
         stored_file::write_original(&dir.join(MACHINE_FILE), machine)?;
     }
     network.map_or(Ok(()), |network| stored_file::write_bytes(&dir.join(NETWORK_FILE), network))
-}
-
-fn restore_network(dir: &Path, network: &Network) {
-    let stored = stored_file::read_bytes(&dir.join(NETWORK_FILE));
-    if let Some(stored) = stored.and_then(|bytes| wire::FleetNetwork::read(&bytes).ok()) {
-        // Whatever a controller sends must replace it, also after a restore from a backup.
-        network.apply_update(&wire::FleetNetwork { generation: 0, ..stored });
-    }
 }
 
 #[cfg(test)]
