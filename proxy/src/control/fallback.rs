@@ -48,7 +48,10 @@ pub(crate) async fn watch(traffic: &Traffic) {
             let now = group.counters.requests();
             if *requests.entry(arn.clone()).or_insert(now) != now && alone > GRACE {
                 traffic.check_unassigned(group, true);
-                targets.extend(group.targets().iter().cloned());
+                // A simulated proxy opens no connection.
+                if !traffic.is_simulated() {
+                    targets.extend(group.targets().iter().cloned());
+                }
             }
         }
         futures::stream::iter(targets).for_each_concurrent(CONCURRENT_CONNECTIONS, try_to_connect).await;
