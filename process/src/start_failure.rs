@@ -208,7 +208,9 @@ impl Relay {
         if failures.is_empty() {
             return;
         }
-        let (component, identity, data_dir) = (self.component, self.identity.clone(), self.data_dir.clone());
+        let component = self.component;
+        let identity = self.identity.clone();
+        let data_dir = self.data_dir.clone();
         let open = move || Credential::open(component, &identity, &data_dir, Clock::system());
         // If this server's own key is the cause, its neighbour reports that.
         let Ok(credential) = crate::compute::run_now(open).await else { return };

@@ -30,7 +30,8 @@ pub(super) struct Held {
 struct Frozen(PathBuf);
 
 pub(super) async fn inject(cluster: &mut Cluster, host: usize, part: Part) -> Result<Held> {
-    let (disk, to_host) = (cluster.disk(host, Program::Engine), format!("oifname p{}", host + 1));
+    let disk = cluster.disk(host, Program::Engine);
+    let to_host = format!("oifname p{}", host + 1);
     // With the overlay, and with plain routes.
     let of_tasks = |more: &str| {
         let kinds = [

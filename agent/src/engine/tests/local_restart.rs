@@ -169,7 +169,8 @@ async fn a_machine_that_is_refused_starts_nothing_and_the_controllers_learn_of_t
 async fn a_task_runs_whole_unless_it_was_reported_as_stopped_and_then_never_again() {
     let mut outcomes = BTreeSet::new();
     for seed in 0..150 {
-        let (host, draw) = (Host::new(), Entropy::seeded(seed));
+        let host = Host::new();
+        let draw = Entropy::seeded(seed);
         let (mut agent, _) = running(&host, with_pause_and_init()).await;
         let before = alive(&host).await;
         agent.autonomy.session_closed();

@@ -104,7 +104,8 @@ impl Judge<'_> {
 
     /// No host's condition covers this one, because `berth disk prune` needs a controller that can write.
     fn full_controller_disk(&mut self, controller: &Controller, directory: &str) {
-        let (whole, address) = (self.whole, &controller.address);
+        let whole = self.whole;
+        let address = &controller.address;
         let cause =
             format!("the disk of controller {address} is full at {directory}, so it can store no change");
         self.warn(Kind::ControllerDisk, whole, address, Resource::Controllers, &cause)
