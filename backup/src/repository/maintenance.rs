@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::RangeInclusive;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rustic_core::jiff::Span;
 use rustic_core::repofile::{IndexFile, IndexId, SnapshotFile, SnapshotId};
@@ -18,6 +19,7 @@ use crate::protocol::{Method, Request, sha256};
 
 /// Every backup reads all index files and adds some. A prune merges them.
 const INDEX_FILES: usize = 64;
+const CHECK_ATTEMPTS: usize = 4;
 
 /// For how many days, weeks and months the last backup is kept. Only periods that have a backup count.
 #[derive(Clone, Copy, Debug, Default)]
@@ -99,7 +101,7 @@ impl Repository {
         let options = CheckOptions::default()
             .read_data(true)
             .read_data_subset(ReadSubsetOption::IdSubSet((part, parts)));
-        let mut results = self.inner.check(options).or_io()?;
+        let mut results = despite_panics(|| self.inner.check(options))?.or_io()?;
         // No backup needs a pack that is marked for deletion, and rustic's second prune forgets the size of one that an
         // interrupted backup has left.
         results.0.retain(|(_, error)| !error.to_string().contains("marked to delete: true"));
@@ -159,5 +161,26 @@ impl Repository {
             (backend::path(kind, id), Backend::new(&self.server).read_full(kind, id).or_io()?);
         self.server.call(Request::Write(format!("damaged/{path}")), vec![content])?;
         self.server.call(Request::Remove(path), Vec::new()).map(drop)
+    }
+}
+
+/// rustic's check gives its threads 100 ms to end, and panics if a busy machine needs longer. It only reads, so it is repeated.
+fn despite_panics<T>(check: impl Fn() -> T) -> io::Result<T> {
+    (0..CHECK_ATTEMPTS).find_map(|_| catch_unwind(AssertUnwindSafe(&check)).ok()).ok_or_else(|| {
+        io::Error::other("the check of the backups did not finish; the machine may be overloaded")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_that_panics_is_repeated_a_few_times() {
+        for (panics, has_result) in [(CHECK_ATTEMPTS - 1, true), (CHECK_ATTEMPTS, false)] {
+            let attempts = std::cell::Cell::new(0);
+            let result = despite_panics(|| assert!(attempts.replace(attempts.get() + 1) >= panics));
+            assert_eq!(result.is_ok(), has_result);
+        }
     }
 }
