@@ -261,7 +261,8 @@ async fn a_crashed_container_is_restarted_without_a_session_unless_the_host_was_
     for (status, expected) in
         [(tonic::Status::unavailable("no leader"), 1), (tonic::Status::unauthenticated("revoked"), 0)]
     {
-        let (world, shutdown) = (World::new(), Shutdown::new());
+        let world = World::new();
+        let shutdown = Shutdown::new();
         let controller = Controller::start(&world.network, "a:1", &shutdown);
         let agent = world.agent(&["a:1"], &shutdown).await;
         let (mut peer, _) = controller.welcome().await;

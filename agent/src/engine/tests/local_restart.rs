@@ -32,8 +32,9 @@ async fn running(host: &Host, task: wire::ManifestTask) -> (RunningEngine, wire:
 }
 
 async fn alive(host: &Host) -> Vec<String> {
-    let listed = host.sim.list().await.unwrap().into_iter();
-    let mut ids: Vec<_> = listed.filter(|it| it.status == Status::Running).map(|it| it.runtime_id).collect();
+    let mut containers = host.sim.list().await.unwrap();
+    containers.retain(|container| container.status == Status::Running);
+    let mut ids: Vec<_> = containers.into_iter().map(|container| container.runtime_id).collect();
     ids.sort();
     ids
 }
