@@ -19,6 +19,8 @@ pub const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 
 /// The file in the data directory. `berth install` reads it too.
 const FILE: &str = "own-address.json";
+/// The most former addresses that are remembered. The oldest is forgotten first.
+const FORMER_ADDRESSES: usize = 16;
 
 /// A configured address, and the one that has taken its place.
 #[derive(Debug)]
@@ -38,12 +40,16 @@ pub enum Finding {
     Gone,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Seen {
     configured: Ipv4Addr,
     current: Ipv4Addr,
     /// The source address of the default route, while the host had `current`.
     outward: Option<Ipv4Addr>,
+    /// The addresses that came before `current`. `berth install` writes the address of the day into the flags of a
+    /// running server, so the next process may be configured with any of them.
+    #[serde(default)]
+    former: Vec<Ipv4Addr>,
 }
 
 /// Returns the source address of the route to `to`.
@@ -68,16 +74,16 @@ pub fn of_endpoint(endpoint: &str) -> Option<Ipv4Addr> {
 // === impl OwnAddress ===
 
 impl OwnAddress {
-    /// Loads what is known about `configured`. What `data_dir` has about another address is ignored, so the operator's
-    /// choice wins.
+    /// Loads what is known about `configured`. If the host has never had that address, `data_dir` is ignored, so the
+    /// operator's choice wins.
     pub fn open(configured: Ipv4Addr, data_dir: &Path) -> Self {
         let file = data_dir.join(FILE);
         let seen = std::fs::read(&file).ok().and_then(|bytes| checked_json::decode::<Seen>(&bytes).ok());
-        Self { configured, seen: seen.filter(|seen| seen.configured == configured), file }
+        Self { configured, seen: seen.filter(|seen| seen.has_had(configured)), file }
     }
 
     pub fn current(&self) -> Ipv4Addr {
-        self.seen.map_or(self.configured, |seen| seen.current)
+        self.seen.as_ref().map_or(self.configured, |seen| seen.current)
     }
 
     /// Returns `endpoint`, with the current address in place of the configured one.
@@ -91,12 +97,13 @@ impl OwnAddress {
     /// Looks at the routes to `controllers`, which are `HOST:PORT`. It never waits for the disk.
     pub fn check(&mut self, controllers: &[String]) -> Finding {
         let peers = Vec::from_iter(controllers.iter().filter_map(|it| of_endpoint(it)));
-        let (before, from) = (self.seen, self.current());
+        let before = self.seen.clone();
+        let from = self.current();
         let finding = self.judge(&peers, &is_local, &source_to);
         if finding == Finding::Moved {
             tracing::info!(%from, to = %self.current(), "this host's address has changed");
         }
-        if let Some(seen) = self.seen.filter(|_| self.seen != before) {
+        if let Some(seen) = self.seen.clone().filter(|_| self.seen != before) {
             let file = self.file.clone();
             // If the write is lost, the next process draws the same conclusion from the earlier content.
             drop(std::thread::Builder::new().spawn(move || {
@@ -116,11 +123,15 @@ impl OwnAddress {
     ) -> Finding {
         let (configured, before) = (self.configured, self.current());
         let kept = [configured, before].into_iter().find(|address| is_local(*address));
-        let Some(current) = kept.or_else(|| self.seen?.successor(peers, source_to)) else {
+        let Some(current) = kept.or_else(|| self.seen.as_ref()?.successor(peers, source_to)) else {
             return if self.seen.is_some() { Finding::Gone } else { Finding::Unchanged };
         };
-        let outward = source_to(ELSEWHERE).or_else(|| self.seen?.outward);
-        self.seen = Some(Seen { configured, current, outward });
+        let outward = source_to(ELSEWHERE).or_else(|| self.seen.as_ref()?.outward);
+        let mut former = self.seen.take().map(|seen| seen.former).unwrap_or_default();
+        former.push(before);
+        former.retain(|address| *address != current);
+        former.drain(..former.len().saturating_sub(FORMER_ADDRESSES));
+        self.seen = Some(Seen { configured, current, outward, former });
         if current == before { Finding::Unchanged } else { Finding::Moved }
     }
 }
@@ -128,10 +139,14 @@ impl OwnAddress {
 // === impl Seen ===
 
 impl Seen {
+    fn has_had(&self, address: Ipv4Addr) -> bool {
+        address == self.configured || address == self.current || self.former.contains(&address)
+    }
+
     /// Returns the source address that all routes to the other controllers have, if it is a new one of the same kind. When
     /// a private link is down, those routes fall back to another link, which must not get the cluster's traffic.
     fn successor(
-        self,
+        &self,
         peers: &[Ipv4Addr],
         source_to: &dyn Fn(Ipv4Addr) -> Option<Ipv4Addr>,
     ) -> Option<Ipv4Addr> {
@@ -211,12 +226,48 @@ mod tests {
     #[test]
     fn a_stored_address_replaces_only_the_one_that_it_followed() {
         let dir = tempfile::tempdir().unwrap();
-        store(&dir.path().join(FILE), &Seen { configured: OLD, current: NEW, outward: None }).unwrap();
+        // As 0.6.0 wrote it.
+        std::fs::write(dir.path().join(FILE), r#"{"configured":"10.0.0.1","current":"10.0.0.9"}"#).unwrap();
         let own = OwnAddress::open(OLD, dir.path());
         assert_eq!(
             ["10.0.0.1:7400", "10.0.0.11:7400"].map(|it| own.translate(it)),
             ["10.0.0.9:7400", "10.0.0.11:7400"]
         );
         assert_eq!(OwnAddress::open(PUBLIC, dir.path()).current(), PUBLIC);
+    }
+
+    /// After each of four moves, the flags may get the current address, and the server may restart.
+    #[test]
+    fn every_new_address_is_followed_whenever_the_flags_are_updated() {
+        let dir = tempfile::tempdir().unwrap();
+        let move_to = |own: &mut OwnAddress, address: Ipv4Addr| {
+            own.judge(&[PEER], &|other| other == address, &|_| Some(address));
+            assert_eq!(own.current(), address);
+            std::fs::write(&own.file, checked_json::encode(&own.seen).unwrap()).unwrap();
+        };
+        for choices in 0..1_u32 << 8 {
+            let mut configured = OLD;
+            let mut own = OwnAddress { configured, seen: None, file: dir.path().join(FILE) };
+            move_to(&mut own, OLD);
+            for step in 0..4 {
+                let address = Ipv4Addr::new(10, 0, 0, 20 + step);
+                move_to(&mut own, address);
+                if choices >> (2 * step) & 1 == 1 {
+                    configured = address;
+                }
+                if choices >> (2 * step) & 2 == 2 {
+                    own = OwnAddress::open(configured, dir.path());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_former_addresses_are_bounded() {
+        let mut own = OwnAddress { configured: OLD, seen: None, file: PathBuf::new() };
+        for address in (1..100).map(|number| Ipv4Addr::new(10, 0, 0, number)) {
+            own.judge(&[], &|other| other == address, &|_| Some(address));
+        }
+        assert_eq!(own.seen.unwrap().former.len(), FORMER_ADDRESSES);
     }
 }
