@@ -295,6 +295,15 @@ mod tests {
     }
 
     #[test]
+    fn the_cure_of_a_fault_names_no_other_port() {
+        for fault in ["other hosts no longer reach its public port", "the task network between a and b fails"]
+        {
+            let cure = Check::of_fault(fault).cure;
+            assert!(!cure.contains(|letter: char| letter.is_ascii_digit()), "{cure}");
+        }
+    }
+
+    #[test]
     fn a_host_is_told_its_registered_address_and_its_peers() {
         let entry = Entry { name: "a".into(), ..Entry::default() };
         assert_eq!(flags(&entry, &known()), ["--address=10.0.0.1", "--peers=10.0.0.2"]);

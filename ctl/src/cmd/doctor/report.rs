@@ -49,10 +49,8 @@ impl Check {
         let (name, cure) = if has(&["disk"]) {
             ("disk", "Free space on the host.")
         } else if has(&["peer", "packet", "other host", "task network"]) {
-            (
-                "peers",
-                "Allow 4789/udp and 7412/udp between the hosts, also in the provider's firewall, and check the MTU.",
-            )
+            // The report names the port or the MTU.
+            ("peers", "Correct what it names on each of the hosts, and in the provider's firewall.")
         } else {
             ("agent", "Cure the host's other faults first. Then see `journalctl -u berth-agent`.")
         };
