@@ -120,6 +120,10 @@ impl api::Consensus for Store {
         self.consensus.feed().views()
     }
 
+    fn address(&self) -> &str {
+        self.consensus.address()
+    }
+
     fn history(&self) -> berth_raft::history::History {
         self.consensus.feed().history()
     }

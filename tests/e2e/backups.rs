@@ -1,6 +1,7 @@
 //! Scheduled backups to a folder, on hosts with real Docker daemons. `install::restore` rebuilds a whole installation.
 
 mod databases;
+mod histories;
 mod mixed_versions;
 mod passphrase;
 

@@ -28,6 +28,11 @@ pub trait Consensus: Send + Sync + 'static {
     /// leader's.
     fn views(&self) -> Views;
 
+    /// Returns the address at which other controllers reach this one, if it has one.
+    fn address(&self) -> &str {
+        ""
+    }
+
     /// Returns a state that includes every write that was acknowledged before this call.
     async fn linearized_view(&self) -> Result<View, Unavailable>;
 

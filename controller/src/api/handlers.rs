@@ -62,6 +62,10 @@ pub(crate) struct Shared {
     pub(crate) fetches: KeyedLock,
     /// Lets changes of services take turns where they would conflict.
     pub(crate) service_changes: KeyedLock,
+    /// Lets the writes of a file in the backup store take turns.
+    pub(crate) backup_files: KeyedLock,
+    /// A random number that tells this process's backups from those of a copy of its machine.
+    pub(crate) backup_writer: OnceLock<u64>,
     /// The bearer tokens of the pull-through cache's upstream registries.
     pub(crate) upstream_tokens: ExpiringMap<String>,
     /// The upstream registries whose `Retry-After` has not passed yet, with the status that they responded with.
@@ -115,6 +119,8 @@ impl Handlers {
             image_download_requests: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOAD_REQUESTS)),
             fetches: KeyedLock::default(),
             service_changes: KeyedLock::default(),
+            backup_files: KeyedLock::default(),
+            backup_writer: OnceLock::new(),
             upstream_tokens: ExpiringMap::default(),
             upstream_delays: ExpiringMap::default(),
             transport: OnceLock::new(),

@@ -8,7 +8,7 @@ use berth_state::state::View;
 use berth_types::backup::{Command, Plan, Point, Subject, Work};
 use berth_types::core::error::ApiError;
 use berth_types::core::time::Timestamp;
-use berth_validation::backup::{self as validate, describe};
+use berth_validation::backup::{self as validate, describe, histories};
 use tonic::{Request, Response, Status};
 
 use self::vault::Vault;
@@ -26,6 +26,7 @@ mod relay;
 mod restore;
 pub(super) mod vault;
 mod volumes;
+mod witness;
 mod worker;
 
 /// How long a request waits for the store. It is shorter than the CLI's timeout, so that the error names the store.
@@ -40,8 +41,16 @@ impl Backups for Handlers {
         let whole = shared.installation().await?;
         let plan = validate::enable(request.get_ref(), &whole, shared.parts.entropy.u64(), shared.now());
         let plan = plan.map_err(ApiError::into_status)?;
-        let plan = ask_store(Box::pin(vault::set_up(shared, &whole, plan, request.get_ref()))).await?;
+        let (plan, claim) =
+            ask_store(Box::pin(vault::set_up(shared, &whole, plan, request.get_ref()))).await?;
         let takes_over = request.get_ref().take_over;
+        // The claim comes first, because a new plan retries the backups that have failed. It needs some plan, though.
+        if let Some(claim) = claim {
+            if whole.backup_plan().is_none() {
+                shared.commit(Command::PutPlan(Plan { enabled_at: None, ..plan.clone() }).into()).await?;
+            }
+            shared.commit(Command::Claim(claim).into()).await?;
+        }
         let response = self
             .change(
                 request,
@@ -146,6 +155,7 @@ impl Backups for Handlers {
         let subject =
             self.read(copy, |request, region| validate::subject(&request.cluster, &request.volume, region));
         let (vault, mut stored) = points(self, subject.await?.get_ref()).await?;
+        Box::pin(check_history(self, request.get_ref(), &vault, &stored)).await?;
         stored.retain(|it| vault.has_in_history(it) || !request.get_ref().recovery_point_id.is_empty());
         let found: Vec<Point> = stored.iter().map(point).collect();
         let chosen = validate::choose(request.get_ref(), &found, self.shared().now())
@@ -194,6 +204,25 @@ async fn points(handlers: &Handlers, subject: &Subject) -> Result<(Vault, Vec<re
     .await
 }
 
+/// Asks the store itself, because a rollback may not have been noticed yet.
+async fn check_history(
+    handlers: &Handlers,
+    request: &pb::StartRestoreJobRequest,
+    vault: &Vault,
+    stored: &[repository::Point],
+) -> Result<(), Status> {
+    let Some(testimony) = ask_store(witness::testimony(&vault.root)).await? else { return Ok(()) };
+    let shared = handlers.shared();
+    let whole = shared.installation().await?;
+    // The original of a drill goes on making backups.
+    if whole.is_drill() {
+        return Ok(());
+    }
+    let backups = Vec::from_iter(stored.iter().map(written));
+    histories::check_restore(request, &backups, &testimony, &whole.backup_history(), shared.now())
+        .map_err(ApiError::into_status)
+}
+
 async fn ask_store<T>(call: impl Future<Output = std::io::Result<T>>) -> Result<T, Status> {
     let late = |_| Err(std::io::Error::other(format!("the store did not respond within {STORE_TIMEOUT:?}")));
     let result = tokio::time::timeout(STORE_TIMEOUT, call).await.unwrap_or_else(late);
@@ -205,6 +234,10 @@ async fn ask_store<T>(call: impl Future<Output = std::io::Result<T>>) -> Result<
 /// Makes an error fit for the state and for terminals. It may quote a store, a host or a dump command.
 fn one_line(error: &impl ToString) -> String {
     error.to_string().chars().take(1_000).map(|one| if one.is_control() { ' ' } else { one }).collect()
+}
+
+fn written(stored: &repository::Point) -> histories::Written<'_> {
+    histories::Written { id: &stored.id, owner: stored.owner, at: Timestamp::from_unix_ms(stored.at_ms) }
 }
 
 fn point(stored: &repository::Point) -> Point {

@@ -7,10 +7,13 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use self::history::{History, Split};
 use crate::core::id::{ClusterName, InstanceId, Region};
 use crate::core::time::Timestamp;
 
+pub mod history;
 pub mod location;
+pub mod register;
 
 pub const LEVEL: u32 = 20;
 /// How the error of a backup names a service's dump command, before it quotes the command's output.
@@ -39,6 +42,11 @@ pub const DUMP: &str = "dump";
 pub struct Tables {
     pub plan: Option<Arc<Plan>>,
     pub statuses: OrdMap<Subject, Arc<Status>>,
+    /// `None` while the plan says all about it. It is not part of the plan, because that is replaced as a whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<Arc<History>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split: Option<Split>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +54,7 @@ pub struct Plan {
     pub url: String,
     /// The store's credentials, the passphrase and the key of the repositories.
     pub sealed: Vec<u8>,
-    /// A random number that the store also has. If they differ, a rebuilt installation has taken the store over.
+    /// A random number with which the installation has claimed the store. [`Tables::history`] continues it.
     pub owner: u64,
     /// `None` while backups are disabled.
     pub enabled_at: Option<Timestamp>,
@@ -55,7 +63,7 @@ pub struct Plan {
     pub keep_daily: u16,
     pub keep_weekly: u16,
     pub keep_monthly: u16,
-    /// The installations from which this one was rebuilt, oldest first.
+    /// The installations from which this one was rebuilt before [`history::LEVEL`], oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<Ancestor>,
     /// Whether the installation is a rehearsal, and its original may still run.
@@ -161,6 +169,21 @@ pub enum Command {
     },
     /// Removes the status of a volume that was deleted. Its backups stay in the store.
     Forget(Subject),
+    /// Enters a backup in the history, before the store hears of it.
+    Extend {
+        owner: u64,
+        until: Timestamp,
+    },
+    /// Records that the installation has taken the store over with this number.
+    Claim(u64),
+    /// Sets the history of a rebuilt installation.
+    Inherit(History),
+    /// Records what the store says about other copies. It is ignored if the store or the claim has changed meanwhile.
+    Compare {
+        url: String,
+        claim: u64,
+        split: Option<Split>,
+    },
 }
 
 // === impl Tables ===
@@ -171,28 +194,13 @@ impl Tables {
     }
 }
 
-// === impl Plan ===
-
-impl Plan {
-    /// Returns whether a backup is part of this installation's history, and not of a copy's or of an abandoned one.
-    /// Backups of version 0.4 have no `owner`, and count as those of the oldest one.
-    pub fn has_in_history(&self, owner: Option<u64>, at: Timestamp) -> bool {
-        let owner = owner.or_else(|| self.ancestors.first().map(|oldest| oldest.owner)).unwrap_or(self.owner);
-        owner == self.owner
-            || self.ancestors.iter().any(|ancestor| ancestor.owner == owner && at <= ancestor.until)
-    }
-
-    /// Returns the plan of an installation that is rebuilt from this one's backups up to `until`.
-    #[must_use]
-    pub fn descendant(mut self, owner: u64, until: Timestamp) -> Self {
-        self.ancestors.push(Ancestor { owner: self.owner, until });
-        Self { owner, ..self }
-    }
-}
-
 // === impl Command ===
 
 impl Command {
+    pub const fn needs_witness(&self) -> bool {
+        matches!(self, Self::Extend { .. } | Self::Claim(_) | Self::Inherit(_) | Self::Compare { .. })
+    }
+
     pub const fn has_history(&self) -> bool {
         matches!(self, Self::PutPlan(plan) | Self::Rebuild(plan) if plan.is_drill || !plan.ancestors.is_empty())
     }

@@ -20,6 +20,7 @@ use crate::volume::target::Targets;
 use crate::{Accepted, volume as volumes};
 
 pub mod describe;
+pub mod histories;
 pub mod recovery;
 
 /// The most days, weeks or months of retention.

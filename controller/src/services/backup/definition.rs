@@ -2,7 +2,7 @@
 
 use berth_proto::backup::v1 as pb;
 
-use super::{restore, worker};
+use super::{restore, witness, worker};
 use crate::api::authorization::{Operations, declare};
 use crate::api::scope::request_scope;
 use crate::job;
@@ -19,6 +19,7 @@ pub(crate) static SERVICE: Definition = Definition {
     reconcilers: &[],
     jobs: &[
         job::start::<worker::Backups>,
+        job::start::<witness::Witness>,
         job::start::<restore::Recoveries>,
         job::start::<restore::Restores>,
     ],

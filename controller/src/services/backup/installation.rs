@@ -34,7 +34,7 @@ const AUDIT_FILE_BYTES: usize = 16 << 20;
 /// Records a backup. One that lacks a lost blob is recorded too, and says so.
 pub(super) async fn back_up(shared: &Arc<Shared>, latest: Option<String>) -> io::Result<Point> {
     let vault = Vault::open(shared, &Subject::Installation)?;
-    let parent = vault.prepare(Chunking::Content, latest.clone()).await?;
+    let parent = vault.prepare(shared, Chunking::Content, latest.clone()).await?;
     shared.parts.audit.flush().await;
     let (now, whole) = (shared.now(), shared.installation().await.map_err(io::Error::other)?);
     let state =
@@ -59,7 +59,7 @@ pub(super) async fn back_up(shared: &Arc<Shared>, latest: Option<String>) -> io:
     if saved.is_err() {
         vault.discard_unfinished().await;
     }
-    vault.record(Point { at_ms: now.unix_ms(), ..saved? }, latest).await
+    vault.record(shared, Point { at_ms: now.unix_ms(), ..saved? }, latest).await
 }
 
 fn file(path: String, content: Vec<u8>) -> Item {

@@ -9,8 +9,8 @@ use berth_backup::repository::{Key, Repository};
 use berth_proto::backup::v1 as pb;
 use berth_types::backup::{Command, Plan, SEAL_CONTEXT, Subject};
 
-use super::one_line;
 use super::vault::{self, Secrets, Vault};
+use super::{one_line, witness};
 use crate::api::handlers::Shared;
 use crate::store::backups::{Patience, Store};
 
@@ -28,7 +28,7 @@ pub(super) async fn set(
     let vault = Vault::open_with(shared, &Subject::Installation, Patience::Brief)?;
     let (secrets, passphrase) = (vault::unseal(shared, &vault.plan)?, &request.passphrase);
     // A drill or an abandoned copy must not lock the owner out.
-    vault.check_owner().await?;
+    witness::check(shared, &vault).await?;
     if request.next_token.is_empty() {
         let earlier = add(&vault.store, vault.key.clone(), passphrase.clone()).await?;
         let earlier = earlier.ok_or_else(|| io::Error::other("it has no repository for the installation"))?;

@@ -16,9 +16,11 @@ use berth_proto::peer::v1::StoreLogsRequest;
 use berth_state::backup::view;
 use berth_state::command::Envelope;
 use berth_state::state::Installation;
-use berth_types::backup::{Plan, SEAL_CONTEXT, Subject};
+use berth_types::backup::history::History;
+use berth_types::backup::register::{Register, Testimony};
+use berth_types::backup::{Command, Plan, SEAL_CONTEXT, Subject};
 use berth_types::core::time::Timestamp;
-use berth_validation::backup::recovery;
+use berth_validation::backup::{histories, recovery};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use serde::Deserialize;
@@ -27,7 +29,8 @@ use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
 use super::installation::{AUDIT, BLOBS, STATE};
-use super::vault::{self, Secrets};
+use super::vault::Secrets;
+use super::{witness, written};
 use crate::api::auth::SealingKey;
 use crate::store::backups::{Access, Patience, Store};
 use crate::store::blobs::Import;
@@ -54,12 +57,16 @@ struct Order {
     is_drill: bool,
     /// The time as of which everything is restored, if it is not the present.
     at_ms: Option<i64>,
+    /// The history that the operator has chosen.
+    history: Option<String>,
 }
 
 /// The backup that was read.
 struct Downloaded {
     key: Key,
     point: Point,
+    /// `None` if the store records none, as up to version 0.6.
+    history: Option<History>,
     /// Why a newer backup was not taken. Empty if there is none.
     damage: String,
 }
@@ -70,12 +77,14 @@ pub async fn fetch(input: impl Read, directory: &Path) -> io::Result<String> {
     let order: Order = serde_json::from_reader(input.take(ORDER_BYTES))
         .map_err(|_| io::Error::other("the input is not valid"))?;
     // A wrong URL or key should not take minutes to fail.
-    let owner =
-        vault::owner(&Store::new(&order.url, &order.access, Patience::Brief)?).await?.unwrap_or_default();
+    let testimony = witness::testimony(&Store::new(&order.url, &order.access, Patience::Brief)?)
+        .await?
+        .unwrap_or_default();
     let root = Store::new(&order.url, &order.access, Patience::Minutes)?;
     let now = Timestamp::from_unix_ms(Clock::system().unix_ms());
     let file_system = FileSystem::open(directory)?;
-    let Downloaded { key, point, damage } = download(&root, (&order, owner), directory, now).await?;
+    let Downloaded { key, point, history, damage } =
+        download(&root, (&order, testimony), directory, now).await?;
     let identity = ClusterIdentity::load(&directory.join(CONTROLLER_FILE)).map_err(io::Error::other)?;
     fs::remove_file(directory.join(CONTROLLER_FILE))?;
     if order.installation.is_some_and(|id| id != identity.cluster_id) {
@@ -105,9 +114,17 @@ pub async fn fetch(input: impl Read, directory: &Path) -> io::Result<String> {
         sealed: sealing_key.seal(SEAL_CONTEXT, &secrets, &entropy),
         enabled_at: (!order.is_drill).then_some(now),
         is_drill: order.is_drill,
-        ..former.descendant(entropy.u64(), until.max(Timestamp::from_unix_ms(point.at_ms)))
+        ..former
     };
-    for command in recovery::rebuild(&state, plan.clone()) {
+    let history = history.unwrap_or_else(|| {
+        // The saved state is older than its own backup, and than the last ones of the volumes.
+        let saved = state.backup_history();
+        let owner = point.owner.unwrap_or_else(|| saved.owner());
+        saved.including(owner)
+    });
+    let history = history.descendant(entropy.u64(), until.max(Timestamp::from_unix_ms(point.at_ms)));
+    let owner = history.owner();
+    for command in recovery::rebuild(&state, plan).into_iter().chain([Command::Inherit(history).into()]) {
         let applied =
             state.apply(state.revision() + 1, &Envelope { command, issued_at: now, traceparent: None });
         applied.reply.map_err(|rejection| io::Error::other(rejection.to_string()))?;
@@ -116,19 +133,25 @@ pub async fn fetch(input: impl Read, directory: &Path) -> io::Result<String> {
     fs::write(directory.join(STATE), [berth_process::backup::head(header, &state), state].concat())?;
     file_system.sync()?;
     if !order.is_drill {
-        vault::claim(&root, &identity.cluster_id, &plan).await?;
+        // The histories stay as they are until the new installation runs, so that an interrupted rebuild can be repeated.
+        let register = witness::register(&root).await?.unwrap_or_default();
+        witness::write(&root, &Register { cluster_id: identity.cluster_id.clone(), owner, ..register })
+            .await?;
     }
-    let fetched = serde_json::json!({ "keys": identity, "takenAtMs": point.at_ms, "lacks": point.lacks, "damage": damage });
+    let fetched = serde_json::json!({
+        "keys": identity, "takenAtMs": point.at_ms, "lacks": point.lacks, "damage": damage, "knowsHistories": true,
+    });
     Ok(fetched.to_string())
 }
 
 async fn download(
     root: &Store,
-    (order, owner): (&Order, String),
+    (order, testimony): (&Order, Testimony),
     directory: &Path,
     now: Timestamp,
 ) -> io::Result<Downloaded> {
     let (passphrase, at_ms) = (order.passphrase.clone(), order.at_ms);
+    let wanted = order.history.clone();
     let (audit, writer) = Disk::open_as(Kind::Audit, directory, u64::MAX >> 8).map_err(io::Error::other)?;
     let (done, directory, runtime) = (CancellationToken::new(), directory.to_owned(), Handle::current());
     let (store, guard) = (
@@ -144,13 +167,20 @@ async fn download(
         let first =
             points.first().map(|point| Timestamp::from_unix_ms(point.at_ms).to_message()).ok_or_else(none)?;
         points.retain(|point| at_ms.is_none_or(|at_ms| point.at_ms <= at_ms));
-        points.sort_by_key(|point| preference(point, &owner, now));
+        let backups = Vec::from_iter(points.iter().map(written));
+        let history = histories::choose_for_rebuild(&testimony, &backups, wanted.as_deref(), now);
+        let history = history.map_err(io::Error::other)?.cloned();
+        if let Some(history) = &history {
+            points.retain(|point| history.has(point.owner, Timestamp::from_unix_ms(point.at_ms)));
+        }
+        let owner = history.is_none().then_some(testimony.register.owner);
+        points.sort_by_key(|point| preference(point, owner, now));
         let mut damage = String::new();
         for point in points.into_iter().rev().take(ATTEMPTS) {
             match repository
                 .read(&point, &mut |path, content| place(path, content, (&directory, &audit), &runtime))
             {
-                Ok(()) => return Ok(Downloaded { key, point, damage }),
+                Ok(()) => return Ok(Downloaded { key, point, history, damage }),
                 Err(error) if !is_damage(&error) => return Err(error),
                 Err(error) if damage.is_empty() => {
                     let time = Timestamp::from_unix_ms(point.at_ms).to_message();
@@ -168,9 +198,10 @@ async fn download(
     tokio::join!(read, writer.run(done, Entropy::system())).0
 }
 
-/// Orders backups from the last choice to the first. A copy that has lost the store to `owner` may have written newer ones.
-fn preference(point: &Point, owner: &str, now: Timestamp) -> (bool, bool, i64) {
-    (point.at_ms <= now.plus(CLOCK_SKEW).unix_ms(), vault::is_written_by(point, owner), point.at_ms)
+/// Orders backups from the last choice to the first. In a store that records no history, a copy that has lost the store to
+/// `owner` may have written newer ones.
+fn preference(point: &Point, owner: Option<u64>, now: Timestamp) -> (bool, bool, i64) {
+    (point.at_ms <= now.plus(CLOCK_SKEW).unix_ms(), owner.is_some() && point.owner == owner, point.at_ms)
 }
 
 fn place(

@@ -239,7 +239,7 @@ async fn record_again(job: &operation::Job, entry: &view::Entry<'_>, now: Timest
     restored.together.retain(|name| job.volumes.iter().any(|volume| volume.name == *name));
     let summary = protocol::Summary { method: protocol::Method::Stopped, added_bytes: 0, ..restored.summary };
     let again = Point { at_ms: now.unix_ms(), summary, together: restored.together, ..Point::default() };
-    let point = Some(point(&vault.record(again, id).await?));
+    let point = Some(point(&vault.record(&job.shared, again, id).await?));
     let (subject, url, served) = (entry.subject.clone(), vault.plan.url, entry.status.backup.served);
     let report = Command::Report { subject, work: Work::Backup, url, served, point, error: String::new() };
     job.shared.commit(report.into()).await.map(drop).map_err(io::Error::other)

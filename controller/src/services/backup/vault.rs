@@ -2,20 +2,20 @@
 
 use std::io;
 
-use berth_backup::protocol::Request;
 use berth_backup::repository::{Chunking, Key, Point, Repository};
 use berth_proto::backup::v1 as pb;
 use berth_state::backup::view;
 use berth_state::state::Installation;
+use berth_types::backup::history::{self, History};
+use berth_types::backup::register::Register;
 use berth_types::backup::{Plan, SEAL_CONTEXT, Subject};
 use berth_types::core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::witness;
 use crate::api::handlers::Shared;
 use crate::store::backups::{Access, Patience, Store};
 
-/// The file that names the one installation that may write to the store.
-const OWNER: &str = "owner";
 pub(super) const PASSPHRASE_LENGTH: std::ops::RangeInclusive<usize> = 12..=1_024;
 const CA_BYTES: usize = 64 << 10;
 
@@ -34,16 +34,17 @@ pub(super) struct Vault {
     pub(super) key: Key,
     pub(super) root: Store,
     passphrase: String,
-    cluster_id: String,
+    history: History,
 }
 
-/// Checks the store and the passphrase, claims the store, and returns the plan with its secrets.
+/// Checks the store and the passphrase, claims the store, and returns the plan with its secrets. If it has taken the store
+/// from another copy of the installation, it also returns the number of that claim.
 pub(super) async fn set_up(
     shared: &Shared,
     whole: &Installation,
     plan: Plan,
     request: &pb::EnableBackupsRequest,
-) -> io::Result<Plan> {
+) -> io::Result<(Plan, Option<u64>)> {
     let given = request.store.clone().unwrap_or_default();
     let before = whole.backup_plan().and_then(|plan| unseal(shared, plan).ok());
     let (old, old_passphrase) = before.map(|it| (it.access, Some(it.passphrase))).unwrap_or_default();
@@ -58,20 +59,7 @@ pub(super) async fn set_up(
     }
     let passphrase = given.passphrase.or(old_passphrase).unwrap_or_default();
     let root = Store::new(&plan.url, &access, Patience::Brief)?;
-    match owner(&root).await? {
-        Some(owner) if !owner.starts_with(whole.cluster_id()) => {
-            return Err(io::Error::other(
-                "it holds the backups of another installation; choose another URL, or run `berth install --restore`",
-            ));
-        }
-        Some(owner) if owner != owner_text(whole.cluster_id(), plan.owner) && !request.take_over => {
-            return Err(io::Error::other(
-                "another copy of this installation owns it; choose another URL, or add `--take-over`, after which the \
-                 backups of that copy fail",
-            ));
-        }
-        _ => {}
-    }
+    check_claim(shared, &root, &plan, request.take_over).await?;
     let secret = passphrase.clone();
     let store = root.below(&view::repository(whole, &Subject::Installation));
     let key = store.blocking(move |server| match Key::unlock(server, &secret)? {
@@ -80,17 +68,44 @@ pub(super) async fn set_up(
         None => Err(io::Error::other("a new passphrase must have 12 to 1,024 characters")),
     });
     let secrets = serde_json::to_string(&Secrets { access, passphrase, key: key.await? })?;
-    claim(&root, whole.cluster_id(), &plan).await?;
-    Ok(Plan {
-        sealed: shared.authenticator.sealing_key().seal(SEAL_CONTEXT, &secrets, &shared.parts.entropy),
-        ..plan
-    })
+    // Deriving the key takes seconds, in which the store's file may have changed.
+    let (register, claim) = check_claim(shared, &root, &plan, request.take_over).await?;
+    witness::write(&root, &register).await?;
+    let sealed = shared.authenticator.sealing_key().seal(SEAL_CONTEXT, &secrets, &shared.parts.entropy);
+    Ok((Plan { sealed, ..plan }, claim))
 }
 
-pub(super) async fn claim(root: &Store, cluster_id: &str, plan: &Plan) -> io::Result<()> {
-    root.call(Request::Write(OWNER.to_owned()), vec![owner_text(cluster_id, plan.owner).into()])
-        .await
-        .map(drop)
+/// Returns the file that claims the store, and the claim's number if the history must get a new one.
+async fn check_claim(
+    shared: &Shared,
+    root: &Store,
+    plan: &Plan,
+    takes_over: bool,
+) -> io::Result<(Register, Option<u64>)> {
+    let found = witness::register(root).await?;
+    let whole = shared.installation().await.map_err(io::Error::other)?;
+    let own = if whole.backup_plan().is_some() { whole.backup_history() } else { History::of(plan) };
+    let plain =
+        Register { cluster_id: whole.cluster_id().to_owned(), owner: own.owner(), ..Register::default() };
+    let (address, now) = (shared.parts.consensus.address(), shared.now());
+    match found {
+        None => Ok((plain, None)),
+        Some(register) if register.cluster_id != plain.cluster_id => Err(io::Error::other(
+            "it holds the backups of another installation; choose another URL, or run `berth install --restore`",
+        )),
+        Some(register) if register.admits(&own) => Ok((register, None)),
+        Some(_) if !takes_over => Err(io::Error::other(
+            "another copy of this installation owns it, or this one was rolled back; choose another URL, or add \
+             `--take-over`, after which the backups of that copy fail",
+        )),
+        Some(register) if whole.level() < history::LEVEL => {
+            Ok((Register { owner: own.owner(), ..register }, None))
+        }
+        Some(register) => {
+            let claim = shared.parts.entropy.u64();
+            Ok((register.taken_over(&own, claim, address, now), Some(claim)))
+        }
+    }
 }
 
 // === impl Vault ===
@@ -107,37 +122,17 @@ impl Vault {
             (unseal(shared, &plan)?, view::repository(&whole, subject));
         let key = if *subject == Subject::Installation { key } else { key.derive(&path) };
         let root = Store::new(&plan.url, &access, patience)?;
-        Ok(Self {
-            store: root.below(&path),
-            plan,
-            key,
-            root,
-            passphrase,
-            cluster_id: whole.cluster_id().to_owned(),
-        })
-    }
-
-    /// Fails unless this installation may write to the store.
-    pub(super) async fn check_owner(&self) -> io::Result<()> {
-        let url = &self.plan.url;
-        Err(io::Error::other(match owner(&self.root).await? {
-            Some(owner) if owner == owner_text(&self.cluster_id, self.plan.owner) => return Ok(()),
-            Some(_) => format!(
-                "a restored copy of this installation has taken over {url}; `berth backup enable --take-over` takes it back"
-            ),
-            None => format!(
-                "{url} has no file `{OWNER}`: it was emptied, or is not mounted on every controller's host"
-            ),
-        }))
+        Ok(Self { store: root.below(&path), plan, key, root, passphrase, history: whole.backup_history() })
     }
 
     /// Makes the repository ready for a backup, and returns the tree of the backup `latest` if it still exists.
     pub(super) async fn prepare(
         &self,
+        shared: &Shared,
         chunking: Chunking,
         latest: Option<String>,
     ) -> io::Result<Option<String>> {
-        self.check_owner().await?;
+        witness::check(shared, self).await?;
         let (key, passphrase) = (self.key.clone(), self.passphrase.clone());
         let prepared = self.store.blocking(move |server| {
             let repository = Repository::create(server, &key, &passphrase, chunking)?;
@@ -158,14 +153,20 @@ impl Vault {
     }
 
     /// Makes stored data a backup that descends from the backup `parent`.
-    pub(super) async fn record(&self, point: Point, parent: Option<String>) -> io::Result<Point> {
-        self.check_owner().await?;
-        let point = Point { owner: Some(self.plan.owner), parent: parent.unwrap_or_default(), ..point };
+    pub(super) async fn record(
+        &self,
+        shared: &Shared,
+        point: Point,
+        parent: Option<String>,
+    ) -> io::Result<Point> {
+        let owner = Box::pin(witness::enter(shared, self, Timestamp::from_unix_ms(point.at_ms))).await?;
+        let point = Point { owner: Some(owner), parent: parent.unwrap_or_default(), ..point };
         self.with(|repository| repository.record(point)).await
     }
 
+    /// Backups that were recorded after the vault was opened do not count.
     pub(super) fn has_in_history(&self, point: &Point) -> bool {
-        self.plan.has_in_history(point.owner, Timestamp::from_unix_ms(point.at_ms))
+        self.history.has(point.owner, Timestamp::from_unix_ms(point.at_ms))
     }
 
     /// Returns all backups, also those that are not part of this installation's history.
@@ -196,18 +197,4 @@ pub(super) fn unseal(shared: &Shared, plan: &Plan) -> io::Result<Secrets> {
     secrets.ok_or_else(|| {
         io::Error::other("its passphrase cannot be decrypted; run `berth backup enable` again")
     })
-}
-
-pub(super) async fn owner(root: &Store) -> io::Result<Option<String>> {
-    let found = root.call(Request::Read(OWNER.to_owned(), None), Vec::new()).await?;
-    Ok(found.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
-}
-
-/// Returns whether `owner`, which the store's file has, names the installation that wrote a backup.
-pub(super) fn is_written_by(point: &Point, owner: &str) -> bool {
-    point.owner.is_some_and(|number| owner.ends_with(&owner_text("", number)))
-}
-
-fn owner_text(cluster_id: &str, owner: u64) -> String {
-    format!("{cluster_id} {owner:016x}\n")
 }

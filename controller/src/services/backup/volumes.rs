@@ -54,7 +54,7 @@ async fn save_and_record(shared: &Arc<Shared>, members: &[Member]) -> Result<Vec
     }
     let mut recorded = Vec::new();
     for (member, point) in members.iter().zip(saved) {
-        recorded.push(member.vault.record(point, member.latest.clone()).await?);
+        recorded.push(member.vault.record(shared, point, member.latest.clone()).await?);
     }
     Ok(recorded)
 }
@@ -63,7 +63,7 @@ async fn copy_files(shared: &Arc<Shared>, members: &[&Member]) -> Result<Vec<Poi
     let Some((first, others)) = members.split_first() else { return Ok(Vec::new()) };
     let mut relays = Vec::new();
     for member in members {
-        let parent = member.vault.prepare(Chunking::Fixed, member.latest.clone()).await?;
+        let parent = member.vault.prepare(shared, Chunking::Fixed, member.latest.clone()).await?;
         relays.push(member.start(shared, &Job::Files { parent })?);
     }
     try_join_all(relays.iter_mut().map(|relay| expect(relay, Request::Pause))).await?;
@@ -136,7 +136,7 @@ impl Member {
     }
 
     async fn save_dump(&self, shared: &Arc<Shared>, command: &agent::OpenConduit) -> Result<Point, Failure> {
-        self.vault.prepare(Chunking::Content, None).await?;
+        self.vault.prepare(shared, Chunking::Content, None).await?;
         let (mut relay, at_ms) = (self.start(shared, &Job::Dump)?, shared.now().unix_ms());
         let subject = (berth_types::backup::DUMP_COMMAND.to_owned(), DUMP_TIMEOUT);
         let mut output =

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::vault::Vault;
 use super::volumes::{self, Member};
-use super::{installation, one_line, point};
+use super::{installation, one_line, point, witness};
 use crate::api::handlers::Shared;
 use crate::api::keyed_lock::KeyedLock;
 use crate::job::{self, Job, Outcome, Settings, Worker};
@@ -210,19 +210,27 @@ impl Backups {
         if status.verify.failures > 0 || now.since(self.proposer.expiry_time()) > CLOCK_LAG {
             return Ok(());
         }
-        let plan = vault.plan.clone();
+        let plan = &vault.plan;
         let retention =
             Retention { daily: plan.keep_daily, weekly: plan.keep_weekly, monthly: plan.keep_monthly };
         let is_due = pruned_at.is_none_or(|at| at.elapsed() >= PRUNE_INTERVAL);
+        let testimony = witness::testimony(&vault.root).await?.unwrap_or_default();
+        let history = self.shared.parts.consensus.view().backup_history();
+        if !testimony.register.admits(&history) {
+            return Ok(());
+        }
         let expired = vault.with(move |it| {
             if !is_due && !it.has_many_index_files()? {
                 return Ok(false);
             }
             let verified = status.verified.as_ref().map_or("", |(_, id)| id);
             let lifetime_ms = created_at.unix_ms()..=now.unix_ms();
-            // The backups of another history may be the last copy of their data.
             let mut points = it.points()?;
-            points.retain(|point| plan.has_in_history(point.owner, Timestamp::from_unix_ms(point.at_ms)));
+            // The backups of another history may be the last copy of their data, also those that both share.
+            points.retain(|point| {
+                let at = Timestamp::from_unix_ms(point.at_ms);
+                history.has(point.owner, at) && !testimony.is_in_open_rival(point.owner, at, now)
+            });
             it.forget(&repository::expired(&points, retention, verified, lifetime_ms)?)?;
             it.prune().map(|()| true)
         });
@@ -237,10 +245,10 @@ impl Backups {
         let (vault, lock) = (Vault::open(&self.shared, subject)?, self.lock(subject));
         if status.repairs {
             let _alone = job::without_timeout(lock.write()).await;
-            vault.check_owner().await?;
+            witness::check(&self.shared, &vault).await?;
             vault.with(|repository| repository.repair()).await?;
             // This replaces a key file that was set aside.
-            vault.prepare(Chunking::Fixed, None).await?;
+            vault.prepare(&self.shared, Chunking::Fixed, None).await?;
         }
         let _shared = job::without_timeout(lock.read()).await;
         let mut points = vault.points().await?;

@@ -53,8 +53,15 @@ const PLANNERS: [&str; 22] = [
 
 /// The jobs that have work only with backups, single sign-on or ingress. Those need a real store and real threads, an
 /// identity provider or a child process, so no fault is planted in them here.
-const NOT_SIMULATED: [&str; 6] =
-    ["backup", "ingress-program", "login-key", "login-refresh", "volume-recovery", "volume-restore"];
+const NOT_SIMULATED: [&str; 7] = [
+    "backup",
+    "backup-witness",
+    "ingress-program",
+    "login-key",
+    "login-refresh",
+    "volume-recovery",
+    "volume-restore",
+];
 
 /// The longest timeout among the tested jobs. It belongs to the machine jobs, and is the sum of the timeouts of all
 /// calls to a driver.

@@ -43,6 +43,9 @@ pub(super) struct RestoreOptions {
     /// Restore the last backups up to this time, such as 2026-03-01T12:00:00Z, or this long ago, such as 2h
     #[arg(long, requires = "restore", value_name = "TIME")]
     at: Option<String>,
+    /// The history to restore, if a copy or a rollback has left several; the command lists them
+    #[arg(long, requires = "restore", value_name = "ID")]
+    history: Option<String>,
     #[command(flatten)]
     store: StoreOptions,
 }
@@ -51,6 +54,7 @@ pub(super) struct Restore {
     store: Store,
     is_drill: bool,
     at_ms: Option<i64>,
+    history: Option<String>,
 }
 
 /// What `berth-controller fetch-backup` prints.
@@ -62,6 +66,9 @@ struct Fetched {
     lacks: String,
     /// Absent if the controller is older than 0.5.0, and so has ignored `--at`.
     damage: Option<String>,
+    /// False if the controller is older than 0.7.0, and so has ignored `--history`.
+    #[serde(default)]
+    knows_histories: bool,
 }
 
 /// Checks that the restore replaces nothing, and forgets the former hosts unless it continues an earlier run.
@@ -167,7 +174,12 @@ impl RestoreOptions {
             }
             Some(_) => {
                 let at = self.at.as_deref().map(|text| instant(text, now_unix_ms)).transpose()?;
-                Ok(Some(Restore { store, is_drill: self.drill, at_ms: at.as_ref().map(unix_ms) }))
+                Ok(Some(Restore {
+                    store,
+                    is_drill: self.drill,
+                    at_ms: at.as_ref().map(unix_ms),
+                    history: self.history.clone(),
+                }))
             }
         }
     }
@@ -206,10 +218,14 @@ impl Restore {
             "installation": keys.installation,
             "isDrill": self.is_drill,
             "atMs": self.at_ms,
+            "history": self.history,
         });
         let printed = host.fetch_backup(order.to_string().as_bytes()).await?;
         let fetched: Fetched = serde_json::from_str(printed.lines().last().unwrap_or_default())
             .map_err(|_| Failure::rejected(format!("{} did not return the keys", host.destination())))?;
+        if self.history.is_some() && !fetched.knows_histories {
+            return Err(Failure::rejected("--history needs a package of version 0.7.0 or later"));
+        }
         match fetched.damage {
             None if self.at_ms.is_some() => {
                 return Err(Failure::rejected("--at needs a package of version 0.5.0 or later"));

@@ -452,3 +452,4 @@ fn requests_that_would_put_data_at_risk_are_rejected() {
 }
 
 mod backups;
+mod histories;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use berth_types::backup::history::History;
 use berth_types::backup::{Command, Plan, Point, Status, Subject, Work};
 use berth_types::events::inbox::{EventPayload, Kind};
 use serde_json::json;
@@ -67,12 +68,37 @@ pub(crate) fn apply(context: &mut Whole<'_>, command: &Command) -> Reply {
             announce(context, subject, name, &format!("The recovery of {subject} {verb}. {message}"));
         }
         Command::Forget(subject) => drop(context.state.backups.statuses.remove(subject)),
+        Command::Extend { owner, until } => {
+            let history = context.state.backup_history().extended(*owner, Some(*until));
+            context.state.backups.history = Some(Arc::new(history));
+        }
+        Command::Claim(owner) => {
+            let history = context.state.backup_history().claimed_by(*owner);
+            begin_history(context, history);
+        }
+        Command::Inherit(history) => begin_history(context, history.clone()),
+        Command::Compare { url, claim, split } => {
+            let is_other_store = context.state.backup_plan().is_some_and(|plan| plan.url != *url);
+            if is_other_store || context.state.backup_history().claim() != *claim {
+                return UNCHANGED;
+            }
+            context.state.backups.split.clone_from(split);
+        }
     }
     APPLIED
 }
 
+fn begin_history(context: &mut Whole<'_>, history: History) {
+    context.state.backups.history = Some(Arc::new(history));
+    context.state.backups.split = None;
+}
+
 fn put_plan(context: &mut Whole<'_>, plan: &Plan, is_other_store: bool) {
     context.state.backups.plan = Some(Arc::new(plan.clone()));
+    // Only a store that is in use is compared.
+    if is_other_store || plan.enabled_at.is_none() {
+        context.state.backups.split = None;
+    }
     for subject in context.state.backups.statuses.clone().keys() {
         let status = status(context, subject);
         if is_other_store {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_types::backup::history::History;
 use berth_types::backup::{Plan, Status, Subject, Work};
 use berth_types::core::backoff::exponential;
 use berth_types::core::time::Timestamp;
@@ -33,6 +34,12 @@ impl Installation {
     /// Returns the settings of backups, also while they are disabled.
     pub fn backup_plan(&self) -> Option<&Plan> {
         self.backups.plan.as_deref()
+    }
+
+    /// Returns the backups that the data descends from. It is empty if backups have never been enabled.
+    pub fn backup_history(&self) -> History {
+        let stored = self.backups.history.as_deref().cloned();
+        stored.or_else(|| self.backup_plan().map(History::of)).unwrap_or_default()
     }
 
     /// Returns whether this is a rehearsal of a rebuild. It must leave alone what the original may still use.

@@ -53,8 +53,10 @@ kinds! {
         "start the machine, or run `systemctl restart berth-agent` on HOST. If the machine is gone, run `berth uninstall --lost HOST`";
     HostImpaired: "host-impaired", "hosts", 2 * MINUTE,
         "correct the cause, and run `berth doctor HOST` to check the host";
+    PortClosed: "port-closed", "hosts", 5 * MINUTE,
+        "allow TCP port NUMBER in the firewalls of the host and the provider. If it is closed or limited on purpose, run COMMANDS";
     HostCopied: "host-copied", "hosts", 0,
-        "turn the copy off, or run `berth install DESTINATION --new-host NAME` to make it a new host";
+        "turn the copy off, or run `berth install DESTINATION --new-host NAME` to make it a new host. To replace the original without losing writes, see \"Resize or move a machine\" in docs/operate/hosts.md";
     HostAddressChanged: "host-address-changed", "hosts", 0,
         "run `berth install DESTINATION`, which updates your profile and the hosts' firewalls. This notice ends after an hour";
     HostRolledBack: "host-rolled-back", "hosts", 0,
@@ -81,6 +83,12 @@ kinds! {
         "deploy a corrected version, or run `berth compose -p PROJECT rollback`";
     ReleaseStuck: "release-stuck", "services", 0,
         "correct what it waits for, or run `berth compose -p PROJECT cancel`";
+    ImageUnavailable: "image-unavailable", "services", 30,
+        "run `berth image copy IMAGE`, which copies it from a host into Berth's registry, or push it again";
+    RegistryUnavailable: "registry-unavailable", "services", 30,
+        "run `berth image login REGISTRY` with a valid token, or run `berth image copy IMAGE`";
+    SecretUnavailable: "secret-unavailable", "services", MINUTE,
+        "restore it, or let the service's execution role read it again";
     ReplicasShareHost: "replicas-share-host", "services", HOUR,
         "run `berth service rebalance SERVICE`, which moves a task or says why it cannot";
     PriorityAboveCeiling: "priority-above-ceiling", "services", HOUR,
@@ -105,6 +113,8 @@ kinds! {
         "run `berth upgrade`, or give the controllers --time-zones /usr/share/zoneinfo";
     Backup: "backup", "backups", 5 * MINUTE,
         "correct the cause, and run `berth backup run`";
+    BackupHistory: "backup-history", "backups", 0,
+        "if this installation is a copy, turn it off. Otherwise run `berth backup enable --take-over`, which keeps the backups of both histories. A restore then asks which one you mean";
     ImageUnsaved: "image-unsaved", "backups", DAY,
         "run `berth image push IMAGE` where Docker has the image, and deploy the name that it prints";
     Ingress: "ingress", "ingress", 10 * MINUTE,

@@ -1,9 +1,10 @@
-//! The conditions of hosts that were copied, rolled back or given another address.
+//! The conditions of hosts and installations that were copied, rolled back or given another address.
 
 use std::time::Duration;
 
-use berth_state::backup::view::Entry;
+use berth_state::backup::view::{self, Entry};
 use berth_state::state::State;
+use berth_types::backup::history::Split;
 use berth_types::condition::{Kind, Resource};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
@@ -14,6 +15,9 @@ use super::{Judge, id};
 
 /// How long a change is listed that Berth has dealt with by itself.
 const NEWS: Duration = Duration::from_hours(1);
+
+/// The number of volumes that a condition names.
+const VOLUMES_NAMED: usize = 3;
 
 /// The command with which a refused machine asks again. It is refused again if the other one still runs.
 const TAKE_OVER: &str = "run `berth host take-over` on the machine at ADDRESS";
@@ -77,12 +81,61 @@ impl Judge<'_> {
         if copy.has_replaced_disk {
             condition.cured_by(&format!("to return to the original's data, turn {own} off, and {TAKE_OVER}. Otherwise turn the original off"));
         } else if !host.connected {
-            condition.cured_by(&format!("start the original. If it is gone for good, {TAKE_OVER}"));
+            condition.cured_by(&format!(
+                "start the original. If it is gone for good, {TAKE_OVER}, which loses the writes since the snapshot that no backup has"
+            ));
         }
         condition
             .with("DESTINATION", &format!("root@{address}"))
             .with("ADDRESS", &address)
             .with("NAME", &format!("host-{}", address.replace('.', "-")));
+    }
+
+    /// Reports what the backup store says about other copies of the installation.
+    pub(super) fn histories(&mut self) {
+        let whole = self.whole;
+        let (address, written_at) = match &whole.backups.split {
+            None => return,
+            Some(Split::Refused { address, written_at }) => (address, written_at),
+            Some(Split::Contested { address }) => {
+                let cause = format!(
+                    "another copy of this installation, with a controller at {address}, runs and is refused by the backup store"
+                );
+                self.warn(Kind::BackupHistory, whole, "copy", Resource::Backups, &cause)
+                    .cured_by("turn that copy off. If it is the one to keep, turn this one off, and follow the cure that it shows");
+                return;
+            }
+        };
+        let leader = self.observed.controllers.iter().find(|controller| controller.leader);
+        let mut cause = "this installation".to_owned();
+        cause.extend(leader.map(|leader| format!(" at {}", leader.address)));
+        cause += " is a copy or was rolled back: the backup store has a history that it does not know";
+        cause.extend(written_at.map(|at| format!(", with a backup from {}", to_the_second(at))));
+        cause.extend((!address.is_empty()).then(|| format!(", written by {address}")));
+        cause += &format!(". It makes no backups of {}", self.unsaved());
+        for condition in &mut self.found.conditions {
+            if condition.kind == Kind::Backup {
+                condition.covered_by(Some(id(Kind::BackupHistory, whole, "")));
+            }
+        }
+        self.warn(Kind::BackupHistory, whole, "", Resource::Backups, &cause).fails_if(true);
+    }
+
+    /// Names what would be backed up, as far as the caller may see it.
+    fn unsaved(&self) -> String {
+        let saved = view::entries(self.whole).filter(|entry| entry.has_data() && !entry.has_opted_out());
+        let visible = saved.filter_map(|entry| entry.volume).filter(|(region, volume)| {
+            (self.may_see)(region, &Resource::Volume(volume.cluster.clone(), volume.name.clone()))
+        });
+        let mut names =
+            Vec::from_iter(visible.map(|(region, volume)| {
+                self.qualified(region, &format!("{}/{}", volume.cluster, volume.name))
+            }));
+        let further = names.len().saturating_sub(VOLUMES_NAMED);
+        names.truncate(VOLUMES_NAMED);
+        names.insert(0, "its state".to_owned());
+        names.extend((further > 0).then(|| format!("and {further} more volumes")));
+        names.join(", ")
     }
 
     pub(super) fn rollbacks(&mut self, region: &State) {

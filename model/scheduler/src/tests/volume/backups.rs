@@ -247,7 +247,7 @@ fn volumes_that_were_saved_together_are_restored_together_unless_one_is_gone() {
 #[test]
 fn a_history_ends_where_its_installation_was_rebuilt() {
     let cluster = Cluster::backed_up(json!({}), false);
-    let (first, at) = (cluster.machine.state.backup_plan().unwrap().clone(), Timestamp::from_unix_ms);
+    let (first, at) = (cluster.machine.state.backup_history(), Timestamp::from_unix_ms);
     let third = first.clone().descendant(2, at(10)).descendant(3, at(20));
     for (owner, at_ms, in_first, in_third) in [
         (None, 10, true, true),
@@ -259,7 +259,7 @@ fn a_history_ends_where_its_installation_was_rebuilt() {
         (Some(3), 99, false, true),
         (Some(4), 5, false, false),
     ] {
-        let found = [&first, &third].map(|plan| plan.has_in_history(owner, at(at_ms)));
+        let found = [&first, &third].map(|history| history.has(owner, at(at_ms)));
         assert_eq!(found, [in_first, in_third], "{owner:?} {at_ms}");
     }
 }
@@ -267,7 +267,8 @@ fn a_history_ends_where_its_installation_was_rebuilt() {
 #[test]
 fn a_drill_stays_one_until_it_takes_over() {
     let mut cluster = Cluster::backed_up(json!({}), false);
-    let plan = cluster.machine.state.backup_plan().unwrap().clone().descendant(2, cluster.machine.now);
+    let ancestors = vec![backup::Ancestor { owner: 1, until: cluster.machine.now }];
+    let plan = backup::Plan { owner: 2, ancestors, ..cluster.machine.state.backup_plan().unwrap().clone() };
     cluster.machine.must_apply(
         backup::Command::Rebuild(backup::Plan { is_drill: true, enabled_at: None, ..plan }).into(),
     );
