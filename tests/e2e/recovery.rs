@@ -4,6 +4,7 @@ use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Result, ensure};
+use berth_tests::harness::command::run;
 use berth_tests::harness::engine::Container;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::wait::until;
@@ -86,6 +87,46 @@ async fn a_corrupt_raft_log_is_quarantined_and_replicated_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_controller_that_is_moved_by_its_snapshot_leaves_no_stale_voter() {
+    let mut fleet = Fleet::builder().spare_controllers(2).agents(0).start().await;
+    fleet.allow("quarantined this controller's data");
+    fleet.allow("this controller does not join the cluster");
+    let copy = |fleet: &Fleet, from, to| {
+        run(&format!("cp -aT {} {}", fleet.data_dir(from).display(), fleet.data_dir(to).display())).unwrap()
+    };
+    let original = Member::Controller((fleet.leader().await + 1) % 3);
+    let older = Member::Controller(3);
+    let resized = Member::Controller(4);
+
+    // An older snapshot takes over while the leader still counts the original as reachable.
+    fleet.signal(original, "STOP");
+    copy(&fleet, original, older);
+    fleet.signal(original, "CONT");
+    for name in ["/one", "/two", "/three"] {
+        fleet.berth(&["parameter", "put", name, "value"]).await.unwrap();
+    }
+    fleet.kill(original);
+    fleet.start(older).await;
+    until("it has replaced the original", SOON, async || ensure_one_of_three(&fleet, 3).await).await;
+
+    fleet.stop(older).await;
+    copy(&fleet, older, resized);
+    fleet.start(resized).await;
+    until("it has moved", SOON, async || ensure_one_of_three(&fleet, 4).await).await;
+    let place = fleet.namespaces(older).unwrap();
+    fleet.daemon_mut(older).spawn_with(&place, &[]).unwrap();
+    until("the machine that was left behind is refused", SOON, async || {
+        ensure!(fleet.data_dir(older).join(berth_process::boot::COPY_MARKER).exists());
+        Ok(())
+    })
+    .await;
+    fleet.kill(older);
+    until("three controllers vote", SOON, async || ensure_one_of_three(&fleet, 4).await).await;
+    fleet.allow_disturbance();
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_older_than_the_tasks_is_restored_twice_without_a_failed_request() {
     if !require_hosts() {
         return;
@@ -137,6 +178,12 @@ async fn assert_containers_unchanged(fleet: &Fleet, before: &[Container]) {
         .await;
     let after = fleet.all_containers().expect("Docker lists the containers");
     assert!(before.iter().all(|container| after.contains(container)), "no container was touched");
+}
+
+async fn ensure_one_of_three(fleet: &Fleet, controller: usize) -> Result<()> {
+    let listed = fleet.berth(&["controller", "list", "--output", "json"]).await?;
+    ensure!(listed.contains(fleet.controller_address(controller)), "{listed}");
+    ensure_voters(fleet, 3).await
 }
 
 pub(super) async fn ensure_voters(fleet: &Fleet, count: usize) -> Result<()> {

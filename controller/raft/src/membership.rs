@@ -166,6 +166,11 @@ impl Consensus {
         if level < self.view().level() {
             return Err(MembershipError::TooOld);
         }
+        if self.still_runs(former_id, id, address) {
+            return Err(MembershipError::Rejected(format!(
+                "its data is a copy of that of controller {former_id}, which still runs"
+            )));
+        }
         let place = BasicNode::new(address);
         let known = self.membership().get_node(&id).map(|known| known.addr.clone());
         match known {
@@ -184,7 +189,7 @@ impl Consensus {
             let mut voters: BTreeSet<ControllerId> = self.membership().voter_ids().collect();
             let mut previous = self.previous_ids_at(id, address);
             // A snapshot that is restored as a new machine has both older data and another address.
-            previous.extend(Some(former_id).filter(|it| *it != self.id() && !self.is_reachable(*it)));
+            previous.extend(Some(former_id).filter(|former| *former != self.id()));
             let replaced: Vec<_> = previous.into_iter().filter(|one| voters.remove(one)).collect();
             voters.insert(id);
             // Add the new voter and remove the one it replaces in a single change, so that the dead controller never
@@ -197,6 +202,14 @@ impl Consensus {
             }
         }
         Ok(self.members())
+    }
+
+    /// Returns whether `id` must wait to replace `former`, whose data it had. Adding it beside that one would leave a dead
+    /// voter when the original machine is turned off.
+    fn still_runs(&self, former: ControllerId, id: ControllerId, address: &str) -> bool {
+        let is_elsewhere = self.membership().get_node(&former).is_some_and(|place| place.addr != address);
+        let responds = former == self.id() || self.is_reachable(former);
+        former != id && !self.is_voter(id) && is_elsewhere && responds
     }
 
     /// Returns whether a member other than `id` responds at `address`, as it does if `id` runs on a copy of its machine.

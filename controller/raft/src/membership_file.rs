@@ -28,6 +28,9 @@ pub(super) struct MembershipFile {
     pub(super) generation: u64,
     /// The last known ids and addresses of all controllers, including this one.
     pub(super) controllers: Vec<ControllerAddress>,
+    /// The id that this controller had before its data was quarantined. It replaces that member even after a restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) former_id: Option<u64>,
 }
 
 /// The id and address of one controller.
@@ -132,6 +135,7 @@ mod tests {
             cluster_id: "c".to_owned(),
             generation: 2,
             controllers: vec![place(1), place(2)],
+            former_id: Some(3),
         };
         standing.write(dir.path()).unwrap();
         assert_eq!(MembershipFile::read(dir.path()), standing);

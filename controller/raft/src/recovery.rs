@@ -268,6 +268,7 @@ async fn build_data_dir(
         cluster_id: setup.cluster.cluster_id.clone(),
         generation,
         controllers: vec![ControllerAddress { id: id.to_string(), address: setup.address.clone() }],
+        former_id: None,
     };
     let note = format!("{flag} at revision {revision}\n");
     standing

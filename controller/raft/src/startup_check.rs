@@ -150,8 +150,10 @@ pub(super) async fn open(dir: &Path, setup: &Setup, peers: &Peers) -> Result<Che
     };
     Box::pin(copy::run(dir, (id.into(), &membership_file), setup, peers)).await?;
     let (verdict, heard) = wait_for_verdict(&own, peers, &request, &others, setup).await?;
+    let is_outdated = matches!(verdict, Verdict::Quarantine(_));
+    Box::pin(copy::run_again(dir, (id.into(), &membership_file), &heard, is_outdated, setup, peers)).await?;
     let joining =
-        || Joining { addresses: heard.iter().map(|one| one.address.clone()).collect(), former_id: id };
+        |former_id| Joining { addresses: heard.iter().map(|one| one.address.clone()).collect(), former_id };
     let generation = heard.iter().map(|one| one.response.generation).max().unwrap_or_default();
     let known = |membership_file: MembershipFile| MembershipFile {
         cluster_id: setup.cluster.cluster_id.clone(),
@@ -167,16 +169,21 @@ pub(super) async fn open(dir: &Path, setup: &Setup, peers: &Peers) -> Result<Che
                 kept = %kept.display(),
                 "quarantined this controller's data; rejoining the cluster"
             );
-            let membership_file = known(MembershipFile { generation, ..MembershipFile::default() });
+            let membership_file =
+                known(MembershipFile { generation, former_id: Some(id), ..MembershipFile::default() });
+            if let Err(error) = membership_file.write(dir) {
+                warn!(%error, "cannot save the membership file");
+            }
             Ok(CheckedDataDir {
                 stores: stores(dir, &setup.entropy).await?,
                 membership_file,
-                joining: Some(joining()),
+                joining: Some(joining(id)),
             })
         }
         Verdict::Join => {
             let membership_file = known(MembershipFile { generation, ..membership_file });
-            Ok(CheckedDataDir { stores: found?, membership_file, joining: Some(joining()) })
+            let joining = Some(joining(membership_file.former_id.unwrap_or(id)));
+            Ok(CheckedDataDir { stores: found?, membership_file, joining })
         }
         Verdict::Proceed | Verdict::Wait(_) => {
             // A membership file that was lost has lost the generation too. Those who count this member know it.

@@ -45,7 +45,10 @@ To retire a healthy host, run `berth instance drain ID --wait` first.")]
         #[arg(value_name = "IP")]
         address: Ipv4Addr,
     },
-    /// On a machine that was refused as a copy, as root: take the place of the original, which must be off
+    /// On a machine that was refused as a copy, as root: take the place of an original that is gone
+    #[command(after_help = "\
+The writes since the snapshot are lost, unless a backup has them. To replace an original that still works, shut it
+down and take a new snapshot instead; see \"Resize or move a machine\" in docs/operate/hosts.md.")]
     TakeOver,
 }
 

@@ -14,7 +14,7 @@ use tracing::warn;
 use crate::ControllerId;
 use crate::consensus::Setup;
 use crate::disk::sync_dir;
-use crate::greeting::greet;
+use crate::greeting::{GreetingReply, greet};
 use crate::membership_file::MembershipFile;
 use crate::peers::Peers;
 use crate::start_error::StartError;
@@ -45,10 +45,36 @@ pub(super) async fn run(
     } else {
         find_original(id, file, &setup.address, peers).await
     };
+    refuse(dir, evidence, setup).await
+}
+
+/// Looks for this controller's id at the addresses that the others have named. The original of a machine that was moved by
+/// its snapshot has not moved itself, and cannot know where its successor is. Outdated data is about to get a new id, after
+/// which a copy could no longer be recognised, so all addresses are tried for it.
+pub(super) async fn run_again(
+    dir: &Path,
+    (id, file): (ControllerId, &MembershipFile),
+    heard: &[GreetingReply],
+    is_outdated: bool,
+    setup: &Setup,
+    peers: &Peers,
+) -> Result<(), StartError> {
+    if file.controllers.is_empty() || setup.cluster.recovery.is_some() {
+        return Ok(());
+    }
+    let is_news = |address: &String| file.controllers.iter().all(|known| known.address != *address);
+    let named = heard.iter().flat_map(|reply| &reply.response.addresses);
+    let addresses = named.filter(|address| **address != setup.address && (is_outdated || is_news(address)));
+    let replies = greet(peers, &GreetRequest::default(), addresses.cloned().collect()).await;
+    let is_taken = replies.iter().any(|reply| reply.response.controller_id == id.get());
+    refuse(dir, is_taken.then_some(Evidence::SameId), setup).await
+}
+
+async fn refuse(dir: &Path, evidence: Option<Evidence>, setup: &Setup) -> Result<(), StartError> {
     let reason = match evidence {
         None => return Ok(()),
         Some(Evidence::SameId) => {
-            if let Err(error) = File::create(&marker).and_then(|_| sync_dir(dir)) {
+            if let Err(error) = File::create(dir.join(COPY_MARKER)).and_then(|_| sync_dir(dir)) {
                 warn!(%error, "cannot mark this controller's data as a copy");
             }
             "this machine is a copy of another controller's; `berth status` has the cure"

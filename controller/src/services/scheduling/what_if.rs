@@ -4,7 +4,7 @@ use berth_process::compute;
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::forecasts_server::Forecasts;
 use berth_scheduler::what_if::{Usage, answer};
-use berth_validation::scheduling::what_if::{Question, loses_quorum, question};
+use berth_validation::scheduling::what_if::{Question, blame_dead_voters, loses_quorum, question};
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
@@ -27,9 +27,10 @@ impl Forecasts for Handlers {
             other => other,
         };
         let (usage, now) = (memory_in_use(shared).await?, shared.now());
-        Ok(Response::new(
-            compute::run_for_request(move || answer(&view, &cluster, &question, &usage, now)).await,
-        ))
+        let mut forecast =
+            compute::run_for_request(move || answer(&view, &cluster, &question, &usage, now)).await;
+        blame_dead_voters(&mut forecast, &controllers);
+        Ok(Response::new(forecast))
     }
 }
 

@@ -56,6 +56,9 @@ pub(super) async fn take_over(context: &Context) -> Result<Exit, Failure> {
     }
     restart(&units).await?;
     context.output.note("This machine takes the host's place, unless the other one still runs. `berth status` shows the result.");
+    context.output.note(
+        "It lacks the writes since its snapshot. Keep the original's disk until you know that you do not need them.",
+    );
     Ok(Exit::Success)
 }
 

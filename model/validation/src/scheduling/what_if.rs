@@ -4,7 +4,7 @@ use core::net::IpAddr;
 use std::collections::BTreeSet;
 
 use berth_proto::admin::v1::Controller;
-use berth_proto::scheduler::v1::WhatIfRequest;
+use berth_proto::scheduler::v1::{WhatIfRequest, WhatIfResponse};
 use berth_state::ecs::view::name;
 use berth_state::state::State;
 use berth_types::core::error::ApiError;
@@ -99,6 +99,19 @@ pub fn loses_quorum(
     voters().any(is_lost) && 2 * left <= voters().count()
 }
 
+/// Fails a forecast whose quorum is lost with the help of a dead voter, even if no service would lack a task. The operator
+/// has added controllers to survive this loss, and can do something about it.
+pub fn blame_dead_voters(forecast: &mut WhatIfResponse, controllers: &[Controller]) {
+    let dead = controllers.iter().find(|controller| controller.voter && !controller.reachable);
+    if let Some(dead) = dead.filter(|_| forecast.loses_quorum) {
+        forecast.survives = false;
+        forecast.summary += &format!(
+            " Controller {} is unreachable, but counts as a voter. Start it, or run `berth controller remove {}`.",
+            dead.address, dead.controller_id
+        );
+    }
+}
+
 fn is_machine_of(host: &ContainerInstance, controller: &Controller, own_name: &str) -> bool {
     let machine = controller.address.rsplit_once(':').unwrap_or_default().0;
     let name = match machine.trim_matches(['[', ']']).parse::<IpAddr>() {
@@ -141,6 +154,7 @@ mod tests {
             ("10.0.0.1:1 10.0.0.2:1 10.0.0.3:1", vec![1, 2], true),
             ("10.0.0.1:1 10.0.0.2:1 !10.0.0.3:1", vec![1], true),
             ("10.0.0.1:1 10.0.0.2:1 !10.0.0.3:1", vec![3], false),
+            ("10.0.0.1:1 10.0.0.2:1 10.0.0.3:1 !10.0.0.4:1", vec![2], true),
         ] {
             let voter = |address: &str| Controller {
                 address: address.trim_start_matches('!').to_owned(),
@@ -155,6 +169,10 @@ mod tests {
                 expected,
                 "{addresses} {lost:?}"
             );
+            let mut idle_host =
+                WhatIfResponse { survives: true, loses_quorum: expected, ..Default::default() };
+            blame_dead_voters(&mut idle_host, &controllers);
+            assert_eq!(idle_host.survives, !(expected && addresses.contains('!')), "{addresses} {lost:?}");
         }
     }
 }

@@ -5,7 +5,7 @@ import re
 import time
 
 from drills import HOSTS, acknowledged, assert_no_false_calm, await_service, chat, commands, failures, heard, published, settle, shop
-from machines import SHARED, berth, run, site, until
+from machines import SHARED, berth, run, shut_down, site, until
 
 PSQL = "exec --force shop-db -- psql --username shop --tuples-only --command"
 
@@ -156,6 +156,28 @@ def take_over():
     run(*accept)
     berth("backup run shop_data")
     assert not has_condition("volume-rolled-back")
+
+
+def resize():
+    """Follows "Resize or move a machine", and then starts the original by mistake."""
+    began = time.monotonic()
+    shut_down("m1")
+    site("copy", "m1", "m4")
+    site("on", "m4")
+    run("m4", "hostname m1")
+    line = report("resize", began, "from 10.0.0.11 to 10.0.0.14")
+    run(*commands(line)[0])
+    await_controllers(14)
+    assert set(acknowledged) <= stored() and not has_condition("volume-rolled-back")
+
+    began = time.monotonic()
+    site("on", "m1")
+    heard("10.0.0.11 is a copy", began)
+    until(lambda: run("m1", "test -e /var/lib/berth-controller/copy"))
+    site("off", "m1")
+    await_controllers(14)
+    assert set(acknowledged) <= stored()
+    assert not any(loss["forecast"].get("losesQuorum") for loss in json.loads(berth("what-if --output json"))["losses"])
 
 
 def same_machine():
