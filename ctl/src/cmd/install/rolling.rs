@@ -3,6 +3,7 @@
 //! A host has come back when everything on it that worked before works again. That needs no request that older
 //! controllers lack.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use berth_proto::admin::v1::{Controller, DescribeRebootsRequest};
@@ -15,6 +16,12 @@ use crate::failure::Failure;
 /// The time between the two looks that must both find a host well. Just after a restart, the controllers still report
 /// the old process, and a server that is about to crash still runs.
 const SETTLE: Duration = Duration::from_secs(2);
+
+/// Why a host has not come back, and the server whose log would say more.
+struct Setback {
+    unit: String,
+    failure: Failure,
+}
 
 /// Waits while a host is being rebooted. Controllers that do not know the call reboot nothing.
 pub(crate) async fn await_turn(context: &Context, session: &Session) -> Result<(), Failure> {
@@ -39,16 +46,21 @@ pub(crate) async fn await_back(
     before: &[Controller],
     was_connected: bool,
 ) -> Result<(), Failure> {
-    let twice = || async move {
-        check_back(session, host, before, was_connected).await?;
+    let unit_at_fault = Cell::new(String::new());
+    let look = || async {
+        check_back(session, host, before, was_connected).await.map_err(|setback| {
+            unit_at_fault.set(setback.unit);
+            setback.failure
+        })
+    };
+    let twice = || async {
+        look().await?;
         tokio::time::sleep(SETTLE).await;
-        check_back(session, host, before, was_connected).await
+        look().await
     };
     let Err(failure) = until(START_TIMEOUT, twice).await else { return Ok(()) };
-    let unit =
-        ["controller", "proxy"].into_iter().find(|unit| failure.message.contains(unit)).unwrap_or("agent");
     let failure = Failure::wait_failed(format!("{} did not come back: {}", host.facts.name, failure.message));
-    Err(host.with_log(failure, unit).await)
+    Err(host.with_log(failure, &unit_at_fault.take()).await)
 }
 
 /// Orders the hosts: followers, then hosts without a controller, then the leader.
@@ -87,11 +99,13 @@ async fn check_back(
     host: &Host,
     before: &[Controller],
     was_connected: bool,
-) -> Result<(), Failure> {
-    check_units(&host.facts, &Box::pin(host.look()).await?)?;
-    check_caught_up(before, &healthy_controllers(session).await?)?;
+) -> Result<(), Setback> {
+    let of = |unit: &'static str| move |failure| Setback { unit: unit.to_owned(), failure };
+    check_units(&host.facts, &Box::pin(host.look()).await.map_err(of("agent"))?)?;
+    let controllers = healthy_controllers(session).await.map_err(of("controller"))?;
+    check_caught_up(before, &controllers).map_err(of("controller"))?;
     if was_connected && !is_connected(session, &host.facts).await {
-        return Err(Failure::rejected("its agent is not connected"));
+        return Err(of("agent")(Failure::rejected("its agent is not connected")));
     }
     Ok(())
 }
@@ -110,12 +124,16 @@ fn check_caught_up(before: &[Controller], now: &[Controller]) -> Result<(), Fail
     Ok(())
 }
 
-fn check_units(before: &Facts, now: &Facts) -> Result<(), Failure> {
+fn check_units(before: &Facts, now: &Facts) -> Result<(), Setback> {
+    let setback = |unit: &str, state: &str| Setback {
+        unit: unit.to_owned(),
+        failure: Failure::rejected(format!("berth-{unit} {state}")),
+    };
     if let Some(unit) = before.active.iter().find(|unit| !now.runs(unit)) {
-        return Err(Failure::rejected(format!("berth-{unit} does not run")));
+        return Err(setback(unit, "does not run"));
     }
     match before.ready.iter().chain(&now.was_ready).find(|unit| !now.ready.contains(unit)) {
-        Some(unit) => Err(Failure::rejected(format!("berth-{unit} is not ready"))),
+        Some(unit) => Err(setback(unit, "is not ready")),
         None => Ok(()),
     }
 }
@@ -160,6 +178,6 @@ mod tests {
         assert!(check_units(&running, &running).is_ok() && check_units(&running, &ready).is_ok());
         assert!(check_units(&ready, &running).is_err() && check_units(&running, &Facts::default()).is_err());
         let broken_earlier = Facts { was_ready: vec!["proxy".to_owned()], ..running.clone() };
-        assert!(check_units(&running, &broken_earlier).is_err());
+        assert_eq!(check_units(&running, &broken_earlier).unwrap_err().unit, "proxy");
     }
 }
