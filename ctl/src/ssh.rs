@@ -81,26 +81,38 @@ impl Remote {
     }
 
     /// Connects to `destination`, and checks that commands can run as root there.
+    ///
+    /// Cloud images answer root's key with the name of another user, who then takes root's place in the destination.
     pub(crate) async fn connect(destination: &str, options: &SshOptions) -> Result<Self, Failure> {
         let mut remote = Self::new(destination, options)?;
-        let user = match remote.run(&["id", "-u"]).await {
-            Err(failure) if wants_an_answer(&failure.message) && std::io::stdin().is_terminal() => {
-                let _turn = TERMINAL.lock().await;
-                let command = remote.ssh(&["-o", "BatchMode=no"]);
-                remote.execute(command, &["id", "-u"], tokio::io::empty(), COMMAND_TIMEOUT).await?
-            }
-            other => other?,
-        };
-        remote.needs_sudo = printable(&user.stdout).lines().last() != Some("0");
+        let mut user_id = remote.log_in().await?;
+        if let Some(user) = requested_user(&everything(&user_id)) {
+            remote = Self::new(&with_user(destination, user), options)?;
+            user_id = remote.log_in().await?;
+        }
+        let destination = remote.destination.clone();
+        remote.needs_sudo = printable(&user_id.stdout).lines().last() != Some("0");
         if remote.needs_sudo {
             let sudo = remote.run(&["true"]).await?;
             if !sudo.status.success() {
-                let message = format!("{destination}: cannot become root: {}", printable(&sudo.stderr));
+                let message = format!("{destination}: cannot become root: {}", everything(&sudo));
                 return Err(Failure::usage(message)
                     .hint("connect as root, or as a user who may run sudo without a password"));
             }
         }
         Ok(remote)
+    }
+
+    /// Opens the connection, and returns the output of `id -u`.
+    async fn log_in(&self) -> Result<Output, Failure> {
+        match self.run(&["id", "-u"]).await {
+            Err(failure) if wants_an_answer(&failure.message) && std::io::stdin().is_terminal() => {
+                let _turn = TERMINAL.lock().await;
+                let command = self.ssh(&["-o", "BatchMode=no"]);
+                self.execute(command, &["id", "-u"], tokio::io::empty(), COMMAND_TIMEOUT).await
+            }
+            other => other,
+        }
     }
 
     pub(crate) fn destination(&self) -> &str {
@@ -227,6 +239,25 @@ fn check_destination(destination: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns both streams of a command, because a forced command or a login shell may complain on either.
+fn everything(output: &Output) -> String {
+    format!("{}\n{}", printable(&output.stdout), printable(&output.stderr)).trim().to_owned()
+}
+
+/// Returns the user that the forced command of cloud-init's `disable_root` names. It says NONE if the image has none.
+fn requested_user(printed: &str) -> Option<&str> {
+    let (user, _) = printed.split_once("Please login as the user \"")?.1.split_once('"')?;
+    let is_name = user.starts_with(|first: char| first.is_ascii_lowercase())
+        && user.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character));
+    is_name.then_some(user)
+}
+
+fn with_user(destination: &str, user: &str) -> String {
+    let scheme = if destination.starts_with("ssh://") { "ssh://" } else { "" };
+    let host = destination[scheme.len()..].rsplit('@').next().unwrap_or_default();
+    format!("{scheme}{user}@{host}")
+}
+
 /// Whether `ssh` failed because it could not ask about a new host key or for a password.
 fn wants_an_answer(message: &str) -> bool {
     message.contains("Host key verification failed") || message.contains("Permission denied")
@@ -273,6 +304,19 @@ mod tests {
         let printed = std::process::Command::new("sh").args(["-c", &line]).output().unwrap().stdout;
         assert_eq!(String::from_utf8(printed).unwrap(), words[2..].join("|") + "|");
         assert_eq!(command_line(&["true"], true).unwrap(), "sudo -n -- true");
+    }
+
+    #[test]
+    fn the_user_that_a_cloud_image_names_replaces_root() {
+        let notice =
+            |user: &str| format!("Please login as the user \"{user}\" rather than the user \"root\".");
+        assert_eq!(requested_user(&notice("ec2-user")), Some("ec2-user"));
+        for unusable in ["NONE", "", "-oProxyCommand=x", "a@elsewhere", "a b"] {
+            assert_eq!(requested_user(&notice(unusable)), None, "{unusable}");
+        }
+        assert_eq!(with_user("root@a", "ubuntu"), "ubuntu@a");
+        assert_eq!(with_user("alias", "ubuntu"), "ubuntu@alias");
+        assert_eq!(with_user("ssh://root@[::1]:2222", "ubuntu"), "ssh://ubuntu@[::1]:2222");
     }
 
     #[test]
