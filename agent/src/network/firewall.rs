@@ -196,11 +196,15 @@ async fn remove_from_iptables(family: Family) {
         for side in SIDES {
             // Delete every copy of the rule.
             while iptables(family, "-D", chain, side).await.is_ok() {}
+            // Agents before 0.7.0 gave the rule a comment.
+            let commented =
+                ["-w", "5", "-D", chain, side, "berth+", "-m", "comment", "--comment", TABLE, "-j", "ACCEPT"];
+            while run(family.iptables, &commented, "").await.is_ok() {}
         }
     }
 }
 
+/// The rule has no comment, because that needs a kernel module that cloud images of the RHEL 10 family lack.
 async fn iptables(family: Family, what: &str, chain: &str, side: &str) -> Result<String, String> {
-    let rule = [side, "berth+", "-m", "comment", "--comment", TABLE, "-j", "ACCEPT"];
-    run(family.iptables, &[&["-w", "5", what, chain], rule.as_slice()].concat(), "").await
+    run(family.iptables, &["-w", "5", what, chain, side, "berth+", "-j", "ACCEPT"], "").await
 }

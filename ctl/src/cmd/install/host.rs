@@ -33,6 +33,8 @@ pub(crate) struct Facts {
     pub(crate) distribution: String,
     pub(crate) systemd: bool,
     pub(crate) kernel_wireguard: bool,
+    /// The kernel modules that Berth or Docker needs, and that are neither built in nor installed.
+    pub(crate) missing_modules: Vec<String>,
     pub(crate) programs: Vec<String>,
     /// `service` for a Docker that systemd starts as `docker.service`, `unmanaged` for another running Docker, `snap` or
     /// `podman`.

@@ -39,6 +39,13 @@ is_active() { systemctl --quiet is-active "berth-$1"; }
 holds_keys() { case $(field kind "$ETC/$1.json") in controller | agent | proxy) ;; *) false ;; esac; }
 has_controller_data() { [ -n "$(ls -A /var/lib/private/berth-controller/)$(ls -A /var/lib/berth-controller/)" ]; }
 has_kernel_wireguard() { [ -d /sys/module/wireguard ] || modprobe --dry-run wireguard; }
+# Without the list of this kernel's modules, as in a container, nothing can be told.
+lacks_module() { has modprobe && [ -e "/lib/modules/$(uname -r)/modules.dep" ] && [ ! -d "/sys/module/$1" ] && ! modprobe --dry-run "$1"; }
+# Docker's own modules matter only while it does not run: it may be set up to do without iptables.
+needed_modules() {
+    echo veth vxlan nf_tables nft_ct nft_nat nft_masq
+    systemctl --quiet is-active docker || echo bridge xt_addrtype xt_conntrack
+}
 deb_version() { dpkg-query --show --showformat '${db:Status-Status} ${Version}' berth 2>/dev/null | sed -n 's/^installed //p'; }
 level_of() { number "$(timeout 60 "$1/berth-controller" feature-level 2>/dev/null)"; }
 stamp() { stat -c '%Y-%s' /usr/bin/berth-agent 2>/dev/null; }
@@ -89,6 +96,8 @@ facts() {
     printf '"system":%s,"architecture":%s,' "$(text "$(uname -s)")" "$(text "$(uname -m)")"
     printf '"distribution":%s,' "$(text "$(sed -n 's/^PRETTY_NAME=//p' /etc/os-release 2>/dev/null)")"
     printf '"systemd":%s,"kernelWireguard":%s,' "$(truth test -d /run/systemd/system)" "$(truth has_kernel_wireguard)"
+    # shellcheck disable=SC2046 # Each module is a word.
+    printf '"missingModules":%s,' "$(those lacks_module $(needed_modules))"
     printf '"programs":%s,' "$(those has apt-get dnf dpkg docker ip iptables nft tar wg wireguard-go)"
     printf '"engine":%s,"level":%s,' "$(text "$(engine_kind 2>/dev/null)")" "$(level_of /usr/bin)"
     printf '"liveRestore":%s,"swarm":%s,' "$(truth test "${engine% *}" = true)" "$(truth test "${engine#* }" = active)"

@@ -312,6 +312,7 @@ impl Situation<'_> {
 }
 
 fn tools(facts: &Facts, encrypts: bool) -> Result<Vec<&'static str>, Failure> {
+    check_modules(facts)?;
     let (engine, client) = match facts.distribution.split(' ').next() {
         _ if !facts.uses_dnf() => ("docker.io", "docker-cli"),
         Some("Amazon") => ("docker", "docker"),
@@ -337,6 +338,21 @@ fn tools(facts: &Facts, encrypts: bool) -> Result<Vec<&'static str>, Failure> {
         )));
     }
     Ok(missing)
+}
+
+/// The modules must be those of the running kernel, which the repositories may no longer have, so Berth installs none.
+/// A host that has Berth already is not held up.
+fn check_modules(facts: &Facts) -> Result<(), Failure> {
+    if facts.missing_modules.is_empty() || !facts.installation.is_empty() {
+        return Ok(());
+    }
+    let cure = match facts.distribution.split(' ').next() {
+        _ if facts.uses_dnf() => "run `dnf install kernel-modules-extra-$(uname -r)` there",
+        Some("Ubuntu") => "run `apt-get install linux-modules-extra-$(uname -r)` there",
+        _ => "boot a kernel that has them",
+    };
+    let message = format!("{} lacks these kernel modules: {}", facts.name, facts.missing_modules.join(", "));
+    Err(Failure::usage(message).hint(format!("{cure}, and run this again")))
 }
 
 /// Returns Docker's configuration with `live-restore`, unless that is on. Docker would not start with it in a swarm.

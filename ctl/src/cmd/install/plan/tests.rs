@@ -154,3 +154,15 @@ fn every_unfit_host_is_named_before_anything_changes() {
     hosts[2].name = "h1".to_owned();
     assert_eq!(check(&hosts.iter().collect::<Vec<_>>()).unwrap_err().message.lines().count(), 3);
 }
+
+#[test]
+fn a_missing_kernel_module_is_named_with_its_package() {
+    let mut facts = blanks(1).remove(0);
+    facts.programs = vec!["dnf".to_owned()];
+    facts.missing_modules = vec!["xt_addrtype".to_owned()];
+    let failure = tools(&facts, false).unwrap_err();
+    assert_eq!(failure.message, "h1 lacks these kernel modules: xt_addrtype");
+    assert!(format!("{failure:?}").contains("dnf install kernel-modules-extra-$(uname -r)"));
+    install(&mut facts, "");
+    assert!(tools(&facts, false).is_ok());
+}
