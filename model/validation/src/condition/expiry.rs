@@ -117,7 +117,7 @@ impl Judge<'_> {
             condition.cured_by("run `berth acme enable`");
         } else if let Some(owner) = region.gateways().domains().find(|it| it.name == domain) {
             condition
-                .cured_by("correct the cause, and Berth orders it again; `berth domain list --cluster CLUSTER` shows the DNS records")
+                .cured_by("correct the cause, and Berth orders it again within a day, or at once if you add the domain again; `berth domain list --cluster CLUSTER` shows the DNS records")
                 .with("CLUSTER", owner.service.cluster.as_str());
         }
         false

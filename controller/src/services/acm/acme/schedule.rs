@@ -147,7 +147,10 @@ impl AcmeIssuer {
         let is_free = matches!(error, Error::NoRecord(..));
         let backoff = match is_nonce && timers.failed_orders < PROMPT_RETRIES {
             true => TICK,
-            false => exponential(MINUTE, HOUR, timers.failed_orders),
+            false if is_free => exponential(MINUTE, HOUR, timers.failed_orders),
+            false => {
+                exponential(MINUTE, longest_backoff(self.find(at).as_ref(), now), timers.failed_orders)
+            }
         };
         let wait = client.retry_after().map(|then| then.since(now)).unwrap_or_default();
         let failed = FailedOrder {
@@ -180,6 +183,14 @@ impl AcmeIssuer {
             Outcome::quiescent("checked for early renewal"),
         )
     }
+}
+
+/// Let's Encrypt pauses a name that fails more than once a day for long. Source: its integration guide, "Retrying Failures".
+/// A certificate that is about to expire is still ordered several times before that.
+fn longest_backoff(certificate: Option<&Certificate>, now: Timestamp) -> Duration {
+    let end =
+        certificate.and_then(|certificate| certificate.spec.not_after.as_ref()).map(Timestamp::from_message);
+    end.filter(|end| *end > now).map_or(DAY, |end| (end.since(now) / 4).clamp(HOUR, DAY))
 }
 
 // === impl Timers ===
@@ -269,6 +280,21 @@ mod tests {
         );
         tokio::time::advance(MINUTE).await;
         assert!(timers.obstacle(&certificate, 1, None, NOW).is_none());
+    }
+
+    #[test]
+    fn a_name_that_keeps_failing_is_ordered_daily_unless_its_certificate_is_about_to_expire() {
+        let expiring = |end: Timestamp| {
+            let spec = berth_proto::acm::v1::CertificateDetail {
+                not_after: Some(end.to_message()),
+                ..Default::default()
+            };
+            Certificate { spec: berth_types::core::wire::Wire::new(spec), ..Certificate::default() }
+        };
+        assert_eq!(longest_backoff(Some(&Certificate::default()), NOW), DAY);
+        assert_eq!(longest_backoff(Some(&expiring(NOW.plus(30 * DAY))), NOW), DAY);
+        assert_eq!(longest_backoff(Some(&expiring(NOW.plus(DAY))), NOW), 6 * HOUR);
+        assert_eq!(longest_backoff(Some(&expiring(NOW)), NOW), DAY);
     }
 
     #[test]
