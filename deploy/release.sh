@@ -8,6 +8,7 @@
 # BERTH_RELEASE_URL is where the folder will be or, with {version} in it, where the files of a version will be. Its default is the
 # releases of GITHUB_REPOSITORY. BERTH_SIGNING_KEY is the file of an SSH private key without a passphrase, or of a
 # public key whose private key is in ssh-agent. For `build`, the public key in BERTH_RELEASE_KEY is enough.
+# If the files of several builds are merged, give all but one BERTH_RELEASE_CLIENTS=0: the clients have the same names in each.
 set -euo pipefail
 die() { printf 'release: %s\n' "$*" >&2; exit 1; }
 SIGNING_KEY=${BERTH_SIGNING_KEY:+$(realpath "$BERTH_SIGNING_KEY")}
@@ -52,7 +53,7 @@ build() {
         pack_cli "$TARGET/release" "macos-$(uname -m | sed 's/^arm64$/aarch64/')"
         return
     fi
-    deploy/clients.sh "$FOLDER"
+    [ "${BERTH_RELEASE_CLIENTS:-1}" = 0 ] || deploy/clients.sh "$FOLDER"
     BERTH_PGO=${BERTH_PGO:-1} BERTH_VERSION=$VERSION BERTH_PACKAGE_DIR=$FOLDER deploy/package.sh all "$@" >&2
     for archive in "$FOLDER/berth-$VERSION"-linux-*.tar.gz; do
         platform=${archive##*/berth-"$VERSION"-}
@@ -127,5 +128,5 @@ key)
     echo "$BERTH_RELEASE_KEY"
     ;;
 publish) publish ;;
-*) sed -n '2,10p' "$0"; exit 2 ;;
+*) sed -n '2,11p' "$0"; exit 2 ;;
 esac

@@ -63,6 +63,8 @@ jobs:
       - run: rustup toolchain install
       - run: make release STEP=build
         env:
+          # Files of one name from two artifacts can be corrupted when they are merged.
+          BERTH_RELEASE_CLIENTS: ${{ matrix.runner == 'ubuntu-24.04' && '1' || '0' }}
           BERTH_RELEASE_KEY: ${{ needs.settings.outputs.key }}
       - uses: actions/upload-artifact@v4
         with:
