@@ -145,6 +145,9 @@ impl ExecStreams {
         if let Some(Target::ImageCheck(check)) = target {
             return image_check::run(check, &*self.runtime, output_sender).await;
         }
+        if let Some(Target::LoginCheck(check)) = target {
+            return image_check::run_login(check, &*self.runtime, output_sender).await;
+        }
         let located = self.engine.locate(&request.task_id, &request.container).await;
         let Some(container) = located.first() else {
             let (task, container) = (&request.task_id, &request.container);
@@ -163,12 +166,16 @@ impl ExecStreams {
                 command::run_extended(wanted, caller, runtime, id, inputs, output_sender).await
             }
             Some(Target::ReadFiles(wanted)) => {
-                files::read(&wanted.path, runtime, id, inputs, output_sender).await
+                let archive = runtime.read_files(id, &wanted.path).await?;
+                files::send(archive, &wanted.path, inputs, output_sender).await
+            }
+            Some(Target::ExportImage(_)) => {
+                files::send(runtime.export_image(id).await?, "the image", inputs, output_sender).await
             }
             Some(Target::WriteFiles(wanted)) => files::write(&wanted.path, runtime, id, inputs).await,
             Some(Target::StatFile(wanted)) => files::stat(&wanted.path, runtime, id).await,
             Some(Target::Dial(wanted)) => port_forward::run(wanted, runtime, id, inputs, output_sender).await,
-            Some(Target::Volume(_) | Target::ImageCheck(_)) | None => {
+            Some(Target::Volume(_) | Target::ImageCheck(_) | Target::LoginCheck(_)) | None => {
                 Err(StreamError::Failed("The instance's agent is too old for this request.".to_owned()))
             }
         }

@@ -306,11 +306,23 @@ impl Ledger {
     /// Returns the id of the image that the latest pull of this tag brought.
     #[must_use]
     pub fn pulled_id(&self, reference: &str) -> Option<String> {
-        self.pulled_ids.lock().get(reference).cloned()
+        Some(self.pulled_ids.lock().get(reference)?.split('@').next()?.to_owned())
     }
 
-    /// Stores the id of the image that a pull of this tag brought. At the limit, it replaces that of another tag.
-    pub async fn record_pulled_id(&self, reference: &str, id: &str) -> Result<(), Error> {
+    /// Returns the digest that the registry had for this tag at its latest pull. Earlier versions did not record it.
+    #[must_use]
+    pub fn pulled_digest(&self, reference: &str) -> Option<String> {
+        Some(self.pulled_ids.lock().get(reference)?.split_once('@')?.1.to_owned())
+    }
+
+    /// Stores what a pull of this tag brought, as `ID[@DIGEST]`. At the limit, it replaces the record of another tag.
+    pub async fn record_pulled_id(
+        &self,
+        reference: &str,
+        id: &str,
+        digest: Option<&str>,
+    ) -> Result<(), Error> {
+        let id = &*digest.map_or_else(|| id.to_owned(), |digest| format!("{id}@{digest}"));
         let replaced = {
             let mut ids = self.pulled_ids.lock();
             let is_full = ids.len() >= CACHED_PULL_RESULTS && !ids.contains_key(reference);

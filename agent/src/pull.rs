@@ -101,6 +101,25 @@ impl Registry {
         })
     }
 
+    /// Asks for the login with which a service's tasks will pull an image of another registry.
+    pub(crate) async fn login(
+        &self,
+        image: &str,
+        service: Workload,
+    ) -> Result<wire::RegistryCredentials, Error> {
+        let call = async {
+            let (channel, signer) = self.controllers.session().await;
+            ImagePullsClient::with_interceptor(channel, signer)
+                .get_registry_login(self.image_use(image, service))
+                .await
+        };
+        match tokio::time::timeout(crate::limits::QUERY_TIMEOUT, call).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) => Err(Error::Rejected(status.message().to_owned())),
+            Err(_) => Err(Error::Rejected("no controller responded".to_owned())),
+        }
+    }
+
     /// Makes the container runtime pull the image with this digest and store it under [`image_name::by_digest`].
     pub(crate) async fn pull(
         &self,

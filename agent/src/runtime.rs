@@ -24,6 +24,7 @@ pub use backlog::{Backlog, UnreadBytes};
 
 pub mod access;
 mod backlog;
+pub(crate) mod denial;
 pub mod docker;
 pub mod image_name;
 pub(crate) mod interfaces;
@@ -346,6 +347,12 @@ pub trait Runtime: access::ContainerAccess + Send + Sync + 'static {
         &self,
         reference: &str,
         credentials: Option<&RegistryCredentials>,
+    ) -> Result<ImageAvailability, Error>;
+    /// Returns whether a registry accepts a login, which is not stored.
+    async fn check_login(
+        &self,
+        registry: &str,
+        credentials: &RegistryCredentials,
     ) -> Result<ImageAvailability, Error>;
     /// Pulls an image with the given registry credentials, and reports to `progress` while it does.
     async fn pull(

@@ -4,7 +4,7 @@ import { html } from './view.js';
 import { HostLink } from './host-status.js';
 import { Commands, Loaded, amount, berth, brief, count, short, to } from './ui.js';
 
-const CAUSES = { ROOM: 'Room', PRIORITY: 'Priority', VOLUME: 'Volume', CONSTRAINT: 'Constraint', QUOTA: 'Quota', DEPLOYMENT: 'Deployment', QUORUM: 'Quorum', PARTITION: 'Partition' };
+const CAUSES = { ROOM: 'Room', PRIORITY: 'Priority', VOLUME: 'Volume', CONSTRAINT: 'Constraint', QUOTA: 'Quota', DEPLOYMENT: 'Deployment', QUORUM: 'Quorum', PARTITION: 'Partition', IMAGE: 'Image', SECRET: 'Secret' };
 
 export const idOf = host => short(host?.containerInstanceArn);
 const nameOf = host => host?.hostName || brief(idOf(host));

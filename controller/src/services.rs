@@ -46,6 +46,7 @@ pub(crate) mod jobs;
 mod kms;
 mod login;
 pub(crate) mod logs;
+mod preflight;
 mod projects;
 mod quarantine;
 mod rds;

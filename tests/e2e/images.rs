@@ -244,7 +244,8 @@ async fn one_login_serves_a_host_that_joins_later() {
     assert_eq!(command, ["image", "login", image.split('/').next().unwrap(), "--cluster", "default"]);
     let flags = ["--username", username, "--password-stdin"];
     let mistyped = fleet.berth_piped(&[&command[..], &flags].concat(), b"guessed").await.unwrap();
-    assert!(mistyped.status.success(), "{mistyped:?}");
+    assert!(String::from_utf8_lossy(&mistyped.stderr).contains("denies this login"), "{mistyped:?}");
+    assert!(!mistyped.status.success());
     assert!(outcome_on(&fleet, 0).await.unwrap_err().contains("berth image login"));
 
     // As printed, the command takes the login of the local Docker.

@@ -1,8 +1,6 @@
 //! What follows from a finding, with real containers: the chat message, the CLI and quarantine.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context as _, Result, ensure};
 use berth_proto::ecs::v1::Task;
@@ -11,58 +9,21 @@ use berth_tests::harness::client::Client;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::monitoring::{RUN_COPY, require_sensor};
 use berth_tests::harness::wait::until;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::LATER;
+use crate::chat::Chat;
 
 /// Runs a copy from a folder whose name has markup of terminals and chats.
 const RUN_MARKUP: &str =
     r#"d=$(printf '/tmp/<!here>\033[2J```'); mkdir "$d"; cp /bin/busybox "$d/true"; "$d/true""#;
 
-/// A chat's incoming webhook, and the texts that it has received.
-#[derive(Clone, Default)]
-struct Chat(Arc<Mutex<Vec<String>>>);
-
-impl Chat {
-    async fn subscribe(fleet: &Fleet) -> Result<Self> {
-        // The test has the first address in the hosts' network.
-        let [a, b, c, _] = fleet.address(Member::Controller(0)).parse::<Ipv4Addr>()?.octets();
-        let (listener, chat) = (TcpListener::bind((Ipv4Addr::new(a, b, c, 1), 0))?, Self::default());
-        let (url, server) = (format!("http://{}/hooks/test", listener.local_addr()?), chat.clone());
-        std::thread::spawn(move || {
-            listener.incoming().flatten().for_each(|stream| drop(server.receive(&stream)))
-        });
-        fleet.berth(&["notify", "add", &url]).await?;
-        Ok(chat)
-    }
-
-    fn receive(&self, mut stream: &TcpStream) -> Result<()> {
-        let (mut reader, mut body) = (BufReader::new(stream), Vec::new());
-        for line in (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()) {
-            if let Some(length) = line.to_lowercase().strip_prefix("content-length: ") {
-                body.resize(length.parse()?, 0_u8);
-            }
-        }
-        reader.read_exact(&mut body)?;
-        let message: Value = serde_json::from_slice(&body)?;
-        self.0.lock().extend(message["text"].as_str().map(str::to_owned));
-        Ok(stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")?)
-    }
-
-    async fn message(&self, part: &str) -> String {
-        until(&format!("the chat has `{part}`"), LATER, async || {
-            let all = self.0.lock().clone();
-            all.iter().find(|text| text.contains(part)).cloned().with_context(|| format!("{all:?}"))
-        })
-        .await
-    }
-}
-
 async fn start() -> Result<(Fleet, Chat)> {
     let builder = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LATER * 8);
     let fleet = builder.agent_flag("--container-cleanup-wait=1s").start().await;
-    let chat = Chat::subscribe(&fleet).await?;
+    // The test has the first address in the hosts' network.
+    let [a, b, c, _] = fleet.address(Member::Controller(0)).parse::<Ipv4Addr>()?.octets();
+    let chat = Chat::subscribe(&fleet, Ipv4Addr::new(a, b, c, 1)).await?;
     Ok((fleet, chat))
 }
 

@@ -11,20 +11,18 @@ use super::output::OutputSender;
 use super::{Inputs, StreamError, StreamResult};
 use crate::limits;
 use crate::runtime::Runtime;
-use crate::runtime::access::FileKind;
+use crate::runtime::access::{Archive, FileKind};
 
-/// Sends a file or directory of the container to the client as a tar archive.
-pub(super) async fn read(
-    path: &str,
-    runtime: &dyn Runtime,
-    runtime_id: &str,
+/// Sends a tar archive to the client. `subject` names its content in an error.
+pub(super) async fn send(
+    mut archive: Archive,
+    subject: &str,
     inputs: &mut Inputs,
     output_sender: &OutputSender,
 ) -> StreamResult {
-    let mut archive = runtime.read_files(runtime_id, path).await?;
     let sent = async {
         while let Some(bytes) = archive.next().await {
-            let bytes = bytes.map_err(|error| StreamError::Failed(format!("Reading {path}: {error}.")))?;
+            let bytes = bytes.map_err(|error| StreamError::Failed(format!("Reading {subject}: {error}.")))?;
             output_sender.send_bytes(wire::LogSource::Stdout, bytes.to_vec()).await?;
         }
         Ok(0)

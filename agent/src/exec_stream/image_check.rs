@@ -1,4 +1,4 @@
-//! Tells a controller whether this host has an image or could pull it. Nothing is pulled.
+//! Tells a controller whether this host has an image or could pull it, and whether a login works. Nothing is pulled.
 
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::image_availability::Verdict;
@@ -19,17 +19,33 @@ pub(super) async fn run(
     Ok(0)
 }
 
+pub(super) async fn run_login(
+    check: &wire::LoginCheck,
+    runtime: &dyn Runtime,
+    output_sender: &OutputSender,
+) -> StreamResult {
+    let credentials = check.credentials.clone().unwrap_or_default();
+    let answer = in_time(runtime.check_login(&check.registry, &credentials)).await?;
+    output_sender.send_bytes(wire::LogSource::Stdout, answer.encode_to_vec()).await?;
+    Ok(0)
+}
+
 async fn availability(
     check: &wire::ImageCheck,
     runtime: &dyn Runtime,
 ) -> Result<wire::ImageAvailability, Error> {
-    if runtime.image(&check.image).await?.is_some() {
-        return Ok(answer(Verdict::Available, ""));
+    if !check.is_registry_only && runtime.image(&check.image).await?.is_some() {
+        return Ok(wire::ImageAvailability { is_on_host: true, ..answer(Verdict::Available, "") });
     }
     if check.is_local_only {
         return Ok(answer(Verdict::NotFound, "the pull policy is never"));
     }
-    let of_registry = runtime.check_registry(&check.image, check.credentials.as_ref());
+    in_time(runtime.check_registry(&check.image, check.credentials.as_ref())).await
+}
+
+async fn in_time(
+    of_registry: impl Future<Output = Result<wire::ImageAvailability, Error>>,
+) -> Result<wire::ImageAvailability, Error> {
     match tokio::time::timeout(IMAGE_CHECK_TIMEOUT, of_registry).await {
         Ok(result) => result,
         Err(_) => {
@@ -40,7 +56,7 @@ async fn availability(
 }
 
 fn answer(verdict: Verdict, reason: &str) -> wire::ImageAvailability {
-    wire::ImageAvailability { verdict: verdict.into(), reason: reason.to_owned() }
+    wire::ImageAvailability { verdict: verdict.into(), reason: reason.to_owned(), ..Default::default() }
 }
 
 #[cfg(test)]
@@ -63,7 +79,9 @@ mod tests {
     async fn an_image_is_found_without_the_time_of_its_pull() {
         let begun = tokio::time::Instant::now();
         let found = availability(&check("sim/pull:60s"), &runtime()).await;
-        assert_eq!(found, Ok(answer(Verdict::Available, "")));
+        assert_eq!(found, Ok(wire::ImageAvailability { is_on_host: true, ..answer(Verdict::Available, "") }));
+        let elsewhere = wire::ImageCheck { is_registry_only: true, ..check("sim/pull:60s") };
+        assert_eq!(availability(&elsewhere, &runtime()).await, Ok(answer(Verdict::Available, "")));
         assert!(begun.elapsed().is_zero());
     }
 

@@ -121,12 +121,13 @@ async fn the_id_of_a_pulled_image_is_kept_until_its_removal() {
     let dir = tempfile::tempdir().unwrap();
     let (ledger, _) = open(disk::DiskStore::open(dir.path()).unwrap()).await;
     for (reference, id) in [("r.test/web:1", "a"), ("r.test/web:1", "b"), ("db:1", "c")] {
-        ledger.record_pulled_id(reference, id).await.unwrap();
+        ledger.record_pulled_id(reference, id, Some("sha256:1")).await.unwrap();
     }
     ledger.forget_image("db:1").await.unwrap();
     drop(ledger);
     let (ledger, restored) = open(disk::DiskStore::open(dir.path()).unwrap()).await;
     assert_eq!((ledger.pulled_id("r.test/web:1"), ledger.pulled_id("db:1")), (Some("b".to_owned()), None));
+    assert_eq!(ledger.pulled_digest("r.test/web:1").as_deref(), Some("sha256:1"));
     assert!(restored.images.is_empty(), "an id does not allow the agent to remove the image");
 }
 
@@ -135,7 +136,7 @@ async fn the_newest_image_id_is_kept_at_the_limit() {
     let store = MemoryStore::default();
     let (ledger, _) = open(store.clone()).await;
     for tag in (0..=CACHED_PULL_RESULTS).rev() {
-        ledger.record_pulled_id(&format!("web:{tag}"), "a").await.unwrap();
+        ledger.record_pulled_id(&format!("web:{tag}"), "a", None).await.unwrap();
     }
     let ids = store.load().unwrap().pulled_ids;
     assert_eq!((ids.len(), ids.contains_key("web:0")), (CACHED_PULL_RESULTS, true));

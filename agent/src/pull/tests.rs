@@ -39,6 +39,13 @@ impl ImagePulls for Mock {
         Err(Status::unimplemented(""))
     }
 
+    async fn get_registry_login(
+        &self,
+        _: Request<wire::ImageUse>,
+    ) -> Result<Response<wire::RegistryCredentials>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn get_image_digest(
         &self,
         _: Request<wire::GetImageDigestRequest>,

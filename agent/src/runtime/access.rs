@@ -91,6 +91,8 @@ pub trait ContainerAccess: Send + Sync {
     async fn main_pid(&self, runtime_id: &str) -> Result<Option<u32>, Error>;
     /// Reads a file or directory of a container as a tar archive.
     async fn read_files(&self, runtime_id: &str, path: &str) -> Result<Archive, Error>;
+    /// Reads the image of a container, in the format of `docker save`.
+    async fn export_image(&self, runtime_id: &str) -> Result<Archive, Error>;
     /// Returns the kind of file at a path in a container.
     async fn stat_file(&self, runtime_id: &str, path: &str) -> Result<FileKind, Error>;
     /// Unpacks an archive into a directory of a container.

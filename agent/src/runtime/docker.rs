@@ -243,8 +243,20 @@ impl Runtime for Docker {
         reference: &str,
         credentials: Option<&RegistryCredentials>,
     ) -> Result<ImageAvailability, Error> {
-        let credentials = login::for_image(self.config.clone(), reference, credentials).await;
-        registry::check(&self.client().await?, reference, credentials).await
+        let login = login::for_image(self.config.clone(), reference, credentials).await;
+        let mut answer = registry::check(&self.client().await?, reference, login.credentials.clone()).await?;
+        if answer.is_denied {
+            login.explain(&mut answer.reason);
+        }
+        Ok(answer)
+    }
+
+    async fn check_login(
+        &self,
+        registry: &str,
+        credentials: &RegistryCredentials,
+    ) -> Result<ImageAvailability, Error> {
+        registry::check_login(self.client().await?, registry, credentials).await
     }
 
     async fn pull(
@@ -254,10 +266,13 @@ impl Runtime for Docker {
         progress: &PullProgress,
     ) -> Result<(), Error> {
         let client = self.client_with_timeout(limits::PULL_TIMEOUT).await?;
-        let credentials = login::for_image(self.config.clone(), reference, credentials).await;
-        let pull = || image::pull(&client, reference, credentials.clone(), progress).boxed();
-        let pulled = self.pull_durably(reference, None, progress, &pull).await;
-        pulled.map_err(|error| secrets::masked(error, &secrets::of_login(credentials)))
+        let login = login::for_image(self.config.clone(), reference, credentials).await;
+        let pull = || image::pull(&client, reference, login.credentials.clone(), progress).boxed();
+        let mut pulled = self.pull_durably(reference, None, progress, &pull).await;
+        if let Err(Error::Rejected(reason) | Error::NotFound(reason)) = &mut pulled {
+            login.explain(reason);
+        }
+        pulled.map_err(|error| secrets::masked(error, &secrets::of_login(login.credentials.clone())))
     }
 
     async fn pull_as(

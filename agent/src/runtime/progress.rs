@@ -8,7 +8,11 @@ use crate::limits::LAYERS_PER_IMAGE;
 
 /// The download progress of each layer of an image.
 #[derive(Debug, Default)]
-pub struct PullProgress(Mutex<BTreeMap<String, Layer>>);
+pub struct PullProgress {
+    layers: Mutex<BTreeMap<String, Layer>>,
+    /// The digest to which the registry has resolved the reference.
+    digest: Mutex<Option<String>>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Layer {
@@ -33,6 +37,14 @@ pub struct Progress {
 // === impl PullProgress ===
 
 impl PullProgress {
+    pub fn record_digest(&self, digest: &str) {
+        *self.digest.lock() = Some(digest.to_owned());
+    }
+
+    pub fn digest(&self) -> Option<String> {
+        self.digest.lock().clone()
+    }
+
     /// Records that the image has this layer.
     pub fn add_layer(&self, layer: &str) {
         self.change(layer, |_| {});
@@ -61,7 +73,7 @@ impl PullProgress {
 
     /// Returns the progress summed over all layers.
     pub fn snapshot(&self) -> Progress {
-        let layers = self.0.lock();
+        let layers = self.layers.lock();
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         Progress {
             layers: count(layers.len()),
@@ -72,7 +84,7 @@ impl PullProgress {
     }
 
     fn change(&self, layer: &str, change: impl FnOnce(&mut Layer)) {
-        let mut layers = self.0.lock();
+        let mut layers = self.layers.lock();
         if layers.len() < LAYERS_PER_IMAGE || layers.contains_key(layer) {
             change(layers.entry(layer.to_owned()).or_default());
         }

@@ -200,9 +200,15 @@ impl Runtime for Sim {
         self.check_available()?;
         if Script::of(reference).pull_fails {
             let reason = format!("pull access denied for {reference}");
-            return Ok(ImageAvailability { verdict: Verdict::NotFound.into(), reason });
+            return Ok(ImageAvailability { verdict: Verdict::NotFound.into(), reason, ..Default::default() });
         }
-        Ok(ImageAvailability { verdict: Verdict::Available.into(), reason: String::new() })
+        Ok(ImageAvailability { verdict: Verdict::Available.into(), ..Default::default() })
+    }
+
+    /// A simulated host cannot tell.
+    async fn check_login(&self, _: &str, _: &RegistryCredentials) -> Result<ImageAvailability, Error> {
+        self.check_available()?;
+        Ok(ImageAvailability { reason: "the host is simulated".to_owned(), ..Default::default() })
     }
 
     async fn pull(

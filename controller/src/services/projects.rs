@@ -24,7 +24,6 @@ mod calls;
 mod facts;
 mod journal;
 mod origin;
-mod preflight;
 mod record;
 mod render;
 mod repository;

@@ -21,8 +21,7 @@ use tonic::{Request, Response, Status};
 
 use crate::api::audit::record::CallRecord;
 use crate::api::auth::{Claims, TaskRole};
-use crate::api::authorization::execution::ExecutionRole;
-use crate::api::authorization::{Workload, resources};
+use crate::api::authorization::resources;
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Handlers, RpcResult};
 use crate::config::region::SelectedRegion;
@@ -139,17 +138,8 @@ impl TaskEndpoints for Handlers {
         let requested = (&*request.container_instance_id, &*request.task_id);
         let (view, task, definition) = self.task(&caller, requested).await?;
         let deployment = self.shared().installation().await?;
-        let workload = Workload { definition: &definition.definition, overrides: task.overrides.as_deref() };
-        let role = workload.execution_role().map(|role| {
-            ExecutionRole::new(role, &task, (&view, &deployment), self.shared().now(), record.as_ref())
-        });
-        let places = ReferenceResolver {
-            task: &task,
-            home: &view,
-            deployment: &deployment,
-            role,
-            record: record.as_ref(),
-        };
+        let now = self.shared().now();
+        let places = ReferenceResolver::new((&task, &definition), (&view, &deployment), now, record.as_ref());
         let found =
             self.shared().container_secrets(&request.container, (&task, &definition), &places).await?;
         Ok(Response::new(found))

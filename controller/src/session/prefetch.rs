@@ -66,14 +66,20 @@ impl Hints {
 pub(super) fn send_hints(view: &State, service: &ServiceKey, registry: &Registry) {
     let Some(found) = view.service(service).and_then(|service| prefetch(view, service)) else { return };
     let (builtin_images, images) = found.images.into_iter().partition(|image| resolve(image, view).is_some());
-    let wanted = pb::Prefetch { images, builtin_images, service: service.name.to_string() };
+    let wanted = pb::Prefetch {
+        images,
+        builtin_images,
+        private_images: found.private_images,
+        service: service.name.to_string(),
+    };
     for id in found.instances {
         let Some(entry) = registry.get(id) else { continue };
         let mut wanted = wanted.clone();
-        // A Fargate host in another cluster may not read from the built-in registry until the task is placed on that
-        // host. So do not ask it to prefetch images from that registry.
+        // A Fargate host in another cluster gets neither the images of the built-in registry nor a login until the task
+        // is placed on it.
         if view.instance(id).is_none_or(|instance| instance.cluster != service.cluster) {
             wanted.builtin_images.clear();
+            wanted.private_images.clear();
         }
         let message = pb::controller_message::Message::Prefetch(wanted);
         // Drop the hint if the queue is full: a slow agent has more urgent messages to read.

@@ -172,7 +172,7 @@ impl Target {
 // === impl Rollout ===
 
 impl Rollout {
-    async fn wait(
+    pub(super) async fn wait(
         &self,
         context: &Context,
         session: &Session,

@@ -11,6 +11,7 @@ use crate::image::name::{Name, Reference};
 use crate::image::{self, Mode, Repository, Source};
 use crate::{api, view};
 
+mod copy;
 mod delete;
 mod login;
 
@@ -41,6 +42,8 @@ pub(crate) enum Image {
         #[arg(long, requires = "name")]
         archive: bool,
     },
+    /// Copy a running image from its host into the registry, and deploy its services with the copy
+    Copy(copy::CopyImage),
     /// List images and the services that use them
     #[command(visible_alias = "ls")]
     List {
@@ -64,6 +67,7 @@ impl Image {
         match self {
             Self::Push { local, name, archive } => push(context, &local, name, archive).await?,
             Self::List { repositories } => list(context, repositories).await?,
+            Self::Copy(copy) => Box::pin(copy.run(context)).await?,
             Self::Delete(delete) => delete.run(context).await?,
             Self::Login(login) => Box::pin(login.run(context)).await?,
             Self::Logout(registry) => Box::pin(registry.log_out(context)).await?,

@@ -9,6 +9,7 @@ use crate::Plan;
 
 pub mod diagnosis;
 pub mod disruption;
+pub mod image_check;
 pub mod instance;
 pub mod reaper;
 pub mod verdict;

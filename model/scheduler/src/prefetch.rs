@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use berth_state::ecr::view::resolve;
 use berth_state::ecs::view::fargate;
 use berth_state::ecs::view::fit::{Conditions, Images};
 use berth_state::ecs::view::launch::{LaunchSettings, is_in_pool};
@@ -23,8 +24,10 @@ const HOSTS_PER_TASK: usize = 3;
 /// The images to prefetch for a deployment, and the hosts that should pull them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prefetch {
-    /// Distinct image references. Images that need repository credentials are left out.
+    /// Distinct image references.
     pub images: Vec<String>,
+    /// The further images, whose pull needs a login.
+    pub private_images: Vec<String>,
     /// The hosts that should pull the images.
     pub instances: Vec<InstanceId>,
 }
@@ -36,8 +39,12 @@ pub struct Prefetch {
 /// fleet, hosts that already run the service are preferred. While a volume moves, only its new host prefetches.
 pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     if let Some(operation) = volume_move(view, service) {
-        let images = images(view, service, view.task_definition(&service.task_definition)?);
-        return Some(Prefetch { images, instances: vec![operation.to] });
+        return Some(images(
+            view,
+            service,
+            view.task_definition(&service.task_definition)?,
+            vec![operation.to],
+        ));
     }
     let primary = service.primary().filter(|primary| primary.rollout == Rollout::InProgress)?;
     let is_placed =
@@ -67,7 +74,7 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     let mut seen = placed;
     let instances =
         running.chain(everywhere).filter(|id| seen.insert(*id) && may_run(id)).take(most).collect();
-    Some(Prefetch { images: images(view, service, definition), instances })
+    Some(images(view, service, definition, instances))
 }
 
 /// Returns the operation that is taking one of the service's volumes to another host.
@@ -77,20 +84,28 @@ pub fn volume_move<'a>(view: &'a State, service: &Service) -> Option<&'a volume:
     })
 }
 
-/// Returns the distinct image references of the task definition that can be prefetched.
-fn images(view: &State, service: &Service, definition: &TaskDefinition) -> Vec<String> {
-    let mut images: Vec<String> = Vec::new();
+/// Lists the distinct images of the task definition that may be pulled.
+fn images(
+    view: &State,
+    service: &Service,
+    definition: &TaskDefinition,
+    instances: Vec<InstanceId>,
+) -> Prefetch {
+    let mut prefetch = Prefetch { images: Vec::new(), private_images: Vec::new(), instances };
     for container in &definition.definition.container_definitions {
+        let image = container.image();
         let policy = container.docker_options.as_ref().map(|options| options.pull_policy());
-        if container.repository_credentials.is_none()
-            && registry_login(view, service.key.cluster.as_str(), container.image()).is_none()
-            && policy != Some(berth_proto::ecs::v1::DockerPullPolicy::Never)
-            && !images.iter().any(|known| known == container.image())
+        let has_login = container.repository_credentials.is_some()
+            || registry_login(view, service.key.cluster.as_str(), image).is_some();
+        let is_private = has_login && resolve(image, view).is_none();
+        let list = if is_private { &mut prefetch.private_images } else { &mut prefetch.images };
+        if policy != Some(berth_proto::ecs::v1::DockerPullPolicy::Never)
+            && !list.iter().any(|known| known == image)
         {
-            images.push(container.image().to_owned());
+            list.push(image.to_owned());
         }
     }
-    images
+    prefetch
 }
 
 #[cfg(test)]
@@ -137,6 +152,7 @@ mod tests {
         let found = fetched(&machine).expect("the deployment is in progress");
         assert_eq!(found.instances.len(), 2 * HOSTS_PER_TASK);
         assert_eq!(found.images, ["app:1"]);
+        assert_eq!(found.private_images, ["private:1"]);
     }
 
     #[test]

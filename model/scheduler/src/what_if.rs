@@ -21,6 +21,7 @@ use crate::room::{Need, Step, Trial};
 mod cure;
 mod deployments;
 mod later;
+mod obstacles;
 pub mod risk;
 mod standstill;
 
@@ -49,7 +50,12 @@ pub fn answer(
         None => later::add_stops(run(start, cluster, question)),
     };
     let forecast = Forecast { view, cluster, trial: &trial, standstill };
-    let (shortfalls, overloads) = (forecast.shortfalls(), forecast.overloads(usage));
+    let mut shortfalls = forecast.shortfalls();
+    // A new deployment has other images and secrets than those that were checked.
+    if question.hosts().is_some() {
+        forecast.add_obstacles(&mut shortfalls);
+    }
+    let overloads = forecast.overloads(usage);
     let mut without = Vec::from_iter(asked.hosts().into_iter().flatten().map(|id| forecast.host(*id)));
     without.sort_by(|one, other| one.host_name.cmp(&other.host_name));
     let subject = match without.as_slice() {

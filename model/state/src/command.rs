@@ -291,6 +291,8 @@ pub enum Command {
     /// Changes nothing, and is rejected unless the active service has this generation, or there is none and it is 0. It
     /// guards the other commands of a `Together`.
     RequireService(ServiceKey, berth_types::core::id::Generation),
+    /// Records or ends what would keep the next task of each service from starting. Unknown services are left out.
+    SetObstacles(Vec<(ServiceKey, Option<berth_types::ecs::service::obstacle::Obstacle>)>),
 }
 
 /// A command addressed to a region.

@@ -168,6 +168,7 @@ impl Context<'_> {
             Command::Events(command) => crate::events::apply::apply(self, command),
             Command::Schedules(command) => crate::schedules::apply::apply(self, command),
             Command::Project(command) => crate::project::apply::apply(self, command),
+            Command::SetObstacles(obstacles) => crate::ecs::apply::obstacle::set(self, obstacles),
             Command::Placeholder(command) => crate::placeholder::apply::apply(self, command),
             Command::GuardDuty(command) => crate::guardduty::apply::apply(self, command),
             Command::Sns(command) => crate::sns::apply::apply(self, command),

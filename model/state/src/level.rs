@@ -25,7 +25,7 @@ mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 35;
+pub const SUPPORTED: u32 = 36;
 
 // === impl Installation ===
 
@@ -183,6 +183,7 @@ impl Command {
             }
             Self::MakeRoom(_) | Self::WithdrawRoom(..) => room::PROMISE_LEVEL,
             Self::Condition(command) => command.level(),
+            Self::SetObstacles(_) => berth_types::ecs::service::obstacle::LEVEL,
             Self::Reboot(command) => command.level(),
             Self::Ingress(_) | Self::SetRebootWindow(_) | Self::RequireRunning(_) => boot::LEVEL,
             Self::RegisterTaskDefinition(new) if new.facts.service_group.is_some() => boot::LEVEL,

@@ -23,6 +23,7 @@ mod disks;
 mod expiry;
 mod hosts;
 mod identity;
+mod obstacles;
 mod priorities;
 mod releases;
 pub mod resilience;
@@ -105,6 +106,7 @@ pub fn assess(whole: &Installation, observed: &Observed, may_see: MaySee<'_>, no
     judge.backups();
     for region in whole.every_region() {
         judge.resilience(region);
+        judge.obstacles(region);
         judge.priorities(region);
         judge.identities(region);
         judge.rollbacks(region);

@@ -61,6 +61,7 @@ def stores() -> None:
     call("ecr.CompleteLayerUpload", **upload, layerDigests=[digest])
     drive("ecr.GetDownloadUrlForLayer", **repository, layerDigest=digest)
     drive("ecr.GetAuthorizationToken")
+    drive("admin.ValidateRegistryLogin", registry="localhost:1", username="shop", password=mark("registry"))
     call("ecs.RegisterTaskDefinition", **definition("configured"))
     call("ecs.CreateService", serviceName="configured", taskDefinition="configured", desiredCount=0)
     drive("admin.ConfigureService", service="configured", changes={"secretValues": [{"name": "KEY", "value": mark("configured")}]})

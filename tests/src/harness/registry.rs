@@ -45,7 +45,7 @@ impl Registry {
         let dir = tempfile::tempdir().context("make a folder for images")?;
         let address = super::client::localhost(super::port::reserve()?);
         let mut config = format!(
-            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: \"{address}\"}}\n",
+            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: {}}}, delete: {{enabled: true}}}}\nhttp: {{addr: \"{address}\"}}\n",
             dir.path().join("images").display()
         );
         if requires_login {
@@ -60,7 +60,7 @@ impl Registry {
             .arg(program)
             .arg("serve")
             .arg(&file)
-            .stdout(Stdio::null())
+            .stdout(std::fs::File::create(dir.path().join("requests")).context("create the access log")?)
             .stderr(Stdio::null())
             .spawn()
             .with_context(|| format!("start {}", program.display()))?;
@@ -99,6 +99,30 @@ impl Registry {
         }
         engine.docker(&["--config", config, "push", "--quiet", &reference])?;
         engine.docker(&["rmi", &reference]).map(drop)
+    }
+
+    /// Gives the password to another user, as if the token of the earlier one had been revoked and a new one issued.
+    pub fn set_user(&self, user: &str) -> Result<()> {
+        Ok(std::fs::write(self.dir.path().join("logins"), format!("{user}:{}\n", LOGIN.2))?)
+    }
+
+    /// Sends a request to the registry's API, and returns the body of the response. `flags` are those of curl.
+    pub fn request(&self, path: &str, flags: &[&str]) -> Result<String> {
+        let mut curl = Namespaces::Current.command();
+        curl.args(["curl", "--silent", "--show-error", "--fail", "--noproxy", "*"]).args(flags);
+        let output = curl.arg(format!("http://{}/v2/{path}", self.address)).output()?;
+        anyhow::ensure!(output.status.success(), "{path}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    /// Returns the lines of the access log.
+    pub fn requests(&self) -> Result<Vec<String>> {
+        Ok(std::fs::read_to_string(self.dir.path().join("requests"))?.lines().map(str::to_owned).collect())
+    }
+
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
     }
 
     /// Kills the registry. Docker daemons retain the images that they have pulled from it.

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 
-use super::{Docker, exec, files, observed};
+use super::{Docker, exec, files, image, observed};
 use crate::limits;
 use crate::runtime::Error;
 use crate::runtime::access::{Archive, AttachedExec, ContainerAccess, ExecOptions, FileKind, TerminalSize};
@@ -42,6 +42,13 @@ impl ContainerAccess for Docker {
 
     async fn read_files(&self, runtime_id: &str, path: &str) -> Result<Archive, Error> {
         files::read(&self.client().await?, runtime_id, path).await
+    }
+
+    async fn export_image(&self, runtime_id: &str) -> Result<Archive, Error> {
+        let id = self.inspect_any(runtime_id).await?.and_then(|container| container.image);
+        let id = id.ok_or_else(|| Error::NotFound(format!("No such container: {runtime_id}")))?;
+        // Docker may write the whole archive to its disk before it responds.
+        Ok(image::export(&self.client_with_timeout(limits::COPY_TIMEOUT).await?, &id))
     }
 
     async fn stat_file(&self, runtime_id: &str, path: &str) -> Result<FileKind, Error> {

@@ -8,13 +8,14 @@ use bollard::Docker as Client;
 use bollard::auth::DockerCredentials;
 use bollard::models::{CreateImageInfo, ImageInspect, ImageSummary};
 use bollard::query_parameters::{CreateImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions};
-use futures::{Stream, TryStreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 
 use super::error::{is_status, to_runtime_error};
 use crate::limits;
+use crate::runtime::access::Archive;
 use crate::runtime::image_name::{self, repository};
 use crate::runtime::progress::PullProgress;
-use crate::runtime::{Error, Image};
+use crate::runtime::{Error, Image, denial};
 
 /// The prefix of an image id.
 const ID_PREFIX: &str = "sha256:";
@@ -33,14 +34,16 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
     let repository = repository(reference);
     // A digest of another repository, as after `docker tag`, cannot be pulled under this name.
     let mut digests = digests.iter().filter_map(|digest| digest.split_once('@'));
-    let digest = digests.find(|(name, _)| short_name(name) == short_name(repository));
+    let listed = digests.find(|(name, _)| short_name(name) == short_name(repository));
+    // An image has several digests if it was part of several indexes.
+    let digest = image_name::digest(reference).or(listed.map(|(_, digest)| digest));
     let mut recorded = found.repo_tags.unwrap_or_default();
     recorded.retain(|name| image_name::is_reserved(name));
     let of_repository = recorded.iter().find(|name| image_name::repository(name) == repository);
     let builtin = of_repository.and_then(|name| image_name::recorded_digest(name));
     Ok(Some(Image {
         id: found.id.unwrap_or_default(),
-        digest: builtin.or_else(|| digest.map(|(_, digest)| digest.to_owned())).unwrap_or_default(),
+        digest: builtin.or_else(|| digest.map(str::to_owned)).unwrap_or_default(),
         is_builtin: !recorded.is_empty(),
         has_health_check,
         foreign_architecture: architecture.filter(|own| *own != host),
@@ -97,7 +100,24 @@ pub(super) fn credentials(reference: &str, credentials: &RegistryCredentials) ->
 }
 
 /// Pulls an image and reports its progress. Fails if the pull stalls.
+///
+/// Docker Hub and GitHub deny even a public image to a login that has expired, so a denied pull is repeated without it.
 pub(super) async fn pull(
+    client: &Client,
+    reference: &str,
+    credentials: Option<DockerCredentials>,
+    progress: &PullProgress,
+) -> Result<(), Error> {
+    let has_login = credentials.is_some();
+    match pull_once(client, reference, credentials, progress).await {
+        Err(denial) if has_login && denial::is_denial(&denial.to_string()) => {
+            pull_once(client, reference, None, progress).await.map_err(|_| denial)
+        }
+        pulled => pulled,
+    }
+}
+
+async fn pull_once(
     client: &Client,
     reference: &str,
     credentials: Option<DockerCredentials>,
@@ -168,6 +188,9 @@ async fn next_event<T>(
 
 /// Updates `progress` from one of Docker's pull events.
 fn record_progress(reported: &CreateImageInfo, progress: &PullProgress) {
+    if let Some(digest) = reported.status.as_deref().and_then(|status| status.strip_prefix("Digest: ")) {
+        progress.record_digest(digest);
+    }
     let (Some(layer), Some(status)) = (&reported.id, &reported.status) else { return };
     let detail = reported.progress_detail.as_ref();
     let amount = |amount: Option<i64>| amount.and_then(|amount| u64::try_from(amount).ok()).unwrap_or(0);
@@ -201,6 +224,11 @@ pub(super) async fn import(
     };
     let progress = client.create_image(Some(options), Some(bollard::body_full(archive.into())), None);
     progress.try_for_each(|_| async { Ok(()) }).await.map_err(to_runtime_error)
+}
+
+/// Reads an image in the format of `docker save`.
+pub(super) fn export(client: &Client, id: &str) -> Archive {
+    client.export_image(id).map_err(std::io::Error::other).boxed()
 }
 
 /// Removes an image, or returns false if a container uses it. An image given by id is left in place if it still has

@@ -11,6 +11,17 @@ use docker_credential::{CredentialRetrievalError, DockerCredential, get_credenti
 
 use super::image;
 
+/// The most characters of a credential helper's complaint that are passed on.
+const COMPLAINT_LENGTH: usize = 200;
+
+/// The credentials for one pull.
+#[derive(Default)]
+pub(super) struct Login {
+    pub(super) credentials: Option<DockerCredentials>,
+    /// Why there are none, although the host's configuration names some.
+    failure: Option<String>,
+}
+
 /// Returns the Docker CLI's configuration directory.
 pub(super) fn default_config() -> Option<PathBuf> {
     let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".docker"));
@@ -22,23 +33,33 @@ pub(super) async fn for_image(
     config: Option<PathBuf>,
     reference: &str,
     of_task: Option<&RegistryCredentials>,
-) -> Option<DockerCredentials> {
-    match of_task {
-        Some(credentials) => Some(image::credentials(reference, credentials)),
-        None => find(config, image::registry(reference).to_owned()).await,
+) -> Login {
+    if let Some(credentials) = of_task {
+        return Login { credentials: Some(image::credentials(reference, credentials)), failure: None };
+    }
+    let Some(config) = config else { return Login::default() };
+    let registry = image::registry(reference).to_owned();
+    // This can block, because a credential helper is an external process that may make network calls.
+    match tokio::task::spawn_blocking(move || read(&config.join("config.json"), &registry)).await {
+        Ok(Ok(credentials)) => Login { credentials, failure: None },
+        Ok(Err(failure)) => Login { credentials: None, failure: Some(failure) },
+        Err(_) => Login::default(),
     }
 }
 
-/// Returns the host's credentials for a registry, or `None` if it has none.
-async fn find(config: Option<PathBuf>, registry: String) -> Option<DockerCredentials> {
-    let path = config?.join("config.json");
-    // This can block, because a credential helper is an external process that may make network calls.
-    let read = tokio::task::spawn_blocking(move || read(&path, &registry)).await;
-    read.ok().flatten()
+// === impl Login ===
+
+impl Login {
+    /// Puts the failure of the host's login before the reason of a failed pull, which is only its consequence.
+    pub(super) fn explain(&self, reason: &mut String) {
+        if let Some(failure) = &self.failure {
+            *reason = format!("{failure}, so the pull had no login: {reason}");
+        }
+    }
 }
 
-fn read(path: &Path, registry: &str) -> Option<DockerCredentials> {
-    let file = File::open(path).ok()?;
+fn read(path: &Path, registry: &str) -> Result<Option<DockerCredentials>, String> {
+    let Ok(file) = File::open(path) else { return Ok(None) };
     let mut credentials =
         DockerCredentials { serveraddress: Some(registry.to_owned()), ..DockerCredentials::default() };
     match get_credential_from_reader(BufReader::new(file), registry) {
@@ -47,18 +68,16 @@ fn read(path: &Path, registry: &str) -> Option<DockerCredentials> {
             credentials.username = Some(username);
             credentials.password = Some(password);
         }
-        Err(CredentialRetrievalError::NoCredentialConfigured) => return None,
-        // Do not log the helper's stdout, which may contain a secret.
+        Err(CredentialRetrievalError::NoCredentialConfigured) => return Ok(None),
+        // The helper's stdout is left out, because it may contain a secret.
         Err(CredentialRetrievalError::HelperFailure { helper, stderr, .. }) => {
-            tracing::warn!(registry, helper, error = stderr.trim(), "a Docker credential helper failed");
-            return None;
+            let last_line = stderr.trim().lines().last().unwrap_or("it gave no reason");
+            let complaint = String::from_iter(last_line.chars().take(COMPLAINT_LENGTH));
+            return Err(format!("the host's credential helper {helper} failed ({complaint})"));
         }
-        Err(error) => {
-            tracing::warn!(registry, config = %path.display(), %error, "cannot read Docker's credentials");
-            return None;
-        }
+        Err(error) => return Err(format!("the host's login in {} cannot be used ({error})", path.display())),
     }
-    Some(credentials)
+    Ok(Some(credentials))
 }
 
 #[cfg(test)]
@@ -71,10 +90,19 @@ mod tests {
         let path = dir.path().join("config.json");
         std::fs::write(&path, r#"{"auths": {"registry.example.com": {"auth": "YXBwOnMzY3JldA=="}}}"#)
             .unwrap();
-        let found = read(&path, "registry.example.com").unwrap();
+        let found = read(&path, "registry.example.com").unwrap().unwrap();
         assert_eq!((found.username.as_deref(), found.password.as_deref()), (Some("app"), Some("s3cret")));
         assert_eq!(found.serveraddress.as_deref(), Some("registry.example.com"));
-        assert!(read(&path, "other.example.com").is_none());
-        assert!(read(&dir.path().join("none.json"), "registry.example.com").is_none());
+        assert_eq!(read(&path, "other.example.com"), Ok(None));
+        assert_eq!(read(&dir.path().join("none.json"), "registry.example.com"), Ok(None));
+    }
+
+    #[tokio::test]
+    async fn a_helper_that_cannot_run_is_named_before_the_denial() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("config.json"), r#"{"credHelpers": {"r.test": "absent"}}"#).unwrap();
+        let mut reason = "no basic auth credentials".to_owned();
+        for_image(Some(dir.path().to_owned()), "r.test/web", None).await.explain(&mut reason);
+        assert!(reason.starts_with("the host's login in ") && reason.ends_with("credentials"), "{reason}");
     }
 }

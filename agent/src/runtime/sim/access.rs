@@ -32,6 +32,10 @@ impl ContainerAccess for Sim {
         Err(unsupported(runtime_id))
     }
 
+    async fn export_image(&self, runtime_id: &str) -> Result<Archive, Error> {
+        Err(unsupported(runtime_id))
+    }
+
     async fn stat_file(&self, runtime_id: &str, _: &str) -> Result<FileKind, Error> {
         Err(unsupported(runtime_id))
     }

@@ -21,7 +21,7 @@ use crate::limits;
 use crate::manifest::DesiredTask;
 use crate::pull::{Registry, Workload};
 use crate::runtime::progress::{Progress, PullProgress};
-use crate::runtime::{Error, Image, Runtime, image_name};
+use crate::runtime::{Error, Image, Runtime, denial, image_name};
 
 mod builtin;
 
@@ -172,7 +172,7 @@ impl Images {
         let may_reuse = policy != DockerPullPolicy::Unspecified && self.behavior != PullBehavior::Always;
         if may_reuse && let Some(image) = self.cached(reference).await? {
             self.note_use(reference).await;
-            return Ok(self.without_local_digest(reference, image));
+            return Ok(self.with_registry_digest(reference, image));
         }
         if policy == DockerPullPolicy::Never {
             return Err(never_pulls(reference));
@@ -191,16 +191,19 @@ impl Images {
 
     /// Prefetches the images that the host lacks, one at a time. A failed pull is retried when a task needs the image.
     pub async fn prefetch(self: &Arc<Self>, wanted: &Prefetch) {
-        for reference in wanted.builtin_images.iter().chain(&wanted.images).take(limits::PREFETCHED_IMAGES) {
+        let references = wanted.builtin_images.iter().chain(&wanted.images).chain(&wanted.private_images);
+        for reference in references.take(limits::PREFETCHED_IMAGES) {
             let is_builtin = wanted.builtin_images.contains(reference);
             let name = if is_builtin { image_name::local(reference) } else { reference.clone() };
             let is_here = !matches!(self.runtime.image(&name).await, Ok(None));
             if is_here {
                 continue;
             }
+            let service = Workload::Service(wanted.service.clone());
             let fetched = if is_builtin {
-                let service = Workload::Service(wanted.service.clone());
                 self.ensure_builtin(DockerPullPolicy::Unspecified, reference, service).await
+            } else if wanted.private_images.contains(reference) {
+                self.prefetch_private(reference, service).await
             } else {
                 self.ensure(reference, None).await
             };
@@ -211,6 +214,11 @@ impl Images {
                 }
             }
         }
+    }
+
+    async fn prefetch_private(self: &Arc<Self>, reference: &str, service: Workload) -> Result<Image, Error> {
+        let login = self.registry()?.login(reference, service).await?;
+        self.ensure(reference, Some(&login)).await
     }
 
     /// Returns the images that this agent pulled, least recently used first.
@@ -242,7 +250,7 @@ impl Images {
     ) -> Result<Image, Error> {
         let cached = self.cached(&reference).await?;
         let image = match cached {
-            Some(cached) if self.may_use(&reference) => self.without_local_digest(&reference, cached),
+            Some(cached) if self.may_use(&reference) => self.with_registry_digest(&reference, cached),
             cached => self.pull(&reference, credentials.as_ref(), cached, &progress).await?,
         };
         self.note_use(&reference).await;
@@ -258,11 +266,13 @@ impl Images {
         Ok(image.filter(|image| !(image.is_builtin && image_name::matches_id(reference, &image.id))))
     }
 
-    /// Removes the digest of a cached image unless a registry is known to have it, because services pin reported digests.
+    /// Gives a cached image the digest that a registry is known to have, or none, because services pin reported digests.
     /// Docker's containerd image store gives every image its id as a digest, also one that was built on the host.
-    fn without_local_digest(&self, reference: &str, mut image: Image) -> Image {
+    fn with_registry_digest(&self, reference: &str, mut image: Image) -> Image {
         let was_pulled = self.ledger.pulled_id(reference).as_ref() == Some(&image.id);
-        if image.digest == image.id && !was_pulled && image_name::digest(reference).is_none() {
+        if was_pulled && let Some(digest) = self.ledger.pulled_digest(reference) {
+            image.digest = digest;
+        } else if image.digest == image.id && !was_pulled && image_name::digest(reference).is_none() {
             image.digest.clear();
         }
         image
@@ -300,7 +310,10 @@ impl Images {
         let failure = match pulled {
             Ok(Ok(())) => {
                 let image = self.runtime.image(reference).await?;
-                let image = image.ok_or_else(|| Error::NotFound(format!("No such image: {reference}")))?;
+                let mut image =
+                    image.ok_or_else(|| Error::NotFound(format!("No such image: {reference}")))?;
+                // Docker also lists the digests of earlier indexes around the same image, which the registry may drop.
+                image.digest = progress.digest().unwrap_or(image.digest);
                 self.note_pull(reference, cached.as_ref(), &image).await;
                 return Ok(image);
             }
@@ -314,7 +327,7 @@ impl Images {
             return Err(failure);
         };
         tracing::info!(image = reference, error = %failure, "cannot pull the image; using the cached one");
-        let cached = self.without_local_digest(reference, cached);
+        let cached = self.with_registry_digest(reference, cached);
         let mut state = self.state.lock();
         state.failures.retain(|_, at| at.elapsed() < FAILURE_TTL);
         if state.failures.len() < limits::CACHED_PULL_RESULTS {
@@ -328,7 +341,8 @@ impl Images {
         self.track_for_cleanup(reference, before, after).await;
         // A reference with a digest already says which image the registry has.
         if image_name::digest(reference).is_none() && !image_name::is_reserved(reference) {
-            log_failure(reference, self.ledger.record_pulled_id(reference, &after.id).await);
+            let digest = Some(after.digest.as_str()).filter(|digest| !digest.is_empty());
+            log_failure(reference, self.ledger.record_pulled_id(reference, &after.id, digest).await);
         }
     }
 
@@ -384,14 +398,18 @@ fn log_failure(reference: &str, recorded: Result<(), crate::ledger::Error>) {
 
 /// Adds to the reason of a failed pull what the engine cannot know: a missing built-in repository, or how to log in.
 pub fn explain(reason: &mut String, image: &str, task: &DesiredTask) {
-    const REFUSALS: [&str; 5] =
-        ["denied", "unauthorized", "forbidden", "authorization failed", "no basic auth"];
-    let lower = reason.to_ascii_lowercase();
+    let registry = berth_proto::convention::registry_of(image);
+    let is_denied = reason.starts_with("CannotPull") && denial::is_denial(reason);
     if let Some(name) = image_name::own_repository(image, &task.arn) {
         let cause = format!(": the repository {name} does not exist in the built-in registry: ");
         *reason = reason.replacen(": ", &cause, 1);
-    } else if reason.starts_with("CannotPull") && REFUSALS.iter().any(|words| lower.contains(words)) {
-        let (registry, cluster) = (berth_proto::convention::registry_of(image), &task.cluster);
+    } else if is_denied && registry.contains(".dkr.ecr.") {
+        // A stored token of ECR would expire within 12 hours.
+        reason.push_str(
+            ". Amazon ECR needs a credential helper on each host; see docs/deploy/images.md#amazon-ecr",
+        );
+    } else if is_denied {
+        let cluster = &task.cluster;
         reason.push_str(&format!(
             ". If the image is private, run `berth image login {registry} --cluster {cluster}`"
         ));

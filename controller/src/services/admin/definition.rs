@@ -6,7 +6,7 @@ use super::reconcile;
 use crate::api::scope::request_scope;
 use crate::job;
 use crate::services::definition::{Definition, routes};
-use crate::services::{conditions, ingress, login, quarantine, reboots};
+use crate::services::{conditions, ingress, login, preflight, quarantine, reboots};
 
 pub(crate) static SERVICE: Definition = Definition {
     package: "berth.admin.v1",
@@ -21,6 +21,7 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::ingress_server::IngressServer,
         pb::reboots_server::RebootsServer,
         pb::conditions_server::ConditionsServer,
+        pb::registry_logins_server::RegistryLoginsServer,
         pb::disks_server::DisksServer,
         pb::dry_runs_server::DryRunsServer,
         pb::service_setup_server::ServiceSetupServer,
@@ -42,6 +43,7 @@ pub(crate) static SERVICE: Definition = Definition {
         job::start::<ingress::program::Publisher>,
         job::start::<conditions::announcer::Announcer>,
         job::start::<conditions::heartbeat::Heartbeat>,
+        job::start::<preflight::monitor::Monitor>,
     ],
 };
 
@@ -96,5 +98,6 @@ request_scope! {
     DescribeLoadRequest,
     ReadUsageRequest,
     RollBackServiceRequest,
+    ValidateRegistryLoginRequest,
     WatchEventsRequest,
 }

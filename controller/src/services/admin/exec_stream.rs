@@ -171,7 +171,9 @@ fn check(start: &pb::ConduitStart) -> Result<(), ApiError> {
         Some(Target::Volume(_)) => {
             Err(ApiError::invalid("Volumes are accessed through the Volumes service."))
         }
-        Some(Target::ImageCheck(_)) => Err(ApiError::invalid("Only controllers can request an image check.")),
+        Some(Target::ImageCheck(_) | Target::LoginCheck(_)) => {
+            Err(ApiError::invalid("Only controllers can request this check."))
+        }
         Some(_) => Ok(()),
         None => Err(ApiError::invalid("The first message must specify the task and the action.")),
     }

@@ -3,6 +3,7 @@
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::conduit_request::Message;
 use berth_proto::agent::v1::conduit_target::Target;
+use berth_proto::convention::login_secret;
 use berth_proto::ecs::v1::ContainerDefinition;
 use berth_types::core::id::Region;
 use berth_validation::ecs::execute_command;
@@ -52,6 +53,13 @@ pub(super) fn declare(operations: &mut Operations) {
             );
         }
     );
+    declare!(operations, ValidateRegistryLoginRequest, |request, needs| {
+        let cluster = request.cluster.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("default");
+        let secret = resources::secret(&login_secret(cluster, &request.registry), needs.view);
+        needs.in_cluster(&request.cluster);
+        needs.no_permission();
+        needs.also("secretsmanager:PutSecretValue", secret);
+    });
     declare!(operations, ReadLogsRequest, |request, needs| read_logs(request, needs));
     declare!(operations, ReadUsageRequest, |request, needs| {
         with_equivalent(

@@ -16,9 +16,10 @@ use parking_lot::Mutex;
 
 use super::calls::Calls;
 use super::rollback::undo;
-use super::{bake, preflight, record, render};
+use super::{bake, record, render};
 use crate::api::transaction::{self, Transaction};
 use crate::services::dry_run;
+use crate::services::preflight;
 
 #[derive(Clone)]
 pub(super) struct Recorder {

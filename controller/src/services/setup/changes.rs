@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use berth_proto::admin::v1::ConfigurationChanges;
-use berth_proto::convention::{RELEASE_MINUTES, Release, secret_name};
+use berth_proto::convention::{RELEASE_MINUTES, Release, registry_of, secret_name};
 use berth_proto::ecs::v1 as ecs;
 use tonic::Status;
 
@@ -23,6 +23,8 @@ const REFERENCE_BYTES: usize = 90;
 const ENTRIES: usize = 5_000;
 
 pub(super) struct Changes {
+    /// Empty if the image stays.
+    image: String,
     variables: BTreeMap<String, Setting>,
     attach: Vec<ecs::MountPoint>,
     detach: Vec<String>,
@@ -70,12 +72,17 @@ impl Changes {
             _ => Some(given.release_command),
         };
         Ok(Self {
+            image: given.image,
             variables,
             attach: given.attach,
             detach: given.detach,
             release,
             release_minutes: given.release_timeout_minutes,
         })
+    }
+
+    pub(super) fn affects_image(&self) -> bool {
+        !self.image.is_empty()
     }
 
     pub(super) fn affects_volumes(&self) -> bool {
@@ -149,6 +156,9 @@ impl Changes {
         }
         let role = definition.execution_role_arn.clone();
         let container = &mut definition.container_definitions[at];
+        if self.affects_image() {
+            replace_image(container, &self.image);
+        }
         for (name, setting) in &self.variables {
             let (value, value_from) = match setting {
                 Setting::Unset => (None, None),
@@ -179,6 +189,19 @@ impl Changes {
         }
         Ok(())
     }
+}
+
+/// A login is never sent to another registry than the one that it was given for.
+fn replace_image(container: &mut ecs::ContainerDefinition, image: &str) {
+    if registry_of(image) != registry_of(container.image()) {
+        container.repository_credentials = None;
+        if let Some(options) = &mut container.docker_options
+            && options.pull_policy() == ecs::DockerPullPolicy::Never
+        {
+            options.set_pull_policy(ecs::DockerPullPolicy::Missing);
+        }
+    }
+    container.image = Some(image.to_owned());
 }
 
 /// Replaces all matching entries with `new`, and returns whether there were any. The order is kept, so that setting the

@@ -26,6 +26,7 @@ pub(super) async fn run(
     let is_main = ["", MAIN].contains(&request.container.as_str());
     let response = match (request.create_express.clone(), request.update_express.clone()) {
         (None, None) => Box::pin(update(steps, &changes, &request.container)).await?,
+        _ if changes.affects_image() => return Err(rejected("an Express request names its image itself")),
         (Some(create), None) if is_main => Box::pin(create_express(steps, &changes, create)).await?,
         (None, Some(update)) if is_main => Box::pin(update_express(steps, &changes, update)).await?,
         _ => return Err(rejected("container, create_express and update_express exclude each other")),

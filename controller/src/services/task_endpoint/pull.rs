@@ -25,6 +25,7 @@ use crate::api::handlers::{Handlers, RpcResult};
 use crate::config::region::SelectedRegion;
 use crate::limits::IMAGE_DOWNLOAD_REQUESTS;
 use crate::services::ecr::content::Content;
+use crate::services::preflight;
 
 mod archive;
 mod download;
@@ -41,6 +42,20 @@ impl ImagePulls for Handlers {
         request: Request<pb::GetArchiveRequest>,
     ) -> RpcResult<Self::GetArchiveStream> {
         archive::get(self, request).await
+    }
+
+    async fn get_registry_login(&self, request: Request<pb::ImageUse>) -> RpcResult<pb::RegistryCredentials> {
+        let image_use = request.get_ref();
+        ProvenId::of(request.metadata()).check(&image_use.container_instance_id)?;
+        let view = self.shared().linearized_view(SelectedRegion::of(request.extensions())).await?;
+        let login = match (&image_use.workload, image_use.container_instance_id.parse()) {
+            (Some(pb::image_use::Workload::Service(service)), Ok(host)) => {
+                preflight::prefetch::login(self.shared(), &view, host, service, &image_use.image)
+            }
+            _ => None,
+        };
+        let denial = || ApiError::new(Exception::AccessDenied, "The instance may not prefetch this image.");
+        Ok(Response::new(login.ok_or_else(|| Error::from(denial()))?))
     }
 
     async fn get_image_digest(

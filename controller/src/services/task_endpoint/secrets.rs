@@ -7,6 +7,7 @@ use berth_proto::agent::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
 use berth_state::secretsmanager::view::registry_login;
 use berth_state::state::{RegionView, View};
+use berth_types::core::time::Timestamp;
 use berth_types::ecs::environment_file;
 use berth_types::ecs::task::Task;
 use berth_types::ecs::task_definition::{TaskDefinition, router_file};
@@ -14,6 +15,7 @@ use berth_validation::secretsmanager::reference::{self, Source, Value};
 use tonic::{Code, Status};
 
 use crate::api::audit::record::CallRecord;
+use crate::api::authorization::Workload;
 use crate::api::authorization::execution::{ExecutionRole, check_without_role};
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
@@ -39,7 +41,20 @@ pub(super) struct ReferenceResolver<'a> {
 
 // === impl ReferenceResolver ===
 
-impl ReferenceResolver<'_> {
+impl<'a> ReferenceResolver<'a> {
+    pub(super) fn new(
+        (task, definition): (&'a Task, &'a TaskDefinition),
+        (home, deployment): (&'a RegionView, &'a View),
+        now: Timestamp,
+        record: Option<&'a CallRecord>,
+    ) -> Self {
+        let workload = Workload { definition: &definition.definition, overrides: task.overrides.as_deref() };
+        let role = workload
+            .execution_role()
+            .map(|role| ExecutionRole::new(role, task, (home, deployment), now, record));
+        Self { task, home, deployment, role, record }
+    }
+
     fn value(&self, reference: &str) -> Result<Value, String> {
         let view = self.authorized_region(reference, &Source::of_value(reference))?;
         reference::resolve(reference, &view)
@@ -67,6 +82,43 @@ impl ReferenceResolver<'_> {
 // === impl Shared ===
 
 impl Shared {
+    /// Checks that a task like this one would get its secrets, logins and environment files. It reads no S3 object, and
+    /// leaves no audit record, because no value leaves the controller.
+    pub(crate) fn check_secrets(
+        &self,
+        task: &Task,
+        definition: &TaskDefinition,
+        whole: &View,
+        home: &RegionView,
+    ) -> Result<(), String> {
+        let resolver = ReferenceResolver::new((task, definition), (home, whole), self.now(), None);
+        let cause =
+            |status: Status| status.message().trim_start_matches(FAILED).trim_start_matches(": ").to_owned();
+        for container in &definition.definition.container_definitions {
+            self.resolve_secrets(&container.secrets, &resolver).map_err(cause)?;
+            let log_options = secret_log_options(container.log_configuration.as_ref());
+            self.resolve_secrets(&log_options, &resolver).map_err(cause)?;
+            self.registry(container, &resolver).map_err(cause)?;
+            for id in container
+                .docker_options
+                .iter()
+                .flat_map(|options| &options.files)
+                .flat_map(|file| &file.secret_ids)
+            {
+                resolver.credentials(id)?;
+            }
+            for file in container
+                .environment_files
+                .iter()
+                .map(ecs::EnvironmentFile::value)
+                .chain(router_file(container))
+            {
+                resolver.authorized_region(file, &Source::of_file(file))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Resolves all secrets, files and credentials that a container refers to. Fails if any reference cannot be
     /// resolved.
     pub(super) async fn container_secrets(

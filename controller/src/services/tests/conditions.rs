@@ -4,6 +4,7 @@ use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::UpdateNotificationSettingsRequest as Update;
 use berth_proto::admin::v1::conditions_client::ConditionsClient;
 use berth_proto::admin::v1::disks_client::DisksClient;
+use berth_proto::admin::v1::registry_logins_client::RegistryLoginsClient;
 use berth_state::host::view::sealed_values;
 
 use super::cases;
@@ -21,6 +22,15 @@ fn heartbeat(url: &str) -> Update {
     Update { heartbeat_url: Some(url.into()), ..Default::default() }
 }
 
+fn login(registry: &str) -> pb::ValidateRegistryLoginRequest {
+    pb::ValidateRegistryLoginRequest {
+        registry: registry.to_owned(),
+        username: "shop".to_owned(),
+        password: "token".to_owned(),
+        ..Default::default()
+    }
+}
+
 fn silence(selector: &str, silence_seconds: u32) -> Update {
     Update { silence: Some(selector.into()), silence_seconds, ..Default::default() }
 }
@@ -32,6 +42,18 @@ cases!(
         let listed =
             conditions(&controller).list_conditions(pb::ListConditionsRequest {}).await.unwrap().into_inner();
         assert!(!listed.healthy && listed.conditions[0].silenced_until.is_some(), "{listed:?}");
+    }),
+    (ValidateRegistryLogin, Succeeded, a_login_is_not_judged_without_a_host, async |controller| {
+        let mut client = RegistryLoginsClient::new(controller.signed());
+        let response = client.validate_registry_login(login("r.test:5000")).await.unwrap().into_inner();
+        assert_eq!(response.verdict(), pb::validate_registry_login_response::Verdict::Unspecified);
+    }),
+    (ValidateRegistryLogin, Rejected, a_registry_is_a_host_name, async |controller| {
+        for registry in ["", "r.test/path", "user@r.test", "r.test\n"] {
+            let response =
+                RegistryLoginsClient::new(controller.signed()).validate_registry_login(login(registry)).await;
+            assert_eq!(exception(response), "InvalidParameterException", "{registry}");
+        }
     }),
     (UpdateNotificationSettings, Succeeded, the_url_is_sealed_for_key_rotation, async |controller| {
         conditions(&controller)

@@ -59,6 +59,14 @@ async fn an_agent_reads_only_the_repositories_of_its_tasks_and_its_cluster() {
         };
         assert_eq!(client.get_archive(request).await.err().map(|it| it.code()), Some(expected));
     }
+    for workload in [own_task.clone(), service("web"), service("absent")] {
+        let image_use = pb::ImageUse {
+            container_instance_id: own.to_string(),
+            image: web.clone(),
+            workload: Some(workload),
+        };
+        assert_eq!(client.get_registry_login(image_use).await.unwrap_err().code(), Code::PermissionDenied);
+    }
     let rows = [
         (own, web, own_task.clone(), None),
         (own, web, service("web"), None),

@@ -1,5 +1,7 @@
 //! `berth image login` and `logout`: a cluster's credentials for a private registry.
 
+use berth_proto::admin::v1::ValidateRegistryLoginRequest;
+use berth_proto::admin::v1::validate_registry_login_response::Verdict;
 use berth_proto::convention::{login_secret, registry_of};
 use berth_proto::secretsmanager::v1 as secrets;
 use clap::Args;
@@ -24,6 +26,9 @@ pub(crate) struct Login {
     /// Read the password or token from standard input
     #[arg(long, requires = "username")]
     password_stdin: bool,
+    /// Store the login without letting a host try it
+    #[arg(long)]
+    no_verify: bool,
 }
 
 #[derive(Debug, Args)]
@@ -44,6 +49,15 @@ impl Login {
         };
         if password.is_empty() {
             return Err(Failure::usage("the password is empty"));
+        }
+        if !self.no_verify {
+            Box::pin(verify(context, &session, registry, &username, &password)).await?;
+        }
+        if let Some(lifetime) = lifetime(registry, &username, &password) {
+            context.output.note(&format!(
+                "warning: this token expires {lifetime}, and Berth does not renew it. No host can pull a private image \
+                 after that; see docs/deploy/images.md#private-registries"
+            ));
         }
         let secret_id = Some(self.registry.secret(&session));
         let secret_string = Some(serde_json::json!({"username": username, "password": password}).to_string());
@@ -96,6 +110,50 @@ impl Registry {
     }
 }
 
+/// Fails only if the registry denies the login. One that cannot be tried is stored, since its predecessor may have expired.
+async fn verify(
+    context: &Context,
+    session: &Session,
+    registry: &str,
+    username: &str,
+    password: &str,
+) -> Result<(), Failure> {
+    let request = ValidateRegistryLoginRequest {
+        cluster: session.cluster.clone(),
+        registry: registry.to_owned(),
+        username: username.to_owned(),
+        password: password.to_owned(),
+    };
+    let reason = match session.client.call(request).await {
+        Ok(response) => match response.verdict() {
+            Verdict::Accepted => return Ok(()),
+            Verdict::Denied => {
+                return Err(Failure::rejected(format!("{registry} denies this login: {}", response.reason))
+                    .hint("nothing was changed. Check the user name and the token, or add `--no-verify`"));
+            }
+            Verdict::Unspecified => response.reason,
+        },
+        // The controllers are older, or the caller may only create the secret. A lasting fault fails the next call too.
+        Err(failure) => failure.message,
+    };
+    context.output.note(&format!("warning: the login could not be tested: {reason}"));
+    Ok(())
+}
+
+/// Says when a token expires, if it is of a kind that lasts only hours. No registry tells that when asked.
+fn lifetime(registry: &str, username: &str, password: &str) -> Option<&'static str> {
+    match username {
+        "AWS" if registry.contains(".dkr.ecr.") || registry == "public.ecr.aws" => Some("within 12 hours"),
+        "oauth2accesstoken" => Some("within an hour"),
+        "00000000-0000-0000-0000-000000000000" => Some("within 3 hours"),
+        "gitlab-ci-token" => Some("with its job"),
+        _ if password.starts_with("ghs_") => Some("with its job, or within an hour"),
+        // A JSON document in Base64, such as a JSON Web Token.
+        _ if password.starts_with("eyJ") => Some("soon, by its form"),
+        _ => None,
+    }
+}
+
 /// Accepts a URL too, as `docker login` does.
 fn host(text: &str) -> Result<String, String> {
     let name = text.split_once("://").map_or(text, |(_, rest)| rest).split('/').next().unwrap_or_default();
@@ -113,5 +171,20 @@ fn stored_by_docker(registry: &str) -> Result<(String, String), Failure> {
             "Docker has no password for {registry} on this machine"
         ))
         .hint(format!("run `docker login {registry}` first, or add `--username NAME --password-stdin`"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::lifetime;
+
+    #[test]
+    fn only_short_lived_tokens_get_a_warning() {
+        let ecr = "123456789012.dkr.ecr.eu-west-1.amazonaws.com";
+        assert_eq!(lifetime(ecr, "AWS", "eyJwYXlsb2FkIjoi"), Some("within 12 hours"));
+        assert!(lifetime("ghcr.io", "shop", "ghs_0123").is_some());
+        assert!(lifetime("europe-docker.pkg.dev", "oauth2accesstoken", "ya29.0").is_some());
+        assert_eq!(lifetime("ghcr.io", "shop", "ghp_0123"), None);
+        assert_eq!(lifetime("docker.io", "shop", "dckr_pat_0123"), None);
     }
 }

@@ -77,7 +77,9 @@ pub(super) fn drain_warnings(answer: &WhatIfResponse) -> Vec<String> {
     for it in answer.shortfalls.iter().filter(|it| it.cause() != ShortfallCause::Volume) {
         if !stopped.values().any(|names| names.contains(&it.service.as_str())) {
             let tasks = plural(it.missing_count, "task");
-            warnings.push(format!("{tasks} of {} will not fit elsewhere: {}", it.service, it.detail));
+            let has_room = matches!(it.cause(), ShortfallCause::Image | ShortfallCause::Secret);
+            let verb = if has_room { "start" } else { "fit" };
+            warnings.push(format!("{tasks} of {} will not {verb} elsewhere: {}", it.service, it.detail));
         }
     }
     for (needy, names) in stopped {
@@ -150,6 +152,8 @@ fn cause(cause: ShortfallCause) -> &'static str {
         ShortfallCause::Deployment => "deployment",
         ShortfallCause::Quorum => "quorum",
         ShortfallCause::Partition => "partition",
+        ShortfallCause::Image => "image",
+        ShortfallCause::Secret => "secret",
         ShortfallCause::Unspecified => "other",
     }
 }

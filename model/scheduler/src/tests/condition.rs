@@ -19,6 +19,7 @@ use self::site::{DAY, HOUR, MINUTE, Site};
 
 mod cures;
 mod identity;
+mod obstacles;
 mod reboots;
 mod releases;
 mod servers;

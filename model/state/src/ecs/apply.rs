@@ -17,6 +17,7 @@ pub(crate) mod container_instance;
 pub(crate) mod daemon;
 pub(crate) mod gateway;
 pub(crate) mod identity;
+pub(crate) mod obstacle;
 pub(crate) mod promise;
 pub(crate) mod purge;
 pub(crate) mod quarantine;

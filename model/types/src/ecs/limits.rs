@@ -2,6 +2,8 @@
 //!
 //! Manual section: ECS.
 
+use std::time::Duration;
+
 /// The maximum number of task sets of one service; more are rejected. Source: ECS quotas.
 pub const TASK_SETS: usize = 100;
 
@@ -25,6 +27,23 @@ pub const LAST_LOG_LINES: usize = 10;
 
 /// The maximum size of each retained log line of a failed container; longer lines are truncated.
 pub const LAST_LOG_LINE_BYTES: usize = 256;
+
+// Manual section: Checks of images in other registries.
+/// The least time between two checks at one registry, for the whole installation. Further images wait for their turn.
+pub const IMAGE_CHECK_SPACING: Duration = Duration::from_secs(5);
+
+/// The least time between two checks of one image.
+pub const IMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(90);
+
+/// The least time between two checks that Docker Hub counts as pulls. That is 18 of the 100 pulls that it allows one address
+/// in six hours without a login.
+pub const DOCKER_HUB_CHECK_SPACING: Duration = Duration::from_mins(20);
+
+/// The least time between two checks of one image of Docker Hub.
+pub const DOCKER_HUB_CHECK_INTERVAL: Duration = Duration::from_hours(1);
+
+/// How long a registry may be down before that is reported.
+pub const REGISTRY_OUTAGE: Duration = Duration::from_mins(30);
 
 // Not in the manual.
 /// The maximum number of task ids that one service event lists; further tasks are only counted.

@@ -15,6 +15,7 @@ use crate::ecs::placement::rejection::PlacementFailure;
 pub mod availability;
 pub mod endpoints;
 pub mod event;
+pub mod obstacle;
 pub mod revert;
 pub mod rollout;
 pub mod settings;

@@ -3,8 +3,10 @@
 use berth_state::state::Installation;
 use berth_types::condition::{Condition, Resource};
 
-const OF_CLUSTER: [&str; 10] =
-    ["backup", "cluster", "compose", "domain", "instance", "logs", "service", "task", "volume", "what-if"];
+const OF_CLUSTER: [&str; 11] = [
+    "backup", "cluster", "compose", "domain", "image", "instance", "logs", "service", "task", "volume",
+    "what-if",
+];
 const OF_REGION: [&str; 8] =
     ["capacity", "compose", "domain", "ingress", "notify", "rule", "schedule", "stack"];
 

@@ -202,6 +202,8 @@ fn action(open: &OpenConduit) -> String {
         Some(Target::StatFile(file)) => format!("stat {}", file.path),
         Some(Target::Volume(_)) => "volume access".to_owned(),
         Some(Target::ImageCheck(_)) => "image check".to_owned(),
+        Some(Target::LoginCheck(_)) => "login check".to_owned(),
+        Some(Target::ExportImage(_)) => "read the image".to_owned(),
         Some(Target::WriteFiles(files)) => format!("write {}", files.path),
         Some(Target::Dial(dial)) if dial.host.is_empty() => format!("connect to port {}", dial.port),
         Some(Target::Dial(dial)) => format!("connect to {}:{}", dial.host, dial.port),

@@ -86,6 +86,9 @@ fn steps(kind: Kind) -> (Step, Step) {
             |it| drop(it.observed.indispensable.insert(InstanceId::new(1), "web would stay down".into())),
             |it| it.observed.indispensable.clear(),
         ),
+        Kind::ImageUnavailable => (super::obstacles::drop_image, |site| site.deploy("web", json!({}))),
+        Kind::RegistryUnavailable => (super::obstacles::revoke_login, super::obstacles::clear),
+        Kind::SecretUnavailable => (super::obstacles::delete_secret, super::obstacles::clear),
         Kind::ReplicasShareHost => (
             |it| {
                 it.create("pair", 0, json!({}));

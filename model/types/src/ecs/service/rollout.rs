@@ -43,6 +43,9 @@ pub struct Records {
     /// The trial of the newest version, until that has passed it, or for a while after it has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trial: Option<Box<Trial>>,
+    /// Read it with `Service::obstacle`, which leaves out that of an earlier deployment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Box<super::obstacle::Obstacle>>,
 }
 
 /// A snapshot of what a service should run. Only its image digests and target groups are filled in later, as they

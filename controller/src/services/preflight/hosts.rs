@@ -11,6 +11,7 @@ use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::image_availability::Verdict;
 use berth_proto::convention::IMAGE_CHECKS;
 use berth_proto::ecs::v1::DockerPullPolicy;
+use berth_state::condition::view::one_line;
 use berth_state::ecs::view::fargate;
 use berth_state::state::{RegionView, State};
 use berth_types::core::id::{InstanceId, ServiceKey};
@@ -108,7 +109,7 @@ async fn ask_all(
     for batch in batches {
         let mut answers = FuturesUnordered::new();
         for host in batch {
-            answers.push(ask(Arc::clone(shared), *host, check.clone()));
+            answers.push(ask(Arc::clone(shared), *host, Target::ImageCheck(check.clone())));
         }
         while let Some(answer) = answers.next().await {
             let of_host = cause_of(&answer?)?;
@@ -121,18 +122,25 @@ async fn ask_all(
     cause
 }
 
-async fn ask(
+/// Sends an image check or a login check to a host. Returns `None` if it does not answer.
+pub(super) async fn ask(
     shared: Arc<Shared>,
     host: InstanceId,
-    check: agent::ImageCheck,
+    check: Target,
 ) -> Option<agent::ImageAvailability> {
-    let subject = format!("Image {} on container instance {host}", check.image);
-    let target = Some(agent::ConduitTarget { target: Some(Target::ImageCheck(check)) });
+    let subject = format!("A check on container instance {host}");
+    let target = Some(agent::ConduitTarget { target: Some(check) });
     let request = agent::OpenConduit { target, ..Default::default() };
     let mut output =
         open_stream(&shared, host, request, (subject, IMAGE_CHECK_TIMEOUT), stream::empty().boxed());
     match timeout(IMAGE_CHECK_TIMEOUT, output.next()).await.ok()?? {
-        Ok(bytes) => agent::ImageAvailability::decode(bytes.as_slice()).ok(),
+        Ok(bytes) => {
+            let answer = agent::ImageAvailability::decode(bytes.as_slice()).ok()?;
+            Some(agent::ImageAvailability {
+                reason: one_line(&answer.reason, IMAGE_CHECK_REASON_LENGTH),
+                ..answer
+            })
+        }
         Err(error) => {
             tracing::debug!(%error, "cannot check an image");
             None
@@ -141,7 +149,7 @@ async fn ask(
 }
 
 fn cause_of(answer: &agent::ImageAvailability) -> Option<ImageCause> {
-    let reason = answer.reason.chars().take(IMAGE_CHECK_REASON_LENGTH).collect();
+    let reason = answer.reason.clone();
     match answer.verdict() {
         Verdict::NotFound => Some(ImageCause::Refused(reason)),
         Verdict::Unreachable => Some(ImageCause::Unreachable(reason)),

@@ -1,4 +1,5 @@
-//! Checks that a service's images, secrets and files exist, before a release changes anything.
+//! Checks that a service's images, secrets and files exist: before a release changes anything, and at intervals while the
+//! service runs.
 //!
 //! Unknown is not absent: whatever cannot be checked counts as present, and the deployment finds out. No message contains
 //! the value of a secret.
@@ -18,7 +19,11 @@ use crate::api::handlers::Shared;
 
 mod credentials;
 mod hosts;
+mod login;
+pub(super) mod monitor;
+pub(super) mod prefetch;
 mod references;
+mod survey;
 
 /// Something that a task definition needs, and that is gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
