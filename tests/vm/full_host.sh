@@ -22,7 +22,7 @@ print(*(it["integerValue"] for it in instance["registeredResources"] if it["name
 }
 # Without KVM, a waiting CLI would take all of the CPU.
 await() {
-    for _ in $(seq 60); do
+    for _ in $(seq 120); do
         ! "$@" >waited 2>&1 || return 0
         sleep 5
     done
