@@ -23,6 +23,7 @@ mod copy;
 mod download;
 pub(crate) mod host;
 mod keys;
+mod moves;
 pub(crate) mod package;
 mod plan;
 mod preflight;
@@ -117,14 +118,18 @@ impl Install {
             Box::pin(copy::renew(context, &mut hosts[..self.destinations.len()], name, &joined)).await?;
         }
         copy::check_none(&hosts)?;
-        let facts: Vec<&Facts> = hosts.iter().map(|host| &host.facts).collect();
-        plan::check(&facts)?;
+        plan::check(&Vec::from_iter(hosts.iter().map(|host| &host.facts)))?;
         if restore.is_some() {
             restore::begin(&hosts, members.is_some(), &mut inventory)?;
             keys.is_adopted = false;
         }
+        let places = Box::pin(self.places(&hosts, &inventory)).await?;
+        for (host, place) in hosts.iter_mut().zip(&places) {
+            moves::renumber(&mut host.facts, *place)?;
+        }
+        let facts: Vec<&Facts> = hosts.iter().map(|host| &host.facts).collect();
         let situation = Situation {
-            places: Box::pin(self.places(&hosts, &inventory)).await?,
+            places,
             zones: facts.iter().enumerate().map(|(index, facts)| self.zone(index, facts)).collect(),
             hosts: facts,
             domain: self.domain.as_deref(),
@@ -214,7 +219,11 @@ impl Install {
     }
 
     async fn places(&self, hosts: &[Host], inventory: &Inventory) -> Result<Vec<Place>, Failure> {
-        let known: Vec<Option<Place>> = hosts.iter().map(|host| installed_place(&host.facts)).collect();
+        let mut known: Vec<Option<Place>> = hosts.iter().map(|host| installed_place(&host.facts)).collect();
+        // Only a host that the operator has named gets another address.
+        for (place, host) in known.iter_mut().zip(hosts).take(self.destinations.len()) {
+            place.take_if(|_| moves::lost_address(&host.facts).is_some());
+        }
         if let Some(net) = self.private_network {
             let is_outside =
                 |host: &&Host| !host.facts.addresses().iter().any(|(_, one)| net.contains(&one.addr()));
@@ -339,6 +348,7 @@ async fn apply(
     restore: Option<&Restore>,
 ) -> Result<(), Failure> {
     let mut endpoints = Vec::new();
+    let before = inventory.hosts.clone();
     for Work { host, changes, .. } in work {
         let entry = Entry {
             destination: host.destination().to_owned(),
@@ -346,14 +356,15 @@ async fn apply(
             address: changes.place.address.to_string(),
             behind_nat: changes.place.behind_nat,
         };
-        match inventory.hosts.iter().position(|old| is_entry_of(old, host)) {
-            Some(index) => inventory.hosts[index] = entry,
-            None => inventory.hosts.push(entry),
-        }
+        // Two entries can match if the host has taken over another's address.
+        let index = inventory.hosts.iter().position(|old| is_entry_of(old, host));
+        inventory.hosts.retain(|old| !is_entry_of(old, host));
+        inventory.hosts.insert(index.unwrap_or(inventory.hosts.len()), entry);
         if let Some(controller) = &changes.controller {
             endpoints.push(endpoint(host, &controller.address).await);
         }
     }
+    let vacated = moves::vacated(before, &inventory.hosts);
     if let Some(restore) = restore {
         // The keys are in the backup, and only the installed programs can read it.
         Box::pin(steps::prepare(context, work)).await?;
@@ -362,9 +373,10 @@ async fn apply(
     // Everything that a later run needs is stored before a host changes.
     inventory.installation = keys.create(context, &plan.controllers)?;
     inventory.store(context)?;
-    keys.store_profile(context, profile, endpoints)?;
+    keys.store_profile(context, profile, endpoints, &moves::former_endpoints(&vacated))?;
     if restore.is_none() {
         Box::pin(steps::prepare(context, work)).await?;
+        Box::pin(moves::close_firewalls(&Vec::from_iter(work.iter().map(|one| one.host)), &vacated)).await?;
     }
     let (session, key_file) = (context.connect()?, keys.controller_file()?);
     Box::pin(steps::start_controllers(context, &session, work, &key_file, &mut inventory)).await?;

@@ -57,6 +57,11 @@ pub(crate) struct Facts {
     pub(crate) host_id: String,
     /// Whether the machine was refused as a copy of another.
     pub(crate) is_copy: bool,
+    /// The address that the agent has last seen as its own on an interface.
+    pub(crate) last_address: String,
+    /// Whether the flags below have a new address that the host's files lack so far.
+    #[serde(skip)]
+    pub(crate) is_renumbered: bool,
     pub(crate) controller_data: bool,
     pub(crate) controller_flags: Flags,
     pub(crate) agent_flags: Flags,

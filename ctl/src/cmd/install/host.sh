@@ -28,10 +28,15 @@ those() {
 
 # The flags as they are in effect: a server follows its host to a new address without changing its file.
 flags_of() {
-    from=$(field configured "/var/lib/berth-$1/own-address.json" | tr -cd 0-9. | sed 's/\./[.]/g')
-    to=$(field current "/var/lib/berth-$1/own-address.json" | tr -cd 0-9.)
-    sed -n 's/^ *BERTH_FLAGS=//p' "$ETC/$1.env" 2>/dev/null | tail -n 1 | tr -d '\042\047' | sed "${from:+s/\\b$from\\b/$to/g}"
+    written=$(sed -n 's/^ *BERTH_FLAGS=//p' "$ETC/$1.env" 2>/dev/null | tail -n 1 | tr -d '\042\047')
+    from=$(printf '%s\n' "$written" | sed -nE 's/.*--(address|advertise)[ =]([0-9.]+).*/\2/p')
+    # The flags may have been changed since the server started, to an address that the host has had in between.
+    grep -qs "\"former\":\[[^]]*\"$from\"" "/var/lib/berth-$1/own-address.json" || from=$(followed configured "$1")
+    from=$(printf %s "$from" | sed 's/\./[.]/g')
+    printf '%s\n' "$written" | sed "${from:+s/\\b$from\\b/$(followed current "$1")/g}"
 }
+# followed configured|current UNIT: prints that address of the server, if it has ever been on an interface.
+followed() { field "$1" "/var/lib/berth-$2/own-address.json" | tr -cd 0-9.; }
 is_copy() { [ -e /var/lib/berth-agent/copy ] || [ -e /var/lib/berth-controller/copy ] || [ -e $ETC/copy ]; }
 field() { name=$1; shift; cat "$@" 2>/dev/null | sed -n "s/.*\"$name\": *\"\([^\"]*\)\".*/\1/p" | head -n 1; }
 is_active() { systemctl --quiet is-active "berth-$1"; }
@@ -108,6 +113,7 @@ facts() {
     printf '"hostId":%s,"controllerData":%s,' "$(text "$(field host_id $ETC/agent.json $ETC/proxy.json)")" "$(truth has_controller_data)"
     for unit in controller agent proxy; do printf '"%sFlags":%s,' $unit "$(text "$(flags_of $unit)")"; done
     printf '"active":%s,"ready":%s,' "$(those is_active controller agent proxy)" "$(those is_ready controller agent proxy)"
+    printf '"lastAddress":%s,' "$(text "$(followed current agent)")"
     printf '"keyHolders":%s,' "$(those holds_keys controller agent proxy)"
     printf '"wasReady":%s,"isCopy":%s,' "$(those was_ready controller agent proxy)" "$(truth is_copy)"
     printf '"version":%s,' "$(text "$(/usr/bin/berth-agent --version 2>/dev/null | cut -d ' ' -f 2)")"
@@ -361,6 +367,8 @@ controller() {
 join() {
     BERTH_JOIN_TOKEN=$(cat) /usr/bin/berth --output name join "$@"
 }
+
+set_address() { /usr/bin/berth host set-address "$1"; }
 
 journal() { journalctl --no-pager --quiet --output cat --lines 8 --unit "berth-$1"; }
 

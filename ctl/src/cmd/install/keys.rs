@@ -89,10 +89,14 @@ impl Keys {
         context: &Context,
         name: &str,
         endpoints: Vec<String>,
+        former: &[String],
     ) -> Result<(), Failure> {
         let mut all = Profiles::load(&context.home)?;
         let profile = all.profiles.entry(name.to_owned()).or_default();
         profile.identity.get_or_insert_with(|| self.directory.join(ADMIN_FILE));
+        if !endpoints.is_empty() {
+            profile.endpoints.retain(|endpoint| !former.contains(endpoint));
+        }
         for endpoint in endpoints {
             if !profile.endpoints.contains(&endpoint) {
                 profile.endpoints.push(endpoint);

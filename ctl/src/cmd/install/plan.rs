@@ -79,6 +79,8 @@ pub(super) enum Step {
     Keep,
     /// Has its data, and restarts for new settings.
     Reconfigure,
+    /// Has its data, and restarts together with the others, because they look for each other at former addresses.
+    Reunite,
 }
 
 /// Rejects hosts on which Berth cannot run, or that would be mistaken for each other.
@@ -271,6 +273,8 @@ impl Situation<'_> {
             Step::Bootstrap
         } else if !facts.controller_data || before.is_empty() || !is_member {
             Step::Join
+        } else if self.are_scattered(all) {
+            Step::Reunite
         } else if flags == before {
             Step::Keep
         } else {
@@ -279,10 +283,20 @@ impl Situation<'_> {
         let others: Vec<&str> = all.iter().map(String::as_str).filter(|other| *other != address).collect();
         if step == Step::Bootstrap {
             flags.remove("--join");
-        } else if step == Step::Join && !others.is_empty() {
+        } else if matches!(step, Step::Join | Step::Reunite) && !others.is_empty() {
             flags.set("--join", &others.join(","));
         }
         Controller { address, flags, step }
+    }
+
+    /// Returns whether no controller responds, and the `--join` of one names other addresses than they have now.
+    fn are_scattered(&self, all: &[String]) -> bool {
+        let is_outdated = |facts: &&Facts| {
+            let Some(seeds) = facts.controller_flags.get("--join") else { return false };
+            let mut others = all.iter().filter(|other| Some(other.as_str()) != facts.advertised());
+            others.any(|other| !seeds.split(',').any(|seed| seed == other))
+        };
+        self.members.is_none() && self.hosts.iter().any(is_outdated)
     }
 
     fn openings(&self, index: usize, is_controller: bool) -> Vec<String> {

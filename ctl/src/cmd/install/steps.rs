@@ -55,13 +55,16 @@ pub(super) async fn start_controllers(
             let mut flags = host.facts.controller_flags.clone();
             flags.remove("--bootstrap");
             host.feed("starting the controller", &["controller", "start", &flags.to_string()], keys).await?;
+        } else if controller.step == Step::Reunite {
+            let flags = controller.flags.to_string();
+            host.feed("restarting the controller", &["controller", "restart", &flags], keys).await?;
         }
     }
     controllers
         .sort_by_key(|(_, controller)| (controller.step != Step::Bootstrap, controller.step == Step::Join));
     for (host, controller) in controllers {
         let flags = controller.flags.to_string();
-        if controller.step != Step::Keep {
+        if !matches!(controller.step, Step::Keep | Step::Reunite) {
             progress.update(&format!("starting the controller on {}", host.facts.name));
             let origin = if inventory.restoring { super::restore::FLAG } else { " --bootstrap" };
             let first = if controller.step == Step::Bootstrap { origin } else { "" };
@@ -157,6 +160,12 @@ impl Work<'_> {
             let rules: Vec<String> = changes.openings.iter().map(|rule| rule.replace(',', " to ")).collect();
             lines.push(format!("allow in {}, unless it does already: {}", facts.firewall, rules.join(", ")));
         }
+        if facts.is_renumbered {
+            lines.push(format!(
+                "use {} in place of the lost address {}",
+                changes.place.address, facts.last_address
+            ));
+        }
         if self.replaces_keys {
             lines.push("replace the damaged /etc/berth/controller.json".to_owned());
         }
@@ -164,7 +173,9 @@ impl Work<'_> {
             match step {
                 Step::Bootstrap => lines.push(format!("start the first controller, with {flags}")),
                 Step::Join => lines.push(format!("start a controller, with {flags}")),
-                Step::Reconfigure => lines.push(format!("restart the controller, with {flags}")),
+                Step::Reconfigure | Step::Reunite => {
+                    lines.push(format!("restart the controller, with {flags}"))
+                }
                 Step::Keep if !facts.runs("controller") => lines.push("start the controller".to_owned()),
                 Step::Keep => {}
             }
@@ -193,6 +204,9 @@ impl Work<'_> {
             let mut open = vec!["open", host.facts.firewall.as_str()];
             open.extend(changes.openings.iter().map(String::as_str));
             host.act("opening the firewall", &open).await?;
+        }
+        if host.facts.is_renumbered {
+            host.act("setting the new address", &["set_address", &changes.place.address.to_string()]).await?;
         }
         Ok(())
     }

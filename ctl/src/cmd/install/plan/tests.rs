@@ -84,6 +84,24 @@ fn a_wiped_first_host_joins_and_does_not_bootstrap() {
 }
 
 #[test]
+fn controllers_that_have_all_moved_get_each_others_addresses() {
+    let mut hosts = blanks(3);
+    install(&mut hosts[0], "--advertise 10.0.0.1:7400");
+    install(&mut hosts[1], "--advertise 10.0.0.2:7400 --join 10.0.0.11:7400,10.0.0.13:7400");
+    install(&mut hosts[2], "--advertise 10.0.0.3:7400 --join 10.0.0.11:7400,10.0.0.12:7400");
+    let plan = situation(&hosts).plan().unwrap();
+    assert_eq!(steps(&plan), [Some(Step::Reunite); 3]);
+    assert_eq!(flags(&plan, 0), "--advertise 10.0.0.1:7400 --join 10.0.0.2:7400,10.0.0.3:7400");
+
+    let members = Some(plan.controllers.clone());
+    let responding = Situation { members, ..situation(&hosts) }.plan().unwrap();
+    assert_eq!(steps(&responding), [Some(Step::Keep); 3]);
+
+    (0..3).for_each(|index| install(&mut hosts[index], &flags(&plan, index)));
+    assert_eq!(steps(&situation(&hosts).plan().unwrap()), [Some(Step::Keep); 3]);
+}
+
+#[test]
 fn an_installation_that_lost_all_its_data_is_not_created_again() {
     let hosts = blanks(1);
     let failure = Situation { bootstrapped: true, ..situation(&hosts) }.plan().unwrap_err();
