@@ -183,8 +183,6 @@ pub const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between reconciliations of the task network with the kernel's state. Anything that other software removed
 /// is restored within this time.
 pub const NETWORK_PERIOD: Duration = Duration::from_secs(3);
-/// The number of peers that a host probes on each side of it in the ring of hosts.
-pub const PROBE_NEIGHBOURS: usize = 2;
 /// The time between the probes of two peers, so that their replies fit the socket's buffer.
 pub const PROBE_SPACING: Duration = Duration::from_millis(250);
 /// How long a round of probes waits for the last replies, in units of [`PROBE_SPACING`]. The next round starts then.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::PeerCheck;
 use berth_types::ec2::network::Block;
+use berth_types::ecs::limits::PROBE_NEIGHBOURS;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::sleep;
@@ -22,7 +23,7 @@ use super::Network;
 use super::link::{OVERLAY, TUNNEL};
 use super::plan::{Desired, Observed};
 use crate::health::Health;
-use crate::limits::{PROBE_NEIGHBOURS, PROBE_PACKETS, PROBE_SPACING, PROBE_WAIT_STEPS};
+use crate::limits::{PROBE_PACKETS, PROBE_SPACING, PROBE_WAIT_STEPS};
 
 mod echo;
 mod history;

@@ -78,7 +78,7 @@ pub(crate) fn usable_hosts<'a>(
     let uses_network = definition.is_some_and(|it| uses_network(&it.facts, Some(service)));
     let hosts = suitable_hosts(view, service, deployment).into_iter().filter(|host| host.takes_tasks());
     let (sound, faulty): (Vec<_>, Vec<_>) =
-        hosts.partition(|host| host.health.deterrent(uses_network).is_none());
+        hosts.partition(|host| host.health.deterrent(uses_network, Some(&service.key)).is_none());
     if sound.is_empty() { faulty } else { sound }
 }
 

@@ -17,7 +17,7 @@ pub const SEAL_CONTEXT: &str = "ingress token";
 /// The attribute in which an agent lists its host's public addresses, separated by spaces.
 pub const PUBLIC_ADDRESSES: &str = "berth.public-addresses";
 
-/// The attribute of a host whose public ports other hosts do not check.
+/// The attribute of a host whose public ports other hosts do not check: those in its value, such as `22/2222`, or else all.
 pub const SKIP_PUBLIC_CHECKS: &str = "berth.skip-public-checks";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

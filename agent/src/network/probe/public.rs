@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use berth_proto::agent::v1::{PeerCheck, PublicPort};
+use berth_types::ingress::SKIP_PUBLIC_CHECKS;
 use rustix::net::sockopt;
 use tokio::net::TcpSocket;
 use tokio::time::{sleep, timeout};
@@ -30,7 +31,8 @@ async fn check(target: PublicPort) -> Option<(String, PeerCheck)> {
         Ok(Ok(())) => String::new(),
         _ => format!(
             "other hosts no longer reach its public port {address}. To fix it, check its public link, and allow TCP \
-             port {port} in its firewall and in the provider's"
+             port {port} in its firewall and in the provider's. If the port is closed or limited on purpose, give the \
+             host the attribute {SKIP_PUBLIC_CHECKS}={port}"
         ),
     };
     // The name includes the host's block, because a virtual IP that has passed on one host may fail on the next.

@@ -25,10 +25,11 @@ pub(crate) fn start_verdicts(context: &Context, shutdown: &Shutdown) -> Box<dyn 
 }
 
 fn plan_verdicts(context: &Context, view: &State, _: &WholeRegion, now: Timestamp) -> Plan {
-    if (context.view)().level() < instance_health::LEVEL {
+    let level = (context.view)().level();
+    if level < instance_health::LEVEL {
         return Plan::default();
     }
-    verdict::plan(view, &(context.liveness)(view).0, now)
+    verdict::plan(view, &(context.liveness)(view).0, level, now)
 }
 
 fn plan(context: &Context, view: &State, _: &WholeRegion, _: Timestamp) -> Plan {

@@ -160,7 +160,9 @@ fn check_controllers(around: &Surroundings<'_>) -> Result<(), String> {
 /// A host that the operator has drained or removed is not missed.
 fn check_hosts(view: &State, host: &ContainerInstance, around: &Surroundings<'_>) -> Result<(), String> {
     let is_down = |other: &ContainerInstance| {
-        (!other.takes_tasks() || other.is_withdrawn() || around.silent.contains(&other.id))
+        // A host that is withdrawn only for another's fault returns as soon as that one goes down.
+        let is_withdrawn = other.is_leaving() || (other.is_withdrawn() && other.health.is_impaired());
+        (!other.takes_tasks() || is_withdrawn || around.silent.contains(&other.id))
             && other.status == InstanceStatus::Active
             && !around.installation.hosts.is_revoked(other.id)
     };

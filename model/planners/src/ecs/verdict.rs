@@ -2,7 +2,9 @@
 //!
 //! * A path is broken if both of its ends say so. One end is given up: the one with more broken paths, or else the one
 //!   whose loss costs less.
-//! * A public port is closed if every host that checks it says so. Two hosts that only accuse each other both stay.
+//! * If the end that is given up runs what the other needs, traffic goes around both ([`detours`]).
+//! * A public port is closed if every host that checks it says so. A side port withdraws no host, and neither do ports
+//!   that are closed on all hosts.
 //! * A check that has never passed withdraws nothing.
 //! * No further host is withdrawn while most hosts of its cluster look ill, and the last one never is.
 
@@ -10,24 +12,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use berth_state::command::Command;
-use berth_state::ingress::view::checks_ports;
+use berth_state::ingress::view::ports::{self, ClosedPort};
 use berth_state::state::State;
 use berth_types::core::id::{ClusterName, InstanceId};
 use berth_types::core::time::Timestamp;
-use berth_types::ec2::network::Block;
 use berth_types::ecs::container_instance::ContainerInstance;
-use berth_types::ecs::instance_health::{FailedCheck, Fault, FaultKind, Verdict, Withdrawal};
-use berth_types::ingress::limits::PORT_WITNESSES;
+use berth_types::ecs::instance_health::{EXCEPTIONS_LEVEL, Fault, FaultKind, Verdict, Withdrawal};
 
 use self::paths::Paths;
 use crate::Plan;
 
+mod detours;
 mod paths;
 
 /// The hosts' reports of one fault arrive within this time, and so do their reports of its end.
 const REPORTS_ARRIVE_WITHIN: Duration = Duration::from_secs(3);
 
-/// Keeps a command far below the size of a log entry. The next plan has the other verdicts.
+/// Keeps a command far below the size of a log entry. Each exception counts as a verdict, and the next plan has the
+/// other verdicts.
 const VERDICTS_PER_COMMAND: usize = 200;
 
 /// Returns whether there is anything to judge.
@@ -37,8 +39,8 @@ pub fn has_evidence(view: &State) -> bool {
 }
 
 /// `silent` has the hosts that miss their heartbeats, and have not been declared lost yet. A lost host keeps its
-/// last verdict.
-pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestamp) -> Plan {
+/// last verdict. `level` is the installation's feature level.
+pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, level: u32, now: Timestamp) -> Plan {
     let evidence = Evidence { view, silent, now };
     let (paths, mut closed_ports) = (Paths::judge(&evidence), evidence.closed_ports());
     let mut clusters: BTreeMap<&ClusterName, Vec<(&ContainerInstance, Verdict)>> = BTreeMap::new();
@@ -47,9 +49,18 @@ pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestam
         clusters.entry(&host.cluster).or_default().push((host, verdict));
     }
     clusters.values_mut().for_each(|hosts| limit_withdrawals(hosts));
-    let changed = clusters.into_values().flatten().filter(|(host, new)| host.health.verdict != *new);
-    let (mut plan, mut verdicts) = (Plan::default(), Vec::new());
-    for (host, verdict) in changed.take(VERDICTS_PER_COMMAND) {
+    let mut all = Vec::from_iter(clusters.into_values().flatten());
+    if level >= EXCEPTIONS_LEVEL {
+        detours::add(&evidence, &paths, &mut all);
+    }
+    let mut plan = Plan::default();
+    let mut verdicts = Vec::new();
+    let mut size = 0;
+    for (host, verdict) in all.into_iter().filter(|(host, new)| host.health.verdict != *new) {
+        if size >= VERDICTS_PER_COMMAND {
+            break;
+        }
+        size += 1 + verdict.exceptions.len();
         plan.notes.push(format!("the verdict on host {} is {verdict:?}", host.host_name()));
         verdicts.push((host.id, verdict));
     }
@@ -81,26 +92,28 @@ impl Evidence<'_> {
     }
 
     fn closed_ports(&self) -> BTreeMap<InstanceId, (Fault, Withdrawal)> {
-        let ring = || self.view.instances().filter(|host| checks_ports(host));
-        let witnesses = ring().count().saturating_sub(1).min(PORT_WITNESSES);
-        let mut reports: BTreeMap<Block, Vec<&FailedCheck>> = BTreeMap::new();
-        for check in ring().flat_map(|host| &host.health.failed_checks) {
-            if check.port.is_some() && self.has_passed(REPORTS_ARRIVE_WITHIN, check.since) {
-                reports.entry(check.peer).or_default().push(check);
+        let mut closed =
+            ports::closed(self.view, &|check| self.has_passed(REPORTS_ARRIVE_WITHIN, check.since));
+        closed.retain(|port| !port.is_side_port);
+        let ring = Vec::from_iter(self.view.instances().filter(|host| ports::is_checker(host)));
+        let accused = BTreeSet::from_iter(closed.iter().map(|port| port.host.id));
+        let mut verdicts = BTreeMap::new();
+        for ClosedPort { host, message, .. } in closed {
+            if !self.is_up(host) && host.health.fault(FaultKind::PublicPort).is_none() {
+                continue;
             }
-        }
-        let judged = ring().filter(|it| self.is_up(it) || it.health.fault(FaultKind::PublicPort).is_some());
-        let fault = |host: &ContainerInstance| {
-            let checks = reports.get(&host.network?.block)?;
-            let is_agreed = |port| checks.iter().filter(|other| other.port == port).count() >= witnesses;
-            let closed = checks.iter().find(|check| is_agreed(check.port))?;
             // Two hosts that accuse each other both stay. A dead public link fails the checks in both directions, and
             // no third host can say whose it is.
-            let is_mutual = witnesses == 1 && host.health.failed_checks.iter().any(|it| it.port.is_some());
-            let withdrawal = if is_mutual { Withdrawal::None } else { Withdrawal::Ingress };
-            Some((host.id, (Fault::new(FaultKind::PublicPort, &closed.message), withdrawal)))
-        };
-        judged.filter_map(|host| fault(host)).collect()
+            let is_mutual = ring.len() == 2
+                && host.health.failed_checks.iter().any(|check| check.port.is_some() && !check.is_peer_alive);
+            let has_better_host = accused.len() < ring.len();
+            let withdrawal =
+                if has_better_host && !is_mutual { Withdrawal::Ingress } else { Withdrawal::None };
+            verdicts
+                .entry(host.id)
+                .or_insert_with(|| (Fault::new(FaultKind::PublicPort, message), withdrawal));
+        }
+        verdicts
     }
 }
 
@@ -112,7 +125,7 @@ fn with_own_faults(
 ) -> Verdict {
     let kinds = BTreeSet::from_iter(host.health.faults.iter().map(|fault| fault.kind));
     if kinds.contains(&FaultKind::Address) {
-        return Verdict { faults: Vec::new(), withdrawal: Withdrawal::Tasks };
+        return Verdict::new(Vec::new(), Withdrawal::Tasks);
     }
     if kinds.contains(&FaultKind::Writes) {
         verdict.withdrawal = Withdrawal::Tasks;

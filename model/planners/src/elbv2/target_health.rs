@@ -156,8 +156,9 @@ impl Planner {
         if has_all || touched.has_instances {
             let proxies = self.votes.proxies.iter().filter_map(|(id, proxy)| Some((id, proxy.as_ref()?)));
             // The failed checks of a withdrawn host say nothing about the targets.
-            let is_withdrawn =
-                |host: &str| self.members.hosts.named(view, host).is_some_and(|it| it.are_tasks_withdrawn());
+            let is_withdrawn = |host: &str| {
+                self.members.hosts.named(view, host).is_some_and(|host| host.health.verdict.avoids_any())
+            };
             let rings =
                 Rings::new(proxies.filter(|(_, proxy)| !proxy.has_error && !is_withdrawn(&proxy.host)).map(
                     |(id, proxy)| (&**id, proxy.host.as_str(), self.members.hosts.zone(view, &proxy.host)),

@@ -22,17 +22,18 @@ impl Placer<'_> {
     /// none does, the check is as likely to be wrong as all hosts are, and trying is better than waiting.
     pub(super) fn avoid_faults(&mut self, service: Option<&Service>) {
         let hosts = || self.candidates.iter().map(|candidate| candidate.instance);
-        if hosts().all(|host| host.health.deterrent(true).is_none()) {
+        let key = service.map(|service| &service.key);
+        if hosts().all(|host| host.health.deterrent(true, key).is_none()) {
             return;
         }
         let uses_network = uses_network(self.request.facts, service);
         let has_sound_host = hosts().any(|host| {
             host.takes_tasks()
-                && host.health.deterrent(uses_network).is_none()
+                && host.health.deterrent(uses_network, key).is_none()
                 && can_host(self.request.view, &self.conditions, host)
         });
         if has_sound_host {
-            self.conditions.reject_faulty_hosts(uses_network);
+            self.conditions.reject_faulty_hosts(uses_network, key);
         }
     }
 

@@ -36,18 +36,19 @@ pub(super) fn evacuation_time(
     now: Timestamp,
 ) -> Option<Timestamp> {
     let health = &view.instance(task.instance)?.health;
-    let withdrawn_at = health.withdrawn_at?;
+    let withdrawn_at = health.withdrawn_at.filter(|_| health.verdict.avoids(&service.key))?;
     let is_affected = health.fault(FaultKind::Writes).is_some()
         || uses_network(&view.task_definition(&task.definition)?.facts, Some(service));
     // A replacement does not count, or it would call off the move that it belongs to.
     let has_replica = view.tasks_of(&service.key).any(|other| {
         other.created_at < withdrawn_at
             && other.is_running()
-            && view.instance(other.instance).is_some_and(|host| host.connected && !host.are_tasks_withdrawn())
+            && view
+                .instance(other.instance)
+                .is_some_and(|host| host.connected && !host.health.verdict.avoids(&service.key))
     });
     // A task without data keeps serving while its host's disk stalls, as a rented disk does under a large write.
-    let is_cut_off =
-        [FaultKind::Network, FaultKind::Address].into_iter().any(|kind| health.fault(kind).is_some());
+    let is_cut_off = health.is_cut_off() || health.lacks_peers_of(&service.key);
     let delay = if has_replica || !is_cut_off { EVACUATION_DELAY } else { Duration::ZERO };
     // A host whose disk hangs cannot stop a task, so a replacement that waits for the stop would never start.
     let can_move = mobility::obstacle(view, service, task, Mover::Fault, now).is_none()
@@ -59,7 +60,7 @@ pub(super) fn evacuation_time(
 pub(super) fn has_sound_host(view: &State, service: &Service, deployment: &Deployment) -> bool {
     suitable_hosts(view, service, deployment)
         .iter()
-        .any(|host| host.takes_tasks() && host.health.deterrent(true).is_none())
+        .any(|host| host.takes_tasks() && host.health.deterrent(true, Some(&service.key)).is_none())
 }
 
 /// If tasks fail to start on every host that suits the deployment, returns the service event that says so.

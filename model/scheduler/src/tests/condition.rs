@@ -18,8 +18,10 @@ use serde_json::json;
 use self::site::{DAY, HOUR, MINUTE, Site};
 
 mod cures;
+mod detours;
 mod identity;
 mod obstacles;
+mod ports;
 mod reboots;
 mod releases;
 mod servers;

@@ -87,7 +87,7 @@ fn of_jobs() -> [Command; 5] {
     ];
     [
         Command::SetFailedChecks(host, FailedCheck::after(&[], &[probe], false, START)),
-        Command::SetVerdicts(vec![(host, Verdict { faults: Vec::new(), withdrawal: Withdrawal::Tasks })]),
+        Command::SetVerdicts(vec![(host, Verdict::new(Vec::new(), Withdrawal::Tasks))]),
         Command::Project(Box::new(project::Command::Begin {
             project: key.clone(),
             sealed_key: Vec::new(),

@@ -313,7 +313,7 @@ impl Rivals {
             // The fault has to outlast the wait before an evacuation.
             self.absence = Some((host, now.plus(Duration::from_secs(100 + seconds / 2))));
             let faults = vec![Fault::new(FaultKind::Writes, "")];
-            let verdict = Verdict { faults, withdrawal: Withdrawal::Tasks };
+            let verdict = Verdict::new(faults, Withdrawal::Tasks);
             self.world.must_apply(Command::SetVerdicts(vec![(host, verdict)]));
         } else if action == Action::HostLoss {
             self.world.cut_power(number, seconds);

@@ -32,7 +32,7 @@ pub fn orders(view: &State, host: &ContainerInstance, is_drill: bool) -> HostOrd
         released_boot_id: released.map(|reboot| reboot.boot_id.clone()).unwrap_or_default(),
         floating_ips: if is_drill { Vec::new() } else { crate::ingress::view::local_addresses(view, host) },
         // In a drill, the stored public addresses may be those of the real installation.
-        public_ports: if is_drill { Vec::new() } else { crate::ingress::view::ports_to_check(view, host) },
+        public_ports: if is_drill { Vec::new() } else { crate::ingress::view::ports::to_check(view, host) },
     }
 }
 

@@ -88,11 +88,15 @@ impl State {
         task.is_running() && self.is_reachable(task) && !self.is_bypassed(task)
     }
 
-    /// Returns whether the task's host is withdrawn, and a healthy task on another host can take its requests. The last
+    /// Returns whether requests avoid the task's host, and a healthy task on another host can take them. The last
     /// tasks of a deployment keep their requests, because some of those may still succeed.
     pub fn is_bypassed(&self, task: &Task) -> bool {
-        let is_withdrawn =
-            |it: &Task| self.instance(it.instance).is_some_and(|host| host.are_tasks_withdrawn());
+        let is_withdrawn = |task: &Task| {
+            let verdict = self.instance(task.instance).map(|host| &host.health.verdict);
+            verdict.is_some_and(|verdict| {
+                verdict.avoids_any() && task.service().is_some_and(|key| verdict.avoids(&key))
+            })
+        };
         let can_take_over = |other: &Task| {
             other.deployment() == task.deployment()
                 && other.is_running()

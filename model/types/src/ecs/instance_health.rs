@@ -8,12 +8,13 @@
 use berth_proto::agent::v1 as wire;
 use serde::{Deserialize, Serialize};
 
+use crate::core::id::ServiceKey;
 use crate::core::time::Timestamp;
 use crate::ecs::limits::FAULT_MESSAGE_BYTES;
 
 mod verdict;
 
-pub use verdict::{FailedCheck, LEVEL, Verdict, Withdrawal};
+pub use verdict::{EXCEPTIONS_LEVEL, FailedCheck, LEVEL, Verdict, Withdrawal};
 
 /// The feature level from which a silent instance is recorded as such.
 pub const SILENCE_LEVEL: u32 = 35;
@@ -44,7 +45,7 @@ pub struct Health {
     pub paths_changed_at: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Verdict::is_well")]
     pub verdict: Verdict,
-    /// Since when the host's tasks have been withdrawn.
+    /// Since when some or all of the host's tasks have been withdrawn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withdrawn_at: Option<Timestamp>,
     /// Whether the host misses its heartbeats, and has not been declared lost yet.
@@ -136,6 +137,11 @@ impl Health {
         self.all_faults().any(|fault| matches!(fault.kind, FaultKind::Network | FaultKind::Address))
     }
 
+    /// Returns whether the host is well, but cannot reach a service that this one may call.
+    pub fn lacks_peers_of(&self, service: &ServiceKey) -> bool {
+        self.verdict.withdrawal != Withdrawal::Tasks && self.verdict.avoids(service)
+    }
+
     /// Returns the faults that the host reports, and those that the checks between hosts show.
     pub fn all_faults(&self) -> impl Iterator<Item = &Fault> {
         self.faults.iter().chain(&self.verdict.faults)
@@ -148,8 +154,9 @@ impl Health {
 
     /// Returns the fault that should keep a task away if another host can run it. A fault of the network counts only if
     /// the task `uses_network`.
-    pub fn deterrent(&self, uses_network: bool) -> Option<FaultKind> {
-        let network = || (uses_network && self.is_cut_off()).then_some(FaultKind::Network);
+    pub fn deterrent(&self, uses_network: bool, service: Option<&ServiceKey>) -> Option<FaultKind> {
+        let is_cut_off = self.is_cut_off() || service.is_some_and(|key| self.lacks_peers_of(key));
+        let network = || (uses_network && is_cut_off).then_some(FaultKind::Network);
         self.fault(FaultKind::Starts).map(|fault| fault.kind).or_else(network)
     }
 

@@ -131,6 +131,14 @@ pub const TASK_NOTE_BYTES: usize = 1_024;
 /// The maximum size of the message of a host's fault; a longer one is truncated.
 pub const FAULT_MESSAGE_BYTES: usize = 512;
 
+// Not in the manual.
+/// The most services that the verdict on a host makes an exception for; further ones are treated like all others.
+pub const VERDICT_EXCEPTIONS: usize = 500;
+
+// Not in the manual.
+/// The number of peers that a host probes on each side of it in the ring of hosts.
+pub const PROBE_NEIGHBOURS: usize = 2;
+
 /// The maximum number of ECS gateways (managed load balancers) in a region; more are rejected.
 pub const GATEWAYS: usize = 100;
 

@@ -54,7 +54,7 @@ pub(super) fn name(host: &ContainerInstance) -> String {
     format!("host {} ({})", host.host_name(), short_id(host))
 }
 
-fn short_id(host: &ContainerInstance) -> String {
+pub(super) fn short_id(host: &ContainerInstance) -> String {
     format!("{:.12}", host.id.to_string())
 }
 
@@ -65,14 +65,27 @@ fn is_partitioned(region: &State) -> bool {
     suggests_partition(region, |id| region.instance(id).is_some_and(|host| host.health.is_silent))
 }
 
-fn detour(host: &ContainerInstance) -> &'static str {
-    match host.health.verdict.withdrawal {
+fn detour(region: &State, host: &ContainerInstance) -> String {
+    let own = match host.health.verdict.withdrawal {
         Withdrawal::None => "",
         Withdrawal::Ingress => ". It is withdrawn from ingress",
         Withdrawal::Tasks => {
             ". It is withdrawn from ingress, and requests avoid its tasks where there are others"
         }
+    };
+    let block = host.network.map(|network| network.block);
+    let is_other_end = |other: &ContainerInstance| {
+        let mut checks = other.health.failed_checks.iter();
+        other.health.verdict.avoids_any()
+            && !other.are_tasks_withdrawn()
+            && checks.any(|check| check.port.is_none() && Some(check.peer) == block)
+    };
+    let ends =
+        Vec::from_iter(region.instances().filter(|other| is_other_end(other)).map(|other| other.host_name()));
+    if ends.is_empty() {
+        return own.to_owned();
     }
+    format!("{own}. Traffic that needs its other services also goes around {}", ends.join(", "))
 }
 
 impl Judge<'_> {
@@ -123,7 +136,9 @@ impl Judge<'_> {
             (false, false, false) => (Kind::HostLost, format!("is not connected. Before that: {faults}")),
             (false, _, true) => (Kind::HostDraining, "is draining and not connected".to_owned()),
             (true, ..) if is_cut_off => (Kind::HostLost, CUT_OFF.to_owned()),
-            (true, false, _) => (Kind::HostImpaired, format!("is impaired: {faults}{}", detour(host))),
+            (true, false, _) => {
+                (Kind::HostImpaired, format!("is impaired: {faults}{}", detour(region, host)))
+            }
             (true, true, true) => (Kind::HostDraining, "is draining".to_owned()),
             (true, true, false) => return,
         };

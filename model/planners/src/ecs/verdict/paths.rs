@@ -15,8 +15,12 @@ use super::{Evidence, REPORTS_ARRIVE_WITHIN};
 /// be blamed on its other end.
 const SETTLES_AFTER: Duration = Duration::from_secs(10);
 
-/// The verdicts that follow from the paths alone.
-pub(super) struct Paths(BTreeMap<InstanceId, Verdict>);
+pub(super) struct Paths {
+    /// The verdicts that follow from the paths alone.
+    verdicts: BTreeMap<InstanceId, Verdict>,
+    /// For each host with a broken path, the other ends that say so too.
+    pub(super) unreachable: BTreeMap<InstanceId, BTreeSet<InstanceId>>,
+}
 
 /// A host with its broken paths.
 struct End<'a> {
@@ -30,6 +34,7 @@ struct Broken<'a> {
     message: &'a str,
     has_passed: bool,
     is_confirmed: bool,
+    is_mutual: bool,
 }
 
 /// What it costs to give up a host. The fields are compared in order.
@@ -42,6 +47,7 @@ struct Cost {
     has_volume_in_use: bool,
     has_volume: bool,
     /// Whether the host has not been given up yet. This keeps the choice from changing with the number of tasks.
+    is_unblamed: bool,
     is_in_service: bool,
     services_without_replica: usize,
     tasks: u32,
@@ -84,16 +90,20 @@ impl Paths {
             let has_passed = end.broken.iter().any(|path| path.has_passed);
             verdicts.insert(end.host.id, verdict(Fault::new(FaultKind::Network, &message), has_passed));
         }
-        Self(verdicts)
+        let peers = |end: &End<'_>| {
+            let certain = end.broken.iter().filter(|path| path.is_mutual && path.is_confirmed);
+            certain.map(|path| path.peer.id).collect()
+        };
+        Self { verdicts, unreachable: ends.iter().map(|end| (end.host.id, peers(end))).collect() }
     }
 
     pub(super) fn verdict(&self, host: InstanceId) -> Verdict {
-        self.0.get(&host).cloned().unwrap_or_default()
+        self.verdicts.get(&host).cloned().unwrap_or_default()
     }
 }
 
 fn verdict(fault: Fault, withdraws: bool) -> Verdict {
-    Verdict { faults: vec![fault], withdrawal: if withdraws { Withdrawal::Tasks } else { Withdrawal::None } }
+    Verdict::new(vec![fault], if withdraws { Withdrawal::Tasks } else { Withdrawal::None })
 }
 
 fn blamed(host: &ContainerInstance) -> Option<&Fault> {
@@ -118,7 +128,8 @@ fn broken_paths<'a>(evidence: &Evidence<'a>) -> Vec<End<'a>> {
             let is_real = has_passed || both().any(|it| it.is_peer_alive);
             let is_confirmed =
                 is_known || both().all(|it| evidence.has_passed(REPORTS_ARRIVE_WITHIN, it.since));
-            let path = Broken { peer, message: &check.message, has_passed, is_confirmed };
+            let is_mutual = reverse.is_some();
+            let path = Broken { peer, message: &check.message, has_passed, is_confirmed, is_mutual };
             ((is_known || is_agreed) && is_real).then_some(path)
         };
         let broken = Vec::from_iter(host.health.failed_checks.iter().filter_map(judge));
@@ -136,7 +147,8 @@ fn cost(view: &State, host: &ContainerInstance, with_volumes: &BTreeSet<Instance
         is_only_ingress: view.ingress.chosen == [host.id],
         has_volume_in_use: tasks().any(|task| !task.scheduling.volumes.is_empty()),
         has_volume: with_volumes.contains(&host.id),
-        is_in_service: !host.is_withdrawn() && blamed(host).is_none(),
+        is_unblamed: blamed(host).is_none(),
+        is_in_service: !host.is_withdrawn(),
         services_without_replica: services.iter().filter(|key| !has_replica(*key)).count(),
         tasks: host.running_count,
     }

@@ -18,7 +18,7 @@ impl World {
 
     fn withdraw(&mut self, instance: InstanceId) {
         let faults = vec![Fault::new(FaultKind::Network, "apply the cure")];
-        let verdict = Verdict { faults, withdrawal: Withdrawal::Tasks };
+        let verdict = Verdict::new(faults, Withdrawal::Tasks);
         self.machine.must_apply(Command::SetVerdicts(vec![(instance, verdict)]));
     }
 
@@ -193,7 +193,7 @@ fn a_disk_that_stalls_for_a_minute_replaces_no_single_task() {
     world.run_until_idle();
     let host = world.wanted()[0].instance;
     world.set_fault(host, Some(FaultKind::Writes));
-    let verdict = Verdict { faults: Vec::new(), withdrawal: Withdrawal::Tasks };
+    let verdict = Verdict::new(Vec::new(), Withdrawal::Tasks);
     world.machine.must_apply(Command::SetVerdicts(vec![(host, verdict)]));
     for tasks in [1, 2] {
         world.wait(Duration::from_secs(61));

@@ -157,12 +157,11 @@ impl Site {
 
     /// Registers a revision as `berth apply` does. `container` changes its only container.
     pub(super) fn define(&mut self, family: &str, container: Json) {
-        let docker = json!({"scope": "shared", "autoprovision": true, "labels": {"berth.volume": "rows"}});
-        let volumes = Vec::from_iter(
-            container
-                .get("mountPoints")
-                .map(|_| json!({"name": "rows", "dockerVolumeConfiguration": docker})),
-        );
+        let volumes = Vec::from_iter(container.get("mountPoints").map(|mounts| {
+            let name = &mounts[0]["sourceVolume"];
+            let docker = json!({"scope": "shared", "autoprovision": true, "labels": {"berth.volume": name}});
+            json!({"name": name, "dockerVolumeConfiguration": docker})
+        }));
         let container = with(&json!({"name": "app", "image": "app", "memory": 50}), container);
         let request = json!({"family": family, "volumes": volumes, "containerDefinitions": [container], "tags": [{"key": retention::TAG, "value": "true"}]});
         let admission = self.admission();

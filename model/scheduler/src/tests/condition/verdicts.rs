@@ -7,6 +7,7 @@ use std::time::Duration;
 use berth_planners::ecs::verdict;
 use berth_proto::agent::v1::PeerCheck;
 use berth_state::command::Command;
+use berth_state::level::SUPPORTED;
 use berth_types::core::id::InstanceId;
 use berth_types::ec2::network::{Block, InstanceNetwork};
 use berth_types::ecs::container_instance::ContainerInstance;
@@ -23,19 +24,23 @@ fn block(host: u128) -> Block {
 }
 
 /// Returns the site, the database's host and the two others.
-fn networked() -> (Site, u128, u128, u128) {
+pub(super) fn networked() -> (Site, u128, u128, u128) {
     let mut site = Site::new();
-    for number in 1..=3 {
-        let host = Arc::make_mut(site.state.instances.get_mut(&InstanceId::new(number)).unwrap());
-        let address = [10, 0, 0, number as u8].into();
-        host.network = Some(InstanceNetwork { address, block: block(number), public_key: None });
-    }
+    site.add_task_network();
     let database = site.database_host();
     (site, database, database % 3 + 1, (database + 1) % 3 + 1)
 }
 
 impl Site {
-    fn host_number(&self, number: u128) -> &ContainerInstance {
+    pub(super) fn add_task_network(&mut self) {
+        for number in 1..=3 {
+            let host = Arc::make_mut(self.state.instances.get_mut(&InstanceId::new(number)).unwrap());
+            let address = [10, 0, 0, number as u8].into();
+            host.network = Some(InstanceNetwork { address, block: block(number), public_key: None });
+        }
+    }
+
+    pub(super) fn host_number(&self, number: u128) -> &ContainerInstance {
         self.state.instance(InstanceId::new(number)).unwrap()
     }
 
@@ -48,7 +53,7 @@ impl Site {
         self.commit(Command::SetFailedChecks(InstanceId::new(from), failed));
     }
 
-    fn path(&mut self, one: u128, other: u128, failure: &str, has_passed: bool) {
+    pub(super) fn path(&mut self, one: u128, other: u128, failure: &str, has_passed: bool) {
         self.probe(one, other, PATH, failure, has_passed);
         self.probe(other, one, PATH, failure, has_passed);
     }
@@ -59,10 +64,10 @@ impl Site {
     }
 
     /// Lets seconds pass, and returns the hosts that were withdrawn in any of them.
-    fn withdrawn_within(&mut self, seconds: u32) -> Vec<u128> {
+    pub(super) fn withdrawn_within(&mut self, seconds: u32) -> Vec<u128> {
         let mut withdrawn = std::collections::BTreeSet::new();
         for _ in 0..seconds {
-            let plan = verdict::plan(&self.state, &BTreeMap::new(), self.now);
+            let plan = verdict::plan(&self.state, &BTreeMap::new(), SUPPORTED, self.now);
             plan.commands.into_iter().for_each(|command| self.commit(command));
             withdrawn.extend((1..=3).filter(|host| self.host_number(*host).is_withdrawn()));
             self.run(Duration::from_secs(1));
@@ -213,6 +218,6 @@ proptest! {
             prop_assert!((1..=3).any(|it| !site.host_number(it).is_withdrawn()));
         }
         site.withdrawn_within(15);
-        prop_assert!(verdict::plan(&site.state, &BTreeMap::new(), site.now.plus(HOUR)).commands.is_empty());
+        prop_assert!(verdict::plan(&site.state, &BTreeMap::new(), SUPPORTED, site.now.plus(HOUR)).commands.is_empty());
     }
 }

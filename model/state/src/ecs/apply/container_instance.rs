@@ -307,7 +307,7 @@ pub(crate) fn set_verdicts(context: &mut Context<'_>, verdicts: &[(InstanceId, V
             instance.health.network_recovered_at = Some(now);
         }
         let withdrawn_at = instance.health.withdrawn_at.unwrap_or(now);
-        instance.health.withdrawn_at = instance.are_tasks_withdrawn().then_some(withdrawn_at);
+        instance.health.withdrawn_at = verdict.avoids_any().then_some(withdrawn_at);
         instance.version += 1;
         if before.faults.iter().map(|it| it.kind).eq(verdict.faults.iter().map(|it| it.kind)) {
             let cluster = instance.cluster.clone();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use berth_types::core::id::{ClusterName, InstanceId, ServiceName};
+use berth_types::core::id::{ClusterName, InstanceId, ServiceKey, ServiceName};
 use berth_types::ec2::network::{BEHIND_NAT, TASK_ENI, VPC_CAPABILITY};
 use berth_types::ecs::attribute::{CPU_ARCHITECTURE, Expression, expression};
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
@@ -50,6 +50,8 @@ pub struct Conditions<'a> {
     needs_fencing: bool,
     /// Set if faults of starts exclude an instance. If it is true, so do faults of the network.
     rejects_faults: Option<bool>,
+    /// The service whose faults count, if any do.
+    faults_of: Option<ServiceKey>,
     /// Whether load balancers connect to the task at its host's address, which is outside the task network.
     is_host_target: bool,
 }
@@ -90,6 +92,7 @@ impl<'a> Conditions<'a> {
             group_hosts: BTreeMap::new(),
             needs_fencing: false,
             rejects_faults: None,
+            faults_of: None,
             is_host_target: false,
         };
         for constraint in facts.constraints.iter().chain(constraints) {
@@ -141,8 +144,9 @@ impl<'a> Conditions<'a> {
 
     /// Makes a fault of starts exclude an instance, and also a fault of the network if the task `uses_network`. Only the
     /// placer decides this, because it depends on the other instances.
-    pub fn reject_faulty_hosts(&mut self, uses_network: bool) {
+    pub fn reject_faulty_hosts(&mut self, uses_network: bool, service: Option<&ServiceKey>) {
         self.rejects_faults = Some(uses_network);
+        self.faults_of = service.cloned();
     }
 
     /// Returns whether the instance is in the wrong place for the task: its volumes are elsewhere, its group has a
@@ -252,7 +256,9 @@ impl<'a> Conditions<'a> {
             refuse(Reason::Disconnected)?;
         } else if let Some(impairment) = instance.health.impairment() {
             refuse(Reason::Impaired(impairment))?;
-        } else if let Some(kind) = self.rejects_faults.and_then(|network| instance.health.deterrent(network))
+        } else if let Some(kind) = self
+            .rejects_faults
+            .and_then(|network| instance.health.deterrent(network, self.faults_of.as_ref()))
         {
             refuse(Reason::Impaired(Impairment::Fault(kind)))?;
         }

@@ -6,7 +6,7 @@
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_types::core::id::InstanceId;
+use berth_types::core::id::{InstanceId, ServiceKey};
 use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
 
 use crate::state::State;
@@ -29,6 +29,7 @@ pub(super) struct Identity<'a> {
     is_registered: bool,
     is_withdrawn: bool,
     are_tasks_withdrawn: bool,
+    exceptions: &'a BTreeSet<ServiceKey>,
 }
 
 // === impl Identity ===
@@ -43,6 +44,7 @@ impl<'a> Identity<'a> {
             is_connected: instance.connected,
             is_withdrawn: instance.is_withdrawn(),
             are_tasks_withdrawn: instance.are_tasks_withdrawn(),
+            exceptions: &instance.health.verdict.exceptions,
             is_registered: instance.status != InstanceStatus::Inactive,
         }
     }

@@ -19,6 +19,7 @@ use berth_types::ec2::network::AwsvpcConfig;
 use berth_types::ec2::security_group::Peer;
 use berth_types::ec2::security_group::{Protocol, Rule, SecurityGroup};
 use berth_types::ecs::command::{StartTasks, StopTasks, TaskReport};
+use berth_types::ecs::instance_health::{Verdict, Withdrawal};
 use berth_types::ecs::task::{Observed, StopCode, Task, TaskStatus};
 use berth_types::elbv2::health::HealthUpdate;
 use berth_types::elbv2::{self, Target};
@@ -172,6 +173,19 @@ impl Shop {
                 balancer.generation += 1;
                 Command::Elb(elbv2::Command::PutBalancer(Box::new(balancer)))
             }
+            10 => {
+                let tasks = self.world.state.tasks().filter(|task| task.is_running());
+                let standing = elbv2::TaskTargetStatus::Healthy;
+                Command::NoteStandings(
+                    tasks.map(|task| elbv2::TaskTargetStatusUpdate { task: task.id, standing }).collect(),
+                )
+            }
+            11 | 12 => {
+                let mut verdict =
+                    Verdict::new(Vec::new(), if kind == 11 { Withdrawal::Tasks } else { Withdrawal::None });
+                verdict.exceptions.insert(fixture::service_key(&format!("s{other}")));
+                Command::SetVerdicts(vec![(InstanceId::new(u128::from(one) + 1), verdict)])
+            }
             _ => {
                 let (checkers, id) = (vec![format!("h{one}")], tables.groups["web"].id);
                 let note = HealthUpdate {
@@ -283,7 +297,7 @@ proptest! {
 
     #[test]
     fn a_first_table_and_its_updates_equal_the_whole_table(
-        steps in prop::collection::vec(((0..11_u8, 0..3_u8, 0..3_u8), 0..10_u8), 1..30),
+        steps in prop::collection::vec(((0..14_u8, 0..3_u8, 0..3_u8), 0..10_u8), 1..30),
     ) {
         let (mut shop, mut routes) = (Shop::new(), Routes::default());
         let mut proxies: [Proxy; 4] = Default::default();
@@ -352,7 +366,7 @@ fn a_reconnect_renders_only_the_entries_that_mention_its_host() {
     (0..3).for_each(|number| shop.put_group(number, number, false));
     shop.start(1, 1);
     shop.start(2, 2);
-    shop.change((10, 2, 0));
+    shop.change((13, 2, 0));
     update(&mut routes, &shop.world.state);
     let particular = ["h1", "h2", "h3"].map(|name| {
         let clients = routes.host(name).clients;

@@ -160,7 +160,8 @@ impl DirtySet {
         let mut has_hosts = false;
         for (id, before, now) in changes(&old.instances, &view.instances) {
             let reach = |host: &Arc<ContainerInstance>| {
-                (host.connected, host.address, host.network, host.status, host.are_tasks_withdrawn())
+                let avoided = (host.are_tasks_withdrawn(), host.health.verdict.exceptions.clone());
+                (host.connected, host.address, host.network, host.status, avoided)
             };
             let is_moved = before.map(reach) != now.map(reach);
             if is_moved {

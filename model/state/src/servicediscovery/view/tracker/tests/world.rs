@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::route53::v1 as route53_pb;
-use berth_types::core::id::{DeploymentId, TaskId};
+use berth_types::core::id::{DeploymentId, InstanceId, TaskId};
 use berth_types::core::wire::Wire;
 use berth_types::ec2::network::{AwsvpcConfig, Block, Interface, Source};
 use berth_types::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
 use berth_types::ec2::vpc::{Association, Kind as _, Resource, Subnet, Vpc};
+use berth_types::ecs::instance_health::{Verdict, Withdrawal};
 use berth_types::ecs::service::ServiceStatus;
 use berth_types::ecs::task::{Health, TaskStatus};
 use berth_types::ecs::task_definition::TaskDefinition;
-use berth_types::elbv2::LoadBalancer;
+use berth_types::elbv2::{LoadBalancer, TaskTargetStatus};
 use berth_types::route53;
 use berth_types::servicediscovery::{CloudMapService, Instance, Kind, Namespace, Records};
 use serde_json::json;
@@ -108,7 +109,7 @@ impl World {
     }
 
     pub(super) fn step(&mut self, seeded_rng: &mut SeededRng) {
-        match seeded_rng.below(20) {
+        match seeded_rng.below(23) {
             0..=6 => self.change_task(seeded_rng),
             7..=9 => self.change_service(seeded_rng),
             10..=12 => self.change_group(seeded_rng),
@@ -120,6 +121,7 @@ impl World {
             ),
             16 => self.change_vpc(seeded_rng),
             17 => self.change_record(seeded_rng),
+            20..=22 => self.change_verdict(seeded_rng),
             18 => {
                 let name = format!("lb{}", seeded_rng.below(2));
                 let balancer =
@@ -270,6 +272,13 @@ impl World {
         self.state.put_instance(host);
     }
 
+    fn change_verdict(&mut self, seeded_rng: &mut SeededRng) {
+        let mut verdict = Verdict::new(Vec::new(), *seeded_rng.pick(&[Withdrawal::None, Withdrawal::Tasks]));
+        verdict.exceptions.insert(fixture::service_key(&format!("s{}", seeded_rng.below(SERVICES))));
+        let host = InstanceId::new((seeded_rng.below(HOSTS) + 1).into());
+        self.apply(Command::SetVerdicts(vec![(host, verdict)]));
+    }
+
     fn change_vpc(&mut self, seeded_rng: &mut SeededRng) {
         let none = Association { id: String::new(), target: String::new() };
         let vpc = Vpc {
@@ -345,6 +354,7 @@ impl World {
         task.network = Some(Arc::new(AwsvpcConfig { subnets: Vec::new(), security_groups }));
         task.observed = fixture::observation(1, TaskStatus::Running, fixture::START);
         task.observed.address = Some(address);
+        task.standing = (!number.is_multiple_of(4)).then_some(TaskTargetStatus::Healthy);
         task.scheduling.interface = self.state.vpcs().has_resources().then(|| {
             let (vpc_id, subnet_id) = ("vpc-1".to_owned(), "subnet-1".to_owned());
             Arc::new(Interface {
