@@ -243,12 +243,7 @@ impl Runtime for Docker {
         reference: &str,
         credentials: Option<&RegistryCredentials>,
     ) -> Result<ImageAvailability, Error> {
-        let login = login::for_image(self.config.clone(), reference, credentials).await;
-        let mut answer = registry::check(&self.client().await?, reference, login.credentials.clone()).await?;
-        if answer.is_denied {
-            login.explain(&mut answer.reason);
-        }
-        Ok(answer)
+        self.check_with_login(reference, credentials).await
     }
 
     async fn check_login(
@@ -265,14 +260,7 @@ impl Runtime for Docker {
         credentials: Option<&RegistryCredentials>,
         progress: &PullProgress,
     ) -> Result<(), Error> {
-        let client = self.client_with_timeout(limits::PULL_TIMEOUT).await?;
-        let login = login::for_image(self.config.clone(), reference, credentials).await;
-        let pull = || image::pull(&client, reference, login.credentials.clone(), progress).boxed();
-        let mut pulled = self.pull_durably(reference, None, progress, &pull).await;
-        if let Err(Error::Rejected(reason) | Error::NotFound(reason)) = &mut pulled {
-            login.explain(reason);
-        }
-        pulled.map_err(|error| secrets::masked(error, &secrets::of_login(login.credentials.clone())))
+        self.pull_with_login(reference, credentials, progress).await
     }
 
     async fn pull_as(

@@ -36,7 +36,7 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
     let mut digests = digests.iter().filter_map(|digest| digest.split_once('@'));
     let listed = digests.find(|(name, _)| short_name(name) == short_name(repository));
     // An image has several digests if it was part of several indexes.
-    let digest = image_name::digest(reference).or(listed.map(|(_, digest)| digest));
+    let digest = image_name::digest(reference).or_else(|| listed.map(|(_, digest)| digest));
     let mut recorded = found.repo_tags.unwrap_or_default();
     recorded.retain(|name| image_name::is_reserved(name));
     let of_repository = recorded.iter().find(|name| image_name::repository(name) == repository);

@@ -1,23 +1,27 @@
-//! Finds the host's registry credentials: those that `docker login` stored in Docker's configuration, or those from a
-//! credential helper, such as Amazon ECR's.
+//! Pulls and checks an image with the right credentials: the task's, those that `docker login` stored in Docker's
+//! configuration, or those from a credential helper, such as Amazon ECR's.
 
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-use berth_proto::agent::v1::RegistryCredentials;
+use berth_proto::agent::v1::{ImageAvailability, RegistryCredentials};
 use bollard::auth::DockerCredentials;
 use docker_credential::{CredentialRetrievalError, DockerCredential, get_credential_from_reader};
+use futures::FutureExt as _;
 
-use super::image;
+use super::{Docker, image, registry, secrets};
+use crate::limits;
+use crate::runtime::Error;
+use crate::runtime::progress::PullProgress;
 
 /// The most characters of a credential helper's complaint that are passed on.
 const COMPLAINT_LENGTH: usize = 200;
 
 /// The credentials for one pull.
 #[derive(Default)]
-pub(super) struct Login {
-    pub(super) credentials: Option<DockerCredentials>,
+struct Login {
+    credentials: Option<DockerCredentials>,
     /// Why there are none, although the host's configuration names some.
     failure: Option<String>,
 }
@@ -29,11 +33,7 @@ pub(super) fn default_config() -> Option<PathBuf> {
 }
 
 /// Returns the credentials for an image's registry: the task's if it has any, and otherwise the host's.
-pub(super) async fn for_image(
-    config: Option<PathBuf>,
-    reference: &str,
-    of_task: Option<&RegistryCredentials>,
-) -> Login {
+async fn for_image(config: Option<PathBuf>, reference: &str, of_task: Option<&RegistryCredentials>) -> Login {
     if let Some(credentials) = of_task {
         return Login { credentials: Some(image::credentials(reference, credentials)), failure: None };
     }
@@ -47,11 +47,44 @@ pub(super) async fn for_image(
     }
 }
 
+// === impl Docker ===
+
+impl Docker {
+    pub(super) async fn check_with_login(
+        &self,
+        reference: &str,
+        credentials: Option<&RegistryCredentials>,
+    ) -> Result<ImageAvailability, Error> {
+        let login = for_image(self.config.clone(), reference, credentials).await;
+        let mut answer = registry::check(&self.client().await?, reference, login.credentials.clone()).await?;
+        if answer.is_denied {
+            login.explain(&mut answer.reason);
+        }
+        Ok(answer)
+    }
+
+    pub(super) async fn pull_with_login(
+        &self,
+        reference: &str,
+        credentials: Option<&RegistryCredentials>,
+        progress: &PullProgress,
+    ) -> Result<(), Error> {
+        let client = self.client_with_timeout(limits::PULL_TIMEOUT).await?;
+        let login = for_image(self.config.clone(), reference, credentials).await;
+        let pull = || image::pull(&client, reference, login.credentials.clone(), progress).boxed();
+        let mut pulled = self.pull_durably(reference, None, progress, &pull).await;
+        if let Err(Error::Rejected(reason) | Error::NotFound(reason)) = &mut pulled {
+            login.explain(reason);
+        }
+        pulled.map_err(|error| secrets::masked(error, &secrets::of_login(login.credentials.clone())))
+    }
+}
+
 // === impl Login ===
 
 impl Login {
     /// Puts the failure of the host's login before the reason of a failed pull, which is only its consequence.
-    pub(super) fn explain(&self, reason: &mut String) {
+    fn explain(&self, reason: &mut String) {
         if let Some(failure) = &self.failure {
             *reason = format!("{failure}, so the pull had no login: {reason}");
         }
@@ -98,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_helper_that_cannot_run_is_named_before_the_denial() {
+    async fn a_login_that_cannot_be_read_is_named_before_the_denial() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("config.json"), r#"{"credHelpers": {"r.test": "absent"}}"#).unwrap();
         let mut reason = "no basic auth credentials".to_owned();

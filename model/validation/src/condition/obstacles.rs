@@ -30,9 +30,10 @@ impl Judge<'_> {
                 Some(image) if image.fault == ImageFault::Gone => {
                     (Kind::ImageUnavailable, image.reference.as_str())
                 }
-                Some(image) => {
-                    (Kind::RegistryUnavailable, own_secret(image).unwrap_or(registry_of(&image.reference)))
-                }
+                Some(image) => (
+                    Kind::RegistryUnavailable,
+                    own_secret(image).unwrap_or_else(|| registry_of(&image.reference)),
+                ),
             };
             causes
                 .entry((kind, format!("{}/{name}", service.key.cluster)))

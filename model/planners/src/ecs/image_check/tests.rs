@@ -1,3 +1,5 @@
+//! Tests of the pace of image checks, and of what counts as a finding.
+
 use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
