@@ -13,7 +13,8 @@ const SOURCES: [&str; 5] = [
 ];
 
 /// The placeholders for which a word is not enough.
-const VALUES: [(&str, &str); 3] = [("ROLE", "admin"), ("IMAGE", "shop:1"), ("ADDRESS", "10.0.0.1")];
+const VALUES: [(&str, &str); 4] =
+    [("ROLE", "admin"), ("REGISTRY", "ghcr.io"), ("IMAGE", "shop:1"), ("ADDRESS", "10.0.0.1")];
 
 fn read(path: &Path) -> String {
     match fs::read_dir(path) {
