@@ -227,7 +227,12 @@ impl Command {
             Self::UpdateQuota(_) => berth_types::ecs::quota::LEVEL,
             Self::SetInstanceHealth(..) => 12,
             Self::SetInstanceFaults(_, faults) => faults.iter().map(|it| it.kind.level()).fold(19, u32::max),
-            Self::SetFailedChecks(..) | Self::SetVerdicts(_) => berth_types::ecs::instance_health::LEVEL,
+            Self::SetFailedChecks(..) => berth_types::ecs::instance_health::LEVEL,
+            Self::SetVerdicts(verdicts) => {
+                let levels = verdicts.iter().map(|(_, verdict)| verdict.level());
+                levels.fold(berth_types::ecs::instance_health::LEVEL, u32::max)
+            }
+            Self::Backup(command) if command.needs_witness() => berth_types::backup::history::LEVEL,
             Self::Backup(command) if command.has_history() => berth_types::backup::HISTORY_LEVEL,
             Self::Identity(_) => berth_types::ecs::identity::LEVEL,
             Self::Volume(command) if command.action.notes_restore() => berth_types::project::RECORD_LEVEL,

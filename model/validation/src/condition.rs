@@ -24,6 +24,7 @@ mod expiry;
 mod hosts;
 mod identity;
 mod obstacles;
+mod ports;
 mod priorities;
 mod releases;
 pub mod resilience;
@@ -104,10 +105,12 @@ pub fn assess(whole: &Installation, observed: &Observed, may_see: MaySee<'_>, no
     judge.certificates();
     judge.access();
     judge.backups();
+    judge.histories();
     for region in whole.every_region() {
         judge.resilience(region);
         judge.obstacles(region);
         judge.priorities(region);
+        judge.side_ports(region);
         judge.identities(region);
         judge.rollbacks(region);
         judge.volumes(region);

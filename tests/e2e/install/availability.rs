@@ -94,12 +94,42 @@ async fn cures_work_on_the_machines_that_they_name() {
     with_shell_image(System::Debian13, 3, "cures.py").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn traffic_goes_around_two_databases_and_past_a_side_port() {
+    with_blank_hosts(3, "detours.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_addresses_of_one_host_are_healed() {
+    with_blank_hosts(1, "addresses.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_addresses_of_two_hosts_are_healed() {
+    with_blank_hosts(2, "addresses.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_addresses_of_three_hosts_are_healed() {
+    with_blank_hosts(3, "addresses.py").await;
+}
+
 async fn with_shell_image(system: System, hosts: usize, script: &str) {
-    let Some(disk) = require_system(system).filter(|_| require_shell_image()) else { return };
-    let site = step("boot", async || Site::boot(&disk, hosts).await).await;
-    step("load the image", async || site.load_images(&["berth-shell:1"])).await;
+    let Some(site) = boot_with_shell_image(system, hosts).await else { return };
     step("install", async || site.install_all()).await;
     play(&site, script).await;
+}
+
+async fn with_blank_hosts(hosts: usize, script: &str) {
+    let Some(site) = boot_with_shell_image(System::Debian13, hosts).await else { return };
+    play(&site, script).await;
+}
+
+async fn boot_with_shell_image(system: System, hosts: usize) -> Option<Site> {
+    let disk = require_system(system).filter(|_| require_shell_image())?;
+    let site = step("boot", async || Site::boot(&disk, hosts).await).await;
+    step("load the image", async || site.load_images(&["berth-shell:1"])).await;
+    Some(site)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,6 +155,11 @@ async fn a_host_stays_itself_through_power_cuts_and_new_addresses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_and_rollbacks_of_a_host_are_recognised() {
     with_changing_host("snapshots").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_is_resized_by_its_snapshot_without_losing_a_write() {
+    with_changing_host("resize").await;
 }
 
 /// `steps` names a function of `identity.py`.

@@ -85,9 +85,11 @@ fn of_jobs() -> [Command; 5] {
         Edit::KeepCaller,
         Edit::End(Default::default()),
     ];
+    let mut verdict = Verdict::new(Vec::new(), Withdrawal::Tasks);
+    verdict.exceptions.insert(berth_state::fixture::service_key("shop0"));
     [
         Command::SetFailedChecks(host, FailedCheck::after(&[], &[probe], false, START)),
-        Command::SetVerdicts(vec![(host, Verdict::new(Vec::new(), Withdrawal::Tasks))]),
+        Command::SetVerdicts(vec![(host, verdict)]),
         Command::Project(Box::new(project::Command::Begin {
             project: key.clone(),
             sealed_key: Vec::new(),

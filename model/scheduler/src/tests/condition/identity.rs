@@ -8,6 +8,7 @@ use berth_proto::agent::v1::IdentityClaim;
 use berth_state::backup::view;
 use berth_state::command::Command;
 use berth_state::fixture::{self, Machine};
+use berth_types::backup::{self, history::Split};
 use berth_types::core::id::{Ids, InstanceId};
 use berth_types::ecs::container_instance::ContainerInstance;
 use berth_types::volume::{self, Action, Kind, Method, Step};
@@ -34,6 +35,11 @@ impl Agent {
     /// Returns the agent of a host that has run for a while.
     fn of(state: &mut Machine, id: InstanceId) -> Self {
         let mut agent = Self::new(id);
+        let known = agent.host(state).identity.clone();
+        if let Some(address) = known.address {
+            agent.synced = known.counter;
+            agent = agent.boot(&known.boot_id, address.octets()[3]);
+        }
         assert!(agent.connect(state, None));
         agent.work(state);
         agent
@@ -250,7 +256,9 @@ pub(super) fn boot_copy(site: &mut Site) {
 }
 
 pub(super) fn change_address(site: &mut Site) {
-    let mut moved = Agent::of(site, InstanceId::new(1)).boot("second", 2);
+    let agent = Agent::of(site, InstanceId::new(1));
+    let next_address = agent.host(site).address.unwrap().octets()[3] + 1;
+    let mut moved = agent.boot(&format!("after {}", agent.claim.boot_id), next_address);
     assert!(moved.connect(site, None));
     moved.work(site);
     site.run(MINUTE);
@@ -259,7 +267,7 @@ pub(super) fn change_address(site: &mut Site) {
 /// Returns the host to a snapshot from before its volume's newest backup.
 pub(super) fn roll_back(site: &mut Site, id: InstanceId) {
     let mut agent = Agent::of(site, id);
-    let mut snapshot = agent.boot("second", 1);
+    let mut snapshot = agent.boot(&format!("after {}", agent.claim.boot_id), 1);
     site.run(2 * HOUR);
     agent.work(site);
     assert!(snapshot.connect(site, None));
@@ -290,4 +298,31 @@ fn restore(site: &mut Site) {
 fn change_volume(site: &mut Site, action: Action) {
     let command = volume::Command { cluster: "default".into(), names: vec!["rows".into()], action };
     site.commit(Command::Volume(Box::new(command)));
+}
+
+pub(super) fn find_other_history(site: &mut Site) {
+    let claim = site.state.backup_history().claim();
+    compare(site, claim);
+}
+
+pub(super) fn take_store_over(site: &mut Site) {
+    let claim = site.state.backup_history().claim() + 1;
+    site.commit(Command::from(backup::Command::Claim(claim)));
+}
+
+fn compare(site: &mut Site, claim: u64) {
+    let split = Some(Split::Refused { address: "10.0.0.9:7400".into(), written_at: Some(site.now) });
+    site.commit(Command::from(backup::Command::Compare { url: "store".into(), claim, split }));
+}
+
+#[test]
+fn an_unknown_history_names_the_volumes_and_a_late_report_does_not_undo_its_cure() {
+    let mut site = Site::new();
+    let claim = site.state.backup_history().claim();
+    find_other_history(&mut site);
+    let cause = site.listed().conditions.remove(0).cause;
+    assert!(cause.contains("written by 10.0.0.9:7400") && cause.ends_with("default/rows"), "{cause}");
+    take_store_over(&mut site);
+    compare(&mut site, claim);
+    assert_eq!(site.listed().conditions, []);
 }

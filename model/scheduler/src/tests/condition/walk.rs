@@ -1,4 +1,5 @@
-//! Plants each kind of condition, finds it in the API's list, the metric and the chat, and applies its cure.
+//! Plants each kind of condition, finds it in the API's list, the metric and the chat, and applies its cure. It then
+//! does all that again, because a cure must not turn off what noticed the fault.
 //! `tests/e2e/console/conditions.py` does that with real processes, `berth status` and the console.
 
 use std::sync::Arc;
@@ -36,7 +37,10 @@ fn steps(kind: Kind) -> (Step, Step) {
             |it| it.observed.controllers[1].state_differs = Some(true),
             |it| drop(it.observed.controllers.remove(1)),
         ),
-        Kind::StateSize => (|it| it.observed.state_bytes.0 = 90, |it| it.observed.state_bytes.1 = 200),
+        Kind::StateSize => (
+            |site| site.observed.state_bytes.0 = site.observed.state_bytes.1 / 10 * 9,
+            |site| site.observed.state_bytes.1 *= 2,
+        ),
         Kind::LimitNear => (many_repositories, |it| it.state.ecr.repositories.clear()),
         Kind::ReconcilerStuck => (
             |it| {
@@ -59,13 +63,14 @@ fn steps(kind: Kind) -> (Step, Step) {
             },
             |it| it.commit(Command::SetInstanceFaults(spare(it).id, Vec::new())),
         ),
+        Kind::PortClosed => (super::ports::limit_side_port, super::ports::follow_cure),
         Kind::HostDraining => {
             (|it| set_status(it, InstanceStatus::Draining), |it| set_status(it, InstanceStatus::Active))
         }
         Kind::HostRemoved => {
             (revoke, |it| it.commit(Command::DeregisterInstance { id: spare(it).id, force: true }))
         }
-        Kind::NoHosts => (remove_hosts, |it| it.register(berth_state::fixture::instance(9, "a", 1, 1))),
+        Kind::NoHosts => (remove_hosts, add_host),
         Kind::CapacityGroup => (
             |it| {
                 drop(it.state.asg.groups.insert(
@@ -91,7 +96,7 @@ fn steps(kind: Kind) -> (Step, Step) {
         Kind::SecretUnavailable => (super::obstacles::delete_secret, super::obstacles::clear),
         Kind::ReplicasShareHost => (
             |it| {
-                it.create("pair", 0, json!({}));
+                scale(it, "pair", 0, json!({}));
                 it.update("pair", json!({"desiredCount": 2, "placementStrategy": {"items": [{"type": "binpack", "field": "memory"}]}}));
             },
             |it| it.update("pair", json!({"desiredCount": 3, "placementStrategy": {}})),
@@ -143,6 +148,7 @@ fn steps(kind: Kind) -> (Step, Step) {
         ),
         Kind::TimeZonesOld => (use_old_time_zones, |it| it.observed.time_zones_year = None),
         Kind::Backup => (|it| it.store_error = "access denied", |it| it.store_error = ""),
+        Kind::BackupHistory => (super::identity::find_other_history, super::identity::take_store_over),
         Kind::ImageUnsaved => (|it| use_local_image(it, true), |it| use_local_image(it, false)),
         Kind::Ingress => (|it| set_ingress(it, "own"), |it| set_ingress(it, "")),
         Kind::Reboot => (fail_reboot, |it| {
@@ -169,8 +175,16 @@ fn each_kind_is_listed_measured_announced_and_resolved() {
 }
 
 fn walk(kind: Kind) {
-    let (mut site, (plant, cure)) = (Site::new(), steps(kind));
-    plant(&mut site);
+    let mut site = Site::new();
+    for _ in 0..2 {
+        plant_and_cure(&mut site, kind);
+        site.chat.clear();
+    }
+}
+
+fn plant_and_cure(site: &mut Site, kind: Kind) {
+    let (plant, cure) = steps(kind);
+    plant(site);
     for _ in 0..30 {
         if site.chat.is_empty() {
             site.run(HOUR);
@@ -198,7 +212,7 @@ fn walk(kind: Kind) {
         "{kind:?}: {:#?}",
         site.chat
     );
-    cure(&mut site);
+    cure(site);
     site.run(4 * HOUR);
     assert!(
         matches!(&site.chat[..], [_, end] if end.starts_with("Resolved") && end.contains(&id)),
@@ -218,7 +232,19 @@ fn repair_controller(site: &mut Site) {
 
 /// Returns a host without the database.
 fn spare(site: &Site) -> ContainerInstance {
-    ContainerInstance::clone(site.state.instance(InstanceId::new(site.database_host() % 3 + 1)).unwrap())
+    let others = [0, 1].map(|step| InstanceId::new((site.database_host() + step) % 3 + 1));
+    let mut others = others.into_iter().filter_map(|id| site.state.instance(id));
+    ContainerInstance::clone(others.find(|host| host.status != InstanceStatus::Inactive).unwrap())
+}
+
+/// Creates the service, unless the first round has.
+fn scale(site: &mut Site, name: &str, count: u32, container: serde_json::Value) {
+    if site.state.service(&service_key(name)).is_some() {
+        site.update(name, json!({"desiredCount": count}));
+    } else {
+        site.create(name, count, container);
+    }
+    site.run(MINUTE);
 }
 
 fn set_status(site: &mut Site, status: InstanceStatus) {
@@ -248,9 +274,15 @@ fn remove_hosts(site: &mut Site) {
     ["web", "db"].into_iter().for_each(|name| site.update(name, json!({"desiredCount": 0})));
     site.run(MINUTE);
     site.state.volumes.clear();
-    (1..=3).for_each(|number| {
-        site.commit(Command::DeregisterInstance { id: InstanceId::new(number), force: true })
-    });
+    let registered = site.state.instances().filter(|host| host.status != InstanceStatus::Inactive);
+    for id in Vec::from_iter(registered.map(|host| host.id)) {
+        site.commit(Command::DeregisterInstance { id, force: true });
+    }
+}
+
+fn add_host(site: &mut Site) {
+    let number = site.state.instances().count() as u128 + 1;
+    site.register(berth_state::fixture::instance(number, "a", 1, 1));
 }
 
 /// Halts a deployment as the circuit breaker does.
@@ -320,22 +352,23 @@ fn fail_reboot(site: &mut Site) {
 
 /// Placement keeps members apart, so this labels services that already share a host.
 fn label_group(site: &mut Site) {
-    site.create("other", 3, json!({"memory": 600}));
-    site.run(MINUTE);
-    for family in ["db", "other"] {
+    let label = |site: &mut Site, family: &str, group: Option<&str>| {
         let key = TaskDefinitionKey { family: family.into(), revision: 1 };
-        Arc::make_mut(site.state.task_definitions.get_mut(&key).unwrap()).facts.service_group =
-            Some("pair".into());
-    }
+        let definition = site.state.task_definitions.get_mut(&key).map(Arc::make_mut);
+        definition.into_iter().for_each(|definition| definition.facts.service_group = group.map(Into::into));
+    };
+    label(site, "other", None);
+    scale(site, "other", 3, json!({"memory": 600}));
+    ["db", "other"].into_iter().for_each(|family| label(site, family, Some("pair")));
 }
 
 /// Adds a second writer, as an earlier version allowed.
 fn share_volume(site: &mut Site) {
-    site.create("other", 1, json!({}));
-    site.run(MINUTE);
-    let key = |family: &str| TaskDefinitionKey { family: family.into(), revision: 1 };
-    let claims = site.state.task_definition(&key("db")).unwrap().facts.volumes.clone();
-    Arc::make_mut(site.state.task_definitions.get_mut(&key("other")).unwrap()).facts.volumes = claims;
+    scale(site, "other", 1, json!({}));
+    let [database, other] =
+        ["db", "other"].map(|name| site.state.service(&service_key(name)).unwrap().task_definition.clone());
+    let claims = site.state.task_definition(&database).unwrap().facts.volumes.clone();
+    Arc::make_mut(site.state.task_definitions.get_mut(&other).unwrap()).facts.volumes = claims;
     Arc::make_mut(site.state.volumes.get_mut(&("default".into(), "rows".to_owned())).unwrap())
         .services
         .insert("other".into());
