@@ -51,6 +51,9 @@ pub(super) fn losses(losses: &[Loss]) -> Table {
         if !full.is_empty() {
             down.push(format!("tasks on {} (out of memory)", some(&full)));
         }
+        if answer.loses_quorum && !answer.survives && down.is_empty() {
+            down.push("the controllers (quorum)".to_owned());
+        }
         table.row([
             format!("{kind} {name}").into(),
             Cell::status(if answer.survives { "yes" } else { "no" }),
