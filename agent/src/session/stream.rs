@@ -407,7 +407,10 @@ impl<'a> Stream<'a> {
     /// Sends the latest resource usage samples. They are skipped if the channel is nearly full, because new samples
     /// follow in the next sampling period.
     fn send_usage(&self) -> Result<(), Error> {
-        let reported = self.parts.usage.latest(self.parts.clock.unix_ms());
+        let mut reported = self.parts.usage.latest(self.parts.clock.unix_ms());
+        if let Some(host) = &mut reported.host {
+            host.manifest_generation = self.parts.ledger.manifest().generation;
+        }
         if (reported.tasks.is_empty() && reported.host.is_none()) || self.sender.capacity() <= RESERVED_SLOTS
         {
             return Ok(());

@@ -101,6 +101,7 @@ pub fn assess(whole: &Installation, observed: &Observed, may_see: MaySee<'_>, no
     judge.disks();
     judge.hosts();
     judge.controllers();
+    judge.hosts_ahead();
     judge.services();
     judge.certificates();
     judge.access();

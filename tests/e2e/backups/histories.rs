@@ -6,11 +6,11 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use berth_tests::harness::command::{output, run};
-use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
 use berth_tests::harness::requirement::require_seaweed;
 use berth_tests::harness::seaweed::{BUCKET, KEY, Seaweed};
 use berth_tests::harness::wait::until;
-use berth_tests::harness::{binary, require_hosts, require_restic, require_shell_image};
+use berth_tests::harness::{binary, require_docker, require_hosts, require_restic, require_shell_image};
 use serde_json::{Value, json};
 
 use super::{LATER, assert_fails, berth, enable, register, shell, volumes, wait_for_output};
@@ -161,6 +161,46 @@ async fn after_a_rollback_a_restore_asks_and_a_recovery_stays_in_its_history() {
 }
 
 /// Enables backups to the bucket, and returns its URL.
+#[tokio::test(flavor = "multi_thread")]
+async fn hosts_that_are_ahead_of_a_rolled_back_controller_are_named_and_follow_after_the_cure() {
+    if !require_docker() {
+        return;
+    }
+    let mut fleet = Fleet::builder().controllers(1).agents(1).start().await;
+    fleet.register("web", "1", &[]).await.unwrap();
+    fleet.create_service(&ServiceSpec::new("web", 1)).await.unwrap();
+    until("one task runs", LATER, async || fleet.running("web", 1).await).await;
+    let snapshot = fleet.scratch("snapshot");
+    fleet.stop(ORIGINAL).await;
+    replace(&fleet.data_dir(ORIGINAL), &snapshot);
+    fleet.start(ORIGINAL).await;
+    for number in 0..100 {
+        fleet.berth(&["parameter", "put", &format!("/{number}"), "value"]).await.unwrap();
+    }
+    fleet.scale("web", 2).await.unwrap();
+    until("two tasks run", LATER, async || fleet.running("web", 2).await).await;
+    assert_eq!(condition(&fleet, ORIGINAL, "state-rolled-back").await.unwrap(), None);
+
+    fleet.stop(ORIGINAL).await;
+    replace(&snapshot, &fleet.data_dir(ORIGINAL));
+    fleet.start(ORIGINAL).await;
+    let cure = await_condition(&fleet, ORIGINAL, "state-rolled-back").await["cure"].to_string();
+    assert!(cure.contains("--recover"), "{cure}");
+    fleet.stop(ORIGINAL).await;
+    fleet.start_with(ORIGINAL, &["--recover"]).await;
+    fleet.scale("web", 3).await.unwrap();
+    until("the host follows", LATER, async || {
+        fleet.running("web", 3).await?;
+        ensure!(fleet.containers(0)?.len() == 3);
+        ensure!(condition(&fleet, ORIGINAL, "state-rolled-back").await?.is_none());
+        Ok(())
+    })
+    .await;
+    fleet.allow("recover");
+    fleet.allow("manifest");
+    finish(fleet).await;
+}
+
 async fn enable_bucket(fleet: &Fleet, seaweed: &Seaweed) -> String {
     seaweed.ready().await.expect("the bucket exists");
     let url = format!("http://{}/{BUCKET}/backups", seaweed.address());

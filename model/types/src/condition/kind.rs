@@ -39,6 +39,8 @@ kinds! {
         "correct the machine's clock. If that clock is right, run `berth controller reset-time`";
     StateDiffers: "state-differs", "controllers", 0,
         "see \"States that differ\" in docs/operate/controllers.md";
+    StateRolledBack: "state-rolled-back", "controllers", 30,
+        "stop all controllers, and start one with --recover, as in \"Recover from quorum loss\" in docs/operate/controllers.md. The hosts then follow this state, and stop the tasks that it does not know";
     StateSize: "state-size", "controllers", 5 * MINUTE,
         "run `berth disk prune`, delete unused resources, or raise --state-budget-mib on the controllers";
     LimitNear: "limit-near", "controllers", 5 * MINUTE,

@@ -1,5 +1,6 @@
 //! The conditions of hosts and installations that were copied, rolled back or given another address.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_state::backup::view::{self, Entry};
@@ -119,6 +120,26 @@ impl Judge<'_> {
             }
         }
         self.warn(Kind::BackupHistory, whole, "", Resource::Backups, &cause).fails_if(true);
+    }
+
+    /// An agent rejects manifests that are older than its own, so such a host starts and stops nothing.
+    pub(super) fn hosts_ahead(&mut self) {
+        let whole = self.whole;
+        let is_ahead = |host: &&Arc<ContainerInstance>| {
+            let sample = self.observed.samples.get(&host.id).filter(|_| host.has_agent());
+            sample.is_some_and(|sample| sample.manifest_generation > host.manifest_generation)
+        };
+        let count = whole.every_region().flat_map(State::instances).filter(is_ahead).count();
+        if count == 0 || self.observed.lacks_quorum {
+            return;
+        }
+        let hosts = if count == 1 { "1 host has".to_owned() } else { format!("{count} hosts have") };
+        let cause = format!(
+            "the controllers' data was rolled back: {hosts} seen newer changes, and no task starts or stops there"
+        );
+        // A controller that is a moment behind the leader can see the same.
+        let is_certain = self.is_lasting(&id(Kind::StateRolledBack, whole, ""));
+        self.warn(Kind::StateRolledBack, whole, "", Resource::Controllers, &cause).fails_if(is_certain);
     }
 
     /// Names what would be backed up, as far as the caller may see it.

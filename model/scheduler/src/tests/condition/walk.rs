@@ -37,6 +37,12 @@ fn steps(kind: Kind) -> (Step, Step) {
             |it| it.observed.controllers[1].state_differs = Some(true),
             |it| drop(it.observed.controllers.remove(1)),
         ),
+        Kind::StateRolledBack => (
+            |site| {
+                site.observed.samples.values_mut().for_each(|sample| sample.manifest_generation = u64::MAX)
+            },
+            |site| site.observed.samples.values_mut().for_each(|sample| sample.manifest_generation = 0),
+        ),
         Kind::StateSize => (
             |site| site.observed.state_bytes.0 = site.observed.state_bytes.1 / 10 * 9,
             |site| site.observed.state_bytes.1 *= 2,
