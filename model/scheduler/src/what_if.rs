@@ -51,9 +51,11 @@ pub fn answer(
     };
     let forecast = Forecast { view, cluster, trial: &trial, standstill };
     let mut shortfalls = forecast.shortfalls();
+    let mut steps = Vec::from_iter(&trial.steps);
     // A new deployment has other images and secrets than those that were checked.
     if question.hosts().is_some() {
         forecast.add_obstacles(&mut shortfalls);
+        steps.retain(|step| forecast.obstacle_of(step).is_none());
     }
     let overloads = forecast.overloads(usage);
     let mut without = Vec::from_iter(asked.hosts().into_iter().flatten().map(|id| forecast.host(*id)));
@@ -81,7 +83,7 @@ pub fn answer(
         survives,
         summary,
         loses_quorum: standstill == Some(Standstill::NoQuorum),
-        steps: trial.steps.iter().map(|step| forecast.step(step)).collect(),
+        steps: steps.into_iter().map(|step| forecast.step(step)).collect(),
         cure: if standstill.is_some() { None } else { cure::smallest_host(view, cluster, question, &trial) },
         without,
         shortfalls,

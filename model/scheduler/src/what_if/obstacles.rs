@@ -38,7 +38,7 @@ impl<'a> Forecast<'a> {
     }
 
     /// Returns why the task that a step starts would fail.
-    fn obstacle_of(&self, step: &Step) -> Option<(&'a Service, &'a Obstacle)> {
+    pub(super) fn obstacle_of(&self, step: &Step) -> Option<(&'a Service, &'a Obstacle)> {
         if !matches!(step.action, Action::Start | Action::Move | Action::NewMachine) {
             return None;
         }
