@@ -178,7 +178,9 @@ async fn a_secret_that_has_lost_its_key_or_is_deleted_is_named() -> Result<()> {
     await_end(&fleet, "secret-unavailable").await;
 
     fleet.berth(&["secret", "delete", "db"]).await?;
-    assert!(await_cure(&fleet, "secret-unavailable").await.contains(&"restore-secret".to_owned()));
+    assert_eq!(await_cure(&fleet, "secret-unavailable").await, ["secret", "restore", "db"]);
+    fleet.berth(&["secret", "restore", "db"]).await?;
+    await_end(&fleet, "secret-unavailable").await;
     fleet.finish().await;
     Ok(())
 }

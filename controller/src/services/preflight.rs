@@ -132,7 +132,7 @@ impl Missing {
             Self::Secret { name, cause } => match cause {
                 SecretCause::NoSecret => format!("create the secret {name}"),
                 SecretCause::ScheduledForDeletion => {
-                    format!("run `aws secretsmanager restore-secret --secret-id {name}`")
+                    format!("run `berth secret restore {name}`")
                 }
                 SecretCause::NoVersion | SecretCause::Deleted => {
                     "a new secret of that name does not replace it, so deploy the service with its secret again".to_owned()

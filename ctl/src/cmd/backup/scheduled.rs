@@ -195,6 +195,12 @@ impl Enable {
         if keeps_passphrase {
             context.output.note("The passphrase stays the same. `berth backup set-passphrase` changes it.");
         }
+        if self.take_over {
+            context.output.note(
+                "This installation has the store now. Backups that have failed are being repeated, and are listed as \
+                 failed until then.",
+            );
+        }
         notify::offer(context, &session.client, "failed backups").await;
         Ok(enabled)
     }

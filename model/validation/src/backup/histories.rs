@@ -38,10 +38,17 @@ pub fn check_restore(
     let Some(rival) = rival else { return Ok(()) };
     let volume = &request.volume;
     let describe = |backup: &Written<'_>| format!("{:.8}, from {}", backup.id, backup.at.rfc3339(0));
+    let Some(newest_own) = ours.first() else {
+        return Err(ApiError::client(format!(
+            "Volume {volume} has backups only in another history, because the installation was copied or rolled back. \
+             The newest is {}. If you mean that one, name it: `berth backup restore {volume} ID`.",
+            describe(rival),
+        )));
+    };
     Err(ApiError::client(format!(
         "Volume {volume} has backups of two histories, because the installation was copied or rolled back. The newest of \
          this history is {}. The newest of the other is {}. Name the one that you mean: `berth backup restore {volume} ID`.",
-        ours.first().map_or_else(|| "missing".to_owned(), |backup| describe(backup)),
+        describe(newest_own),
         describe(rival),
     )))
 }

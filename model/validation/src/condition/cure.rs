@@ -7,8 +7,8 @@ const OF_CLUSTER: [&str; 11] = [
     "backup", "cluster", "compose", "domain", "image", "instance", "logs", "service", "task", "volume",
     "what-if",
 ];
-const OF_REGION: [&str; 8] =
-    ["capacity", "compose", "domain", "ingress", "notify", "rule", "schedule", "stack"];
+const OF_REGION: [&str; 9] =
+    ["capacity", "compose", "domain", "ingress", "notify", "rule", "schedule", "secret", "stack"];
 
 /// Adds `--cluster` and `--region` to the commands that depend on them, unless there is only one choice.
 pub(super) fn add_scope(condition: &mut Condition, whole: &Installation) {
