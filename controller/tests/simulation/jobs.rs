@@ -21,8 +21,8 @@ use crate::world::{SECOND_REGION, World, scenario, until};
 mod infrastructure;
 
 /// The jobs that run once for the whole installation, rather than once per resource.
-const GLOBAL_JOBS: [&str; 6] =
-    ["conditions", "heartbeat", "metrics", "remote-write", "key-rotation", "blob-sweep"];
+const GLOBAL_JOBS: [&str; 7] =
+    ["conditions", "heartbeat", "start-checks", "metrics", "remote-write", "key-rotation", "blob-sweep"];
 
 /// The per-region background jobs for which [`create_work`] creates something to process.
 const JOBS: [&str; 7] =
