@@ -16,7 +16,7 @@ use crate::runtime::Error;
 use crate::runtime::progress::PullProgress;
 
 /// The most characters of a credential helper's complaint that are passed on.
-const COMPLAINT_LENGTH: usize = 200;
+const COMPLAINT_LENGTH: usize = 300;
 
 /// The credentials for one pull.
 #[derive(Default)]
@@ -95,7 +95,10 @@ fn read(path: &Path, registry: &str) -> Result<Option<DockerCredentials>, String
     let Ok(file) = File::open(path) else { return Ok(None) };
     let mut credentials =
         DockerCredentials { serveraddress: Some(registry.to_owned()), ..DockerCredentials::default() };
-    match get_credential_from_reader(BufReader::new(file), registry) {
+    let found = get_credential_from_reader(BufReader::new(file), registry);
+    let ecr_error =
+        std::env::var_os("AWS_ECR_CACHE_DIR").and_then(|folder| take_ecr_error(Path::new(&folder)));
+    match found {
         Ok(DockerCredential::IdentityToken(token)) => credentials.identitytoken = Some(token),
         Ok(DockerCredential::UsernamePassword(username, password)) => {
             credentials.username = Some(username);
@@ -104,13 +107,24 @@ fn read(path: &Path, registry: &str) -> Result<Option<DockerCredentials>, String
         Err(CredentialRetrievalError::NoCredentialConfigured) => return Ok(None),
         // The helper's stdout is left out, because it may contain a secret.
         Err(CredentialRetrievalError::HelperFailure { helper, stderr, .. }) => {
-            let last_line = stderr.trim().lines().last().unwrap_or("it gave no reason");
+            let last_line =
+                stderr.trim().lines().last().or(ecr_error.as_deref()).unwrap_or("it gave no reason");
             let complaint = String::from_iter(last_line.chars().take(COMPLAINT_LENGTH));
             return Err(format!("the host's credential helper {helper} failed ({complaint})"));
         }
         Err(error) => return Err(format!("the host's login in {} cannot be used ({error})", path.display())),
     }
     Ok(Some(credentials))
+}
+
+/// Amazon ECR's credential helper writes its errors only to a log, which it never shortens. This empties the log, and returns
+/// its last error.
+fn take_ecr_error(folder: &Path) -> Option<String> {
+    let path = folder.join("log/ecr-login.log");
+    let log = std::fs::read_to_string(&path).ok()?;
+    // A log that cannot be emptied cannot grow either.
+    let _ = std::fs::write(path, "");
+    Some(log.rsplit_once(" error=\"")?.1.lines().next()?.trim_end_matches('"').to_owned())
 }
 
 #[cfg(test)]
@@ -128,6 +142,16 @@ mod tests {
         assert_eq!(found.serveraddress.as_deref(), Some("registry.example.com"));
         assert_eq!(read(&path, "other.example.com"), Ok(None));
         assert_eq!(read(&dir.path().join("none.json"), "registry.example.com"), Ok(None));
+    }
+
+    #[test]
+    fn the_log_of_ecr_gives_its_last_error_once() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("log")).unwrap();
+        let log = "level=error error=\"earlier\"\nlevel=error msg=\"Error retrieving credentials\" error=\"no key\"\n";
+        std::fs::write(dir.path().join("log/ecr-login.log"), log).unwrap();
+        assert_eq!(take_ecr_error(dir.path()).as_deref(), Some("no key"));
+        assert_eq!(take_ecr_error(dir.path()), None);
     }
 
     #[tokio::test]
