@@ -148,9 +148,7 @@ impl AcmeIssuer {
         let backoff = match is_nonce && timers.failed_orders < PROMPT_RETRIES {
             true => TICK,
             false if is_free => exponential(MINUTE, HOUR, timers.failed_orders),
-            false => {
-                exponential(MINUTE, longest_backoff(self.find(at).as_ref(), now), timers.failed_orders)
-            }
+            false => exponential(MINUTE, longest_backoff(self.find(at).as_ref(), now), timers.failed_orders),
         };
         let wait = client.retry_after().map(|then| then.since(now)).unwrap_or_default();
         let failed = FailedOrder {
