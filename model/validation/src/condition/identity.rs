@@ -137,9 +137,7 @@ impl Judge<'_> {
         let cause = format!(
             "the controllers' data was rolled back: {hosts} seen newer changes, and no task starts or stops there"
         );
-        // A controller that is a moment behind the leader can see the same.
-        let is_certain = self.is_lasting(&id(Kind::StateRolledBack, whole, ""));
-        self.warn(Kind::StateRolledBack, whole, "", Resource::Controllers, &cause).fails_if(is_certain);
+        self.warn(Kind::StateRolledBack, whole, "", Resource::Controllers, &cause).fails_if(true);
     }
 
     /// Names what would be backed up, as far as the caller may see it.
