@@ -90,7 +90,9 @@ async fn check(world: &World, fault: Fault, delay: Duration, error: &str) {
     until("each job has quarantined its faulty key", async || {
         let found = quarantined(&home).await;
         let mut expected = Vec::from_iter(
-            JOBS.iter().chain(&["conditions", "metrics"]).map(|job| (json!(job), json!(error))),
+            JOBS.iter()
+                .chain(&["conditions", "metrics", "start-checks"])
+                .map(|job| (json!(job), json!(error))),
         );
         expected.sort_by_key(|(job, _)| job.to_string());
         ensure!(found == expected, "{found:?}");
