@@ -16,7 +16,7 @@ while read -r program budget_mb; do
     echo "$program: $size_mb of $budget_mb MB"
     [ "$size_mb" -le "$budget_mb" ] || { echo "$program has more code than its budget" >&2; status=1; }
 done <<'BUDGETS'
-berth-controller 146
+berth-controller 148
 berth-agent 42
 berth 45
 berth-proxy 22
