@@ -32,9 +32,10 @@ async fn a_new_passphrase_opens_every_repository_and_the_old_one_none() {
     fs::write(&new, "short").unwrap();
     assert_fails(&fleet, &set, "12 to 1,024").await;
     fs::write(&new, "a new passphrase\n").unwrap();
-    for (file, error, opened) in
-        [("owner".to_owned(), "taken over", [false; 3]), (format!("{log}/config"), log, [true, false, true])]
-    {
+    for (file, error, opened) in [
+        ("owner".to_owned(), "another installation", [false; 3]),
+        (format!("{log}/config"), log, [true, false, true]),
+    ] {
         let content = fs::read(store.join(&file)).unwrap();
         fs::write(store.join(&file), "x".repeat(100)).unwrap();
         assert_fails(&fleet, &set, error).await;
