@@ -119,7 +119,9 @@ def heard(pattern, since):
 def assert_no_false_calm(since):
     """No condition is called resolved before the last failure of the client."""
     last = since + max(failures(since), default=0)
-    assert not [line for at, line in chat if since < at < last and "Resolved" in line]
+    resolved = [line for at, line in chat if since < at < last and "Resolved" in line]
+    # The notice of an earlier new address ends half a minute after the next one, and says nothing about this fault.
+    assert not [line for line in resolved if "(host-address-changed:" not in line], resolved
 
 
 def commands(line):
