@@ -21,7 +21,8 @@ impl Chat {
     pub(crate) async fn subscribe(fleet: &Fleet, address: Ipv4Addr) -> Result<Self> {
         let listener = TcpListener::bind((address, 0))?;
         let chat = Self::default();
-        let (url, server) = (format!("http://{}/hooks/test", listener.local_addr()?), chat.clone());
+        let url = format!("http://{}/hooks/test", listener.local_addr()?);
+        let server = chat.clone();
         std::thread::spawn(move || {
             listener.incoming().flatten().for_each(|stream| drop(server.receive(&stream)))
         });
@@ -30,7 +31,8 @@ impl Chat {
     }
 
     fn receive(&self, mut stream: &TcpStream) -> Result<()> {
-        let (mut reader, mut body) = (BufReader::new(stream), Vec::new());
+        let mut reader = BufReader::new(stream);
+        let mut body = Vec::new();
         for line in (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()) {
             if let Some(length) = line.to_lowercase().strip_prefix("content-length: ") {
                 body.resize(length.parse()?, 0_u8);

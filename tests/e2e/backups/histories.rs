@@ -131,7 +131,8 @@ async fn after_a_rollback_a_restore_asks_and_a_recovery_stays_in_its_history() {
     let (first, _) = shell(&fleet, "echo old >/rows/row").await;
     enable(&fleet).await;
     berth(&fleet, &["backup", "run"]).await;
-    let (data, snapshot) = (fleet.data_dir(ORIGINAL), fleet.scratch("snapshot"));
+    let data = fleet.data_dir(ORIGINAL);
+    let snapshot = fleet.scratch("snapshot");
     fleet.signal(ORIGINAL, "STOP");
     replace(&data, &snapshot);
     fleet.signal(ORIGINAL, "CONT");

@@ -87,7 +87,8 @@ async fn check_claim(
     let own = if whole.backup_plan().is_some() { whole.backup_history() } else { History::of(plan) };
     let plain =
         Register { cluster_id: whole.cluster_id().to_owned(), owner: own.owner(), ..Register::default() };
-    let (address, now) = (shared.parts.consensus.address(), shared.now());
+    let address = shared.parts.consensus.address();
+    let now = shared.now();
     match found {
         None => Ok((plain, None)),
         Some(register) if register.cluster_id != plain.cluster_id => Err(io::Error::other(

@@ -247,7 +247,8 @@ fn volumes_that_were_saved_together_are_restored_together_unless_one_is_gone() {
 #[test]
 fn a_history_ends_where_its_installation_was_rebuilt() {
     let cluster = Cluster::backed_up(json!({}), false);
-    let (first, at) = (cluster.machine.state.backup_history(), Timestamp::from_unix_ms);
+    let first = cluster.machine.state.backup_history();
+    let at = Timestamp::from_unix_ms;
     let third = first.clone().descendant(2, at(10)).descendant(3, at(20));
     for (owner, at_ms, in_first, in_third) in [
         (None, 10, true, true),
