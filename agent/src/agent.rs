@@ -14,7 +14,7 @@ use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
 use berth_types::ec2::network::{TASK_ENI, VPC_CAPABILITY};
 use berth_types::ecs::isolation::{SANDBOX, SHARED};
-use berth_types::ecs::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
+use berth_types::ecs::task_definition::{CPU_LIMITS, DOCKER_OPTIONS, SECRET_FILES};
 
 use crate::autonomy::Autonomy;
 use crate::channels::Channels;
@@ -119,7 +119,8 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     };
     host.capabilities.extend(secrets::CAPABILITIES.map(str::to_owned));
     host.capabilities.extend(logs::CAPABILITIES.map(str::to_owned));
-    host.capabilities.extend([DOCKER_OPTIONS, berth_proto::convention::IMAGE_CHECKS].map(str::to_owned));
+    host.capabilities
+        .extend([DOCKER_OPTIONS, CPU_LIMITS, berth_proto::convention::IMAGE_CHECKS].map(str::to_owned));
     host.log_drivers.push(logs::DRIVER.to_owned());
     if opened.is_some() {
         host.capabilities.extend(endpoint::CAPABILITIES.map(str::to_owned));

@@ -133,6 +133,12 @@ pub const CREATE_TIMEOUT: Duration = Duration::from_secs(4 * 60);
 // Manual section: Hosts.
 /// How long a runtime may take to start a container (the ECS agent's default).
 pub const START_TIMEOUT: Duration = Duration::from_secs(3 * 60);
+
+/// How long after its start a container's crash makes the agent look for changes in its volumes. The look delays the report.
+pub const EARLY_CRASH: Duration = Duration::from_secs(120);
+
+/// How long the agent looks for changes in a volume after an early crash; a larger volume counts as changed.
+pub const VOLUME_CHANGES_TIMEOUT: Duration = Duration::from_secs(10);
 // Manual section: Hosts.
 /// Timeout for a whole image pull (the ECS agent's default).
 pub const PULL_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);

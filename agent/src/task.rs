@@ -408,6 +408,9 @@ impl Task {
         if action == Action::Pull {
             self.times.pull_started.get_or_insert(now_ms);
         }
+        if action == Action::Start {
+            self.update(at, |container| container.note_launch(now_ms));
+        }
         if action == Action::Discard {
             self.is_dirty = true;
         }

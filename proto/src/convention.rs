@@ -1,6 +1,7 @@
 //! How Berth expresses its own concepts in AWS's messages. Clients and controllers must agree on these.
 
 pub mod definition;
+pub mod page;
 
 use std::path::Path;
 

@@ -1,6 +1,9 @@
 //! Passes what the container runtime reports about containers on to their tasks.
 
+use futures::future::BoxFuture;
+
 use super::EventLoop;
+use super::operation::Outcome;
 use crate::runtime::{self, Event};
 use crate::task::container::{Exit, KILLED};
 
@@ -12,14 +15,17 @@ impl EventLoop {
             Event::Resync => self.resync_after_gap(),
             // Exit code 137 may be an out-of-memory kill, so inspect the container to find out.
             Event::Exited { runtime_id, exit_code: KILLED, at_ms } if !self.is_pause(&runtime_id) => {
-                self.operations.push(self.operator.inspect_kill(runtime_id, at_ms))
+                self.examine_exit(&runtime_id, self.operator.inspect_kill(runtime_id.clone(), at_ms));
             }
             Event::Exited { runtime_id, exit_code, at_ms } => {
                 let exit = Exit::with_code(exit_code, at_ms);
                 if self.is_pause(&runtime_id) {
                     self.on_pause_exit(&runtime_id);
                 } else if exit_code != 0 && self.is_unexpected_exit(&runtime_id) {
-                    self.operations.push(self.operator.read_last_log_lines(runtime_id, exit));
+                    self.examine_exit(
+                        &runtime_id,
+                        self.operator.read_last_log_lines(runtime_id.clone(), exit),
+                    );
                 } else {
                     self.on_exit(&runtime_id, &exit);
                 }
@@ -30,6 +36,16 @@ impl EventLoop {
                 }
             }
         }
+    }
+
+    /// Runs an operation that ends with a container's exit. After a crash, it also looks at the task's volumes.
+    fn examine_exit(&mut self, runtime_id: &str, operation: BoxFuture<'static, Outcome>) {
+        let found =
+            self.by_runtime_id.get(runtime_id).and_then(|(id, index)| Some((self.tasks.get(id)?, *index)));
+        self.operations.push(match found.filter(|(task, _)| !task.is_stopping()) {
+            Some((task, index)) => self.operator.with_volume_check(task, index, operation),
+            None => operation,
+        });
     }
 
     /// Returns whether this container's exit is unexpected, because its task is not being stopped.

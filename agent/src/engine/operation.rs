@@ -51,6 +51,7 @@ mod log_tail;
 mod outcome;
 mod prerequisites;
 mod restart;
+mod unchanged;
 
 pub(super) use launch::has_port_ranges;
 use launch::{Launcher, Ports, host_bindings};

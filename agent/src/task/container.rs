@@ -25,6 +25,8 @@ pub struct Exit {
     pub reason: String,
     /// The container's last log lines, if they were read.
     pub last_log_lines: Vec<String>,
+    /// Whether no file in the task's persistent volumes has changed since the container first started.
+    pub left_volumes_unchanged: bool,
 }
 
 /// The agent's state of one container of a task.
@@ -35,6 +37,9 @@ pub struct Container {
     /// The container runtime's id for the container, once it is created.
     pub runtime_id: Option<String>,
     pub image: runtime::Image,
+    /// When this agent process first asked the runtime to start the container, in Unix milliseconds. `None` if an earlier
+    /// process has started it.
+    pub launched_at_ms: Option<i64>,
     /// Why the container exited or was never launched.
     pub reason: String,
     /// The container's last log lines, after an abnormal exit.
@@ -78,6 +83,7 @@ impl Exit {
             at_ms,
             reason: String::new(),
             last_log_lines: Vec::new(),
+            left_volumes_unchanged: false,
         }
     }
 
@@ -85,7 +91,7 @@ impl Exit {
     #[must_use]
     pub fn vanished(at_ms: i64) -> Self {
         let reason = "ContainerVanishedError: No container matching saved ID found".to_owned();
-        Self { code: None, out_of_memory: false, at_ms, reason, last_log_lines: Vec::new() }
+        Self { code: None, reason, ..Self::with_code(0, at_ms) }
     }
 
     /// Returns the exit details that the container runtime reports for an exited container.
@@ -97,6 +103,7 @@ impl Exit {
             at_ms: container.finished_at_ms.unwrap_or(now_ms),
             reason: container.eviction.map(|eviction| eviction.to_string()).unwrap_or_default(),
             last_log_lines: Vec::new(),
+            left_volumes_unchanged: false,
         }
     }
 
@@ -221,6 +228,7 @@ impl Container {
         self.observed.exit_code = exit.code;
         self.observed.exited_at_ms = Some(exit.at_ms);
         self.last_log_lines.clone_from(&exit.last_log_lines);
+        self.evidence.left_volumes_unchanged = exit.left_volumes_unchanged;
         self.set_reason(exit.reason(was_asked));
         if !was_asked {
             self.note_failure(exit.out_of_memory);

@@ -51,6 +51,14 @@ impl Task {
 // === impl Container ===
 
 impl Container {
+    /// Records that the container is about to start. What its earlier run left says nothing about this one.
+    pub(super) fn note_launch(&mut self, now_ms: i64) {
+        self.evidence.left_volumes_unchanged = false;
+        if self.observed.started_at_ms.is_none() && !self.has_run_before() {
+            self.launched_at_ms = Some(now_ms);
+        }
+    }
+
     /// Records what an exit that nobody asked for shows.
     pub(super) fn note_failure(&mut self, is_out_of_memory: bool) {
         self.evidence.out_of_memory = is_out_of_memory;

@@ -23,6 +23,8 @@ use super::{tree, unpack};
 pub const COMMAND: &str = "volume";
 /// The text that the `abandon` and `occupancy` actions print if the volume has no files.
 pub(crate) const EMPTY: &str = "empty";
+/// The text that the `changes` action prints if no file has changed since the time in its input, in Unix milliseconds.
+pub(crate) const UNCHANGED: &str = "unchanged";
 /// Where the `keep` action copies the volume's files.
 pub(crate) const KEPT: &str = "/kept";
 /// A named pipe to the agent. If it exists, the `back-up` action uses it instead of its standard output.
@@ -82,6 +84,14 @@ fn run_action(action: &str, root: &Path, mut input: impl Read, mut output: impl 
         }
         "occupancy" => write!(output, "{}", if is_occupied(root)? { "in use" } else { EMPTY })?,
         "vacancy" => write!(output, "{}", if unpack::is_vacant(root)? { EMPTY } else { "in use" })?,
+        "changes" => {
+            let since_ms = io::read_to_string(input)?.trim().parse().map_err(io::Error::other)?;
+            write!(
+                output,
+                "{}",
+                if tree::has_changed_since(root, since_ms)? { "changed" } else { UNCHANGED }
+            )?;
+        }
         "seed" => unpack::if_vacant(io::BufReader::new(input), root)?,
         "keep" => keep(root, Path::new(KEPT))?,
         "import" | "replace" => write!(output, "{}", stage(root, input)?.checksum())?,

@@ -3,22 +3,28 @@
 //! The agent's systemd unit cannot write to volumes, and an archive must not reach other files of the host. So the tool
 //! runs in a container without a network, which mounts the volume and, read-only, the host's binaries.
 
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
 use berth_process::entropy::Entropy;
 use berth_proto::ecs::v1 as ecs;
 use berth_types::volume::Source;
+use futures::{StreamExt as _, TryStreamExt as _};
+use tokio::io::AsyncWriteExt as _;
 
 use super::tool;
 use crate::pause::PauseContainers;
 use crate::program;
+use crate::runtime::access::{Archive, AttachedExec, ExecOptions};
 use crate::runtime::{ContainerSpec, Error, Mount, Runtime, Volume, label};
 
 const AGENT: &str = "/berth-agent";
 const MOUNT_POINT: &str = "/volume";
 /// The host directories that contain `tar` and the shared libraries.
 const SYSTEM: [&str; 4] = ["/usr", "/bin", "/lib", "/lib64"];
+/// The interval between checks for an exit code, which Docker has shortly after the output ends.
+const EXIT_POLL: Duration = Duration::from_millis(50);
 
 /// A running container in which the volume tool can be executed.
 pub(crate) struct Toolbox {
@@ -125,6 +131,51 @@ impl Toolbox {
     /// Returns the command line that runs an action of the volume tool.
     pub(crate) fn command(&self, action: &str) -> Vec<String> {
         [AGENT, tool::COMMAND, action, &self.root].map(str::to_owned).into()
+    }
+
+    /// Runs an action on the entry `name` of the volume, or on all of it if that is empty. Returns what it prints.
+    pub(crate) async fn run(
+        &self,
+        runtime: &dyn Runtime,
+        (action, name): (&str, &str),
+        mut bytes: Archive,
+    ) -> io::Result<String> {
+        let mut command = self.command(action);
+        if let Some(root) = command.last_mut().filter(|_| !name.is_empty()) {
+            *root = format!("{root}/{name}");
+        }
+        let options = ExecOptions { command, ..ExecOptions::default() };
+        let AttachedExec { id, mut input, mut output } =
+            runtime.exec(&self.runtime_id, &options).await.map_err(io::Error::other)?;
+        let send = async {
+            while let Some(chunk) = bytes.try_next().await? {
+                // A tool that stops reading prints why.
+                if input.write_all(&chunk).await.is_err() {
+                    break;
+                }
+            }
+            let _ = input.shutdown().await;
+            std::future::pending::<io::Result<()>>().await
+        };
+        let mut printed = Vec::new();
+        let receive = async {
+            while let Some(Ok((_, chunk))) = output.next().await {
+                printed.extend_from_slice(&chunk);
+            }
+        };
+        // Cancel-safe: sending ends only if the download fails, and receiving only when the tool exits.
+        tokio::select! {
+            sent = send => sent?,
+            () = receive => {}
+        }
+        let printed = String::from_utf8_lossy(&printed).trim().to_owned();
+        loop {
+            match runtime.exec_exit_code(&id).await.map_err(io::Error::other)? {
+                Some(0) if action == "seed" || !printed.is_empty() => return Ok(printed),
+                Some(_) => return Err(io::Error::other(format!("the volume tool failed: {printed}"))),
+                None => tokio::time::sleep(EXIT_POLL).await,
+            }
+        }
     }
 
     pub(crate) async fn remove(self, runtime: &dyn Runtime) {

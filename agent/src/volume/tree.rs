@@ -1,4 +1,4 @@
-//! The digest and size of a file tree. The digest is part of the backup format and must not change.
+//! The digest, size and last change of a file tree. The digest is part of the backup format and must not change.
 //!
 //! It covers names, types, modes, owners, link targets, hard links and content. It does not depend on where a file
 //! system puts holes. Sockets are left out, as `tar` leaves them out.
@@ -55,6 +55,21 @@ pub(super) fn size(root: &Path) -> io::Result<u64> {
         Ok(())
     })?;
     Ok(bytes)
+}
+
+/// Returns whether anything in `root` was written, created, renamed or deleted at or after a time in Unix milliseconds.
+///
+/// Each of these updates the change time of a file or of its directory, and no program can set that time.
+pub(super) fn has_changed_since(root: &Path, since_ms: i64) -> io::Result<bool> {
+    let mut has_changed = false;
+    let walked = walk(root, |_, metadata| {
+        // Some file systems store only whole seconds.
+        let fraction_ms = if metadata.ctime_nsec() == 0 { 999 } else { metadata.ctime_nsec() / 1_000_000 };
+        has_changed = metadata.ctime().saturating_mul(1_000).saturating_add(fraction_ms) >= since_ms;
+        // The first change decides, so the rest of a large volume is not read.
+        if has_changed { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+    });
+    if has_changed { Ok(true) } else { walked.map(|()| false) }
 }
 
 /// Returns the entries of a directory, sorted by name.

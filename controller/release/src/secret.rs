@@ -37,7 +37,7 @@ pub(crate) async fn compare(session: &Session, name: &str, value: &str) -> Resul
     }
 }
 
-/// Returns whether a name stands for one value alone, as with the `secrets` and `configs` of Compose.
+/// Returns whether a name stands for one value alone, as with the `secrets`, `configs` and secret variables of Compose.
 pub(crate) fn is_versioned(name: &str) -> bool {
     name.starts_with("compose/")
 }
@@ -72,9 +72,8 @@ pub(crate) async fn put(session: &Session, desired: &Desired, name: &str) -> Res
     let stored = compare(session, name, value).await?;
     let mut tags = owner::secret(session);
     // Retention may delete such a secret once nothing uses it.
-    let mut containers =
-        desired.content.task_definitions.iter().flat_map(|definition| &definition.container_definitions);
-    if is_versioned(name) && containers.any(|container| mounts(container, name)) {
+    let mut definitions = desired.content.task_definitions.iter();
+    if is_versioned(name) && definitions.any(|definition| is_used(&definition.container_definitions, name)) {
         tags.push(Tag { key: Some(owner::GENERATED.to_owned()), value: Some("true".to_owned()) });
     }
     let name = Some(name.to_owned());

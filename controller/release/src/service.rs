@@ -29,7 +29,7 @@ const NOT_COMPARED: [&str; 3] = ["taskDefinition", "desiredCount", "platformVers
 
 /// Returns the optional service settings, each with its name in the settings tag, its JSON pointer in a request, and
 /// its default.
-fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 18] {
+fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 19] {
     let (minimum, maximum) = if is_daemon { (0, 100) } else { (100, 200) };
     [
         ("minimum", "/deploymentConfiguration/minimumHealthyPercent", json!(minimum)),
@@ -42,6 +42,7 @@ fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 18] {
         ("alarms", "/deploymentConfiguration/alarms", json!({"enable": false, "rollback": false})),
         ("strategy", "/deploymentConfiguration/strategy", json!("ROLLING")),
         ("at-most-one", "/deploymentConfiguration/atMostOne", json!(false)),
+        ("shares-volumes", "/deploymentConfiguration/sharesVolumes", json!(false)),
         ("rolling-update", "/deploymentConfiguration/rollingUpdate", json!({})),
         ("hooks", "/deploymentConfiguration/lifecycleHooks", json!([])),
         ("grace", "/healthCheckGracePeriodSeconds", json!(0)),

@@ -39,6 +39,13 @@ impl Domains for Handlers {
         self.decide(request, validate::update_routing, |done| of_service(self.shared(), &done))
     }
 
+    fn update_domain_maintenance(
+        &self,
+        request: Request<pb::UpdateDomainMaintenanceRequest>,
+    ) -> Reply<'_, pb::DomainsResponse> {
+        self.decide(request, validate::update_maintenance, |done| of_service(self.shared(), &done))
+    }
+
     async fn list_domains(&self, request: Request<pb::ListDomainsRequest>) -> RpcResult<pb::DomainsResponse> {
         let (shared, checks_dns) = (self.shared(), request.get_ref().check_dns);
         let listed = self.read(request, |request, view| list(shared, request, view)).await?;

@@ -17,7 +17,8 @@ pub(crate) struct Bounds {
     pub(crate) desired: u32,
     pub(crate) floor: u32,
     pub(crate) ceiling: u32,
-    /// Whether a task must have exited before its replacement starts: it writes to a volume, or has `atMostOne`.
+    /// Whether a task must have exited before its replacement starts: it writes to a volume that it does not share, or has
+    /// `atMostOne`.
     pub(crate) is_exclusive: bool,
 }
 
@@ -27,7 +28,7 @@ pub(crate) fn bounds(view: &State, service: &Service, deployment: &Deployment) -
             .iter()
             .any(|claim| claim.is_writable)
     });
-    let is_exclusive = writes || service.settings.at_most_one;
+    let is_exclusive = (writes && !service.settings.shares_volumes) || service.settings.at_most_one;
     // Auto scaling may have raised the desired count of an `atMostOne` service.
     let desired = service.desired_count.min(if service.settings.at_most_one { 1 } else { u32::MAX });
     let batch = service.settings.rolling_update.map(|it| it.parallelism).filter(|count| *count > 0);

@@ -21,11 +21,12 @@ use crate::command::Command;
 use crate::servicediscovery::view::{access_log, alias};
 use crate::state::Installation;
 
+mod project_settings;
 mod tuning;
 
 /// The highest feature level that this build supports. It rises with every release that adds commands or changes their
 /// effects.
-pub const SUPPORTED: u32 = 36;
+pub const SUPPORTED: u32 = 37;
 
 // === impl Installation ===
 
@@ -147,6 +148,7 @@ impl Command {
     /// Returns the lowest feature level at which the command may be written to the log.
     pub fn level(&self) -> u32 {
         match self {
+            _ if project_settings::are_in(self) => berth_types::project::SETTINGS_LEVEL,
             Self::AdvanceService(advance)
                 if advance.steps.iter().any(|step| matches!(step, RolloutStep::Trial(..))) =>
             {

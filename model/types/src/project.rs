@@ -24,6 +24,9 @@ pub const LEVEL: u32 = 31;
 /// The feature level from which releases record what ran, and return to it.
 pub const RECORD_LEVEL: u32 = 34;
 
+/// The feature level of CPU limits, shared volumes, maintenance pages, and the evidence that a task left its volumes unchanged.
+pub const SETTINGS_LEVEL: u32 = 37;
+
 pub type Tables = OrdMap<Key, Arc<Project>>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! Sets a container's CPU, memory, disk and GPUs, from its own definition and from its task's limits.
 
 use berth_proto::ecs::v1 as ecs;
+use berth_types::ecs::task_definition::cpu_limit;
 
 use super::Context;
 use crate::definition::Definition;
@@ -64,7 +65,8 @@ fn shares(definition: &Definition, container: &ecs::ContainerDefinition) -> i64 
 pub(super) fn add(context: &Context<'_>, container_spec: &mut ContainerSpec) {
     let definition = &context.task.desired().definition;
     container_spec.cpu_shares = shares(definition, context.container);
-    container_spec.cpu_limit_units = definition.cpu_units.filter(|units| *units > 0);
+    let of_task = definition.cpu_units.filter(|units| *units > 0);
+    container_spec.cpu_limit_units = of_task.into_iter().chain(cpu_limit(context.container)).min();
     let own = context.container.memory.and_then(|mib| u32::try_from(mib).ok());
     container_spec.memory_limit_mib = own.or(definition.memory_mib).filter(|mib| *mib > 0);
     container_spec.disk_limit_mib = definition.disk_mib;

@@ -79,3 +79,31 @@ fn files_and_directories_are_copied_to_paths_that_do_not_exist() {
     }
     assert_eq!(tree::entries(target.path()).unwrap().len(), 3);
 }
+
+#[test]
+fn every_kind_of_change_is_found_and_reading_is_none() {
+    let changes: [(&str, fn(&Path)); 5] = [
+        (UNCHANGED, |file| drop(fs::read(file).unwrap())),
+        ("changed", |file| fs::remove_file(file).unwrap()),
+        ("changed", |file| fs::rename(file, file.with_extension("old")).unwrap()),
+        ("changed", |file| fs::write(file.with_extension("new"), "").unwrap()),
+        ("changed", |file| {
+            let opened = File::options().write(true).open(file).unwrap();
+            opened.write_all_at(b"2", 0).unwrap();
+            opened.set_modified(std::time::UNIX_EPOCH).unwrap();
+        }),
+    ];
+    for (expected, change) in changes {
+        let volume = tempfile::tempdir().unwrap();
+        let file = volume.path().join("nested/rows");
+        fs::create_dir(volume.path().join("nested")).unwrap();
+        fs::write(&file, "1").unwrap();
+        let written = fs::metadata(&file).unwrap();
+        let since_ms = written.ctime() * 1_000 + written.ctime_nsec() / 1_000_000 + 1;
+        // The kernel's clock for files advances in ticks of up to 10 ms.
+        std::thread::sleep(Duration::from_millis(25));
+        change(&file);
+        let printed = tool("changes", volume.path(), since_ms.to_string().as_bytes()).unwrap();
+        assert_eq!(String::from_utf8(printed).unwrap(), expected);
+    }
+}

@@ -93,6 +93,7 @@ request_scope! {
     AddDomainsRequest,
     RemoveDomainsRequest,
     UpdateDomainRoutingRequest,
+    UpdateDomainMaintenanceRequest,
     ListDomainsRequest,
     ReadLogsRequest,
     DescribeLoadRequest,

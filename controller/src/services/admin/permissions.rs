@@ -126,6 +126,13 @@ fn domains(operations: &mut Operations) {
             );
         }
     });
+    declare!(operations, UpdateDomainMaintenanceRequest, |request, needs| {
+        needs.in_cluster(&request.cluster);
+        // The page is served under the service's names, like code that the caller has deployed there.
+        needs.enter_service(resources::service_key(&request.cluster, &request.service, needs.view).as_ref());
+        let service = resources::service(&request.cluster, &request.service, needs.view);
+        with_equivalent("ecs:UpdateService", service, needs);
+    });
     declare!(operations, ListDomainsRequest, |request, needs| {
         needs.in_cluster(&request.cluster);
         needs.on(match request.service.as_str() {

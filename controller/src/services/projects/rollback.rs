@@ -159,7 +159,7 @@ fn check_volumes(
     // The model would see only a copy of a deregistered revision, and take it for a new version that drops a volume on purpose.
     if let Some(Err(refusal)) = service.map(|service| replacement::check(service, definition, replaced, view))
     {
-        let message = format!("{} `berth compose rollback` also takes `--replace-volume`.", refusal.message);
+        let message = format!("{} `berth rollback` also takes `--replace-volume`.", refusal.message);
         return Err(ApiError::invalid(message));
     }
     // To the model, a deleted volume is just like one that a service has never had.

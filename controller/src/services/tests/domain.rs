@@ -83,6 +83,34 @@ cases!(
             "InvalidParameterException"
         );
     }),
+    (
+        UpdateDomainMaintenance,
+        Succeeded,
+        a_domain_is_in_maintenance_until_that_is_turned_off,
+        async |controller| {
+            add(&controller).await;
+            for enabled in [true, true, false] {
+                let request = pb::UpdateDomainMaintenanceRequest {
+                    service: "web".into(),
+                    enabled,
+                    ..Default::default()
+                };
+                let found =
+                    client(&controller).update_domain_maintenance(request).await.unwrap().into_inner();
+                assert_eq!(found.domains[0].in_maintenance, enabled);
+            }
+        }
+    ),
+    (UpdateDomainMaintenance, Rejected, maintenance_needs_a_domain_and_a_small_page, async |controller| {
+        add(&controller).await;
+        for (service, page) in [("other", String::new()), ("web", "x".repeat(65_537))] {
+            let service = service.into();
+            let request =
+                pb::UpdateDomainMaintenanceRequest { service, enabled: true, page, ..Default::default() };
+            let answer = client(&controller).update_domain_maintenance(request).await;
+            assert_eq!(exception(answer), "InvalidParameterException");
+        }
+    }),
     (ListDomains, Succeeded, a_record_that_cannot_be_looked_up_is_not_missing, async |controller| {
         add(&controller).await;
         let request = pb::ListDomainsRequest { check_dns: true, ..Default::default() };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use berth_planners::ecs::diagnosis;
 use berth_state::command::Command;
 use berth_state::ecs::view::readiness;
-use berth_state::project::view::written_volumes;
+use berth_state::project::view::touched_by_primary;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::command::{AdvanceService, RolloutStep};
 use berth_types::ecs::diagnosis::Diagnosis;
@@ -220,15 +220,7 @@ impl Planner<'_, '_> {
 
     /// Returns a volume that the new version may have written to.
     pub(super) fn touched_volume(&self) -> Option<String> {
-        let is_new = |task: &&std::sync::Arc<Task>| task.deployment() == Some(self.target.id);
-        // A task on a lost host may have started without a report.
-        let may_have_run = |task: &Task| {
-            let is_lost = task.is_placed() && !self.view.is_reachable(task);
-            task.observed.has_run() || (is_lost && !task.is_stopped() && !task.scheduling.is_standby)
-        };
-        let has_run = self.view.tasks_of(&self.service.key).filter(is_new).any(|task| may_have_run(task));
-        let volumes = written_volumes(self.view, self.service, &self.target.task_definition);
-        volumes.into_iter().next().filter(|_| has_run)
+        touched_by_primary(self.view, self.service, self.target)
     }
 }
 

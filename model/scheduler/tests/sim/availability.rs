@@ -48,7 +48,15 @@ pub(crate) enum Kind {
     Replicas,
     OnePerHost,
     Writer,
+    /// A writer whose old and new version may run at once.
+    SharingWriter,
     Daemon,
+}
+
+impl Kind {
+    pub(crate) fn has_volume(self) -> bool {
+        matches!(self, Self::Writer | Self::SharingWriter)
+    }
 }
 
 /// A service, as its user knows it.
@@ -130,7 +138,7 @@ impl Observer {
                 stopping += usize::from(task.observed.last_status == TaskStatus::Stopping);
                 if task.observed.last_status == TaskStatus::Running {
                     running.insert(*id);
-                    history.home = (app.kind == Kind::Writer).then_some(host.id());
+                    history.home = app.kind.has_volume().then_some(host.id());
                 }
             }
         }
@@ -166,7 +174,7 @@ impl Observer {
             let is_allowed = match app.kind {
                 Kind::Replicas => true,
                 Kind::OnePerHost | Kind::Daemon => own.next().is_none(),
-                Kind::Writer => history.home == Some(host.id()),
+                Kind::Writer | Kind::SharingWriter => history.home == Some(host.id()),
             };
             let used_by = |other: &App| {
                 // A writer or a daemon owns its room even while it cannot use it.
@@ -199,7 +207,7 @@ impl Observer {
     fn desired(&self, world: &World, app: &App) -> usize {
         match app.kind {
             Kind::Daemon => world.agents.values().filter(|host| self.is_usable(world, host)).count(),
-            Kind::Replicas | Kind::OnePerHost | Kind::Writer => app.count as usize,
+            Kind::Replicas | Kind::OnePerHost | Kind::Writer | Kind::SharingWriter => app.count as usize,
         }
     }
 

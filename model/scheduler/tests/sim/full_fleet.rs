@@ -71,6 +71,7 @@ impl FullFleet {
         self.create("logs", Kind::Daemon, (0, 128), (50, 100));
         self.create("db", Kind::Writer, (1, database_mib), (100, 200));
         self.create("files", Kind::Writer, (2, 256), (100, 200));
+        self.create("site", Kind::SharingWriter, (1, 256), (100, 200));
         self.create("web", Kind::Replicas, (2, 1024), (100, 200));
         self.create("edge", Kind::OnePerHost, (3, 256), (66, 100));
         self.create("api", Kind::Replicas, (2, 512), (50, 200));
@@ -95,7 +96,7 @@ impl FullFleet {
     fn define(&mut self, family: &str, kind: Kind, memory_mib: u32, behaviour: Behaviour) -> TaskDefinition {
         let revision = self.world.state.last_revision(&family.into()) + 1;
         let mut definition = fixture::definition(family, revision, 0, memory_mib);
-        if kind == Kind::Writer {
+        if kind.has_volume() {
             let source = Source::Docker(family.to_owned());
             definition.facts.volumes.push(Claim { name: family.to_owned(), source, is_writable: true });
         }
@@ -121,6 +122,7 @@ impl FullFleet {
                 service.spec = Wire::new(pb::Service { scheduling_strategy, ..Default::default() });
             }
             Kind::OnePerHost => service.placement.constraints.push(Constraint::DistinctInstance),
+            Kind::SharingWriter => service.settings.shares_volumes = true,
             Kind::Writer | Kind::Replicas => {}
         }
         service.begin_record(&self.world.new_record(), self.world.now);

@@ -12,6 +12,7 @@ use berth_types::core::time::Timestamp;
 use berth_types::ecs::service::Service;
 use berth_types::ecs::service::task_set::Controller;
 use berth_types::ecs::task::{Health, Task};
+use berth_types::ecs::task_definition::cpu_limit;
 
 use crate::state::State;
 
@@ -60,6 +61,9 @@ impl State {
     }
 }
 
+/// Source: ECS developer guide, "Task definition parameters".
+const ONE_CPU: u32 = 1_024;
+
 /// A task counts as warmed up once it has run this long or is healthy. Until then, its start-up load is left out of
 /// samples.
 const WARM_UP: Duration = Duration::from_secs(30);
@@ -77,10 +81,27 @@ pub fn take_sample(
     for task in tasks.filter(|task| is_ready(task, now)) {
         sample.ready += 1;
         let used = uses(task.id);
-        sample.cpu.add(task.held.cpu_units, used.map(|used| used.cpu_units));
+        sample.cpu.add(full_cpu_units(view, task), used.map(|used| used.cpu_units));
         sample.memory.add(task.held.memory_mib, used.map(|used| used.memory_mib));
     }
     sample
+}
+
+/// Returns the CPU units at which a task's utilisation is 100 percent: its limit, or else its reservation, or else one CPU.
+///
+/// ECS reports nothing for a task without a reservation. That is the default in Compose, whose alarms and scaling policies would
+/// then never act.
+pub fn full_cpu_units(view: &State, task: &Task) -> u32 {
+    let definition = view.task_definition(&task.definition).filter(|found| found.definition.cpu().is_empty());
+    let limit: Option<u32> = definition.and_then(|found| {
+        found
+            .definition
+            .container_definitions
+            .iter()
+            .map(cpu_limit)
+            .try_fold(0, |sum: u32, own| sum.checked_add(own?))
+    });
+    limit.into_iter().chain([task.held.cpu_units]).find(|units| *units > 0).unwrap_or(ONE_CPU)
 }
 
 fn is_ready(task: &Task, now: Timestamp) -> bool {

@@ -1,22 +1,23 @@
 //! Queries on projects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_types::core::id::{ClusterName, DeploymentId, TaskDefinitionKey};
+use berth_types::core::id::ClusterName;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::service::{Service, ServiceStatus};
 use berth_types::project::limits::EMPTY_RETENTION;
-use berth_types::project::{Deployed, Key, Project, Release, Running, Status};
+use berth_types::project::{Deployed, Key, Project, Release, Status};
 
 use crate::ecs::view::readiness;
 use crate::state::State;
-use crate::volume::view::claims;
 
 pub mod migration;
 pub mod running;
+mod volumes;
 
 pub use running::snapshot;
+pub use volumes::{touched_by_primary, touched_volumes, writes_to, written_volumes};
 
 /// Finds a project by its name, or else by that of its service, Copilot application or Compose project.
 pub fn find<'a>(view: &'a State, cluster: &ClusterName, name: &str) -> Option<(&'a Key, &'a Arc<Project>)> {
@@ -104,50 +105,4 @@ pub fn is_good(view: &State, key: &Key, release: &Release) -> bool {
         })
     };
     release.has(Status::Succeeded) || (release.record.is_some() && release.deployed.iter().all(has_worked))
-}
-
-/// Returns the volumes on which a service may have started another version than `earlier`, since the given time. That version
-/// may have migrated the data, so it is not rolled back unasked.
-pub fn touched_volumes(
-    view: &State,
-    service: &Service,
-    earlier: Option<&Running>,
-    since: Timestamp,
-) -> BTreeSet<String> {
-    let is_other = |deployment: DeploymentId, definition: &TaskDefinitionKey| {
-        let images = service.records.revisions.get(&deployment).map(|revision| &revision.images);
-        earlier.is_none_or(|earlier| {
-            earlier.task_definition != *definition
-                || images.is_some_and(|images| running::have_moved(&earlier.images, images))
-        })
-    };
-    let mut definitions = BTreeSet::new();
-    for task in view.tasks_of(&service.key).filter(|task| task.created_at >= since || !task.is_stopped()) {
-        // A task on a lost host may have started without a report.
-        let may_have_run = task.observed.has_run() || !(task.is_stopped() || task.scheduling.is_standby);
-        if may_have_run && task.deployment().is_some_and(|id| is_other(id, &task.definition)) {
-            definitions.insert(&task.definition);
-        }
-    }
-    // Stopped tasks are forgotten sooner than deployments, and a release command has the volumes too.
-    for record in service.records.deployments.iter().filter(|record| record.created_at >= since) {
-        let Some(revision) = service.records.revisions.get(&record.target) else { continue };
-        let has_run = record.phases.start.is_some() || record.hooks.iter().any(|hook| hook.task.is_some());
-        if has_run && is_other(revision.id, &revision.task_definition) {
-            definitions.insert(&revision.task_definition);
-        }
-    }
-    definitions.into_iter().flat_map(|definition| written_volumes(view, service, definition)).collect()
-}
-
-pub fn written_volumes(view: &State, service: &Service, definition: &TaskDefinitionKey) -> BTreeSet<String> {
-    let all =
-        view.task_definition(definition).into_iter().flat_map(|it| claims(view, Some(service), &it.facts));
-    all.filter(|it| it.is_writable).map(|it| it.name).collect()
-}
-
-/// Returns whether a task definition writes to one of `volumes`, also if its service no longer exists.
-pub fn writes_to(view: &State, definition: &TaskDefinitionKey, volumes: &BTreeSet<String>) -> bool {
-    let mut all = view.task_definition(definition).into_iter().flat_map(|it| claims(view, None, &it.facts));
-    all.any(|it| it.is_writable && volumes.contains(&it.name))
 }

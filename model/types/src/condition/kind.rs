@@ -82,9 +82,9 @@ kinds! {
     DeploymentStuck: "deployment-stuck", "services", 15 * MINUTE,
         "add a host, or lower what the service reserves or requires";
     ReleaseFailed: "release-failed", "services", 0,
-        "deploy a corrected version, or run `berth compose -p PROJECT rollback`";
+        "deploy a corrected version, or run `berth rollback PROJECT`";
     ReleaseStuck: "release-stuck", "services", 0,
-        "correct what it waits for, or run `berth compose -p PROJECT cancel`";
+        "correct what it waits for, or run `berth cancel PROJECT`";
     ImageUnavailable: "image-unavailable", "services", 30,
         "run `berth image copy IMAGE`, which copies it from a host into Berth's registry, or push it again";
     RegistryUnavailable: "registry-unavailable", "services", 30,

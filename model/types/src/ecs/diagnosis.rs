@@ -26,6 +26,9 @@ pub struct Evidence {
     pub listeners: Option<Vec<SocketAddr>>,
     /// The latest run of its health check, if that failed and the container is not healthy.
     pub failed_check: Option<FailedCheck>,
+    /// Whether it has exited, and no file in the task's persistent volumes has changed since it first started.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub left_volumes_unchanged: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

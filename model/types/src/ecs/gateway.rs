@@ -39,6 +39,9 @@ pub struct Tables {
     /// The routing settings of services' domains.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub routing: OrdMap<ServiceKey, Wire<DomainRouting>>,
+    /// The services whose domains show a maintenance page, each with its own page. An empty one stands for Berth's.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub maintenance: OrdMap<ServiceKey, Arc<str>>,
 }
 
 /// A gateway: an automatically managed load balancer that services share.
@@ -116,6 +119,8 @@ pub enum Command {
     DeleteDomain(ServiceKey, String),
     /// Replaces or removes the routing settings of a service's domains.
     PutRouting(ServiceKey, Option<Wire<DomainRouting>>),
+    /// Shows this maintenance page at a service's domains, or none.
+    PutMaintenance(ServiceKey, Option<Arc<str>>),
 }
 
 /// Returns the service to which a path of `owner`'s domains goes.
@@ -159,6 +164,7 @@ impl Tables {
             && self.express.is_empty()
             && self.domains.is_empty()
             && self.routing.is_empty()
+            && self.maintenance.is_empty()
     }
 
     /// Returns all ECS gateways (managed load balancers), ordered by name.

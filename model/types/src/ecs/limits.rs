@@ -151,6 +151,12 @@ pub const DOMAINS_PER_REQUEST: usize = 20;
 /// The maximum number of routed paths of a service's domains, and of their paths without a login; more are rejected.
 pub const DOMAIN_PATHS: usize = 20;
 
+/// The maximum size of a maintenance page; a larger one is rejected.
+pub const MAINTENANCE_PAGE_BYTES: usize = 64 << 10;
+
+/// The maximum size of all maintenance pages that are shown in a cluster; a further one is rejected, but Berth's own is not.
+pub const MAINTENANCE_BYTES_PER_CLUSTER: usize = 1 << 20;
+
 /// The maximum number of services behind one gateway; more are rejected. A further port of a service counts as one.
 pub const SERVICES_PER_GATEWAY: usize = 250;
 

@@ -83,6 +83,9 @@ pub const SECRET_FILES: &str = "berth.capability.secret-files";
 /// The attribute that an instance has if its agent can apply a container's `dockerOptions`.
 pub const DOCKER_OPTIONS: &str = "berth.capability.docker-options";
 
+/// The attribute of instances whose agent obeys `dockerOptions.cpuLimit`.
+pub const CPU_LIMITS: &str = "berth.capability.cpu-limits";
+
 /// The container label and its value that allow secrets without an execution role. Whoever registers or runs the task
 /// definition must then be allowed to read them.
 pub const NO_EXECUTION_ROLE: (&str, &str) = ("berth.execution-role", "none");
@@ -91,6 +94,17 @@ pub const NO_EXECUTION_ROLE: (&str, &str) = ("berth.execution-role", "none");
 /// name is always an environment variable, which cannot contain a slash.
 pub fn is_secret_file(name: &str) -> bool {
     name.starts_with('/')
+}
+
+/// Returns whether a container has `dockerOptions.cpuLimit`.
+pub fn has_cpu_limit(container: &pb::ContainerDefinition) -> bool {
+    container.docker_options.as_ref().is_some_and(|options| options.cpu_limit.is_some())
+}
+
+/// Returns the CPU units that a container may use without reserving them, or `None` if it has no such limit.
+pub fn cpu_limit(container: &pb::ContainerDefinition) -> Option<u32> {
+    let units = container.docker_options.as_ref()?.cpu_limit?;
+    u32::try_from(units).ok().filter(|units| *units > 0)
 }
 
 /// The precomputed summary of a container definition that planners read.

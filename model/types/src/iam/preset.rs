@@ -68,7 +68,7 @@ const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs
     ecs:*ServiceDeployment ecs:RunTask ecs:StartTask ecs:StopTask ecs:UpdateTaskProtection ecs:TagResource \
     ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance berth:PutJob berth:UpdateJob \
     berth:RunJob berth:DeleteJob berth:AddDomains berth:RemoveDomains berth:UpdateDomainRouting \
-    berth:StartBackupJobs berth:StartRestoreJob";
+    berth:UpdateDomainMaintenance berth:StartBackupJobs berth:StartRestoreJob";
 
 /// Actions that create shared resources, such as task definitions and log groups. A service needs these resources, but
 /// no cluster owns them.

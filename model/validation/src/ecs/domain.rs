@@ -19,10 +19,12 @@ use crate::acm::domain_name;
 use crate::draft::Draft;
 use crate::{Admission, MaybeAccepted, check_names};
 
+mod maintenance;
 pub(crate) mod render;
 mod route;
 mod routing;
 
+pub use maintenance::update_maintenance;
 pub use render::{is_relevant, judge, list};
 pub use routing::{list_routing, update_routing};
 

@@ -116,6 +116,7 @@ fn evidence(reported: &agent::Evidence) -> Evidence {
             cannot_run: check.cannot_run,
             output: last_lines(&check.output),
         }),
+        left_volumes_unchanged: reported.left_volumes_unchanged,
     }
 }
 

@@ -37,6 +37,11 @@ pub(crate) fn check_service(
     if settings.at_most_one && desired_count > 1 {
         return Err(ApiError::invalid("desiredCount must be 0 or 1 for a service with atMostOne."));
     }
+    if settings.at_most_one && settings.shares_volumes {
+        return Err(ApiError::invalid(
+            "A service with atMostOne cannot set sharesVolumes: it never runs two tasks.",
+        ));
+    }
     if settings.shifting.is_some() && (settings.at_most_one || claims.iter().any(|claim| claim.is_writable)) {
         return Err(ApiError::invalid(
             "A service that writes to a persistent volume or sets atMostOne supports only the ROLLING strategy: the other \

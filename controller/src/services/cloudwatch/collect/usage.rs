@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use berth_proto::agent::v1::{ContainerSample, HostSample, TaskSample, UsageSample};
+use berth_state::application_autoscaling::view::full_cpu_units;
 use berth_state::state::State;
 use berth_types::application_autoscaling::sample::TaskUsage;
 use berth_types::core::id::{InstanceId, ServiceKey, ServiceName, TaskId};
@@ -52,7 +53,17 @@ pub(super) struct Tally {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Share {
     pub(super) reserved: f64,
+    /// The amount at which utilisation is 100 percent. A task without a CPU reservation has one too.
+    full: f64,
     pub(super) used: f64,
+}
+
+/// What a task or a container reserves, and the CPU units at which its utilisation is 100 percent.
+#[derive(Clone, Copy)]
+struct Size {
+    cpu_units: u32,
+    full_cpu_units: u32,
+    memory_mib: u32,
 }
 
 /// Selects one resource, such as CPU or memory, from the summed usage samples in a `Tally`.
@@ -64,6 +75,7 @@ pub(super) fn total_share(tasks: &[&Tally], share: ShareSelector) -> Share {
         let own = share(tally);
         Share {
             reserved: all.reserved + own.reserved / tally.sample_count,
+            full: all.full + own.full / tally.sample_count,
             used: all.used + own.used / tally.sample_count,
         }
     })
@@ -92,7 +104,7 @@ impl Minute {
             let key = (view.scope().region.clone(), task.service().unwrap_or_else(none));
             let tally = self.services.entry(key).or_default().entry(task.id).or_default();
             let facts = view.task_definition(&task.definition).map(|definition| &definition.facts);
-            tally.add_task(task, facts, &sample, &mut self.restarts);
+            tally.add_task(task, facts, Size::of(view, task), &sample, &mut self.restarts);
         }
         for (id, host) in samples.hosts() {
             let [count, cpu, memory] = self.host_sums.entry(id).or_default();
@@ -133,15 +145,23 @@ impl Minute {
 // === impl Tally ===
 
 impl Tally {
-    fn add_task(&mut self, task: &Task, facts: Option<&Facts>, sample: &TaskSample, restarts: &mut Restarts) {
+    fn add_task(
+        &mut self,
+        task: &Task,
+        facts: Option<&Facts>,
+        size: Size,
+        sample: &TaskSample,
+        restarts: &mut Restarts,
+    ) {
         if self.family.is_empty() {
             self.family = task.definition.family.to_string();
         }
-        self.add((task.held.cpu_units, task.held.memory_mib), &task_total(sample));
+        self.add(size, &task_total(sample));
         if let Some(bytes) = sample.disk_bytes {
             // Disk usage is measured rarely, so the latest value stands for all samples of the minute.
             let latest = |mib: f64| mib * self.sample_count;
-            self.disk = Share { reserved: latest(task.held.disk_mib.into()), used: latest(mib(bytes)) };
+            let reserved = latest(task.held.disk_mib.into());
+            self.disk = Share { reserved, full: reserved, used: latest(mib(bytes)) };
         }
         for ContainerSample { name, used, restart_count } in &sample.containers {
             let Some(used) = used else { continue };
@@ -152,11 +172,12 @@ impl Tally {
                 own.map(part).filter(|reserved| *reserved > 0).unwrap_or(all)
             };
             let container = self.containers.entry(name.clone()).or_default();
-            let reserved = (
-                reserved(|own| own.cpu_units, task.held.cpu_units),
-                reserved(|own| own.memory_mib, task.held.memory_mib),
-            );
-            container.add(reserved, used);
+            let own_size = Size {
+                cpu_units: reserved(|own| own.cpu_units, size.cpu_units),
+                full_cpu_units: reserved(|own| own.cpu_units, size.full_cpu_units),
+                memory_mib: reserved(|own| own.memory_mib, size.memory_mib),
+            };
+            container.add(own_size, used);
             let before = *restarts.entry((task.id, name.clone())).or_insert(*restart_count);
             container.restarts = restart_count.saturating_sub(before);
             container.all_restarts = *restart_count;
@@ -164,11 +185,11 @@ impl Tally {
         self.restarts = self.containers.values().map(|container| container.restarts).sum();
     }
 
-    fn add(&mut self, (cpu, memory): (u32, u32), sample: &UsageSample) {
+    fn add(&mut self, size: Size, sample: &UsageSample) {
         let TaskUsage { cpu_units, memory_mib } = in_reservation_units(sample);
         self.sample_count += 1.0;
-        self.cpu.add(cpu, cpu_units);
-        self.memory.add(memory, memory_mib);
+        self.cpu.add(size.cpu_units, size.full_cpu_units, cpu_units);
+        self.memory.add(size.memory_mib, size.memory_mib, memory_mib);
         let moved = [
             sample.network_received_bytes,
             sample.network_sent_bytes,
@@ -191,16 +212,29 @@ fn mib(bytes: u64) -> f64 {
     number(bytes) / f64::from(1 << 20)
 }
 
+// === impl Size ===
+
+impl Size {
+    fn of(view: &State, task: &Task) -> Self {
+        Self {
+            cpu_units: task.held.cpu_units,
+            full_cpu_units: full_cpu_units(view, task),
+            memory_mib: task.held.memory_mib,
+        }
+    }
+}
+
 // === impl Share ===
 
 impl Share {
-    fn add(&mut self, reserved: u32, used: f64) {
+    fn add(&mut self, reserved: u32, full: u32, used: f64) {
         self.reserved += f64::from(reserved);
+        self.full += f64::from(full);
         self.used += used;
     }
 
-    /// Returns usage as a percentage of the reservation, or `None` if nothing is reserved.
+    /// Returns the utilisation in percent, or `None` if there is nothing to measure it against.
     pub(super) fn percent(self) -> Option<f64> {
-        (self.reserved > 0.0).then(|| 100.0 * self.used / self.reserved)
+        (self.full > 0.0).then(|| 100.0 * self.used / self.full)
     }
 }

@@ -24,6 +24,8 @@ enum App {
         after: u64,
     },
     CannotBePulled,
+    /// Exits at once, and its host finds the volumes unchanged.
+    ExitsWithoutWriting,
 }
 
 impl World {
@@ -71,6 +73,13 @@ impl World {
                 seen.last_status = TaskStatus::Stopped;
                 seen.stopped_at = Some(now);
             }),
+            App::ExitsWithoutWriting if age.is_some() => self.machine.observe(id, |seen| {
+                let evidence = Evidence { left_volumes_unchanged: true, ..Evidence::default() };
+                seen.containers = vec![container(Some(1), Health::Unknown, Some(evidence))];
+                seen.stop = stop(StopCode::EssentialContainerExited, "Essential container in task exited");
+                seen.last_status = TaskStatus::Stopped;
+                seen.stopped_at = Some(now);
+            }),
             App::CannotBePulled => self.machine.observe(id, |seen| {
                 seen.stop = stop(StopCode::TaskFailedToStart, "CannotPullContainerError: not found");
                 seen.last_status = TaskStatus::Stopped;
@@ -84,7 +93,7 @@ impl World {
                     seen.containers = vec![container(None, seen.health, evidence)];
                 })
             }
-            App::Runs | App::Exits { .. } | App::Starts { .. } => {}
+            App::Runs | App::Exits { .. } | App::ExitsWithoutWriting | App::Starts { .. } => {}
         }
     }
 
@@ -205,16 +214,55 @@ fn a_version_stays_if_the_file_says_so_or_if_it_has_started_on_a_volume() {
     world.play(MINUTE, &apps);
     assert_eq!((world.service().task_definition.revision, world.outcome()), (2, Some("KEPT_BY_SETTING")));
 
-    for (app, outcome) in [(apps[1], "KEPT_FOR_VOLUME"), (App::CannotBePulled, "ROLLED_BACK")] {
+    for (app, outcome) in [
+        (apps[1], "KEPT_FOR_VOLUME"),
+        (App::CannotBePulled, "ROLLED_BACK"),
+        (App::ExitsWithoutWriting, "ROLLED_BACK"),
+    ] {
         let mut world = World::of_project(1, true);
-        world.deploy(|next| {
-            let source = berth_types::volume::Source::Docker("data".to_owned());
-            next.facts.volumes =
-                vec![berth_types::volume::Claim { name: "data".to_owned(), source, is_writable: true }];
-        });
+        world.deploy(add_volume);
         world.play(2 * MINUTE, &[App::Runs, app]);
         assert_eq!(world.outcome(), Some(outcome));
     }
+}
+
+#[test]
+fn one_task_that_may_have_written_keeps_a_version_whose_later_tasks_wrote_nothing() {
+    let mut world = World::of_project(1, true);
+    world.deploy(add_volume);
+    while !world.machine.state.tasks().any(|task| task.definition.revision == 2 && task.is_stopped()) {
+        world.play(1, &[App::Runs, App::Exits { after: 0, code: 1 }]);
+    }
+    world.play(2 * MINUTE, &[App::Runs, App::ExitsWithoutWriting]);
+    assert_eq!(world.outcome(), Some("KEPT_FOR_VOLUME"));
+}
+
+#[test]
+fn a_service_that_shares_its_volume_keeps_its_old_task_and_returns_to_it() {
+    let mut world = World::of_project(1, true);
+    let mut settings = world.service().settings.clone();
+    settings.shares_volumes = true;
+    world.update(|update| update.settings = Some(settings));
+    world.deploy(add_volume);
+    world.play(2 * MINUTE, &[App::Runs, App::Runs]);
+
+    world.deploy(add_volume);
+    for _ in 0..MINUTE {
+        world.play(1, &[App::Runs, App::Runs, App::Exits { after: 3, code: 1 }]);
+        assert!(world.serving().contains(&2), "{:?}", world.serving());
+    }
+    assert_eq!(world.outcome(), Some("ROLLED_BACK"));
+
+    // This version crashes only once the old task is gone.
+    world.deploy(add_volume);
+    world.play(3 * MINUTE, &[App::Runs, App::Runs, App::Runs, App::Exits { after: 20, code: 1 }]);
+    assert_eq!(world.serving(), [2]);
+}
+
+fn add_volume(definition: &mut berth_types::ecs::task_definition::TaskDefinition) {
+    let source = berth_types::volume::Source::Docker("data".to_owned());
+    definition.facts.volumes =
+        vec![berth_types::volume::Claim { name: "data".to_owned(), source, is_writable: true }];
 }
 
 #[test]

@@ -23,6 +23,9 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Command::PutRouting(service, routing) => {
             domain::put_routing(context.state, service, routing.as_ref())
         }
+        Command::PutMaintenance(service, page) => {
+            domain::put_maintenance(context.state, service, page.as_ref())
+        }
         Command::PutRoute(service, route) => {
             let key = (service.clone(), route.key());
             context.state.gateways.routes.insert(key, Arc::new(Route::clone(route)));

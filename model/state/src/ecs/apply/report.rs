@@ -62,6 +62,13 @@ fn observe(
     if context.shared.level < berth_types::ecs::diagnosis::LEVEL {
         task.observed.containers.iter_mut().for_each(|container| container.evidence = None);
     }
+    if context.shared.level < berth_types::project::SETTINGS_LEVEL {
+        for evidence in
+            task.observed.containers.iter_mut().filter_map(|container| container.evidence.as_mut())
+        {
+            evidence.left_volumes_unchanged = false;
+        }
+    }
     if queue::retry(context, &known, &task.observed) {
         return true;
     }

@@ -212,6 +212,8 @@ pub(super) fn enqueue(context: &mut Context<'_>, task: &Task) {
 pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
     service::check_current(context, stop.service.as_ref())?;
     let reason: Arc<str> = Arc::from(stop.reason.as_str());
+    let owner = stop.service.as_ref().and_then(|(key, _)| context.state.service(key));
+    let shares_volumes = owner.is_some_and(|service| service.settings.shares_volumes);
     let mut stopped = Vec::new();
     for id in &stop.tasks {
         let stops = |task: &&Arc<Task>| {
@@ -228,6 +230,7 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
         let why = Stop { code: stop.code, reason: Arc::clone(&reason), at: context.now };
         task.desired = DesiredStatus::Stopped;
         task.stop = Some(why.clone());
+        task.scheduling.shares_volumes = shares_volumes;
         task.version += 1;
         let task = task.clone();
         stopped.push(*id);

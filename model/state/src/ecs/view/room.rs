@@ -106,7 +106,9 @@ pub fn obstacle(view: &State, service: &Service, staying: &Staying) -> Option<Ob
     let with_memory = free.iter().filter(|(memory, _)| *memory >= needs.memory_mib);
     let (needed, most, unit, settings) = match with_memory.map(|(_, cpu)| *cpu).max() {
         Some(cpu) if cpu >= needs.cpu_units => return None,
-        Some(cpu) => (needs.cpu_units, cpu, "CPU units", "`--cpu` of berth up, or `cpus` in Compose"),
+        Some(cpu) => {
+            (needs.cpu_units, cpu, "CPU units", "`--cpu` of berth up, or `reservations.cpus` in Compose")
+        }
         None => (
             needs.memory_mib,
             free.iter().max()?.0,

@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use berth_proto::convention::page;
 use berth_proto::traffic::v1 as wire;
 use berth_types::ecs::domain::{Domain, HTTP_PORT, HTTPS_PORT};
 use berth_types::ecs::gateway::Route;
 use berth_types::elbv2::{Listener, LoadBalancer, Rule};
 use wire::rule::Action;
 
-use super::login::{self, path_is_below, reply};
+use super::login::{self, path_is_below};
 use crate::state::State;
 
 /// Converts a stored rule with its priority.
@@ -79,6 +80,10 @@ impl State {
 /// Returns the rules for domains of one service.
 fn forwarding(view: &State, domains: &[&Domain], render: Render<'_>) -> Vec<wire::Rule> {
     let (domain, tables, mut rules) = (domains[0], view.gateways(), Vec::new());
+    if let Some(own_page) = tables.maintenance.get(&domain.service) {
+        let body = if own_page.is_empty() { page::maintenance() } else { own_page.to_string() };
+        return vec![unavailable(&[host_is(domains)], body)];
+    }
     let (own, routing) = (tables.route_of(domain), tables.routing.get(&domain.service));
     // The login is a setting of the domain's own route, so no path is served without that route.
     if let Some((own, routing)) = own.zip(routing) {
@@ -117,10 +122,15 @@ fn through(
     }
     // Otherwise the wildcard of another service would get the requests that no rule of the route matches.
     if rules.last().is_none_or(|last| last.conditions != conditions) {
-        let action = Some(reply(503, "Service Unavailable"));
-        rules.push(wire::Rule { conditions: conditions.to_vec(), action, ..wire::Rule::default() });
+        rules.push(unavailable(conditions, page::unavailable()));
     }
     rules
+}
+
+/// Returns a rule that responds with a page and the status 503, which keeps the page out of caches and search engines.
+fn unavailable(conditions: &[wire::Condition], body: String) -> wire::Rule {
+    let action = Action::Reply(wire::Reply { status: 503, content_type: page::HTML.to_owned(), body });
+    wire::Rule { conditions: conditions.to_vec(), action: Some(action), ..wire::Rule::default() }
 }
 
 fn host_is(domains: &[&Domain]) -> wire::Condition {

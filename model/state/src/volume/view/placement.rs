@@ -112,14 +112,15 @@ fn obstacle(view: &State, volume: &Volume, service: Option<&Service>, claim: &Cl
         return Some(Obstacle::OtherCopy(other));
     }
     let writing = view::users(view, volume).filter(|(_, claim)| claim.is_writable);
-    let stopping = writing.map(|(task, _)| task).find(|task| is_stopping(view, task));
+    let stopping = writing.map(|(task, _)| task).find(|task| must_exit_first(view, task));
     stopping.or_else(|| writers::rival(view, volume, service)).map(|task| Obstacle::Writer(task.id))
 }
 
-/// Returns whether a task is stopping, or is about to stop because its service was deleted.
-fn is_stopping(view: &State, task: &Task) -> bool {
+/// Returns whether a writer is stopping and does not share its volumes, or is about to stop because its service was deleted.
+fn must_exit_first(view: &State, task: &Task) -> bool {
     let service = task.service().and_then(|key| view.service(&key));
-    task.desired == DesiredStatus::Stopped || service.is_some_and(|it| it.status != ServiceStatus::Active)
+    let is_deleted = service.is_some_and(|service| service.status != ServiceStatus::Active);
+    is_deleted || (task.desired == DesiredStatus::Stopped && !task.scheduling.shares_volumes)
 }
 
 fn own_copy(view: &State, service: &Service, claim: &Claim) -> Option<InstanceId> {

@@ -113,7 +113,7 @@ impl Diagnosis {
                 "correct the application or the check's command. A slow start needs a longer `start_period`".to_owned()
             }
             Cause::LoadBalancerCheckFails { status: Some(..500), .. } => {
-                "name a path that answers with 200: `--health-check` of berth up, or that of the target group"
+                "name a path that answers with 200: `--health-check` of berth up, or the load balancer's health check path"
                     .to_owned()
             }
             Cause::LoadBalancerCheckFails { .. } => format!("correct the error that {logs} shows"),

@@ -33,6 +33,9 @@ pub struct DeploymentSettings {
     pub at_most_one: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolling_update: Option<RollingUpdate>,
+    /// Whether two versions may write to the service's persistent volumes at once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_volumes: bool,
 }
 
 /// The pace of a rolling deployment, within its percentages.

@@ -182,9 +182,7 @@ impl Verdict {
         let cure = self.diagnosis.cure();
         match self.outcome {
             Outcome::KeptForVolume(_) => {
-                format!(
-                    "{cure}. If the earlier version can use the data, `berth compose rollback` returns to it"
-                )
+                format!("{cure}. If the earlier version can use the data, `berth rollback` returns to it")
             }
             Outcome::RolledBack(_) | Outcome::KeptBySetting | Outcome::KeptAsOnlyVersion => cure,
         }

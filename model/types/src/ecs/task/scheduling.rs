@@ -56,6 +56,10 @@ pub struct Scheduling {
     /// The task for which this one was last asked to leave its room.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heir: Option<Arc<Heir>>,
+    /// Whether its service shared its volumes when it stopped the task. It is set then, and not at placement, so that the
+    /// deployment which turns the setting on already drains its old tasks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_volumes: bool,
 }
 
 /// A host's failure to start a queued task. The task never returns to that host, whose agent knows it as stopped.
@@ -83,6 +87,7 @@ pub struct Queueing {
 impl Scheduling {
     /// Whether the task must have exited before its replacement starts.
     pub fn is_exclusive(&self) -> bool {
-        self.is_fenced || self.volumes.iter().any(|attachment| attachment.claim.is_writable)
+        let writes = self.volumes.iter().any(|attachment| attachment.claim.is_writable);
+        self.is_fenced || (writes && !self.shares_volumes)
     }
 }

@@ -70,6 +70,7 @@ pub fn list(
             from_file: domain.is_from_file,
             dns_validation: domain.has_dns_validation,
             redirect_to: domain.redirect_to.clone().unwrap_or_default(),
+            in_maintenance: view.gateways().maintenance.contains_key(&domain.service),
             requires_login: view
                 .gateways()
                 .route_of(domain)

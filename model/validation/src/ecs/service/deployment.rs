@@ -48,6 +48,10 @@ pub(super) fn parse(
             settings.at_most_one = at_most_one;
             echo.at_most_one = at_most_one.then_some(true);
         }
+        if let Some(shares_volumes) = given.shares_volumes {
+            settings.shares_volumes = shares_volumes;
+            echo.shares_volumes = shares_volumes.then_some(true);
+        }
         if let Some(pace) = given.rolling_update {
             echo.rolling_update = Some(pace).filter(|it| *it != pb::RollingUpdate::default());
             settings.rolling_update = echo.rolling_update.map(rolling_update).transpose()?;

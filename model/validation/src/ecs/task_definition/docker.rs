@@ -17,6 +17,10 @@ const FILE_SECRETS: usize = 48;
 /// The maximum length of a host name: Linux's `HOST_NAME_MAX`.
 const HOSTNAME_LENGTH: usize = 64;
 
+/// The kernel's shortest CPU quota is 1 ms in 100, and a task in ECS has at most 192 CPUs.
+const MIN_CPU_LIMIT: i32 = 11;
+const MAX_CPU_LIMIT: i32 = 192 * 1_024;
+
 pub(super) fn check(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
     let mut with_names = 0;
     for container in &definition.container_definitions {
@@ -67,6 +71,7 @@ fn check_ranges(options: &pb::DockerOptions) -> Result<(), String> {
     let health = options.health_check.unwrap_or_default();
     let mut rows = vec![
         ("cpuShares", options.cpu_shares, 2, 262_144),
+        ("cpuLimit", options.cpu_limit.filter(|units| *units != 0), MIN_CPU_LIMIT, MAX_CPU_LIMIT),
         ("pidsLimit", options.pids_limit, -1, i32::MAX),
         ("oomScoreAdj", options.oom_score_adj, -1_000, 1_000),
         ("swappiness", options.swappiness, 0, 100),

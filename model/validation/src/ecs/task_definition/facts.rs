@@ -12,7 +12,7 @@ use berth_types::ecs::host_port;
 use berth_types::ecs::placement::Constraint;
 use berth_types::ecs::resource::PortSet;
 use berth_types::ecs::task_definition::{
-    ContainerFacts, DOCKER_OPTIONS, Facts, SECRET_FILES, is_secret_file,
+    CPU_LIMITS, ContainerFacts, DOCKER_OPTIONS, Facts, SECRET_FILES, cpu_limit, is_secret_file,
 };
 
 use super::fargate;
@@ -226,6 +226,7 @@ impl RequiredAttributes {
         }
         if let Some(options) = &container.docker_options {
             self.0.insert(DOCKER_OPTIONS.to_owned());
+            self.0.extend(cpu_limit(container).map(|_| CPU_LIMITS.to_owned()));
             self.0.extend((!options.files.is_empty()).then(|| SECRET_FILES.to_owned()));
             self.0
                 .extend((!options.archives.is_empty()).then(|| berth_types::archive::CAPABILITY.to_owned()));

@@ -43,6 +43,17 @@ pub(super) fn put_routing(
     APPLIED
 }
 
+pub(super) fn put_maintenance(state: &mut State, key: &ServiceKey, page: Option<&Arc<str>>) -> Reply {
+    if state.service(key).is_none_or(|service| service.status != ServiceStatus::Active) {
+        return Err(ApiError::service_not_active().into());
+    }
+    match page {
+        Some(page) => state.gateways.maintenance.insert(key.clone(), Arc::clone(page)),
+        None => state.gateways.maintenance.remove(key),
+    };
+    APPLIED
+}
+
 pub(super) fn delete(state: &mut State, service: &ServiceKey, name: &str) -> Reply {
     let Some(domain) = state.gateways.domain(name).filter(|known| known.service == *service).cloned() else {
         return UNCHANGED;
@@ -54,6 +65,7 @@ pub(super) fn delete(state: &mut State, service: &ServiceKey, name: &str) -> Rep
 /// Removes the domains of a deleted service at once, so that another can take them while it drains.
 pub(crate) fn release(state: &mut State, service: &ServiceKey) {
     state.gateways.routing.remove(service);
+    state.gateways.maintenance.remove(service);
     let own: Vec<Domain> =
         state.gateways.domains().filter(|domain| domain.service == *service).cloned().collect();
     for domain in &own {
