@@ -122,7 +122,7 @@ pub(crate) async fn respond(
     let mut response = answer.unwrap_or_else(|fault| {
         listener.counters.count_error(fault.reason());
         listener.error_counters.count(fault.status().as_u16());
-        fault.into_response()
+        fault.into_response_for(&head.headers)
     });
     // An error response carries the cookies too, because the old refresh token is spent.
     if let Some(user) = &user {

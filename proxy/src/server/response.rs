@@ -4,9 +4,10 @@ use std::error::Error;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use berth_proto::convention::page;
 use berth_proto::traffic::v1 as wire;
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HeaderValue, LOCATION, SERVER};
+use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, SERVER};
 use http::request::Parts;
 use http::{Response, StatusCode};
 use http_body_util::{Either, Full};
@@ -186,13 +187,26 @@ impl Drop for RelayedBody {
 // === impl ProxyError ===
 
 impl ProxyError {
+    /// Returns a page if a browser asks for a site that is down, and otherwise the plain text.
+    pub(crate) fn into_response_for(self, request: &HeaderMap) -> Response<ResponseBody> {
+        let is_down = matches!(
+            self,
+            Self::NoTarget | Self::BadGateway | Self::TooManyHeld | Self::WakeTimeout | Self::Timeout
+        );
+        let accepted = request.get(ACCEPT).and_then(|value| value.to_str().ok());
+        if is_down && accepted.is_some_and(|types| types.contains("text/html")) {
+            return local_response(self.status(), page::HTML, page::unavailable().into());
+        }
+        self.into_response()
+    }
+
     pub(crate) fn into_response(self) -> Response<ResponseBody> {
         let text = match self {
             Self::TooManyHops => "X-Forwarded-For has too many addresses.\n",
-            Self::BadGateway => "The target could not be reached or sent an invalid response.\n",
+            Self::BadGateway => "The service could not be reached, or sent an invalid response.\n",
             Self::ClientCertificate => "Connect again with a valid client certificate.\n",
-            Self::NoTarget => "The service has no registered targets.\n",
-            Self::Timeout => "The target did not respond before the timeout.\n",
+            Self::NoTarget => "The service is temporarily unavailable: it has no task that takes requests.\n",
+            Self::Timeout => "The service did not respond before the timeout.\n",
             Self::Trace => "TRACE is not allowed.\n",
             Self::Connect => "CONNECT is not allowed.\n",
             Self::TransferCoding => "The only supported Transfer-Encoding is chunked.\n",
@@ -214,6 +228,21 @@ mod tests {
     use http::Request;
 
     use super::*;
+
+    #[test]
+    fn only_a_browser_gets_a_page_and_only_for_a_site_that_is_down() {
+        for (fault, accepted, is_page) in [
+            (ProxyError::NoTarget, "text/html,application/xhtml+xml,*/*;q=0.8", true),
+            (ProxyError::BadGateway, "text/html", true),
+            (ProxyError::NoTarget, "*/*", false),
+            (ProxyError::InvalidToken, "text/html", false),
+        ] {
+            let request = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accepted))]);
+            let response = fault.into_response_for(&request);
+            assert_eq!(response.status(), fault.status());
+            assert_eq!(response.headers()[CONTENT_TYPE] == page::HTML, is_page, "{fault:?} for {accepted}");
+        }
+    }
 
     #[test]
     fn a_redirect_fills_placeholders_from_the_request() {
