@@ -26,6 +26,7 @@ pub mod change;
 pub mod compose;
 #[doc(hidden)]
 pub mod condition;
+mod cpu_limit;
 #[doc(hidden)]
 pub mod deployed;
 mod expose;
@@ -236,6 +237,7 @@ impl Deployment {
         }
         host_name::keep(&mut wanted, &target.storage);
         Box::pin(expose::add(&session, &mut wanted, &target.storage)).await?;
+        Box::pin(cpu_limit::keep(&session, &mut wanted, &target)).await?;
         if self.selection.is_stopped {
             wanted.services.iter_mut().try_for_each(stopped::from_the_start)?;
         }

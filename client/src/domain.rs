@@ -126,6 +126,12 @@ pub fn advice(domains: &[Domain]) -> Vec<String> {
         if !domain.status_reason.is_empty() {
             lines.push(format!("{}: {}", domain.name, domain.status_reason));
         }
+        if domain.in_maintenance && domain.redirect_to.is_empty() {
+            lines.push(format!(
+                "{} shows its maintenance page. End that with `berth domain maintenance {} off`.",
+                domain.name, domain.service
+            ));
+        }
         lines.extend(domain.records.iter().filter_map(record_advice));
     }
     let is_private = |it: &Domain| it.certificate_source == "PRIVATE_CA" && !it.name.ends_with(".localhost");

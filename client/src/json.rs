@@ -12,7 +12,7 @@ use prost_reflect::{
 };
 use serde_json::Value;
 
-mod nearest;
+pub(crate) mod nearest;
 mod parse;
 mod render;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! Every key is applied, reported as having no effect, or rejected. All errors are collected. Source: Compose
 //! specification.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use berth_proto::ecs::v1 as ecs;
@@ -14,6 +14,7 @@ use super::storage::Storage;
 
 mod binds;
 mod build;
+mod constraints;
 mod container;
 mod dependencies;
 mod deploy;
@@ -23,18 +24,22 @@ mod host_ports;
 pub mod image_volumes;
 pub mod load;
 mod networks;
+mod overlap;
 mod placement;
 mod ports;
 mod release;
 mod routing;
+mod secret_variables;
 mod sleep;
 mod traefik;
 mod update_config;
 mod volumes;
 
 pub(super) use binds::search_terms;
+pub(super) use constraints::host_names;
 use container::Report;
 use load::Project;
+pub(super) use secret_variables::are_used as has_secret_variables;
 pub(super) use volumes::bare_volumes;
 
 const TOP_KEYS: &[&str] = &["name", "version", "services", "volumes", "networks", "secrets", "configs"];
@@ -68,6 +73,14 @@ pub struct Target {
     pub storage: Storage,
     /// Whether the cluster's hosts support the `awsvpc` network mode.
     pub(super) has_task_network: bool,
+    /// Whether the cluster runs version 0.7.0 or later, which has CPU limits that reserve nothing, and shared volumes.
+    pub(super) is_upgraded: bool,
+    /// The project's active services, by name.
+    pub(super) deployed: BTreeMap<String, ecs::Service>,
+    /// The names in `node.hostname` constraints that no host of the cluster has.
+    pub(super) unknown_hosts: BTreeSet<String>,
+    /// What precedes the name of a secret in its ARN.
+    pub(super) secret_arn_prefix: String,
     /// Whether images may be built. `false` with `--no-build`.
     pub may_build: bool,
 }
@@ -129,6 +142,7 @@ pub fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<String>>
     manifest.services.iter_mut().for_each(|service| service.request.expires_in_seconds = expiry);
     deploy::note_default_restart(&mut scope);
     note_unset_variables(&mut scope);
+    secret_variables::check_project(&mut scope);
     if report.errors.is_empty() {
         Ok(Manifest { notes: report.notes, ..manifest })
     } else {
@@ -166,6 +180,7 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
     host_ports::map(scope, &mut container, &mut wanted);
     definition.volumes.extend(volumes::mount(scope, binds, &mut container));
     extension::service(scope, &mut container, &mut wanted.request);
+    manifest.secrets.extend(secret_variables::map(scope, definition.family(), &mut container));
     release::map(scope, container.name(), &mut wanted.request);
     definition.container_definitions.push(container);
     manifest
@@ -210,6 +225,10 @@ impl Target {
             bare_volumes: BTreeSet::new(),
             storage: Storage::default(),
             has_task_network: true,
+            is_upgraded: true,
+            deployed: BTreeMap::new(),
+            unknown_hosts: BTreeSet::new(),
+            secret_arn_prefix: String::new(),
             may_build: true,
         }
     }

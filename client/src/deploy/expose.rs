@@ -2,9 +2,9 @@
 
 use berth_proto::ecs::v1 as ecs;
 
-use super::deployed;
 use super::manifest::Manifest;
 use super::storage::Storage;
+use super::{cpu_limit, deployed};
 use crate::context::Session;
 use crate::failure::Failure;
 use crate::image;
@@ -41,7 +41,8 @@ pub(super) async fn add(
         // Learning the port is no reason to restart a service. It is added with the next change.
         if let Some(before) = before {
             let running = deployed::definition(session, before.task_definition_arn()).await?;
-            if deployed::is_revision_of(&without_port, &running) {
+            let mut forms = cpu_limit::as_reservation(&without_port).into_iter().chain([without_port]);
+            if forms.any(|form| deployed::is_revision_of(&form, &running)) {
                 continue;
             }
         }

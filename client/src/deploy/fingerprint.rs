@@ -8,6 +8,16 @@ use ring::pbkdf2;
 /// guessing a password from it expensive.
 const HASH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the constant is not zero");
 
+/// Returns the name of the secret that holds one value of a service's file or variable. Another value gets another name, so
+/// that a change is a deployment, and a rollback finds the earlier value.
+pub(super) fn secret_name(family: &str, key: &str, content: &[u8]) -> String {
+    let key = key.replace(|char: char| !char.is_ascii_alphanumeric() && !"._-".contains(char), "-");
+    let prefix = format!("compose/{family}/{key}");
+    // HMAC pads a short key with zeros, so the salt includes the length to distinguish "a" from "a\0".
+    let salt = format!("{prefix} {}", content.len());
+    format!("{prefix}-{}", fingerprint(&salt, content))
+}
+
 pub(super) fn fingerprint(salt: &str, content: &[u8]) -> String {
     let mut hash = [0; 8];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, HASH_ROUNDS, salt.as_bytes(), content, &mut hash);

@@ -13,6 +13,8 @@ use crate::names::short;
 
 /// The attribute of container instances that support `awsvpc` networking. Source: ECS agent, `task-eni`.
 const TASK_NETWORK: &str = "ecs.capability.task-eni";
+/// The attribute of container instances whose agent obeys `dockerOptions.cpuLimit`.
+const CPU_LIMITS: &str = "berth.capability.cpu-limits";
 
 /// Fetches the cluster details that are needed to map a Compose project. `former_name` is the project's name under
 /// earlier releases.
@@ -56,7 +58,32 @@ pub async fn read(session: &Session, project: &Project, former_name: &str) -> Re
         .iter()
         .any(|one| one.network_configuration.is_some() && tag(&one.tags, OWNER) == Some(&target.prefix));
     target.has_task_network = has_networks || is_capable || !has_instance(session, None).await?;
+    let knows_cpu_limits = has_instance(session, Some(format!("attribute:{CPU_LIMITS} exists"))).await?;
+    target.is_upgraded = knows_cpu_limits || !has_instance(session, None).await?;
+    for name in compose::host_names(project) {
+        if !has_instance(session, Some(format!("ec2InstanceId == {name}"))).await? {
+            target.unknown_hosts.insert(name);
+        }
+    }
+    if compose::has_secret_variables(project) {
+        target.secret_arn_prefix = secret_arn_prefix(session).await?;
+    }
+    all.retain(|service| tag(&service.tags, OWNER) == Some(&target.prefix));
+    target.deployed = all.into_iter().map(|service| (service.service_name().to_owned(), service)).collect();
     Ok(target)
+}
+
+/// A variable refers to a secret by its ARN, which has the partition, region and account of the cluster's.
+async fn secret_arn_prefix(session: &Session) -> Result<String, Failure> {
+    let request =
+        ecs::DescribeClustersRequest { clusters: Vec::from_iter(session.cluster()), ..Default::default() };
+    let clusters = session.client.call(request).await?.clusters;
+    let scope = clusters.first().and_then(|cluster| cluster.cluster_arn().split_once(":cluster/"));
+    let Some((scope, _)) = scope else {
+        return Err(Failure::rejected(format!("cluster {} does not exist", session.cluster))
+            .hint(format!("create it with `berth cluster create {}`", session.cluster)));
+    };
+    Ok(format!("{}:secret:", scope.replacen(":ecs:", ":secretsmanager:", 1)))
 }
 
 async fn has_instance(session: &Session, filter: Option<String>) -> Result<bool, Failure> {

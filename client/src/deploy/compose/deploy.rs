@@ -43,7 +43,7 @@ pub(super) fn map(scope: &mut Scope<'_>, desired_service: &mut DesiredService) {
     // The result must not change with the active profiles.
     desired_service.may_be_called = entries(scope.services()).count() + scope.project.disabled.len() > 1;
     desired_service.keeps_failed_version = service["deploy"]["update_config"]["failure_action"] == "continue";
-    request.placement_constraints = placement(scope);
+    request.placement_constraints = super::constraints::map(scope);
     request.deployment_configuration = super::update_config::map(scope, desired_service.is_one_shot);
 }
 
@@ -112,36 +112,4 @@ fn restart(scope: &mut Scope<'_>) -> Option<ecs::ServiceRestartPolicy> {
         return None;
     }
     Some(ecs::ServiceRestartPolicy { only_on_failure: Some(true), max_attempts })
-}
-
-fn placement(scope: &mut Scope<'_>) -> Vec<ecs::PlacementConstraint> {
-    let given = &scope.value["deploy"]["placement"];
-    scope.check_keys("deploy.placement.", given, &["constraints", "max_replicas_per_node"], &["preferences"]);
-    let mut constraints = Vec::new();
-    let mut add = |kind: ecs::PlacementConstraintType, expression| {
-        constraints.push(ecs::PlacementConstraint { r#type: Some(kind.into()), expression })
-    };
-    for rule in items(&given["constraints"]).iter().map(text) {
-        let parts = ["==", "!="]
-            .into_iter()
-            .find_map(|sign| Some((rule.trim().strip_prefix("node.labels.")?.split_once(sign)?, sign)));
-        match parts {
-            Some(((name, value), sign)) => add(
-                ecs::PlacementConstraintType::MemberOf,
-                Some(format!("attribute:{} {sign} {}", name.trim(), value.trim())),
-            ),
-            None => scope.note(format!(
-                "the constraint {rule:?} has no effect: only `node.labels.ATTRIBUTE` selects hosts"
-            )),
-        }
-    }
-    match given["max_replicas_per_node"].as_u64() {
-        Some(2..) => scope.error("`deploy.placement.max_replicas_per_node` above 1 is not supported"),
-        _ if is_global(scope.value) => {}
-        limit if limit == Some(1) || scope.value["network_mode"] == "host" => {
-            add(ecs::PlacementConstraintType::DistinctInstance, None)
-        }
-        _ => {}
-    }
-    constraints
 }

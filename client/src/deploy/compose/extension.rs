@@ -47,6 +47,7 @@ pub(super) fn service(
             "release",
             "release_timeout",
             "request_timeout",
+            "secret_variables",
         ],
         &["every", "command", "recover"],
     );

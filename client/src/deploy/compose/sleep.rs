@@ -8,7 +8,7 @@ use crate::time::span_ms;
 use crate::time::{lifetime, lifetime_warning, seconds};
 
 const KEY: &str = "x-berth";
-const PROJECT_KEYS: [&str; 3] = ["expires", "placement_strategy", "priority"];
+const PROJECT_KEYS: [&str; 4] = ["expires", "placement_strategy", "priority", "secret_variables"];
 
 /// Checks the project's settings, and returns the seconds after which its services expire.
 pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {

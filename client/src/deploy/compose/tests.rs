@@ -4,7 +4,9 @@ use super::super::manifest::{Condition, Transport};
 use super::*;
 use crate::image::{Architecture, Dockerfile};
 
+mod constraints;
 mod files;
+mod secret_variables;
 mod storage;
 mod update_config;
 

@@ -4,7 +4,7 @@ use berth_proto::ecs::v1 as ecs;
 
 use super::deploy::{is_global, replicas};
 use super::load::duration;
-use super::{Scope, items, text};
+use super::{Scope, items, overlap, text};
 
 pub(super) fn map(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<ecs::DeploymentConfiguration> {
     let given = &scope.value["deploy"]["update_config"];
@@ -25,6 +25,7 @@ pub(super) fn map(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<ecs::Deplo
         maximum_percent,
         rolling_update: Some(pace).filter(|it| *it != ecs::RollingUpdate::default()),
         deployment_circuit_breaker: circuit_breaker(scope),
+        shares_volumes: overlap::shares_volumes(scope, is_one_shot).then_some(true),
         ..Default::default()
     };
     Some(configuration).filter(|it| *it != ecs::DeploymentConfiguration::default())
@@ -42,12 +43,18 @@ fn maximum_percent(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<i32> {
     {
         return Some(if order == "start-first" && !is_global(service) { 200 } else { 100 });
     }
-    if order == "start-first" || service["container_name"].is_null() {
+    if order == "start-first" {
+        return None;
+    }
+    if !is_global(service) && overlap::is_known_by_address(scope) {
+        return Some(100);
+    }
+    if service["container_name"].is_null() {
         return None;
     }
     // A service without ports or a domain stops first, as in Compose, which never runs two containers of one name.
     // Clients from outside would notice that pause.
-    if items(&service["ports"]).is_empty() && service["x-berth"]["domain"].is_null() {
+    if !overlap::is_published(service) {
         return Some(100);
     }
     if items(&service["volumes"]).iter().all(|mount| mount["type"] != "volume" || mount["read_only"] == true)

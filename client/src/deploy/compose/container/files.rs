@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::load::{self, items, text};
 use super::mapping::Mapping;
-use crate::deploy::fingerprint::fingerprint;
+use crate::deploy::fingerprint::secret_name;
 
 /// The maximum size of a secret in Secrets Manager. A larger file is split across several secrets.
 const SECRET_BYTES: usize = 65_536;
@@ -99,11 +99,7 @@ fn content(mapping: &Mapping<'_>, source: &Value) -> Result<Vec<u8>, String> {
 
 /// Splits a file's content into parts to store as secrets, and makes `file` refer to those secrets.
 fn parts(file: &mut ecs::DockerFile, family: &str, key: &str, mut bytes: Vec<u8>) -> Vec<(String, Vec<u8>)> {
-    let key = key.replace(|char: char| !char.is_ascii_alphanumeric() && !"._-".contains(char), "-");
-    let prefix = format!("compose/{family}/{key}");
-    // HMAC pads a short key with zeros, so the salt includes the length to distinguish "a" from "a\0".
-    let salt = format!("{prefix} {}", bytes.len());
-    let name = format!("{prefix}-{}", fingerprint(&salt, &bytes));
+    let name = secret_name(family, key, &bytes);
     if bytes.len() > SECRET_BYTES || str::from_utf8(&bytes).is_err() {
         bytes = BASE64_STANDARD.encode(bytes).into_bytes();
         file.base64 = Some(true);

@@ -9,8 +9,8 @@ use super::mapping::{Mapping, owned};
 const DEFAULT_MEMORY_MIB: i32 = 128;
 /// The minimum container memory in both Docker and ECS.
 const MIN_MEMORY_MIB: i32 = 6;
-/// The range of a task's CPU limit. Source: ECS API, `RegisterTaskDefinition`.
-const MIN_CPU_UNITS: i32 = 128;
+/// The range of a CPU limit. Docker's minimum is 0.01 CPUs, and the maximum is that of a task in ECS.
+const MIN_CPU_UNITS: i32 = 11;
 const MAX_CPUS: f64 = 192.0;
 /// Docker's default CPU shares and CPU period.
 const CPU_SHARES: i32 = 1_024;
@@ -50,14 +50,16 @@ fn cpu(mapping: &mut Mapping<'_>) {
         (path, cpus) = ("cpu_quota", Some(f64::from(quota) / f64::from(period)));
     }
     let limit = cpus.and_then(|cpus| units(mapping, path, cpus));
-    if limit.is_some_and(|limit| limit < MIN_CPU_UNITS) {
-        mapping.note(path, "is raised to the minimum of 0.125 CPUs");
+    // As in Docker, 0 means no limit.
+    let is_limited = limit.is_some_and(|limit| limit > 0);
+    if is_limited && limit < Some(MIN_CPU_UNITS) {
+        mapping.note(path, "is raised to the minimum of 0.01 CPUs");
     }
-    // ECS enforces a CPU limit only for a whole task.
-    mapping.task.cpu = limit.map(|limit| limit.max(MIN_CPU_UNITS).to_string());
+    // The `cpu` of a task would also be reserved.
+    mapping.docker.cpu_limit = limit.map(|limit| if is_limited { limit.max(MIN_CPU_UNITS) } else { 0 });
     let path = "deploy.resources.reservations.cpus";
     mapping.container.cpu = mapping.at(path).as_f64().and_then(|cpus| units(mapping, path, cpus));
-    if limit.is_some() && mapping.container.cpu > limit {
+    if is_limited && mapping.container.cpu > limit {
         mapping.reject(path, "must not exceed the CPU limit");
     }
     // CPU shares are relative, so if any other service sets `cpu_shares`, set this service's shares explicitly, falling

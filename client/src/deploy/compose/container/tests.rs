@@ -50,6 +50,11 @@ fn keys_map_to_ecs_fields_where_possible() {
                 "memory": 1024, "memoryReservation": 64, "linuxParameters": {"maxSwap": 512, "sharedMemorySize": 128},
             }),
         ),
+        ("cpus: 1.5", json!({"dockerOptions": {"cpuLimit": 1536}})),
+        (
+            "deploy: {resources: {limits: {cpus: '0'}, reservations: {cpus: '0.25'}}}",
+            json!({"cpu": 256, "dockerOptions": {"cpuLimit": 0}}),
+        ),
         (
             "cap_add: [cap_net_admin, BPF]",
             json!({"linuxParameters": {"capabilities": {"add": ["NET_ADMIN"]}}, "dockerOptions": {"capAdd": ["BPF"]}}),
@@ -121,7 +126,7 @@ fn every_rejected_key_is_reported_at_once() {
 
 #[test]
 fn a_difference_from_compose_gets_a_note() {
-    for keys in ["dns: 192.0.2.1", "cpus: 0.05", "gpus: all", "stop_grace_period: 0s", "attach: false"] {
+    for keys in ["dns: 192.0.2.1", "cpus: 0.005", "gpus: all", "stop_grace_period: 0s", "attach: false"] {
         let report = map_with(keys, "db: {image: db}", b"").1;
         assert_eq!((report.errors.len(), report.notes.len()), (0, 1), "{keys}: {report:?}");
     }

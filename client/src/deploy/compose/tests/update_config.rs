@@ -53,3 +53,59 @@ fn times_and_the_failure_ratio_are_obeyed() {
     assert!(!notes.contains("no effect"), "{notes}");
     assert!(configuration("deploy: {update_config: {max_failure_ratio: 7}}").1.contains("out of range"));
 }
+
+fn of_service(keys: &str) -> (DeploymentConfiguration, String) {
+    let manifest =
+        mapped(&format!("services: {{app: {{restart: always, {keys}}}}}\nvolumes: {{data: {{}}}}"));
+    (
+        manifest.services[0].request.deployment_configuration.clone().unwrap_or_default(),
+        manifest.notes.concat(),
+    )
+}
+
+#[test]
+fn a_member_that_its_peers_know_by_address_stops_first() {
+    for (keys, stops_first) in [
+        ("image: redis:7, command: redis-server /etc/s.conf --sentinel", true),
+        ("image: redis:7, command: [sh, -c, 'echo port 26379 > /s.conf && redis-sentinel /s.conf']", true),
+        ("image: bitnami/redis-sentinel:7, ports: ['26379']", true),
+        ("image: redis:7, command: redis-server --cluster-enabled yes", true),
+        ("image: hashicorp/consul:1.20", true),
+        ("image: bitnami/redis-sentinel:7, deploy: {update_config: {order: start-first}}", false),
+        ("image: provectuslabs/kafka-ui", false),
+        ("image: shop, command: worker --broker kafka", false),
+        ("image: redis:7", false),
+    ] {
+        let (found, notes) = of_service(keys);
+        assert_eq!(found.maximum_percent == Some(100), stops_first, "{keys}");
+        assert_eq!(notes.contains("by its address"), stops_first, "{keys}");
+    }
+}
+
+#[test]
+fn only_a_declaration_shares_a_volume_and_never_that_of_a_database() {
+    let declared = "deploy: {update_config: {order: start-first}}";
+    for (keys, order, is_shared, note) in [
+        ("image: shop, volumes: ['data:/uploads'], ports: ['80:80']", "", false, "each update pauses it"),
+        ("image: shop, volumes: ['data:/uploads'], ports: ['80:80']", declared, true, ""),
+        ("image: shop, volumes: ['data:/uploads']", "", false, ""),
+        ("image: shop, volumes: ['data:/uploads:ro'], ports: ['80:80']", "", false, ""),
+        (
+            "image: shop, volumes: ['data:/d'], ports: ['80:80'], environment: {DB: 'sqlite:///d/db'}",
+            "",
+            false,
+            "",
+        ),
+        ("image: postgres:17, volumes: ['data:/d'], ports: ['5432:5432']", "", false, ""),
+        ("image: postgres:17, volumes: ['data:/d']", declared, false, "two postgres processes"),
+        ("image: own, volumes: ['data:/var/lib/mysql']", declared, false, "two mysql processes"),
+        // The image declares a volume of its own.
+        ("image: mongo:8", declared, false, ""),
+        ("image: shop, volumes: ['data:/d'], x-berth: {backup: {recover: true}}", declared, false, ""),
+    ] {
+        let (found, notes) = of_service(&format!("{keys}, {order}"));
+        assert_eq!(found.shares_volumes(), is_shared, "{keys}, {order}");
+        assert_eq!(notes.contains("start-first"), !note.is_empty(), "{keys}, {order}: {notes}");
+        assert!(notes.contains(note), "{keys}, {order}: {notes}");
+    }
+}
