@@ -63,6 +63,28 @@ async fn paths_redirects_and_timeouts_follow_the_file_and_the_flags() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_site_with_uploads_is_updated_and_taken_back_without_a_failed_request() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
+    run_script(&fleet, "uploads.sh", &[&fleet.address(Member::Agent(0))]).await;
+    drop(proxy);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cpu_limits_host_names_and_secret_variables_are_obeyed() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().limit(LIMIT).start().await;
+    run_script(&fleet, "ordinary.sh", &[]).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn two_teams_deploy_back_up_and_restore_with_their_own_keys() {
     if !require_hosts() || !require_shell_image() {
         return;

@@ -12,6 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::time::parse_duration;
 use crate::wait::service::until_deployed;
 
+mod maintenance;
 pub(super) mod routing;
 mod view;
 
@@ -26,6 +27,7 @@ Examples:
   berth domain add web shop.example.com
   berth domain add web www.example.com --redirect-to shop.example.com
   berth domain route web --path /api=api --request-timeout 5m
+  berth domain maintenance shop.example.com on --page back-soon.html
   berth domain list
   berth domain remove web shop.example.com")]
 pub(crate) enum Domain {
@@ -50,6 +52,8 @@ pub(crate) enum Domain {
         #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
         timeout: Duration,
     },
+    /// Show a maintenance page at a service's domains, or end that
+    Maintenance(maintenance::Maintenance),
     /// Remove domains from a service
     #[command(visible_alias = "rm")]
     Remove {
@@ -131,6 +135,7 @@ impl Domain {
                 output.result(&found, || found.domains.iter().map(|it| it.name.clone()).collect(), text)?;
             }
             Self::Add(add) => Box::pin(add.run(context, &session)).await?,
+            Self::Maintenance(maintenance) => Box::pin(maintenance.run(context, &session)).await?,
             Self::Route { service, routing, detach, timeout } => {
                 let found =
                     Box::pin(routing.apply(context, &session, &service, (!detach).then_some(timeout)))

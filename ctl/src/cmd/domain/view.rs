@@ -25,7 +25,7 @@ pub(super) fn table(domains: &[Domain], now_unix_ms: i64) -> Table {
         table.row([
             domain.name.as_str().into(),
             domain.service.as_str().into(),
-            Cell::status(&domain.status),
+            Cell::status(if domain.in_maintenance { "MAINTENANCE" } else { &domain.status }),
             dns.map_or("", |record| record.status.as_str()).into(),
             domain.certificate_source.as_str().into(),
             expires.unwrap_or_default().into(),

@@ -34,6 +34,9 @@ pub(super) struct Settings {
     /// Never run two tasks at once: a host that loses contact stops the task before it is replaced (true or false)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     pub(super) at_most_one: Option<bool>,
+    /// Two versions may use the service's volumes at once, so a deployment has no pause. Not for databases (true or false)
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
+    pub(super) shares_volumes: Option<bool>,
     /// Deployment strategy: rolling, blue-green, canary or linear. Set the traffic share and time per step with
     /// canary=5%/10m or linear=10%/6m
     #[arg(long, value_parser = strategy, value_name = "STRATEGY")]
@@ -132,6 +135,7 @@ impl Settings {
             || self.maximum_percent.is_some()
             || self.circuit_breaker.is_some()
             || self.at_most_one.is_some()
+            || self.shares_volumes.is_some()
             || self.strategy.is_some()
             || self.bake_time.is_some()
     }
@@ -154,6 +158,7 @@ impl Settings {
             self.minimum_healthy_percent.or(configuration.minimum_healthy_percent);
         configuration.maximum_percent = self.maximum_percent.or(configuration.maximum_percent);
         configuration.at_most_one = self.at_most_one.or(configuration.at_most_one);
+        configuration.shares_volumes = self.shares_volumes.or(configuration.shares_volumes);
         if let Some(breaker) = self.circuit_breaker {
             let before = configuration.deployment_circuit_breaker.take().unwrap_or_default();
             configuration.deployment_circuit_breaker = Some(DeploymentCircuitBreaker {

@@ -22,7 +22,7 @@ use crate::{api, input};
         "task_definition", "desired_count", "minimum_healthy_percent", "maximum_percent", "circuit_breaker", "strategy", "bake_time",
         "health_check_grace_period", "availability_zone_rebalancing", "enable_execute_command", "placement_strategy",
         "placement_constraint", "propagate_tags", "enable_ecs_managed_tags", "subnets", "security_groups", "file",
-        "force_new_deployment", "capacity_provider", "at_most_one", "idle", "expires", "priority",
+        "force_new_deployment", "capacity_provider", "at_most_one", "shares_volumes", "idle", "expires", "priority",
     ])),
     override_usage = "berth service update <NAME> <OPTIONS>...",
     after_help = "\
