@@ -88,6 +88,13 @@ export async function denials(operation, requests) {
 /** What `load` gives, or an empty list if the user may not call `operation`. A dry run leaves no denial in the audit trail. */
 export const ifAllowed = async (operation, load) => (await denials(operation, [{}]))[0] ? [] : load();
 
+/** Like `call`, for what a page asks again and again: a denial is found by a dry run, and so does not fill the audit trail. */
+export async function callIfAllowed(operation, body) {
+  const [message] = await denials(operation, [body]);
+  if (message) throw new Refusal(403, { __type: 'AccessDeniedException', message });
+  return call(operation, body);
+}
+
 /** Handles a denial of something that a page can do without. */
 export const unlessDenied = instead => refusal => {
   if (refusal.name !== 'AccessDeniedException') throw refusal;

@@ -23,6 +23,7 @@ export const UNITS = {
   percent: { format: value => `${digits(value)} %`, top: 100 },
   perMinute: { format: value => `${compact(value)}/min`, top: 4 },
   seconds: { format: value => Math.abs(value) < 1 ? `${digits(value * 1000)} ms` : `${digits(value)} s`, top: 0.01 },
+  cpu: { format: value => `${digits(value)} vCPU`, top: 0.04 },
   bytes: { format: bytes, top: 1024 },
   count: { format: compact, top: 4 },
   number: { format: compact, top: 0 },

@@ -1,7 +1,7 @@
 // What there is in a cluster, as several pages need it.
 
 import { all, call, described, unlessDenied } from './api.js';
-import { short } from './ui.js';
+import { clusterOf, short } from './ui.js';
 
 /** Stopped by somebody, or to make room: nothing that has to be looked at. */
 const ORDINARY = new Set(['UserInitiated', 'ServiceSchedulerInitiated', 'SpotInterruption', 'TerminationNotice']);
@@ -17,6 +17,8 @@ export async function services(cluster) {
   const arns = await all('ecs.v1.Services/ListServices', { cluster, maxResults: 100 }, 'serviceArns');
   return described('ecs.v1.Services/DescribeServices', { cluster, include: ['TAGS'] }, arns, 'services', 'services', 10);
 }
+
+export const everyService = async () => (await Promise.all((await clusters()).map(cluster => services(cluster.clusterName)))).flat();
 
 export async function instances(cluster) {
   const body = { cluster, include: ['CONTAINER_INSTANCE_HEALTH'] };
@@ -61,6 +63,16 @@ export async function tasks(cluster, filter, most = 10) {
   return withHostNames(cluster, tasks.sort((left, right) => (right.createdAt || 0) - (left.createdAt || 0)), instanceOf);
 }
 
+/**
+ * The tasks of a service, and those of its release command, which only their family finds.
+ * @type {(service: Record<string, any>, desiredStatus: string) => Promise<Record<string, any>[]>}
+ */
+export async function tasksWithHooks({ serviceArn, serviceName, taskDefinition }, desiredStatus) {
+  const find = filter => tasks(clusterOf(serviceArn), { ...filter, desiredStatus });
+  const [own, related] = await Promise.all([find({ serviceName }), taskDefinition ? find({ family: short(taskDefinition).split(':')[0] }) : []]);
+  return [...own, ...related.filter(task => task.group === `hook:${serviceName}`)];
+}
+
 export const load = cluster => call('admin.v1.Admin/DescribeLoad', { cluster }).catch(unlessDenied({ isDenied: true }));
 
 export const serviceOf = task => task.group?.startsWith('service:') ? task.group.slice(8) : '';
@@ -79,18 +91,27 @@ export function alike(tasks) {
   return [...kinds.values()];
 }
 /** Why a task stopped, in a line. */
-export const whyStopped = task => task.containers?.map(one => one.reason).find(Boolean) || task.stoppedReason || '';
+export const whyStopped = task => task.containers?.map(one => one.reason).find(Boolean) || reworded(task.stoppedReason);
+
+/**
+ * Replaces the terms of ECS, which the API must keep in stop reasons and so in the messages that quote them.
+ * @type {(message?: string) => string}
+ */
+export const reworded = (message = '') => message.replace(/: Essential container in task exited/g, '')
+  .replace(/Essential container in task exited/g, 'A container exited').replace(/\btarget[ -]group\b/g, 'load balancer');
 export const exitCodes = task => (task.containers || []).filter(one => one.exitCode !== undefined).map(one => one.exitCode).join(', ');
 
 export const isShort = service => service.status !== 'INACTIVE'
   && ((service.runningCount || 0) < (service.desiredCount || 0) || service.lostCount > 0);
 export const rollout = service => service.deployments?.find(one => one.status === 'PRIMARY')?.rolloutState;
+/** A diagnosis with an outcome is about a version that has failed, and may be gone. */
+const hasUnreadyTask = service => !service.steady && Boolean(service.failingCheck || (service.diagnosis && !service.diagnosis.outcome));
 /** What is the matter with a service, in a word; empty when nothing is, or nothing yet. */
 export function trouble(service) {
   const primary = service.deployments?.find(one => one.status === 'PRIMARY') || {};
   if (service.outage) return 'down';
   if (primary.rolloutState === 'FAILED') return 'FAILED';
-  if (!isShort(service)) return '';
+  if (!isShort(service)) return hasUnreadyTask(service) ? 'not ready' : '';
   if (service.events?.[0]?.message.includes('unable to place')) return 'no capacity';
   const isWaking = service.idleSeconds > 0 && !primary.failedAttempts && !service.lostCount;
   if (isWaking) return '';
@@ -107,8 +128,22 @@ export function stateOf(service) {
   if (service.sleeping) return 'sleeping';
   if (rollout(service) === 'IN_PROGRESS') return 'deploying';
   if (!service.desiredCount) return service.deployments?.some(one => one.status === 'PRIMARY' && one.completedCount) ? 'COMPLETED' : 'STOPPED';
-  return isShort(service) ? 'starting' : 'RUNNING';
+  // With no task to spare, a service that is not steady has one that still waits for its health check.
+  const isWaiting = rollout(service) && !service.steady && service.runningCount === service.desiredCount;
+  return isShort(service) || isWaiting ? 'starting' : 'RUNNING';
 }
+
+/**
+ * Orders services by their need for attention, the most urgent first.
+ * @type {(service: Record<string, any>) => number}
+ */
+function urgency(service) {
+  if (trouble(service)) return service.outage ? 0 : 1;
+  return { deploying: 2, starting: 2, RUNNING: 3 }[stateOf(service)] ?? 4;
+}
+
+/** @type {(services: Record<string, any>[]) => string} */
+export const worstState = services => stateOf(services.toSorted((left, right) => urgency(left) - urgency(right))[0]);
 
 /** The tags that name the owner of a service, the most specific first. */
 const OWNERS = { 'berth:compose-project': 'Compose project', 'berth:manifest': 'Manifest', 'cloudformation:stack-name': 'Stack' };
@@ -116,6 +151,22 @@ const OWNERS = { 'berth:compose-project': 'Compose project', 'berth:manifest': '
 /** @type {(service: Record<string, any>) => { kind: string, name: string } | undefined} */
 export const projectOf = service => Object.entries(OWNERS)
   .map(([key, kind]) => ({ kind, name: service.tags?.find(tag => tag.key === key)?.value })).find(owner => owner.name);
+
+/**
+ * The project whose releases may deploy a service. Other stacks than Copilot's have none.
+ * @type {(service: Record<string, any>) => string | undefined}
+ */
+export function releasedAs(service) {
+  const tag = key => service.tags?.find(one => one.key === key)?.value;
+  if (tag('copilot-application')) return `copilot/${tag('copilot-application')}`;
+  return projectOf(service) ? tag('berth:manifest') : `service/${service.serviceName}`;
+}
+
+/**
+ * A project's name without the `service/` of `berth up`, or the `copilot/` of Copilot.
+ * @type {(project: string) => string}
+ */
+export const titleOf = project => short(project);
 
 const valueOf = (resources, name) => {
   const found = resources?.find(resource => resource.name === name) || {};

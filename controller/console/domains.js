@@ -29,6 +29,10 @@ export async function visibleDomains(filters) {
 /** @type {(domain: Resource) => string} */
 const pageOf = domain => to('service', domain.cluster, domain.service, { tab: 'domains' });
 
+/** @type {(props: { domains: Resource[] }) => unknown} */
+export const Maintenance = ({ domains }) => domains.filter(domain => domain.inMaintenance).map(domain => html`<p class="notice">
+  <${Status} of="maintenance" /> Visitors of <a href=${pageOf(domain)}>${domain.name}</a> get the maintenance page.</p>`);
+
 /** @type {(props: { cluster: string, service: string, done: () => void }) => unknown} */
 function AddDomain({ cluster, service, done }) {
   const [{ name, port, dnsValidation }, bind, reset] = useForm({ name: '', dnsValidation: false });
@@ -68,7 +72,8 @@ function DomainTable({ domains, service, done }) {
       <small>${row.redirectTo ? `Redirects to ${row.redirectTo}` : row.requiresLogin && 'Needs a login'}</small>` },
     filters.length > 1 && { name: 'Cluster', by: row => row.cluster, cell: row => row.cluster },
     !service && { name: 'Service', by: row => row.service, cell: row => html`<a href=${pageOf(row)}>${row.service}</a>` },
-    { name: 'State', by: row => row.status, cell: row => html`<${Status} of=${row.status} /><small class="text">${row.statusReason}</small>` },
+    { name: 'State', by: row => row.status, cell: row => html`<${Status} of=${row.status} /> ${row.inMaintenance && html`<${Status} of="maintenance" />`}
+      <small class="text">${row.statusReason}</small>` },
     { name: 'Certificate', by: row => row.expiresAt ?? 0, cell: row => html`${ISSUERS[row.certificateSource] ?? '–'}<small>${row.expiresAt && `until ${day(row.expiresAt)}`}</small>` },
     { name: 'DNS records', cell: row => records(row).map(record => html`<${DnsRecord} of=${record} />`) },
     { name: 'Actions', cell: row => html`<${RemoveDomain} domain=${row} done=${done} />` },

@@ -23,7 +23,8 @@ import { Balancers } from './balancers.js';
 import { Cluster, Clusters } from './clusters.js';
 import { NewService } from './launch.js';
 import { Controllers, Events } from './others.js';
-import { Releases } from './releases.js';
+import { Project, Releases } from './project.js';
+import { ProjectList } from './projects.js';
 import { Volume, Volumes } from './volumes.js';
 import { NewStack } from './changes.js';
 import { Schedule, Schedules } from './schedules.js';
@@ -34,6 +35,7 @@ import { Values } from './values.js';
 const MENU = {
   '': { '': [Start, 'Overview'] },
   Applications: {
+    projects: [ProjectList, 'Projects'],
     services: [Services, 'Services'],
     tasks: [Tasks, 'Tasks'],
     schedules: [Schedules, 'Schedules'],
@@ -82,7 +84,8 @@ const BELOW = {
   service: [Service, 'services'],
   'new-service': [NewService, 'services', 'Create a service'],
   'new-stack': [NewStack, 'stacks', 'Change a stack'],
-  releases: [Releases, ''],
+  project: [Project, 'projects'],
+  releases: [Releases, 'projects'],
   stack: [Stack, 'stacks'],
   schedule: [Schedule, 'schedules'],
   cluster: [Cluster, 'clusters'],

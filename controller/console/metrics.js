@@ -1,13 +1,14 @@
-// The charts of a service and of an alarm, and the scaling activities of a service.
+// The charts of a service, of a project and of an alarm, and the scaling activities of a service.
 
-import { html, useState } from './view.js';
+import { html, useMemo, useState } from './view.js';
 import { all, call, described, unlessDenied } from './api.js';
 import { Chart, UNITS, moment } from './chart.js';
+import { definitionOf } from './readiness.js';
 import { targetGroupsOf } from './routes.js';
 import { AutoScale } from './scaling.js';
 import { Ranges, metric, metricKey, query, rangeOf } from './series.js';
-import { Age, Commands, Loaded, OFTEN_MS, Status, berth, clusterOf, short, to, useData } from './ui.js';
-import { Table } from './table.js';
+import { Age, Commands, Loaded, OFTEN_MS, Status, Unread, berth, clusterOf, short, to, useData } from './ui.js';
+import { Table, useKept } from './table.js';
 
 const REFRESH_MS = 3 * OFTEN_MS;
 const ALB = 'AWS/ApplicationELB';
@@ -17,15 +18,23 @@ const MARKERS = 40;
 /** A line of a chart. With several metrics, such as those of two target groups, it is their sum or their maximum. */
 const line = (label, metrics, Stat, factor = 1) => ({ label, metrics, Stat, factor });
 
+/** The dimensions of the metrics of target groups. */
+const placesOf = groups => groups.flatMap(group => (group.LoadBalancerArns ?? []).map(arn =>
+  ({ TargetGroup: group.TargetGroupArn.split(':').pop(), LoadBalancer: arn.split(':loadbalancer/')[1] })));
+const isHttp = place => place.LoadBalancer.startsWith('app/');
+
+function targetChart(groups) {
+  const hosts = name => placesOf(groups).map(place => metric(isHttp(place) ? ALB : 'AWS/NetworkELB', name, place));
+  return { title: 'Targets', unit: UNITS.count, lines: [line('Healthy', hosts('HealthyHostCount'), 'Average'), line('Unhealthy', hosts('UnHealthyHostCount'), 'Average')] };
+}
+
 /** The charts of the requests that come through load balancers. */
 function balancerCharts(groups) {
-  const places = groups.flatMap(group => (group.LoadBalancerArns ?? []).map(arn =>
-    ({ TargetGroup: group.TargetGroupArn.split(':').pop(), LoadBalancer: arn.split(':loadbalancer/')[1] })));
-  const http = places.filter(place => place.LoadBalancer.startsWith('app/'));
+  const places = placesOf(groups);
+  const http = places.filter(isHttp);
   const of = name => http.map(place => metric(ALB, name, place));
   const ofBalancers = (some, namespace, name) =>
     [...new Set(some.map(place => place.LoadBalancer))].map(LoadBalancer => metric(namespace, name, { LoadBalancer }));
-  const hosts = name => places.map(place => metric(http.includes(place) ? ALB : 'AWS/NetworkELB', name, place));
   return [
     { title: 'Requests', unit: UNITS.perMinute, lines: [line('Requests', of('RequestCount'), 'Sum')] },
     { title: 'Errors', unit: UNITS.perMinute, zeroWith: 'Requests', lines: [line('5xx', of('HTTPCode_Target_5XX_Count'), 'Sum'),
@@ -33,13 +42,12 @@ function balancerCharts(groups) {
     { title: 'Latency', unit: UNITS.seconds, lines: ['p50', 'p95', 'p99'].map(stat => line(stat, of('TargetResponseTime'), stat)) },
     { title: 'Connections', unit: UNITS.perMinute,
       lines: [line('New', ofBalancers(places.filter(place => !http.includes(place)), 'AWS/NetworkELB', 'NewFlowCount'), 'Sum')] },
-    { title: 'Targets', unit: UNITS.count, lines: [line('Healthy', hosts('HealthyHostCount'), 'Average'), line('Unhealthy', hosts('UnHealthyHostCount'), 'Average')] },
   ];
 }
 
 /** The charts of the requests that come through Classic Load Balancers. */
-function classicCharts(service) {
-  const names = (service.loadBalancers ?? []).filter(one => !one.targetGroupArn).map(one => one.loadBalancerName);
+function classicCharts(services) {
+  const names = services.flatMap(service => service.loadBalancers ?? []).filter(one => !one.targetGroupArn).map(one => one.loadBalancerName);
   const of = name => names.map(LoadBalancerName => metric('AWS/ELB', name, { LoadBalancerName }));
   return [
     { title: 'Classic requests', unit: UNITS.perMinute, lines: [line('Requests', of('RequestCount'), 'Sum')] },
@@ -83,18 +91,17 @@ function thresholdsOf({ lines, unit }, alarms) {
   }));
 }
 
-async function serviceCharts(service, range) {
-  const own = { ClusterName: clusterOf(service.serviceArn), ServiceName: service.serviceName };
-  const usage = (title, name) => ({ title, unit: UNITS.percent, lines: ['Average', 'Maximum'].map(stat => line(stat, [metric('AWS/ECS', name, own)], stat)) });
-  const groups = await targetGroupsOf(service).catch(unlessDenied([]));
-  const charts = [usage('CPU, of the reservation', 'CPUUtilization'), usage('Memory, of the reservation', 'MemoryUtilization'),
-    ...balancerCharts(groups), ...classicCharts(service), ...connectCharts(service, own)].filter(chart => chart.lines[0].metrics.length);
+/**
+ * Reads the values of those charts that have metrics.
+ * @type {(wanted: Record<string, any>[], range: { seconds: number, period: number }) => Promise<Record<string, any>[]>}
+ */
+async function withValues(wanted, range) {
+  const charts = wanted.filter(chart => chart.lines[0].metrics.length);
   const lines = charts.flatMap(chart => chart.lines);
   const id = (one, at) => `m${lines.indexOf(one)}_${at}`;
   const queries = lines.flatMap(one => one.metrics.map((Metric, at) => ({ Id: id(one, at), MetricStat: { Metric, Period: range.period, Stat: one.Stat } })));
   const [{ values, ...axis }, alarms] = await Promise.all([
     query(queries, range), all('cloudwatch.v1.Alarms/DescribeAlarms', {}, 'MetricAlarms').catch(unlessDenied([]))]);
-  const markers = await markersOf(service, axis.start).catch(unlessDenied([]));
   // The last period is not over yet.
   const minutes = time => Math.max(1, Math.min(range.period, axis.end - 5 - time) / 60 | 0);
   const merged = (one, unit) => {
@@ -111,9 +118,53 @@ async function serviceCharts(service, range) {
     const counted = chart.zeroWith && merged(charts.find(other => other.title === chart.zeroWith).lines[0], chart.unit);
     const series = chart.lines.map(one =>
       ({ label: one.label, values: merged(one, chart.unit).map((value, at) => value ?? (counted && counted[at] !== null ? 0 : null)) }));
-    return { title: chart.title, unit: chart.unit, ...axis, series, markers, thresholds: thresholdsOf(chart, alarms) };
+    return { title: chart.title, unit: chart.unit, ...axis, series, thresholds: thresholdsOf(chart, alarms) };
   };
-  return { charts: charts.map(shown), markers };
+  return charts.map(shown);
+}
+
+/**
+ * A percentage may be missing while tasks have no reservation. Unless it covers all the time in which they ran, the amount is shown.
+ * @type {(share: Record<string, any>, amount: Record<string, any>) => Record<string, any>}
+ */
+function shareOrAmount(share, amount) {
+  const [percents, amounts] = [share, amount].map(chart => chart.series[0].values);
+  const isComplete = percents.some(value => value !== null) && amounts.every((value, at) => value === null || percents[at] !== null);
+  return isComplete ? share : amount;
+}
+
+async function serviceCharts(service, range) {
+  const own = { ClusterName: clusterOf(service.serviceArn), ServiceName: service.serviceName };
+  const usage = (title, unit, namespace, name, factor) =>
+    ({ title, unit, lines: ['Average', 'Maximum'].map(stat => line(stat, [metric(namespace, name, own)], stat, factor)) });
+  const groups = await targetGroupsOf(service).catch(unlessDenied([]));
+  const [cpuShare, cpu, memoryShare, memory, ...others] = await withValues([
+    usage('CPU, of the reservation', UNITS.percent, 'AWS/ECS', 'CPUUtilization'),
+    usage('CPU per task', UNITS.cpu, 'ECS/Services', 'CpuUtilized', 1 / 1024),
+    usage('Memory, of the reservation', UNITS.percent, 'AWS/ECS', 'MemoryUtilization'),
+    usage('Memory per task', UNITS.bytes, 'ECS/Services', 'MemoryUtilized', 2 ** 20),
+    ...balancerCharts(groups), targetChart(groups), ...classicCharts([service]), ...connectCharts(service, own)], range);
+  const markers = await markersOf(service, cpu.start).catch(unlessDenied([]));
+  // For alarms and scaling, a task without a reservation counts as one CPU. That percentage is of no reservation.
+  const definition = service.taskDefinition && await definitionOf(service.taskDefinition);
+  const reservesCpu = [definition, ...definition?.containerDefinitions ?? []].some(part => parseFloat(part?.cpu) > 0);
+  return { charts: [reservesCpu ? shareOrAmount(cpuShare, cpu) : cpu, shareOrAmount(memoryShare, memory), ...others], markers };
+}
+
+/**
+ * The requests, errors and latency of a project's services together, with its releases marked.
+ * @type {(props: { services: Record<string, any>[], releases: Record<string, any>[] }) => unknown}
+ */
+export function ProjectTraffic({ services, releases }) {
+  const [named, choose] = useKept('range');
+  const range = rangeOf(named);
+  const found = useData(async () => withValues([...balancerCharts((await Promise.all(services.map(targetGroupsOf))).flat()), ...classicCharts(services)], range),
+    [services.map(service => service.deployments?.[0]?.id).join(), range], () => false, REFRESH_MS);
+  const markers = useMemo(() => releases.map(release => ({ time: release.createdAt, label: `release ${release.number}` })), [releases[0]?.number]);
+  if (found.fault && !found.data) return html`<${Unread} part="traffic" from=${found} />`;
+  return html`<${Loaded} from=${found}>${charts => !charts.length ? html`<p class="quiet">It has no domain and no published port, so no traffic is measured.</p>`
+    : html`<${Ranges} range=${range} choose=${choose} />
+      <div class="charts">${charts.map(chart => html`<${Chart} key=${chart.title} ...${chart} markers=${markers} />`)}</div>`}<//>`;
 }
 
 export function ServiceMetrics({ service, range: named }) {
@@ -130,7 +181,7 @@ export function ServiceMetrics({ service, range: named }) {
     [cluster, name], change => change.kind === 'service' && change.id === name);
   return html`<${Ranges} range=${chosen} choose=${choose} />
     <${Loaded} from=${found}>${({ charts, markers }) => html`
-      <div class="charts">${charts.map(chart => html`<${Chart} key=${chart.title} ...${chart} />`)}</div>
+      <div class="charts">${charts.map(chart => html`<${Chart} key=${chart.title} ...${chart} markers=${markers} />`)}</div>
       ${markers.length > 0 && html`<p class="quiet">Vertical lines mark deployments, the latest of ${markers[0].label} on ${moment(markers[0].time)}.
         ${charts.some(chart => chart.thresholds.length) && ' Horizontal lines are alarm thresholds.'}</p>`}`}<//>
     <h2>Scaling</h2><${AutoScale} service=${service} />

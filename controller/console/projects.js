@@ -1,11 +1,12 @@
-// The applications of the start page: a card for each project, with its URLs, traffic, backups and services.
+// The ways to a project: the list of all, and the start page's card with its URLs, traffic, backups and services.
 
 import { html, useState } from './view.js';
 import { RollBack, Scale } from './actions.js';
-import { projectOf, stateOf, trouble } from './cluster.js';
+import { everyService, projectOf, releasedAs, stateOf, titleOf, trouble, worstState } from './cluster.js';
 import { routesOf } from './routes.js';
 import { Traffic, trafficOf } from './traffic.js';
-import { Address, Age, Facts, OFTEN_MS, Status, clusterOf, count, to, useData } from './ui.js';
+import { Address, Age, Facts, Loaded, OFTEN_MS, Status, clusterOf, count, short, to, useData } from './ui.js';
+import { Table } from './table.js';
 
 /** Each card makes its own requests, so only this many are shown at first. */
 const CARDS = 12;
@@ -33,14 +34,51 @@ function projects(services) {
   return [...found.values()];
 }
 
+/** @type {(service: Resource) => string} */
+export const kindOf = service => releasedAs(service)?.startsWith('copilot/') ? 'Copilot application' : projectOf(service)?.kind ?? 'Service';
+
 /**
- * The project whose releases may deploy a service. Other stacks than Copilot's have none.
- * @type {(service: Resource) => string | undefined}
+ * The project of a service, if a release has deployed it. The service of `berth up` has no tag, but the family of an Express service.
+ * @type {(service: Resource) => { name: string, href: string } | undefined}
  */
-function releasedAs(service) {
-  const tag = key => service.tags?.find(one => one.key === key)?.value;
-  if (tag('copilot-application')) return `copilot/${tag('copilot-application')}`;
-  return projectOf(service) ? tag('berth:manifest') : `service/${service.serviceName}`;
+export function projectLink(service) {
+  const project = releasedAs(service);
+  const isExpress = short(service.taskDefinition).startsWith(`${clusterOf(service.serviceArn)}-${service.serviceName}:`);
+  const isReleased = project && (kindOf(service) !== 'Service' || isExpress);
+  return isReleased ? { name: titleOf(project), href: to('project', clusterOf(service.serviceArn), project) } : undefined;
+}
+
+/** @type {(props: { service: Resource }) => unknown} */
+export function ProjectLink({ service }) {
+  const link = projectLink(service);
+  return link ? html`<a href=${link.href} aria-label=${`Project ${link.name}`}>${link.name}</a>` : projectOf(service)?.name;
+}
+
+/**
+ * The projects that have these services.
+ * @type {(services: Resource[]) => { name: string, href: string, cluster: string, services: Resource[] }[]}
+ */
+export function releasedProjects(services) {
+  const found = new Map();
+  for (const service of services.filter(projectLink)) {
+    const link = projectLink(service);
+    if (!found.has(link.href)) found.set(link.href, { ...link, cluster: clusterOf(service.serviceArn), services: [] });
+    found.get(link.href).services.push(service);
+  }
+  return sortedBy([...found.values()], 'name');
+}
+
+/** @type {() => unknown} */
+export function ProjectList() {
+  const found = useData(async () => releasedProjects(await everyService()), [], change => ['service', 'task', 'cluster'].includes(change.kind));
+  return html`<h1>Projects</h1><${Loaded} from=${found}>${rows => html`<${Table} label="Projects" rows=${rows} id=${row => row.href}
+    empty="No projects. Each of berth compose up, berth apply and berth up makes one." columns=${[
+      { name: 'Project', by: row => row.name, cell: row => html`<a href=${row.href}>${row.name}</a>` },
+      { name: 'State', by: row => worstState(row.services), cell: row => html`<${Status} of=${worstState(row.services)} />` },
+      { name: 'Kind', by: row => kindOf(row.services[0]), cell: row => kindOf(row.services[0]) },
+      { name: 'Cluster', by: row => row.cluster, cell: row => row.cluster },
+      { name: 'Services', cell: row => html`<span class="text">${row.services.map(service => service.serviceName).sort().join(', ')}</span>` },
+    ]} />`}<//>`;
 }
 
 /**
@@ -75,7 +113,7 @@ export const ServiceActions = ({ service }) => html`<span class="actions"><a hre
 /** @type {(props: { project: Project, volumes?: Resource[], domains: Resource[], showsCluster: boolean }) => unknown} */
 function Card({ project: { name, kind, cluster, services }, volumes, domains, showsCluster }) {
   const names = services.map(service => service.serviceName);
-  const released = releasedAs(services[0]);
+  const released = projectLink(services[0]) && releasedAs(services[0]);
   const own = domains.filter(domain => domain.cluster === cluster && names.includes(domain.service));
   // The audit trail records reads of listeners, so routes are loaded after changes and are not polled.
   const routes = useData(() => routesOf(services, own),
@@ -85,12 +123,12 @@ function Card({ project: { name, kind, cluster, services }, volumes, domains, sh
   const some = (list, most) => isWhole ? list : list.slice(0, most);
   const [addresses, traffic, fault] = [routes.data?.addresses ?? [], counts.data, routes.fault ?? counts.fault];
   return html`<section class=${services.some(trouble) ? 'card troubled' : 'card'} aria-label=${`${kind} ${name}`}>
-    <h3>${name} <span class="quiet">${kind}${showsCluster && ` in ${cluster}`}</span></h3>
+    <h3>${projectLink(services[0]) ? html`<a href=${projectLink(services[0]).href} aria-label=${`Project ${name}`}>${name}</a>` : name} <span class="quiet">${kind}${showsCluster && ` in ${cluster}`}</span></h3>
     ${addresses.length > 0 && html`<p class="addresses">${some(addresses, ADDRESSES).map(address => html`<${Address} of=${address} />`)}</p>`}
     <${Facts} of=${{
       'Traffic, last hour': fault ? html`<span class="quiet" title=${fault.message}>unknown</span>` : traffic ? html`<${Traffic} of=${traffic} />` : '…',
       Backups: html`<${Backups} volumes=${volumes?.filter(volume => volume.services?.some(user => names.includes(user)))} />`,
-      History: released && html`<a href=${to('releases', cluster, released)} aria-label=${`Releases of ${name}`}>Releases</a>`,
+      History: released && html`<a href=${to('project', cluster, released, { tab: 'history' })} aria-label=${`Releases of ${name}`}>Releases</a>`,
     }} />
     <ul>${sortedBy(some(services, SERVICES), 'serviceName').map(service => html`<li key=${service.serviceArn}>
       <a href=${to('service', cluster, service.serviceName)}>${service.serviceName}</a><${Status} of=${stateOf(service)} />

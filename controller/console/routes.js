@@ -1,13 +1,14 @@
 // How requests reach a service: its target groups, and the URLs of the listeners and rules that forward to them.
 
 import { call, described, ifAllowed } from './api.js';
+import { short } from './ui.js';
 import { unlessMissing } from './undo.js';
 
 export const BALANCERS = 'elb.v2.LoadBalancers';
 export const TARGET_GROUPS = 'elb.v2.TargetGroups';
 export const LISTENERS = 'elb.v2.Listeners';
 export const RULES = 'elb.v2.Rules';
-const CLASSIC = 'classic.v1.ClassicLoadBalancers';
+export const CLASSIC = 'classic.v1.ClassicLoadBalancers';
 
 export const listenersOf = async LoadBalancerArn => (await call(`${LISTENERS}/DescribeListeners`, { LoadBalancerArn })).Listeners ?? [];
 const rulesOf = async ListenerArn => (await call(`${RULES}/DescribeRules`, { ListenerArn })).Rules ?? [];
@@ -15,15 +16,24 @@ const rulesOf = async ListenerArn => (await call(`${RULES}/DescribeRules`, { Lis
 export const forwardsTo = (actions, arns) => actions.some(action =>
   [action, ...action.ForwardConfig?.TargetGroups ?? []].some(target => arns.includes(target.TargetGroupArn)));
 
+/** @type {(services: Record<string, any>[]) => Promise<Record<string, any>[]>} */
+function revisionsOf(services) {
+  const arns = services.flatMap(service => service.currentServiceRevisions ?? []).map(revision => revision.arn);
+  return described('ecs.v1.ServiceDeployments/DescribeServiceRevisions', {}, arns, 'serviceRevisionArns', 'serviceRevisions', 20);
+}
+
 /**
  * The gateway routes of services, such as those of `berth up`. A service's `loadBalancers` leave them out.
  * @type {(services: Record<string, any>[]) => Promise<Record<string, any>[]>}
  */
-async function connectionsOf(services) {
-  const arns = services.flatMap(service => service.currentServiceRevisions ?? []).map(revision => revision.arn);
-  const revisions = await described('ecs.v1.ServiceDeployments/DescribeServiceRevisions', {}, arns, 'serviceRevisionArns', 'serviceRevisions', 20);
-  return revisions.flatMap(revision => revision.ecsManagedResources?.gatewayConnections ?? []);
-}
+const connectionsOf = async services => (await revisionsOf(services)).flatMap(revision => revision.ecsManagedResources?.gatewayConnections ?? []);
+
+/**
+ * The load balancers and gateway routes of each current deployment of a service, by its id.
+ * @type {(service: Record<string, any>) => Promise<Map<string, Record<string, any>[]>>}
+ */
+export const balancersByDeployment = async service => new Map((await revisionsOf([service])).map(revision => [short(revision.serviceRevisionArn),
+  [...revision.loadBalancers ?? [], ...balancersOf(revision.ecsManagedResources?.gatewayConnections ?? [])]]));
 
 /** The target groups of a service, with those to which deployments shift traffic. */
 export const targetGroupsOf = async service => targetGroups([...service.loadBalancers ?? [], ...balancersOf(await connectionsOf([service]))]);
@@ -31,11 +41,14 @@ export const targetGroupsOf = async service => targetGroups([...service.loadBala
 /** @type {(connections: Record<string, any>[]) => Record<string, any>[]} */
 const balancersOf = connections => connections.flatMap(connection => connection.resources?.hostSharedAlb ?? []);
 
+/** @type {(balancers: Record<string, any>[]) => string[]} */
+export const groupArnsOf = balancers =>
+  [...new Set(balancers.flatMap(one => [one.targetGroupArn, (one.advancedConfiguration ?? one).alternateTargetGroupArn]).filter(Boolean))];
+
 /** @type {(balancers: Record<string, any>[]) => Promise<Record<string, any>[]>} */
 async function targetGroups(balancers) {
-  const named = balancers.flatMap(one => [one.targetGroupArn, (one.advancedConfiguration ?? one).alternateTargetGroupArn]);
   const describe = arn => call(`${TARGET_GROUPS}/DescribeTargetGroups`, { TargetGroupArns: [arn] }).then(found => found.TargetGroups, unlessMissing([]));
-  return (await Promise.all([...new Set(named.filter(Boolean))].map(describe))).flat();
+  return (await Promise.all(groupArnsOf(balancers).map(describe))).flat();
 }
 
 /** The virtual IP if there is one, because it works without DNS. */

@@ -2,6 +2,7 @@
 
 import { html, useLayoutEffect, useRef, useState } from './view.js';
 import { clusters, families, instances, load, services } from './cluster.js';
+import { releasedProjects } from './projects.js';
 import { jobsOf } from './schedules.js';
 import { visibleStacks } from './stacks.js';
 import { brief, clusterOf, short, to } from './ui.js';
@@ -20,6 +21,7 @@ async function everything() {
     orNone(families()), orNone(visibleStacks()), orNone(jobsOf(found)),
   ]);
   return [
+    ...releasedProjects(allServices).map(({ name, cluster, href }) => ({ kind: 'Project', name, more: cluster, href })),
     ...allServices.map(one => ({ kind: 'Service', name: one.serviceName, more: clusterOf(one.serviceArn), href: to('service', clusterOf(one.serviceArn), one.serviceName) })),
     ...names.map(name => ({ kind: 'Task definition', name, href: to('definition', name) })),
     ...hosts.map(one => ({ kind: 'Instance', name: one.ec2InstanceId || brief(one.containerInstanceArn), more: short(one.containerInstanceArn),

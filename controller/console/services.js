@@ -3,18 +3,20 @@
 import { html } from './view.js';
 import { all, call, described } from './api.js';
 import { moment } from './chart.js';
-import { clusters, isFailure, load, projectOf, services, stateOf, tasks } from './cluster.js';
+import { clusters, isFailure, load, projectOf, reworded, services, stateOf, tasks } from './cluster.js';
 import { Continue, CreateService, DeleteService, Deploy, RollBack, Scale } from './actions.js';
-import { Diagnosis } from './diagnosis.js';
-import { ServiceDomains, visibleDomains } from './domains.js';
+import { Obstacle } from './diagnosis.js';
+import { Maintenance, ServiceDomains, visibleDomains } from './domains.js';
 import { Environment } from './environment.js';
 import { Explain } from './explain.js';
 import { ServiceLog } from './logs.js';
 import { ServiceMetrics } from './metrics.js';
+import { ProjectLink, projectLink } from './projects.js';
+import { READINESS_MS, deploymentOf, isReady, tasksOf } from './readiness.js';
 import { routesOf } from './routes.js';
 import { ServiceTable, Stopped } from './start.js';
 import { TaskTable } from './tasks.js';
-import { Address, Age, Commands, Facts, Loaded, OFTEN_MS, Status, Tabs, Usage, berth, clusterOf, duration, short, to, useData } from './ui.js';
+import { Address, Age, Commands, Facts, Loaded, OFTEN_MS, Status, Tabs, Unread, Usage, berth, clusterOf, duration, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 import { ServiceVolumes } from './volumes.js';
 
@@ -39,12 +41,13 @@ export function Service({ path: [cluster, name], query }) {
   const domains = useData(() => visibleDomains([{ cluster, service: name }]), [cluster, name], () => false, 3 * OFTEN_MS);
   const tab = query.tab || '';
   return html`<${Loaded} from=${found}>${service => html`
-    <p class="way"><a href="#/services">Services</a> / <a href=${to('cluster', cluster)}>${cluster}</a>${projectOf(service) && ` / ${projectOf(service).name}`}</p>
+    <p class="way"><a href="#/services">Services</a> / <a href=${to('cluster', cluster)}>${cluster}</a>
+      ${(projectLink(service) || projectOf(service)) && html`${' / '}<${ProjectLink} service=${service} />`}</p>
     <div class="head"><h1>${name}</h1> <${Status} of=${stateOf(service)} />
       <span>${service.runningCount || 0} of ${service.desiredCount || 0} running, ${short(service.taskDefinition)}</span>
       <span class="buttons"><${Scale} service=${service} /> <${RollBack} service=${service} /> <${Deploy} service=${service} /> <${DeleteService} service=${service} /></span></div>
-    <${Availability} service=${service} /><${Diagnosis} of=${service.diagnosis} />
-    <${Addresses} service=${service} domains=${domains.data ?? []} />
+    <${Availability} service=${service} /><${Obstacle} service=${service} />
+    <${Addresses} services=${[service]} domains=${domains.data ?? []} /><${Maintenance} domains=${domains.data ?? []} />
     <${Progress} service=${service} />
     <${Use} cluster=${cluster} name=${name} /><${ServiceVolumes} cluster=${cluster} name=${name} />
     <${Tabs} label="About the service" tabs=${TABS} current=${tab} href=${path => to('service', cluster, name, { tab: path })} />
@@ -52,7 +55,7 @@ export function Service({ path: [cluster, name], query }) {
     ${tab === 'environment' && html`<${Environment} service=${service} />`}
     ${tab === 'domains' && html`<${ServiceDomains} service=${service} changed=${domains.reload} />`}
     ${tab === 'deployments' && html`<${Deployments} service=${service} />`}
-    ${tab === 'logs' && html`<${ServiceLog} cluster=${cluster} name=${name} />`}
+    ${tab === 'logs' && html`<${ServiceLog} cluster=${cluster} services=${[service]} />`}
     ${tab === 'events' && html`<${Events} service=${service} />`}
     ${tab === 'metrics' && html`<${ServiceMetrics} service=${service} range=${query.range} />`}
     ${tab === 'place' && html`<${Explain} cluster=${cluster} subject=${{ service: name }} />`}`}<//>`;
@@ -60,10 +63,9 @@ export function Service({ path: [cluster, name], query }) {
 
 function OfService({ service, cluster, name, concerned }) {
   const found = useData(async () => {
-    const [running, stopped] = await Promise.all([
-      tasks(cluster, { serviceName: name }, 3), tasks(cluster, { serviceName: name, desiredStatus: 'STOPPED' }, 3)]);
+    const [running, stopped] = await Promise.all([tasksOf(service), tasks(cluster, { serviceName: name, desiredStatus: 'STOPPED' }, 3)]);
     return { running, failed: stopped.filter(isFailure) };
-  }, [cluster, name], concerned);
+  }, [service], concerned, service.steady ? 0 : READINESS_MS);
   return html`<${Loaded} from=${found}>${({ running, failed }) => html`
     <${TaskTable} tasks=${running} empty="No running tasks." />
     ${service.runningCount > running.length && html`<p>Showing ${running.length} of ${service.runningCount}; see <a href="#/tasks">Tasks</a> for all.</p>`}
@@ -82,17 +84,18 @@ function Availability({ service: { outage, sleeping, idleSeconds, sleepObstacle,
     sleepObstacle && `For now it stays awake: ${sleepObstacle.replace(/\.?$/, '.')}`,
     expiresAt && `It expires on ${moment(expiresAt)}, and is then deleted.`,
   ].filter(Boolean);
-  return html`${outage && html`<p class="notice fault"><b>Down for <${Age} of=${outage.since} />.</b> ${outage.reason}</p>`}
+  return html`${outage && html`<p class="notice fault"><b>Down for <${Age} of=${outage.since} />.</b> ${reworded(outage.reason)}</p>`}
     ${notes.length > 0 && html`<p class="notice">${notes.join(' ')}</p>`}`;
 }
 
-/** Where clients reach it, through a gateway or its load balancers. */
-function Addresses({ service, domains }) {
-  const arns = (service.currentServiceRevisions || []).map(revision => revision.arn);
-  const found = useData(async () => (await routesOf([service], domains)).addresses,
+/** Where clients reach services, through a gateway or their load balancers. */
+export function Addresses({ services, domains }) {
+  const arns = services.flatMap(service => service.currentServiceRevisions ?? []).map(revision => revision.arn);
+  const found = useData(async () => (await routesOf(services, domains)).addresses,
     [arns.join(), domains.map(domain => domain.url).join()], () => false, 6 * OFTEN_MS);
   const isLocal = name => /(^|[./])localhost\b|^127\.|^\[::1]/.test(name);
-  return found.data?.length > 0 && html`<p class="addresses">${found.data.map(address => html`<${Address} of=${address} />`)}
+  if (!found.data) return html`<${Unread} part="addresses" from=${found} />`;
+  return found.data.length > 0 && html`<p class="addresses">${found.data.map(address => html`<${Address} of=${address} />`)}
     ${found.data.every(isLocal) && !isLocal(location.hostname) && html`<span class="quiet">Names under .localhost work only on a proxy host. From
       elsewhere, use that host’s address, or give the controllers a <code>--traffic-domain</code>.</span>`}</p>`;
 }
@@ -126,9 +129,20 @@ function Progress({ service }) {
   return html`<section class="progress" aria-label="Deployment in progress"><${Deployment} deployment=${deployment} service=${service} /></section>`;
 }
 
+/**
+ * How many tasks of an unfinished deployment are ready. Finishing is the bar's last step, so one that waits is never full.
+ * @type {(props: { service: Record<string, any>, revision: Record<string, any> }) => unknown}
+ */
+function NewTasks({ service, revision }) {
+  const found = useData(() => tasksOf(service), [service], change => change.service === service.serviceName, READINESS_MS);
+  const wanted = revision.requestedTaskCount || service.desiredCount || 0;
+  const ready = found.data?.filter(task => deploymentOf(task) === short(revision.arn) && isReady(task)).length;
+  return ready !== undefined && html`<span>${ready} of ${wanted} new tasks ready</span>
+    <progress max=${wanted + 1} value=${Math.min(ready, wanted)} aria-label="Progress of the deployment"></progress>`;
+}
+
 function Deployment({ deployment, service }) {
   const target = deployment.targetServiceRevision || {};
-  const [running, wanted] = [target.runningTaskCount || 0, target.requestedTaskCount || service.desiredCount || 0];
   // A deployment that only replaces tasks moves no traffic.
   const isRolling = (deployment.deploymentConfiguration?.strategy || 'ROLLING') === 'ROLLING';
   const stages = STAGES.filter(stage => !isRolling || !stage.includes('TRAFFIC'));
@@ -138,18 +152,18 @@ function Deployment({ deployment, service }) {
     <td class="number">${of.requestedProductionTrafficWeight === undefined ? '–' : `${of.requestedProductionTrafficWeight} %`}</td>
     <td class="number">${of.requestedTestTrafficWeight === undefined ? '–' : `${of.requestedTestTrafficWeight} %`}</td></tr>`;
   return html`
-    <div class="head"><${Status} of=${deployment.status} /> <span>${running} of ${wanted} new tasks running, started <${Age} of=${deployment.startedAt || deployment.createdAt} /> ago</span>
-      <progress max=${wanted || 1} value=${running} aria-label="New tasks running"></progress></div>
-    ${deployment.statusReason && html`<p>${deployment.statusReason}</p>`}
+    <div class="head"><${Status} of=${deployment.status} /> <span>started <${Age} of=${deployment.startedAt || deployment.createdAt} /> ago</span>
+      ${!deployment.finishedAt && html`<${NewTasks} service=${service} revision=${target} />`}</div>
+    ${deployment.statusReason && html`<p>${reworded(deployment.statusReason)}</p>`}
     ${at >= 0 && html`<ol class="stages">${stages.map((stage, index) => html`
       <li aria-current=${index === at ? 'step' : undefined} class=${index < at ? 'past' : ''}>${said(stage)}</li>`)}</ol>`}
-    <table class="revisions"><thead><tr><th scope="col">Revision</th>${['Tasks', 'Traffic', 'Test traffic'].map(name => html`<th scope="col" class="number">${name}</th>`)}</tr></thead>
+    <table class="revisions"><thead><tr><th scope="col">Revision</th>${['Started tasks', 'Traffic', 'Test traffic'].map(name => html`<th scope="col" class="number">${name}</th>`)}</tr></thead>
       <tbody>${revision(target, 'New')}${(deployment.sourceServiceRevisions || []).map(one => revision(one, 'Old'))}</tbody></table>
     ${deployment.phases?.length > 0 && html`<p>${deployment.phases.map(phase => html`<span class="phase">${phase.name}
       <b>${phase.finishedAt ? duration(phase.finishedAt - phase.startedAt) : html`<${Age} of=${phase.startedAt} />`}</b></span> `)}</p>`}
-    ${(deployment.lifecycleHookDetails || []).map(hook => html`<p>Hook at ${said(hook.lifecycleStage)}: <${Status} of=${hook.status} /> ${hook.reason}
+    ${(deployment.lifecycleHookDetails || []).map(hook => html`<p>Hook at ${said(hook.lifecycleStage)}: <${Status} of=${hook.status} /> ${reworded(hook.reason)}
       ${hook.status === 'AWAITING_ACTION' && html`<${Continue} deployment=${deployment} hook=${hook} service=${service} />`}</p>`)}
-    ${deployment.firstFailure && html`<p class="fault">First failure: ${deployment.firstFailure.reason}</p>
+    ${deployment.firstFailure && html`<p class="fault">First failure: ${reworded(deployment.firstFailure.reason)}</p>
       ${deployment.firstFailure.lastLogLines?.length > 0 && html`<pre class="log" tabindex="0" aria-label="Last log lines">${deployment.firstFailure.lastLogLines.join('\n')}</pre>`}`}`;
 }
 
@@ -167,7 +181,7 @@ function Deployments({ service }) {
       { name: 'State', by: row => row.status, cell: row => html`<${Status} of=${row.status} />` },
       { name: 'Started', by: row => row.createdAt, cell: row => html`<${Age} of=${row.createdAt} /> ago` },
       { name: 'Duration', cell: row => row.finishedAt ? duration(row.finishedAt - (row.startedAt || row.createdAt)) : '' },
-      { name: 'Reason', cell: row => html`<span class="text">${row.statusReason}</span>` },
+      { name: 'Reason', cell: row => html`<span class="text">${reworded(row.statusReason)}</span>` },
       { name: 'Actions', cell: row => row.status === 'SUCCESSFUL' && short(row.targetServiceRevision.arn) !== current && html`
         <${RollBack} service=${service} revision=${row.targetServiceRevision.arn} />` },
     ]} />

@@ -12,7 +12,7 @@ import { LastLines } from './logs.js';
 import { visibleDomains } from './domains.js';
 import { monitoringProblems } from './findings.js';
 import { HostOverview, withStatus } from './host-status.js';
-import { Projects, ServiceActions } from './projects.js';
+import { ProjectLink, Projects, ServiceActions, projectLink } from './projects.js';
 import { FirstSteps } from './steps.js';
 
 /** What is not there in this deployment, or not for this key, is nothing that is wrong. */
@@ -43,6 +43,9 @@ async function look() {
   return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, groups, volumes: allVolumes, domains, problems: [...listed, ...monitoring] };
 }
 
+/** @type {(problem: Record<string, any>, service: Record<string, any>) => boolean} */
+const isAbout = (problem, service) => problem.href === to('service', clusterOf(service.serviceArn), service.serviceName);
+
 export function Start() {
   const seen = useData(look, [], undefined, OFTEN_MS);
   return html`<${Loaded} from=${seen}>${data => {
@@ -54,7 +57,8 @@ export function Start() {
         detail=${row => row.explain ? html`<${Explain} cluster=${row.cluster} subject=${row.explain} />` : html`<p>${row.what} ${row.why}</p>`}
         columns=${[
           { name: 'State', cell: row => html`<${Status} of=${row.state} />` },
-          { name: 'Resource', cell: row => html`<span class="quiet">${row.kind}</span> <a href=${row.href}>${row.name}</a>` },
+          { name: 'Resource', cell: row => html`<span class="quiet">${row.kind}</span> <a href=${row.href}>${row.name}</a>
+            ${data.services.filter(service => isAbout(row, service) && projectLink(service)).map(service => html`<small>of <${ProjectLink} service=${service} /></small>`)}` },
           { name: 'Problem', cell: row => html`<span class="text">${row.what}</span>` },
           { name: 'Details', cell: row => html`<span class="text">${row.why}</span>` },
         ]} />`}
@@ -68,7 +72,7 @@ export function Start() {
 }
 
 /** Tasks that ended other than they should, with why, and their last words. */
-export const Stopped = ({ tasks, title = 'Tasks that failed in the last hour' }) => tasks.length > 0 && html`<h2>${title}</h2>
+export const Stopped = ({ tasks, title = 'Tasks that failed' }) => tasks.length > 0 && html`<h2>${title}</h2>
   <${Table} label=${title} rows=${tasks} id=${row => row.kind ?? row.taskArn} detail=${row => html`<${LastLines} key=${row.taskArn} task=${row} />`}
     called=${row => row.kind ? `failures of ${serviceOf(row) || short(row.taskDefinitionArn)}` : brief(row.taskArn)} columns=${[
     { name: 'Task', cell: row => html`<a href=${to('task', clusterOf(row.taskArn), short(row.taskArn))}>${brief(row.taskArn)}</a>` },
@@ -80,6 +84,9 @@ export const Stopped = ({ tasks, title = 'Tasks that failed in the last hour' })
     { name: 'Stopped', by: row => -row.stoppedAt, cell: row => html`<${Age} of=${row.stoppedAt} /> ago` },
   ].filter(Boolean)} />`;
 
+/** @type {(service: Record<string, any>) => string | undefined} */
+const ownerName = service => (projectLink(service) ?? projectOf(service))?.name;
+
 export const ServiceTable = ({ services, clusters = [] }) => html`<${Table} label="Services" rows=${services} id=${row => row.serviceArn}
   empty=${html`No services. The <a href="#/">start page</a> has the first steps.`} columns=${[
     { name: 'Service', by: row => row.serviceName,
@@ -88,6 +95,6 @@ export const ServiceTable = ({ services, clusters = [] }) => html`<${Table} labe
     { name: 'Running', number: true, by: row => row.runningCount || 0, cell: row => `${row.runningCount || 0} of ${row.desiredCount || 0}` },
     { name: 'State', by: stateOf, cell: row => html`<${Status} of=${stateOf(row)} />` },
     { name: 'Task definition', by: row => row.taskDefinition, cell: row => short(row.taskDefinition) },
-    services.some(projectOf) && { name: 'Project', by: row => projectOf(row)?.name, cell: row => projectOf(row)?.name },
+    services.some(ownerName) && { name: 'Project', by: ownerName, cell: row => html`<${ProjectLink} service=${row} />` },
     { name: 'Actions', cell: row => html`<${ServiceActions} service=${row} />` },
   ].filter(Boolean)} />`;

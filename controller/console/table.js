@@ -45,7 +45,7 @@ function useSight(body, length) {
 }
 
 /** A word that stands in the address, so that what is seen can be sent to others. */
-function useKept(name) {
+export function useKept(name) {
   const [word, setWord] = useState(() => new URLSearchParams(location.hash.split('?')[1]).get(name) || '');
   const keep = next => {
     const [path, query] = location.hash.split('?');

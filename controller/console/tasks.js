@@ -7,6 +7,7 @@ import { StopTask } from './actions.js';
 import { Explain } from './explain.js';
 import { HostLink } from './host-status.js';
 import { LastLines, Log } from './logs.js';
+import { READINESS_MS, TaskState, isReady, withOwnReadiness } from './readiness.js';
 import { RunTask } from './run.js';
 import { Stopped } from './start.js';
 import { Age, Commands, LinkButton, Loaded, OFTEN_MS, Status, Usage, amount, berth, brief, clusterOf, duration, short, to, useData, useDenial } from './ui.js';
@@ -48,12 +49,11 @@ export function Tasks() {
     <${Commands} commands=${['berth ps', 'berth top']} />`}<//>`;
 }
 
-/** Tasks as the API describes them. */
+/** Tasks as the API describes them, with their `readiness`. */
 export const TaskTable = ({ tasks, empty }) => html`<${Table} label="Tasks" rows=${tasks} id=${row => row.taskArn} empty=${empty}
   detail=${row => html`<${About} task=${row} />`} columns=${[
     { name: 'Task', cell: row => html`<a href=${to('task', clusterOf(row.taskArn), short(row.taskArn))}>${brief(row.taskArn)}</a>` },
-    { name: 'State', by: row => row.lastStatus, cell: row => html`<${Status} of=${row.lastStatus} />
-      ${row.healthStatus === 'UNHEALTHY' && html` <${Status} of="UNHEALTHY" />`}` },
+    { name: 'State', by: row => row.readiness.state, cell: row => html`<${TaskState} task=${row} />` },
     { name: 'Task definition', by: row => row.taskDefinitionArn, cell: row => short(row.taskDefinitionArn) },
     { name: 'Host', by: row => row.hostName, cell: row => html`<${HostLink} id=${instanceOf(row)} name=${row.hostName} />` },
     { name: 'Zone', by: row => row.availabilityZone, cell: row => row.availabilityZone },
@@ -77,18 +77,28 @@ function About({ task }) {
   const [cluster, id] = [clusterOf(task.taskArn), short(task.taskArn)];
   if (task.lastStatus === 'STOPPED') return html`<${LastLines} task=${task} />`;
   if (!task.startedAt) return html`<${Explain} cluster=${cluster} subject=${{ task: id }} />`;
-  return html`<${Log} cluster=${cluster} ids=${[id]} tail=${20} />`;
+  return html`<${Log} cluster=${cluster} sources=${[{ task: id }]} tail=${20} />`;
+}
+
+/**
+ * While a task is not ready, a container that runs has only started.
+ * @type {(container: Record<string, any>, task: Record<string, any>) => string}
+ */
+function containerState({ lastStatus, healthStatus }, task) {
+  if (lastStatus !== 'RUNNING') return lastStatus;
+  if (healthStatus === 'UNHEALTHY') return healthStatus;
+  return isReady(task) ? lastStatus : 'started';
 }
 
 export function Task({ path: [cluster, id] }) {
   const found = useData(async () => {
     const answer = await call('ecs.v1.Tasks/DescribeTasks', { cluster, tasks: [id], include: ['TAGS'] });
-    if (!answer.tasks.length) throw new Error(`There is no task ${id} in cluster ${cluster}; stopped tasks are removed after an hour.`);
-    return (await withHostNames(cluster, answer.tasks, instanceOf))[0];
-  }, [cluster, id], change => isTask(change) && change.id === id);
+    if (!answer.tasks.length) throw new Error(`There is no task ${id} in cluster ${cluster}; stopped tasks are removed after some days.`);
+    return withOwnReadiness((await withHostNames(cluster, answer.tasks, instanceOf))[0]);
+  }, [cluster, id], change => isTask(change) && change.id === id, READINESS_MS);
   return html`<${Loaded} from=${found}>${task => html`
     <p class="way"><a href="#/tasks">Tasks</a> / ${cluster}</p>
-    <div class="head"><h1>${brief(id)}</h1> <${Status} of=${task.lastStatus} />
+    <div class="head"><h1>${brief(id)}</h1> <${TaskState} task=${task} />
       ${task.lastStatus !== 'STOPPED' && html`<span class="buttons">
         ${task.startedAt && html`<${LinkButton} href=${shell(task)} needs=${execIn(task)}>Shell<//>`} <${StopTask} task=${task} /></span>`}</div>
     ${task.lastStatus === 'STOPPED' && html`<p class=${isFailure(task) ? 'fault' : ''}>${whyStopped(task)} ${exitCodes(task) && `(exit code ${exitCodes(task)})`}</p>`}
@@ -96,13 +106,13 @@ export function Task({ path: [cluster, id] }) {
     <h2>Containers</h2>
     <${Table} label="Containers" rows=${task.containers || []} id=${row => row.name} columns=${[
       { name: 'Container', cell: row => row.name },
-      { name: 'State', cell: row => html`<${Status} of=${row.lastStatus} /> ${row.exitCode === undefined ? '' : `exit code ${row.exitCode}`} ${row.reason}` },
+      { name: 'State', cell: row => html`<${Status} of=${containerState(row, task)} /> ${row.exitCode === undefined ? '' : `exit code ${row.exitCode}`} ${row.reason}` },
       { name: 'Image', cell: row => row.image },
       { name: 'Ports', cell: row => (row.networkBindings || []).map(one => `${one.hostPort} → ${one.containerPort}`).join(', ') },
       { name: 'Actions', cell: row => row.lastStatus === 'RUNNING' && html`<${Shell} task=${task} container=${row.name} name=${row.name} />` },
     ]} />
     ${task.startedAt || task.lastStatus === 'STOPPED'
-      ? html`<h2>Log</h2><${Log} cluster=${cluster} ids=${[id]} taskDefinition=${task.taskDefinitionArn} follow=${task.lastStatus !== 'STOPPED'} />`
+      ? html`<h2>Log</h2><${Log} cluster=${cluster} sources=${[{ task: id }]} taskDefinition=${task.taskDefinitionArn} follow=${task.lastStatus !== 'STOPPED'} />`
       : html`<h2>Why it is pending</h2><${Explain} cluster=${cluster} subject=${{ task: id }} />`}
     <${Commands} commands=${[berth(cluster, 'task', 'describe', id), berth(cluster, 'logs', '-f', id)]} />`}<//>`;
 }

@@ -4,9 +4,6 @@ import { html } from './view.js';
 import { UNITS } from './chart.js';
 import { metric, query, rangeOf } from './series.js';
 
-/** The most queries in one GetMetricData call. */
-const QUERIES = 500;
-
 /** @typedef {{ requests?: number[], errors?: number[], connections?: number[] }} Counts Values per minute. A kind that does not apply is absent. */
 
 /** @type {(values: number[]) => number} */
@@ -27,13 +24,10 @@ export async function trafficOf(services, groups) {
   const range = rangeOf('1h');
   const queries = kinds.flatMap(([kind, metrics]) => metrics.map((Metric, at) => ({ Id: `${kind}_${at}`, MetricStat: { Metric, Period: range.period, Stat: 'Sum' } })));
   const counts = {};
-  for (let first = 0; first < queries.length; first += QUERIES) {
-    const part = queries.slice(first, first + QUERIES);
-    const { values } = await query(part, range);
-    for (const { Id } of part) {
-      const [kind] = Id.split('_');
-      counts[kind] = values(Id).map((value, at) => sum([value, counts[kind]?.[at]]));
-    }
+  const { values } = await query(queries, range);
+  for (const { Id } of queries) {
+    const [kind] = Id.split('_');
+    counts[kind] = values(Id).map((value, at) => sum([value, counts[kind]?.[at]]));
   }
   return counts;
 }

@@ -77,6 +77,13 @@ const DENIED = 'AccessDeniedException';
 export const Fault = ({ fault }) => html`<p class="fault lines" role="alert">${fault.name !== 'Error' && html`<b>${fault.name}</b>`} ${fault.message}
   ${fault.name === DENIED && html`<br />Your policies do not allow this. An administrator can change them.`}</p>`;
 
+/**
+ * Says that a part is missing from a page that can do without it.
+ * @type {(props: { part: string, from: { fault?: Error } }) => unknown}
+ */
+export const Unread = ({ part, from: { fault } }) => fault && html`<p class="quiet change" title=${fault.message}>
+  ${fault.name === DENIED ? `You may not read its ${part}.` : `Its ${part} cannot be read: ${fault.message}`}</p>`;
+
 /** Why the user may make none of the requests in `[operation, ...bodies]`. The API has the last word, so an unknown result allows it. */
 export function useDenial(needs) {
   const [denial, setDenial] = useState(null);

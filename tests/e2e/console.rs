@@ -20,6 +20,7 @@ const CONDITIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/condi
 const FINDINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/findings.py");
 const FLEET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/fleet.py");
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/pages.py");
+const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/project.py");
 const STACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/stacks.py");
 
 /// A container script that logs a `<script>` tag every second, to check that the console escapes log output.
@@ -137,18 +138,23 @@ async fn a_stack_is_created_updated_and_deleted_and_a_schedule_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_project_is_shown_and_its_variables_secrets_and_domains_are_edited() {
-    Box::pin(browse_with_commands(APPLICATIONS)).await;
+    Box::pin(browse_with_commands(APPLICATIONS, &[])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_project_explains_a_good_day_a_stuck_release_and_a_rollback() {
+    Box::pin(browse_with_commands(PROJECT, &["--stopped-task-retention=90s"])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn traffic_backups_and_sleep_are_shown_and_every_page_fits_a_phone() {
-    Box::pin(browse_with_commands(PAGES)).await;
+    Box::pin(browse_with_commands(PAGES, &[])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn findings_are_shown_as_text_and_archived() {
     if berth_tests::harness::monitoring::require_sensor() {
-        Box::pin(browse_with_commands(FINDINGS)).await;
+        Box::pin(browse_with_commands(FINDINGS, &[])).await;
     }
 }
 
@@ -165,12 +171,13 @@ async fn the_fleet_is_drawn_to_scale_and_shows_where_tasks_would_go() {
 
 /// Runs a browser script against one host with a proxy, and runs the commands that the script prints: `berth` as the
 /// administrator, and any other on the host.
-async fn browse_with_commands(script: &str) {
+async fn browse_with_commands(script: &str, controller_flags: &[&str]) {
     if !require_hosts() {
         return;
     }
     let Some(axe) = require_browser() else { return };
     let builder = Fleet::builder().controllers(1).agents(1).on_hosts().agent_flag("--host-name=alder");
+    let builder = controller_flags.iter().fold(builder, |builder, flag| builder.controller_flag(flag));
     let fleet = builder.limit(Duration::from_secs(900)).start().await;
     let proxy = fleet.start_proxy_on_host(0).await.expect("the proxy starts");
     let link = fleet.berth(&["console", "--no-browser"]).await.expect("the CLI prints a login link");

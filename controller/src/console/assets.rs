@@ -66,8 +66,10 @@ const FILES: &[(&str, &[u8])] = &files![
     "network.js",
     "others.js",
     "preact.js",
+    "project.js",
     "projects.js",
     "provision.js",
+    "readiness.js",
     "register.js",
     "releases.js",
     "routes.js",
@@ -251,7 +253,7 @@ mod tests {
     fn the_console_is_small_and_loads_nothing_from_other_sites() {
         let first = ASSETS.files.iter().filter(|(name, _)| !is_on_demand(name)).map(|(_, file)| file);
         let size: usize = first.chain([&ASSETS.page]).map(|file| file.compressed.len()).sum();
-        assert!(size <= 150 << 10, "{size} bytes");
+        assert!(size <= 165 << 10, "{size} bytes");
         assert!(!ASSETS.policy.to_str().unwrap().contains("unsafe"));
         assert!(!PAGE.contains("<style") && !PAGE.contains("style=") && !PAGE.contains("//"), "{PAGE}");
         let known =

@@ -127,7 +127,7 @@ def releases(person: Person) -> None:
     table = "table[aria-label=Releases]"
     person.click("Berth")
     person.click("Releases of shop")
-    see_in(person, table, r"Actions 1 .* \d+ (s|min) ")
+    see_in(person, table, r"Actions 1 \d+ (s|min) ago by ")
 
     # No host has this much memory, so the release waits until it is cancelled.
     web = {"name": "web", "image": "berth-app:1", "memory": 900_000, "environment": [{"name": "REVISION", "value": "hidden-3"}]}
@@ -136,17 +136,17 @@ def releases(person: Person) -> None:
         "services": [{"serviceName": "shop-extra", "taskDefinition": "shop-extra", "desiredCount": 1}],
     }
     call(person, "admin.v1.Projects/DeployProject", {"project": "shop", "manifest": json.dumps(manifest), "options": {"commit": "<b>c0ffee</b>"}})
-    see_in(person, table, "2 ◐ in progress .*<b>c0ffee</b> .*shop-extra")
+    see_in(person, table, "2 .*<b>c0ffee</b> .*shop-extra.* ◐ in progress")
     assert "hidden-" not in person.script("document.body.innerHTML")
     person.click("Cancel release 2")
     person.click("Cancel release")
-    see_in(person, table, "2 ○ cancelled")
+    see_in(person, table, "Actions 2 .*○ cancelled")
     person.check("the releases")
 
     person.click("Roll back to release 1")
     see_in(person, "dialog", "update service shop-web")
     person.click("Roll back")
-    see_in(person, table, "3, back to 1")
+    see_in(person, table, "Actions 3 .*Back to release 1")
     person.retry("the first variables are back", lambda: container(person)["environment"].get("REVISION") == "first")
 
 

@@ -59,6 +59,7 @@ def secret(person: Person) -> None:
 def every_page(person: Person) -> None:
     visit(person, "#/service/default/shop-web")
     places = person.script("[...document.querySelectorAll('nav a, .way a, main table a')].map(link => link.hash)")
+    places += [f"#/project/default/service%2Fpreview?tab={tab}" for tab in ("", "history", "logs")]
     for place in dict.fromkeys([*places, "#/new-service", "#/new-stack", "#/definition/shop-web", "#/volume/default/shop_data", "#/releases/default/shop"]):
         visit(person, place)
         for width, scheme in itertools.product((PHONE, LAPTOP), ("dark", "light")):

@@ -1,4 +1,4 @@
-"""Takes the screenshots of the manual from a running cluster. It needs a service `shop-web` with some history of requests:
+"""Takes the screenshots of the manual from a running cluster. It needs a project `shop` whose service `web` has some history of requests:
 
     pictures.py "$(berth console --no-browser)" docs/pictures"""
 
@@ -10,6 +10,7 @@ from browser import Browser
 # The address, the element to wait for, and the height.
 PICTURES = {
     "start": ("#/", ".sparkline", 840),
+    "project": ("#/project/default/shop", ".chart canvas", 790),
     "environment": ("#/service/default/shop-web?tab=environment", "[aria-label=Variables]", 720),
     "service": ("#/service/default/shop-web?tab=metrics", ".chart canvas", 752),
     "create-service": ("#/new-service?definition=shop-web", "form.page", 975),

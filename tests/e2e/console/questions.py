@@ -133,9 +133,9 @@ def ask(person):
     person.see("following")
     assert person.script("document.title") != "taken", "a line of a log was run"
     person.tab_to("Find in the log")
-    # Only tasks that are gone said this.
+    # Only tasks that have stopped said this.
     person.type('the first "version"')
-    person.see("No matching lines.")
+    person.see("2 matching lines")
     person.tab_to("Search stored logs")
     person.press("Enter")
     person.see('2 stored lines contain “the first "version"”')
@@ -156,7 +156,7 @@ def ask(person):
     # 6: Back to the last good version.
     person.go("Roll back web")
     person.press("Enter")
-    person.see("new tasks running, started")
+    person.see("new tasks ready")
     person.see("scale up")
     person.until("the version before runs", f"({version} ?? '{bad}') !== '{bad}' && !document.querySelector('.progress')", 90)
     # 10: A shell.
