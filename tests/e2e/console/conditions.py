@@ -173,8 +173,8 @@ def failed_release():
     apply("app")
     apply("sim/start-fail", check=False)
     yield "release-failed:default/cart"
-    cells = person.script("[...document.querySelectorAll('a[href*=releases]')].map(link => link.parentElement.innerText)")
-    assert "Release cart" in cells, cells
+    cells = person.script("[...document.querySelectorAll('[aria-label=Problems] a[href$=\"/project/default/cart\"]')].map(link => link.parentElement.innerText)")
+    assert "Project cart" in cells, cells
     apply("app")
 
 
