@@ -12,7 +12,8 @@ use prost_reflect::{
 };
 use serde_json::Value;
 
-pub(crate) mod nearest;
+#[doc(hidden)]
+pub mod nearest;
 mod parse;
 mod render;
 #[cfg(test)]

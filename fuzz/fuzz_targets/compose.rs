@@ -14,6 +14,11 @@ mod compose {
     pub(crate) mod load;
 }
 
+#[path = "../../client/src/json"]
+mod json {
+    pub(crate) mod nearest;
+}
+
 use compose::load::{Host, Options, load_from};
 
 const FILES: [&str; 4] = ["/p/compose.yaml", "/p/.env", "/p/compose.override.yaml", "/p/a"];

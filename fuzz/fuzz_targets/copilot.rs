@@ -19,6 +19,11 @@ mod cmd {
     }
 }
 
+#[path = "../../client/src/json"]
+mod json {
+    pub(crate) mod nearest;
+}
+
 use cmd::apply::copilot::template::{Extensions, Scheme, Target, environment, patches, workload};
 
 // Remove libFuzzer's panic hook, which would abort on the YAML parser panic that the loader catches. An uncaught panic

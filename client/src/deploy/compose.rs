@@ -265,7 +265,8 @@ impl<'a> Scope<'a> {
         for (key, value) in entries(value).filter(|(key, _)| !obeyed.contains(key) && !key.starts_with("x-"))
         {
             if !no_effect.contains(&key) {
-                self.error(format!("`{path}{key}` is not supported"));
+                let meant = crate::json::nearest::suggestion(key, obeyed.iter().chain(no_effect).copied());
+                self.error(format!("`{path}{key}` is not supported{meant}"));
             } else if *value != false && value.as_object().is_none_or(|members| !members.is_empty()) {
                 self.note(format!("`{path}{key}` has no effect"));
             }

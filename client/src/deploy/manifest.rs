@@ -16,6 +16,11 @@ use super::tarball::Tree;
 use crate::failure::Failure;
 use crate::image::Build;
 use crate::input::message_of;
+use crate::json::nearest::suggestion;
+
+/// The keys of a manifest, and those that mark a file with a single request.
+const TOP_KEYS: [&str; 7] =
+    ["taskDefinitions", "services", "secrets", "namespace", "name", "containerDefinitions", "serviceName"];
 use crate::placement::PRIORITY_TAG;
 
 /// The ports of the hosts that all domains share.
@@ -249,15 +254,22 @@ pub fn read(document: &Value, name: &str, path: &str) -> Result<Manifest, Failur
                 }
             }
             "secrets" => {
+                for secret in value.as_array().into_iter().flatten() {
+                    check_spelling(secret, &["name", "value"], path)?;
+                }
                 let secrets: Vec<Secret> = serde_json::from_value(value.clone()).map_err(|error| {
                     wrong(format!("each item of `secrets` needs a name and a value: {error}"))
                 })?;
                 manifest.secrets = secrets.into_iter().map(|one| (one.name, one.value)).collect();
             }
             other => {
-                return Err(wrong(format!(
-                    "`{other}` is not a manifest key: use taskDefinitions, services, secrets, namespace or name"
-                )));
+                let meant = suggestion(other, TOP_KEYS);
+                let advice = if meant.is_empty() {
+                    ": use taskDefinitions, services, secrets, namespace or name"
+                } else {
+                    &meant
+                };
+                return Err(wrong(format!("`{other}` is not a manifest key{advice}")));
             }
         }
     }
@@ -275,6 +287,11 @@ fn service(document: &Value, path: &str) -> Result<DesiredService, Failure> {
         Some(one) => vec![one],
         None => Vec::new(),
     };
+    for port in &exposed {
+        check_spelling(port, &["port", "at", "healthPath", "isPlain"], path)?;
+    }
+    check_spelling(&document["scaling"], &["min", "max", "cpu", "memory", "requests"], path)?;
+    check_spelling(document, &["expose", "scaling"], path)?;
     let exposed = exposed.into_iter().map(serde_json::from_value).collect::<Result<_, _>>();
     let request: CreateServiceRequest = message_of(&request, path)?;
     if request.service_name().is_empty() || request.task_definition().is_empty() {
@@ -294,6 +311,18 @@ fn service(document: &Value, path: &str) -> Result<DesiredService, Failure> {
         scaling: scaling.map(serde_json::from_value).transpose().map_err(|error| wrong("scaling", error))?,
         ..DesiredService::default()
     })
+}
+
+/// Rejects a key that resembles a known one. Other unknown keys are left to the parser, which lists all that it takes.
+fn check_spelling(value: &Value, known: &[&str], path: &str) -> Result<(), Failure> {
+    let keys = value.as_object().into_iter().flat_map(serde_json::Map::keys);
+    for key in keys.filter(|key| !known.contains(&key.as_str())) {
+        let meant = suggestion(key, known.iter().copied());
+        if !meant.is_empty() {
+            return Err(Failure::usage(format!("{path}: {key}: unknown field{meant}")));
+        }
+    }
+    Ok(())
 }
 
 // === impl Manifest ===

@@ -1,16 +1,24 @@
 //! Suggests the known name that is closest to a misspelt one.
 
 /// Returns the candidate that is closest to `name`, if any is close enough to suggest.
-pub(crate) fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let wanted = name.to_lowercase();
     // Up to a third of the letters wrong counts as a typo; more counts as a different word.
-    let limit = (wanted.chars().count() / 3).clamp(1, 4);
+    let length = wanted.chars().count();
+    let limit = (length / 3).clamp(1, 4);
     candidates
         .into_iter()
+        // This keeps a very long name cheap.
+        .filter(|candidate| candidate.chars().count().abs_diff(length) <= limit)
         .map(|candidate| (distance(&wanted, &candidate.to_lowercase()), candidate))
         .filter(|(distance, _)| *distance <= limit)
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)
+}
+
+/// Returns the end of a message about an unknown name. It is empty if no candidate is close.
+pub fn suggestion<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> String {
+    nearest(name, candidates).map(|known| format!("; did you mean `{known}`?")).unwrap_or_default()
 }
 
 /// Returns the edit distance between two words, counting insertions, deletions, substitutions and swaps of adjacent

@@ -3,7 +3,7 @@
 //! Each document is parsed, interpolated and converted to long syntax. The documents are then merged, and defaults are
 //! filled in. Unknown keys stay in the model, so the caller can report them together with the unsupported ones.
 //!
-//! This module uses nothing else of the crate: the fuzz target compiles it on its own.
+//! This module uses nothing else of the crate but `json::nearest`: the fuzz target compiles the two on their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
@@ -87,6 +87,13 @@ pub fn load(options: &Options) -> Result<Project, Vec<String>> {
     load_from(options, &Host { current_dir, environment, read: &read_file })
 }
 
+/// Returns whether there are Compose files to load, be they valid or not.
+pub fn is_found(options: &Options) -> bool {
+    let Ok(current_dir) = std::env::current_dir() else { return false };
+    let host = Host { current_dir, environment: local_variables(), read: &read_file };
+    discover::project(options, &mut Reader::new(&host)).is_ok()
+}
+
 /// Reads environment files outside a project. What Compose only warns about is an error, because it changes a value.
 pub fn env_file(paths: &[PathBuf]) -> Result<Variables, String> {
     let host = Host { current_dir: PathBuf::new(), environment: local_variables(), read: &read_file };
@@ -116,8 +123,8 @@ pub(crate) fn load_from(options: &Options, host: &Host<'_>) -> Result<Project, V
     let loaded = project(options, &mut reader);
     match reader.record("", loaded) {
         Some(project) if reader.errors.is_empty() => Ok(Project { warnings: reader.warnings, ..project }),
-        // Include the warnings, because an unset variable is often the cause of an error.
-        _ => Err(reader.errors.into_iter().chain(reader.warnings).collect()),
+        // A mistyped key or an unset variable is often the cause of an error.
+        _ => Err([reader.typos, reader.errors, reader.warnings].concat()),
     }
 }
 

@@ -15,7 +15,8 @@ pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {
     let settings = &scope.value[KEY];
     // Other keys are not errors, because the mapping may be a YAML anchor for the services' settings.
     for (key, _) in entries(settings).filter(|(key, _)| !PROJECT_KEYS.contains(key)) {
-        scope.note(format!("`{KEY}.{key}` has no effect at the top level"));
+        let meant = crate::json::nearest::suggestion(key, PROJECT_KEYS);
+        scope.note(format!("`{KEY}.{key}` has no effect at the top level{meant}"));
     }
     let expiry = duration(scope, "expires", lifetime)?;
     if let Some(warning) = lifetime_warning(&text(&settings["expires"])) {

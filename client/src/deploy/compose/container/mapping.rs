@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::Report;
 use super::load::{Project, entries, items, text};
+use crate::json::nearest::suggestion;
 
 pub(super) struct Mapping<'a> {
     pub project: &'a Project,
@@ -88,7 +89,10 @@ impl<'a> Mapping<'a> {
     /// Rejects the keys of a mapping that are not in `known`.
     pub(super) fn allow_only(&mut self, path: &str, value: &Value, known: &[&str]) {
         for (key, _) in entries(value).filter(|(key, _)| !known.contains(&key.as_str())) {
-            self.reject(&format!("{path}.{key}"), "is not supported");
+            self.reject(
+                &format!("{path}.{key}"),
+                &format!("is not supported{}", suggestion(key, known.iter().copied())),
+            );
         }
     }
 

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::reader::Reader;
 use super::tree::{entries, items, text};
+use crate::json::nearest::suggestion;
 
 /// Pairs of a service key and its equivalent under `deploy`.
 const SYNONYMS: [(&str, &str); 5] = [
@@ -22,7 +23,9 @@ const CONDITIONS: [&str; 3] = ["service_started", "service_healthy", "service_co
 /// checked later in the model.
 pub(super) fn keys(value: &Value, known: &[&str]) -> Result<(), String> {
     let unknown = entries(value).find(|(key, _)| !known.contains(&key.as_str()));
-    unknown.map_or(Ok(()), |(key, _)| Err(format!("unknown key `{key}`")))
+    unknown.map_or(Ok(()), |(key, _)| {
+        Err(format!("unknown key `{key}`{}", suggestion(key, known.iter().copied())))
+    })
 }
 
 /// Checks a merged project for inconsistencies, and records errors in `reader`. `disabled` must be sorted.

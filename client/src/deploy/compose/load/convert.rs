@@ -11,6 +11,7 @@ use super::reader::{Reader, clean};
 use super::schema::{EXTENSION, Kind, Shape};
 use super::tree::{self, items, set_default, text};
 use super::{shell_split, short_syntax, units};
+use crate::json::nearest::nearest;
 
 pub(super) struct Converter<'a, 'h> {
     pub dir: &'a Path,
@@ -100,12 +101,30 @@ impl Converter<'_, '_> {
         let Value::Object(mut map) = value else { return Err("expected a mapping".to_owned()) };
         let is_record = matches!(shape, Shape::Record(_));
         if is_record {
+            for key in map.keys().filter(|key| matches!(shape.child(key), Shape::Any)) {
+                self.check_spelling(key, shape, path);
+            }
             map.retain(|key, _| !key.starts_with("x-") || !matches!(shape.child(key), Shape::Any));
         }
         for (key, value) in map.iter_mut().filter(|(key, _)| !is_record || *key != EXTENSION) {
             *value = self.value(value.take(), shape.child(key), &tree::child(path, key));
         }
         Ok(map.into())
+    }
+
+    /// Looks at a key that the schema lacks.
+    fn check_spelling(&mut self, key: &str, record: &Shape, path: &str) {
+        let path = tree::child(path, key);
+        if !key.starts_with("x-") {
+            self.reader.note_unknown_key(&path, key, record.keys());
+            return;
+        }
+        // Any extension is valid, so this only warns. The first letter tells a typo from a name such as `x-certs`.
+        let own = record.keys().filter(|known| *known == EXTENSION);
+        if key.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("x-b")) && nearest(key, own).is_some()
+        {
+            self.reader.warn(format!("`{path}` has no effect; did you mean `{EXTENSION}`?"));
+        }
     }
 
     fn list(&mut self, value: Value, shape: &Shape, path: &str) -> Result<Value, String> {

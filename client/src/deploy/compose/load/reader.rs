@@ -6,12 +6,16 @@ use std::path::{Component, Path, PathBuf};
 
 use super::Host;
 use super::limits::{Budget, FILE_COST, MAX_MESSAGES};
+use crate::json::nearest::suggestion;
 
 pub(super) struct Reader<'a> {
     pub host: &'a Host<'a>,
     pub(super) budget: Budget,
     pub errors: Vec<String>,
     pub warnings: Vec<String>,
+    /// Unknown keys that resemble known ones. They are shown only if loading fails, because otherwise the caller finds them.
+    pub(super) typos: Vec<String>,
+    unknown_keys: usize,
     pub(super) relative_binds: BTreeMap<PathBuf, String>,
 }
 
@@ -39,12 +43,30 @@ impl<'a> Reader<'a> {
             budget: Budget::default(),
             errors: Vec::new(),
             warnings: Vec::new(),
+            typos: Vec::new(),
+            unknown_keys: 0,
             relative_binds: BTreeMap::new(),
         }
     }
 
     pub(super) fn warn(&mut self, message: String) {
         add(&mut self.warnings, message);
+    }
+
+    pub(super) fn note_unknown_key<'k>(
+        &mut self,
+        path: &str,
+        key: &str,
+        known: impl Iterator<Item = &'k str>,
+    ) {
+        self.unknown_keys += 1;
+        if self.unknown_keys > MAX_MESSAGES {
+            return;
+        }
+        let meant = suggestion(key, known);
+        if !meant.is_empty() {
+            add(&mut self.typos, format!("{path}: unknown key{meant}"));
+        }
     }
 
     pub(super) fn fail(&mut self, path: &str, message: &str) {

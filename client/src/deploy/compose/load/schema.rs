@@ -209,6 +209,12 @@ const FILE: Shape = Record(&[
 // === impl Shape ===
 
 impl Shape {
+    /// Returns the keys of a record.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &'static str> {
+        let fields: Fields = if let Record(fields) = self { fields } else { &[] };
+        fields.iter().flat_map(|(keys, _)| keys.split(' '))
+    }
+
     /// Returns the type of the value at `key`, or the type of the items if this is a list type.
     pub(super) fn child(&self, key: &str) -> &Self {
         match self {
