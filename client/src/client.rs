@@ -16,7 +16,8 @@ use berth_process::net::Connector;
 use berth_process::token::Signer;
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::admin::v1::{ConduitRequest, ConduitStart, conduit_request};
-use berth_proto::agent::v1::ConduitOutput;
+use berth_proto::agent::v1::conduit_target::Target;
+use berth_proto::agent::v1::{ConduitOutput, ConduitTarget};
 use berth_proto::rpc;
 use berth_proto::volume::v1::volumes_client::VolumesClient;
 use berth_proto::volume::v1::{RestoreVolumeRequest, VolumesResponse};
@@ -28,6 +29,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
+pub(crate) use self::destination::Destination;
 use self::failover::Patience;
 use self::idempotency::retry_safety;
 use crate::credentials::{OwnCredentials, is_deploying};
@@ -35,6 +37,7 @@ use crate::failure::{Failure, from_status};
 use crate::profile::Connection;
 use crate::report::Reporter;
 
+mod destination;
 mod dry_run;
 mod failover;
 mod idempotency;
@@ -84,6 +87,7 @@ pub struct Client {
     reporter: Reporter,
     credentials: Option<Arc<OwnCredentials>>,
     metadata: MetadataMap,
+    destination: Option<Destination>,
 }
 
 /// Carries the unary calls of a client that runs inside a controller.
@@ -158,6 +162,7 @@ impl Client {
             reporter: Reporter::default(),
             credentials: None,
             metadata: MetadataMap::new(),
+            destination: None,
         }
     }
 
@@ -175,6 +180,7 @@ impl Client {
             reporter,
             credentials: None,
             metadata: MetadataMap::new(),
+            destination: None,
         }
     }
 
@@ -250,6 +256,7 @@ impl Client {
         if let Some(token) = request.client_token_mut().filter(|_| !self.is_embedded()) {
             token.get_or_insert_with(client_token);
         }
+        self.announce_if_change(R::PATH, &request);
         let safety = retry_safety(&request, R::IS_IDEMPOTENT);
         let response = Box::pin(self.call_encoded(R::NAME, R::PATH, request.written(), safety)).await?;
         rpc::Portable::read(&response).map_err(unreadable)
@@ -310,6 +317,9 @@ impl Client {
         &self,
         start: ConduitStart,
     ) -> Result<(mpsc::Sender<ConduitRequest>, tonic::Streaming<ConduitOutput>), Failure> {
+        if let Some(ConduitTarget { target: Some(Target::WriteFiles(_)) }) = &start.target {
+            self.announce(None);
+        }
         self.call_with_failover(RetrySafety::Safe, |controller| {
             let channel = (self.connect)(&controller.address);
             let start = start.clone();
@@ -332,6 +342,7 @@ impl Client {
         &self,
         first: RestoreVolumeRequest,
     ) -> Result<(mpsc::Sender<RestoreVolumeRequest>, tonic::Streaming<VolumesResponse>), Failure> {
+        self.announce(None);
         self.call_with_failover(RetrySafety::Safe, |controller| {
             let mut client = VolumesClient::new((self.connect)(&controller.address));
             let (sender, requests) = mpsc::channel(STREAM_BUFFER_CHUNKS);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use berth_process::clock::Clock;
 
-use crate::client::Client;
+use crate::client::{Client, Destination};
 use crate::credentials::OwnCredentials;
 use crate::failure::Failure;
 use crate::profile::{Overrides, Profiles};
@@ -47,10 +47,13 @@ impl Context {
     }
 
     fn connect_with(&self, overrides: &Overrides) -> Result<Session, Failure> {
-        let connection = Profiles::load(&self.home)?.connection(overrides, &self.home)?;
+        let profiles = Profiles::load(&self.home)?;
+        let connection = profiles.connection(overrides, &self.home)?;
+        let installation = profiles.describe(overrides, &connection)?;
         Ok(Session {
             client: Client::new(&connection, &self.clock)
                 .reporting_to(self.reporter.clone())
+                .announcing(Destination { installation, cluster: connection.cluster.clone() })
                 .guarding(self.credentials()),
             cluster: connection.cluster,
         })
@@ -79,7 +82,7 @@ impl Session {
     /// Returns a copy of the session for the cluster `name`. An empty name keeps the current cluster.
     pub fn in_cluster(&self, name: &str) -> Self {
         let cluster = if name.is_empty() { self.cluster.clone() } else { name.to_owned() };
-        Self { client: self.client.clone(), cluster }
+        Self { client: self.client.in_cluster(&cluster), cluster }
     }
 
     /// Returns a copy of the session for long waits. Its calls are retried while the controllers are briefly

@@ -1,5 +1,12 @@
 //! Shortens and parses resource names, IDs and ARNs.
 
+use std::collections::BTreeSet;
+
+use crate::json::nearest::nearest;
+
+/// The most names that a hint offers.
+const SUGGESTED: usize = 5;
+
 /// The number of digits of an ID that tables show. A prefix of this length is unique in practice, and is accepted
 /// wherever a full ID is.
 pub(crate) const SHORT_ID: usize = 12;
@@ -49,6 +56,18 @@ pub fn service_of_group(group: &str) -> Option<&str> {
 /// Returns whether `text` is an ID prefix, which must be resolved to a full ID.
 pub(crate) fn is_id_prefix(text: &str) -> bool {
     (4..32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Suggests the nearest of the names of services and projects. Otherwise `given` may lack the prefix of its project.
+pub fn did_you_mean<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let known: BTreeSet<&str> = known.into_iter().collect();
+    if let Some(name) = nearest(given, known.iter().copied()) {
+        return Some(format!("did you mean `{name}`?"));
+    }
+    let ends_alike =
+        |name: &&str| nearest(given, name.match_indices('-').map(|(at, _)| &name[at + 1..])).is_some();
+    let names: Vec<&str> = known.into_iter().filter(ends_alike).take(SUGGESTED).collect();
+    (!names.is_empty()).then(|| format!("did you mean `{}`?", names.join("` or `")))
 }
 
 pub fn plural(count: u32, noun: &str) -> String {
@@ -104,6 +123,14 @@ mod tests {
         );
         assert_eq!(service_of_group("service:web"), Some("web"));
         assert_eq!(service_of_group("family:web"), None);
+    }
+
+    #[test]
+    fn suggests_names_with_and_without_the_prefix_of_their_project() {
+        let meant = |given| did_you_mean(given, ["notes", "notes-web", "blog-web", "notes-db"]);
+        assert_eq!(meant("ntoes").as_deref(), Some("did you mean `notes`?"));
+        assert_eq!(meant("wbe").as_deref(), Some("did you mean `blog-web` or `notes-web`?"));
+        assert_eq!(meant("queue"), None);
     }
 
     #[test]

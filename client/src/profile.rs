@@ -148,6 +148,21 @@ impl Profiles {
             .filter(|_| overrides.access_key_id.is_none())
     }
 
+    /// Names the selected profile. Controllers that override it are named too, because they may be another installation's.
+    pub(crate) fn describe(&self, overrides: &Overrides, connection: &Connection) -> Result<String, Failure> {
+        let mut text = match self.select(overrides.profile.as_deref())? {
+            (name, Some(_)) => format!("profile {name}"),
+            (_, None) => "no profile".to_owned(),
+        };
+        if let Some(first) = overrides.endpoints.first() {
+            text += &format!(", controller {first}");
+        }
+        if let Some(region) = &connection.region {
+            text += &format!(", region {region}");
+        }
+        Ok(text)
+    }
+
     /// Returns the failure for a profile that does not exist.
     pub fn no_such(&self, name: &str) -> Failure {
         let known: Vec<&str> = self.profiles.keys().map(String::as_str).collect();

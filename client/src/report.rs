@@ -26,6 +26,11 @@ pub enum Event<'a> {
     Services(&'a [Service]),
     /// A new event of a service that is being waited for.
     ServiceEvent(&'a ServiceEvent),
+    /// A request that changes or deletes something is about to be sent. `installation` names the profile.
+    Change {
+        installation: &'a str,
+        cluster: &'a str,
+    },
     /// The release that is being followed, or `None` once that is over. A release goes on without its follower.
     Release(Option<&'a berth_proto::admin::v1::Release>),
 }

@@ -5,7 +5,7 @@ use berth_proto::ecs::v1 as ecs;
 use crate::api;
 use crate::context::Session;
 use crate::failure::Failure;
-use crate::names::{is_id_prefix, without_kind};
+use crate::names::{did_you_mean, is_id_prefix, short, without_kind};
 
 /// Returns the service that `given` names, or `None` if it names a task. A text that can be both, such as `cafe`, means
 /// the task if there is one.
@@ -23,8 +23,13 @@ pub async fn service_named(session: &Session, given: &str) -> Result<Option<Stri
     match api::services(session, &names).await {
         Ok(found) if !found.services.is_empty() => Ok(Some(given.to_owned())),
         _ if is_id_prefix(given) => Ok(None),
-        Ok(_) => Err(Failure::rejected(format!("there is no task or service `{given}`"))
-            .hint("`berth ps` shows the tasks of the cluster and their services")),
+        Ok(_) => {
+            let arns = api::service_arns(session).await.unwrap_or_default();
+            let meant = did_you_mean(given, arns.iter().map(|arn| short(arn)));
+            let hint =
+                meant.as_deref().unwrap_or("`berth ps` shows the tasks of the cluster and their services");
+            Err(Failure::rejected(format!("there is no task or service `{given}`")).hint(hint))
+        }
         Err(failure) => Err(failure),
     }
 }

@@ -9,6 +9,7 @@ use crate::profile::Overrides;
 
 #[cfg(test)]
 mod cures;
+mod daily;
 mod groups;
 mod paragraphs;
 
@@ -23,7 +24,7 @@ Start here:
   berth apply -f compose.yaml                    deploy a Compose file
   berth ps                                       list tasks
   berth top                                      show resource usage
-  berth logs -f service/web                      follow logs
+  berth logs -f web                              follow logs
   berth events -f                                follow events
 
 `berth COMMAND --help` has more examples.";
@@ -55,6 +56,9 @@ const TOP_LEVEL_ONLY: [&str; 5] = ["profile", "region", "endpoints", "quiet", "c
 /// Parses the command line, and also returns the name of the command, such as `berth compose up`. A usage error exits the
 /// process with code 2.
 pub(crate) fn parse() -> (Cli, String) {
+    if std::env::args_os().len() == 1 {
+        daily::exit_with_help();
+    }
     let matches = command().get_matches();
     let names = std::iter::successors(Some(("berth", &matches)), |(_, below)| below.subcommand());
     let name = names.map(|(name, _)| name).collect::<Vec<_>>().join(" ");
@@ -149,6 +153,18 @@ pub(crate) enum Command {
     Apply(cmd::apply::Apply),
     /// Run Docker Compose's commands on a project: up, down, ps, logs, exec and more
     Compose(cmd::apply::project::Compose),
+    /// List the releases of a project, or the deployments of a service
+    History(cmd::verbs::History),
+    /// Return a project or a service to an earlier version
+    Rollback(cmd::verbs::Rollback),
+    /// End the release in progress
+    Cancel(cmd::verbs::Cancel),
+    /// Replace the tasks of projects or services
+    Restart(cmd::verbs::Restart),
+    /// Change how many tasks services run
+    Scale(cmd::verbs::Scale),
+    /// Delete projects or services; volumes stay
+    Down(cmd::verbs::Down),
     /// Print the environment for Terraform, the CDK and other AWS tools
     Env(cmd::env::Env),
     /// List which resources of a Terraform plan are supported

@@ -75,6 +75,7 @@ pub(crate) mod top;
 pub(crate) mod uninstall;
 pub(crate) mod up;
 pub(crate) mod upgrade;
+pub(crate) mod verbs;
 pub(crate) mod volume;
 pub(crate) mod what_if;
 pub(crate) mod whoami;
@@ -97,6 +98,12 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Run(run) => Box::pin(run.run(context)).await,
         Command::Apply(apply) => Box::pin(apply.run(context)).await,
         Command::Compose(compose) => Box::pin(compose.run(context)).await,
+        Command::History(history) => Box::pin(history.run(context)).await,
+        Command::Rollback(rollback) => Box::pin(rollback.run(context)).await,
+        Command::Cancel(cancel) => Box::pin(cancel.run(context)).await,
+        Command::Restart(restart) => Box::pin(restart.run(context)).await,
+        Command::Scale(scale) => Box::pin(scale.run(context)).await,
+        Command::Down(down) => Box::pin(down.run(context)).await,
         Command::Import(import) => Box::pin(import.run(context)).await,
         Command::Env(env) => Box::pin(env.run(context)).await,
         Command::Check(check) => check.run(context),
@@ -108,7 +115,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Exec(exec) => Box::pin(exec.run(context)).await,
         Command::Cp(cp) => Box::pin(cp.run(context)).await,
         Command::PortForward(forward) => Box::pin(forward.run(context)).await,
-        Command::Logs(logs) => Box::pin(logs.run(context)).await,
+        Command::Logs(logs) => Box::pin(logs.run_in_folder(context)).await,
         Command::Events(events) => Box::pin(events.run(context)).await,
         Command::Audit(audit) => Box::pin(audit.run(context)).await,
         Command::Cluster(cluster) => Box::pin(cluster.run(context)).await,

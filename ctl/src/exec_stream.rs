@@ -8,8 +8,9 @@ use berth_proto::agent::v1::{ConduitInput, ConduitOutput, ConduitTarget};
 use clap::Args;
 use tokio::sync::mpsc;
 
-use crate::context::Session;
+use crate::context::{Context, Session};
 use crate::failure::{Failure, from_status, is_connection_loss};
+use crate::subject::{Access, complete_names};
 use crate::{api, service_tasks};
 
 /// The maximum size of one read from a terminal, a file or a connection.
@@ -40,11 +41,18 @@ pub(crate) struct OutputReceiver(tonic::Streaming<ConduitOutput>);
 
 impl ContainerArgs {
     /// Resolves a task ID, ID prefix or ARN to the full task reference, and a service to one of its running tasks.
-    pub(crate) async fn resolve_task(session: &Session, given: &str) -> Result<String, Failure> {
+    pub(crate) async fn resolve_task(
+        context: &Context,
+        session: &Session,
+        given: &str,
+    ) -> Result<String, Failure> {
+        let mut names = [given.to_owned()];
+        Box::pin(complete_names(context, session, &mut names, Access::Change)).await?;
+        let [given] = &names;
         if let Some(service) = service_tasks::service_named(session, given).await? {
             return Ok(service_tasks::running(session, &service, 1).await?.task_arn().to_owned());
         }
-        let ids = api::expand_task_ids(session, &[given.to_owned()]).await?;
+        let ids = api::expand_task_ids(session, &names).await?;
         Ok(ids.into_iter().next().unwrap_or_default())
     }
 

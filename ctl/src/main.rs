@@ -10,6 +10,7 @@ mod context;
 mod details;
 mod dev;
 mod exec_stream;
+mod host_names;
 mod interrupt;
 mod inventory;
 mod logs;
@@ -18,11 +19,13 @@ mod output;
 mod progress;
 mod server_flags;
 mod ssh;
+mod subject;
 mod table;
 mod terminal;
 mod time_spec;
 mod trace;
 mod view;
+mod wording;
 
 use std::process::ExitCode;
 

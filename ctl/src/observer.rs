@@ -1,6 +1,6 @@
 //! Prints the progress that the client library reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 
 use berth_client::deploy::submit::command;
@@ -21,6 +21,8 @@ struct Shown {
     activities: BTreeMap<u64, Progress>,
     /// Every page of a list repeats its warning.
     last_warning: String,
+    /// The lines that have said where changes go.
+    destinations: BTreeSet<String>,
 }
 
 // === impl Printer ===
@@ -33,7 +35,7 @@ impl Printer {
 
 impl Observer for Printer {
     fn on(&self, event: Event<'_>) {
-        let Shown { activities, last_warning } = &mut *self.shown.lock();
+        let Shown { activities, last_warning, destinations } = &mut *self.shown.lock();
         let note = |line: &str| match activities.last_key_value() {
             Some((_, progress)) => progress.print_above(line),
             None => self.output.note(line),
@@ -44,8 +46,18 @@ impl Observer for Printer {
                 &self.output.styled_for_stderr(TextStyle::Dim, &format!("  {}", timed_event_line(event))),
             ),
             Event::Warning(text) if text != last_warning => {
-                self.output.prompt(&format!("warning: {text}"));
+                let warn = || self.output.prompt(&format!("warning: {text}"));
+                match activities.last_key_value() {
+                    Some((_, progress)) => progress.suspend(warn),
+                    None => warn(),
+                }
                 text.clone_into(last_warning);
+            }
+            Event::Change { installation, cluster } => {
+                let line = format!("Using {installation}, cluster {cluster}.");
+                if destinations.insert(line.clone()) {
+                    note(&line);
+                }
             }
             Event::Status { activity, lines } => {
                 activities

@@ -15,7 +15,7 @@ use clap::ValueEnum;
 use crate::failure::Failure;
 use crate::json::{self, HasDescriptor};
 use crate::table::{RenderOptions, Table};
-use crate::terminal;
+use crate::{terminal, wording};
 
 /// The output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -165,7 +165,8 @@ impl Output {
         people: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
         match self.format {
-            Format::Table | Format::Wide => self.text(&with_trailing_newline(people())),
+            Format::Table | Format::Wide if self.is_verbatim => self.text(&with_trailing_newline(people())),
+            Format::Table | Format::Wide => self.text(&wording::plain(&with_trailing_newline(people()))),
             Format::Json | Format::Yaml => self.verbatim().text(&self.serialised(document)?),
             Format::Name => {
                 let row = |name: String| if self.is_verbatim { name } else { terminal::one_line(&name) };
@@ -201,7 +202,8 @@ impl Output {
             Format::Yaml => {
                 self.verbatim().text(&format!("---\n{}", self.serialised(&json::render(message))?))
             }
-            Format::Table | Format::Wide | Format::Name => self.line(&terminal::indented(&people())),
+            Format::Table | Format::Wide => self.line(&terminal::indented(&wording::plain(&people()))),
+            Format::Name => self.line(&terminal::indented(&people())),
         }
     }
 
@@ -268,7 +270,11 @@ impl Output {
 
     /// Prints a line to standard error. Write errors are ignored, because there is nowhere else to report them.
     fn write_stderr(&self, line: &str) {
-        let _ = writeln!(std::io::stderr().lock(), "{}", terminal::filter(&terminal::indented(line)));
+        let _ = writeln!(
+            std::io::stderr().lock(),
+            "{}",
+            terminal::filter(&terminal::indented(&wording::plain(line)))
+        );
     }
 }
 

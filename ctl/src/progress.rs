@@ -6,8 +6,8 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::Instant;
 
 use crate::output::{Output, TextStyle};
-use crate::terminal;
 use crate::time::span_ms;
+use crate::{terminal, wording};
 
 /// The progress display of a long-running operation.
 pub(crate) struct Progress {
@@ -27,7 +27,8 @@ impl Progress {
     pub(crate) fn start(output: &Output, message: &str) -> Self {
         let bar = output.is_live().then(|| {
             let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-            let style = ProgressStyle::with_template("{spinner} {wide_msg} {elapsed}");
+            // A long message wraps, because its end is often the cause of the wait.
+            let style = ProgressStyle::with_template("{spinner} {msg} {elapsed}");
             bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
             bar.enable_steady_tick(TICK);
             bar
@@ -42,11 +43,14 @@ impl Progress {
         self.update_all(&[message.to_owned()]);
     }
 
-    /// Shows several progress messages: side by side on a terminal, and otherwise as one line for each message that
+    /// Shows several progress messages: one below the other on a terminal, and otherwise as one line for each message that
     /// changed.
     pub(crate) fn update_all(&mut self, messages: &[String]) {
         match &self.bar {
-            Some(bar) => bar.set_message(terminal::one_line(&messages.join("  ·  "))),
+            Some(bar) => {
+                let lines = messages.iter().map(|message| terminal::one_line(&wording::plain(message)));
+                bar.set_message(Vec::from_iter(lines).join("\n  "));
+            }
             None => {
                 for message in messages.iter().filter(|message| !self.last.contains(message)) {
                     self.output.note(message);

@@ -2,7 +2,7 @@
 
 use comfy_table::{Cell as TableCell, Color, ColumnConstraint, ContentArrangement, Table as Grid, presets};
 
-use crate::terminal;
+use crate::{terminal, wording};
 
 /// A table: rows of cells under titled columns.
 #[derive(Debug, Default)]
@@ -230,7 +230,7 @@ impl Table {
 
 fn styled(cell: &Cell, color: bool) -> TableCell {
     let text = if cell.text.is_empty() { "-" } else { &cell.text };
-    let styled = TableCell::new(terminal::one_line(text));
+    let styled = TableCell::new(terminal::one_line(&wording::plain(text)));
     match cell.tone.color().filter(|_| color) {
         Some(color) => styled.fg(color),
         None => styled,

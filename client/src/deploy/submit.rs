@@ -95,11 +95,13 @@ pub fn steps(response: &pb::DeployProjectResponse) -> Vec<Step> {
     response.steps.iter().filter_map(Step::from_message).collect()
 }
 
-/// Returns a command of `berth compose` for the release's project, in backticks.
-pub fn command(release: &Release, verb: &str) -> String {
+/// Returns a command for the release's project, in backticks. `words` is a verb, which a release's number may follow.
+pub fn command(release: &Release, words: &str) -> String {
+    let (verb, number) = words.split_at(words.find(' ').unwrap_or(words.len()));
+    let project = crate::names::without_kind(&release.project, &["service", "copilot"]);
     let cluster =
         if release.cluster == "default" { String::new() } else { format!(" --cluster {}", release.cluster) };
-    format!("`berth compose -p {} {verb}{cluster}`", release.project)
+    format!("`berth {verb} {project}{number}{cluster}`")
 }
 
 /// Reports a release's progress, and returns its latest state. If it fails and rolls back, this also follows the rollback.

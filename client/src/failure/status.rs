@@ -188,7 +188,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     (
         "InvalidParameterException",
         "scaled above 0",
-        "add `--force` to stop its tasks, or scale it to 0 first with `berth service scale NAME 0`",
+        "add `--force` to stop its tasks, or scale it to 0 first with `berth scale NAME 0`",
     ),
     (
         "InvalidParameterException",

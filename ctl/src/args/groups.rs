@@ -39,6 +39,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "stack",
         ],
     ),
+    ("Project and service commands", &["history", "rollback", "cancel", "restart", "scale", "down"]),
     ("Debugging commands", &["ps", "top", "logs", "exec", "cp", "port-forward", "doctor"]),
     (
         "Monitoring commands",

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
+use crate::host_names::HostNames;
 use crate::json::HasDescriptor;
 use crate::view;
 
@@ -64,14 +65,14 @@ impl Attribute {
                 let attributes = parse_attributes(session, instance, &attributes).await?;
                 let request = PutAttributesRequest { cluster: session.cluster(), attributes };
                 let response = session.client.call(request).await?;
-                show(context, &response, &response.attributes)
+                show(context, session, &response, &response.attributes).await
             }
             Self::List(list) => list.run(context, session).await,
             Self::Delete { instance, names } => {
                 let attributes = parse_attributes(session, instance, &names).await?;
                 let request = DeleteAttributesRequest { cluster: session.cluster(), attributes };
                 let response = session.client.call(request).await?;
-                show(context, &response, &response.attributes)
+                show(context, session, &response, &response.attributes).await
             }
         }
     }
@@ -99,13 +100,19 @@ async fn parse_attributes(
     Ok(texts.iter().map(one).collect())
 }
 
-fn show(context: &Context, response: &impl HasDescriptor, attributes: &[Message]) -> Result<(), Failure> {
+async fn show(
+    context: &Context,
+    session: &Session,
+    response: &impl HasDescriptor,
+    attributes: &[Message],
+) -> Result<(), Failure> {
+    let hosts = HostNames::of(context, session, attributes.iter().map(Message::target_id).collect()).await;
     context.output.result(
         response,
         || attributes.iter().map(|attribute| attribute.name().to_owned()).collect(),
         || {
             context.output.table(
-                &view::instance::attributes(attributes, context.output.render_options().wide),
+                &view::instance::attributes(attributes, &hosts, context.output.render_options().wide),
                 "No attributes found.",
             )
         },
@@ -132,6 +139,6 @@ impl List {
             });
         }
         let response = ListAttributesResponse { attributes, next_token: None };
-        show(context, &response, &response.attributes)
+        show(context, session, &response, &response.attributes).await
     }
 }

@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
+use crate::subject::{Access, complete_names};
 use crate::time::parse_duration;
 use crate::view::service::primary;
 use crate::wait::release::until_released;
@@ -94,9 +95,10 @@ pub(crate) struct Rollout {
 impl Config {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let has_files = matches!(&self, Self::Set { flags, .. } if flags.has_env_files());
-        let (target, changes, rollout) = match self {
-            Self::Show(target) => {
-                let (service, definition, at) = target.load(&context.connect()?).await?;
+        let (mut target, changes, rollout) = match self {
+            Self::Show(mut target) => {
+                let session = target.connect(context, Access::Read).await?;
+                let (service, definition, at) = target.load(&session).await?;
                 return show::print(context, &service, &definition.container_definitions[at])
                     .map(|()| Exit::Success);
             }
@@ -117,7 +119,8 @@ impl Config {
         if changes == ConfigurationChanges::default() && !has_files {
             return Err(Failure::usage("no setting was given").hint("`--help` shows examples"));
         }
-        Box::pin(target.change(context, &context.connect()?, changes, &rollout)).await?;
+        let session = target.connect(context, Access::Change).await?;
+        Box::pin(target.change(context, &session, changes, &rollout)).await?;
         Ok(Exit::Success)
     }
 }
@@ -125,6 +128,13 @@ impl Config {
 // === impl Target ===
 
 impl Target {
+    /// Also completes the name of a service of the folder's project.
+    async fn connect(&mut self, context: &Context, access: Access) -> Result<Session, Failure> {
+        let session = context.connect()?;
+        Box::pin(complete_names(context, &session, std::slice::from_mut(&mut self.service), access)).await?;
+        Ok(session)
+    }
+
     /// Returns the service, a copy of its task definition, and the index of the container.
     async fn load(
         &self,

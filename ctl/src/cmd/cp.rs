@@ -78,13 +78,13 @@ impl Cp {
         let session = context.connect()?;
         match (Location::parse(&self.from), Location::parse(&self.to)) {
             (Location::Remote { task, path }, to @ (Location::Local(_) | Location::Stream)) => {
-                let task = ContainerArgs::resolve_task(&session, &task).await?;
+                let task = ContainerArgs::resolve_task(context, &session, &task).await?;
                 let read = Target::ReadFiles(ReadFiles { path: absolute_path(&path) });
                 let (inlet, outlet) = self.of.open(&session, task, read).await?;
                 download(context, (inlet, outlet), to).await
             }
             (from @ (Location::Local(_) | Location::Stream), Location::Remote { task, path }) => {
-                let task = ContainerArgs::resolve_task(&session, &task).await?;
+                let task = ContainerArgs::resolve_task(context, &session, &task).await?;
                 self.upload(&session, from, task, &absolute_path(&path)).await
             }
             _ => Err(Failure::usage("one path must be local and the other TASK:PATH")),

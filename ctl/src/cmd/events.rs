@@ -9,6 +9,7 @@ use crate::api;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::output::TextStyle;
+use crate::subject::{Access, complete_names};
 use crate::time::parse_duration;
 use crate::view;
 
@@ -40,8 +41,11 @@ const NAME_WIDTH: usize = 30;
 // === impl Events ===
 
 impl Events {
-    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+    pub(crate) async fn run(mut self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
+        if !self.all_clusters {
+            Box::pin(complete_names(context, &session, self.service.as_mut_slice(), Access::Read)).await?;
+        }
         let client = if self.follow { session.for_waits().client } else { session.client };
         let request = WatchEventsRequest {
             cluster: if self.all_clusters { String::new() } else { session.cluster },

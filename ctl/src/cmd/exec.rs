@@ -22,10 +22,10 @@ const SIGNAL_EXIT_BASE: u8 = 128;
 /// Run a command in a container of a task
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Exits with the command's exit code. Piped input is always forwarded; terminal input needs -i.
+Exits with the command's exit code. Piped input is always forwarded. In a terminal, the command is interactive; after `--`, only with -it.
 
 Examples:
-  berth exec -it web -- sh
+  berth exec web sh
   berth exec 3f2a91c0b7e4 -c app -- cat /etc/hosts
   tar c . | berth exec 3f2a91c0b7e4 -- tar x -C /srv")]
 pub(crate) struct Exec {
@@ -42,7 +42,7 @@ pub(crate) struct Exec {
     #[arg(short, long)]
     tty: bool,
     /// The command and its arguments
-    #[arg(last = true, required = true, value_name = "COMMAND")]
+    #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
 
@@ -94,10 +94,20 @@ impl Exec {
             return Err(Failure::usage("-t needs a terminal, but standard input is not one"));
         }
         let session = context.connect()?;
-        let task = ContainerArgs::resolve_task(&session, &self.task).await?;
-        let streams =
-            Streams { tty: self.tty, has_input: self.interactive || !std::io::stdin().is_terminal() };
+        let task = ContainerArgs::resolve_task(context, &session, &self.task).await?;
+        let streams = self.streams();
         streams.connect(&session, task, &self.of, self.settings.command(self.command)).await
+    }
+
+    /// The short form takes the terminal, as `docker compose exec` does. Scripts rely on the form with `--` leaving it alone.
+    fn streams(&self) -> Streams {
+        let is_terminal = std::io::stdin().is_terminal();
+        let has_dashes = std::env::args_os().rev().nth(self.command.len()).is_some_and(|word| word == "--");
+        let takes_terminal = !has_dashes && is_terminal && std::io::stdout().is_terminal();
+        Streams {
+            tty: self.tty || takes_terminal,
+            has_input: self.interactive || takes_terminal || !is_terminal,
+        }
     }
 }
 

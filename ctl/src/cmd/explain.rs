@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args};
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
+use crate::host_names::HostNames;
 use crate::names::short;
 use crate::syntax;
 use crate::view;
@@ -85,8 +86,10 @@ async fn explain(context: &Context, session: &Session, subject: Subject) -> Resu
         let able = response.verdicts.iter().filter(|verdict| verdict.reasons.is_empty());
         able.map(|verdict| short(&verdict.container_instance_arn).to_owned()).collect()
     };
+    let instances = response.verdicts.iter().map(|verdict| verdict.container_instance_arn.as_str());
+    let hosts = HostNames::of(context, session, instances.collect()).await;
     context.output.result(&response, able, || {
-        let table = view::scheduler::verdicts(&response);
+        let table = view::scheduler::verdicts(&response, &hosts);
         let empty = "The cluster has no container instances.";
         format!("{}\n\n{}", view::scheduler::explanation(&response), context.output.table(&table, empty))
     })

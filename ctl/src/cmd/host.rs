@@ -61,15 +61,16 @@ impl Host {
             Self::SetAddress { address } => return local::set_address(context, address).await,
             Self::TakeOver => return local::take_over(context).await,
             Self::List { token_id } => {
-                let listed =
-                    client()?.call(ListHostsRequest { token_id: token_id.unwrap_or_default() }).await?;
+                let token_id = token_id.unwrap_or_default();
+                let listed = client()?.call(ListHostsRequest { token_id: token_id.clone() }).await?;
+                let shared = if token_id.is_empty() { listed.shared_key_sessions.as_slice() } else { &[] };
                 output.result(
                     &listed,
                     || listed.hosts.iter().map(|host| host.host_id.clone()).collect(),
                     || {
                         output.table(
-                            &view::host::hosts(&listed.hosts, context.now_unix_ms()),
-                            "No host has joined.",
+                            &view::host::hosts(&listed.hosts, shared, context.now_unix_ms()),
+                            "No host has joined with a token. `berth instance list` shows all hosts of the cluster.",
                         )
                     },
                 )?;

@@ -7,6 +7,7 @@ use regex::bytes::Regex;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::logs::{LinePrinter, Prefix};
+use crate::subject::{Access, Folder, complete_names};
 use crate::time::unix_ms;
 use crate::time_spec::{TimeSpec, parse_time_spec};
 
@@ -27,8 +28,8 @@ Examples:
   berth logs web --since 2h --until 1h --grep 'Error|Timeout'
   berth logs service/web --since 5m -c app -o json")]
 pub(crate) struct Logs {
-    /// Tasks (ID, ID prefix or ARN) and services (NAME or service/NAME)
-    #[arg(required = true, value_name = "TASK|SERVICE")]
+    /// Tasks (ID, ID prefix or ARN) and services (NAME or service/NAME) [default: the project of this folder]
+    #[arg(value_name = "TASK|SERVICE")]
     pub(crate) targets: Vec<String>,
     /// Stream new log lines
     #[arg(short, long)]
@@ -69,6 +70,18 @@ pub(crate) struct Filter {
 // === impl Logs ===
 
 impl Logs {
+    /// Runs `berth logs` itself, whose names may be those of the folder's project.
+    pub(crate) async fn run_in_folder(mut self, context: &Context) -> Result<Exit, Failure> {
+        let session = context.connect()?;
+        Box::pin(complete_names(context, &session, &mut self.targets, Access::Read)).await?;
+        if self.targets.is_empty() {
+            let project = Box::pin(Folder::require(&session, Access::Read)).await?;
+            let services = project.require_deployed()?.iter();
+            self.targets = services.map(|service| format!("service/{}", service.service_name())).collect();
+        }
+        Box::pin(self.run(context)).await
+    }
+
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let (since_ms, until_ms) = self.filter.span_ms(context.now_unix_ms());
         if since_ms > until_ms {

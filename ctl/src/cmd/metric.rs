@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use berth_proto::cloudwatch::v1::{
-    Dimension, GetMetricDataRequest, ListMetricsRequest, ListMetricsResponse, Metric as Series,
-    MetricDataQuery, MetricDataResult, MetricStat,
+    Dimension, GetMetricDataRequest, GetMetricDataResponse, ListMetricsRequest, ListMetricsResponse,
+    Metric as Series, MetricDataQuery, MetricDataResult, MetricStat,
 };
 use clap::{Args, Subcommand};
 use prost_types::Timestamp;
@@ -12,10 +12,13 @@ use prost_types::Timestamp;
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
+use crate::subject::{Access, complete_names};
 use crate::syntax::key_value;
 use crate::table::{Table, Visibility};
 use crate::time::{date_time, parse_duration};
 use crate::view::chart;
+
+mod service;
 
 /// The CloudWatch namespace of ECS's service and cluster metrics.
 const ECS: &str = "AWS/ECS";
@@ -32,6 +35,7 @@ const MARGIN: u16 = 12;
 Examples:
   berth metrics list
   berth metrics show CPUUtilization --service web --since 3h
+  berth metrics show RequestCount --service web
   berth metrics show DiskAvailable --host m1
   berth metrics show Orders --namespace shop -d Path=/cart --stat Sum")]
 pub(crate) enum Metric {
@@ -74,6 +78,15 @@ pub(crate) struct MetricSelector {
     dimension: Vec<(String, String)>,
 }
 
+/// The time that a chart covers, in Unix seconds.
+#[derive(Clone, Copy)]
+struct Range {
+    start: i64,
+    end: i64,
+    period: i64,
+    columns: usize,
+}
+
 // === impl Metric ===
 
 impl Metric {
@@ -81,8 +94,10 @@ impl Metric {
         let session = context.connect()?;
         match self {
             Self::List { namespace } => list(context, &session, namespace).await?,
-            Self::Show { name, of, stat, since } => {
-                show(context, &session, of.series(&session, name), stat, since).await?;
+            Self::Show { name, mut of, stat, since } => {
+                Box::pin(complete_names(context, &session, of.service.as_mut_slice(), Access::Read)).await?;
+                let range = Range::of(context, since);
+                Box::pin(show(context, &session, of, name, &stat, range)).await?;
             }
         }
         Ok(Exit::Success)
@@ -138,57 +153,105 @@ pub(crate) fn dimensions(metric: &Series) -> String {
 async fn show(
     context: &Context,
     session: &Session,
-    series: Series,
-    stat: String,
-    since: Duration,
+    selector: MetricSelector,
+    name: String,
+    stat: &str,
+    range: Range,
 ) -> Result<(), Failure> {
-    let columns =
-        i64::from(context.output.render_options().width.unwrap_or(COLUMNS).saturating_sub(MARGIN).max(10));
-    let minutes = i64::try_from(since.as_secs()).unwrap_or(i64::MAX).div_euclid(60).max(1);
-    // Use the shortest period, in whole minutes, at which every data point gets a column of the chart.
-    let period = 60 * (minutes.saturating_add(columns - 1) / columns).max(1);
-    let now = context.now_unix_ms().div_euclid(1_000);
-    let end = now - now.rem_euclid(period) + period;
-    let start = end.saturating_sub(minutes.saturating_mul(60)).div_euclid(period) * period;
-    let time = |seconds| Some(Timestamp { seconds, nanos: 0 });
-    let query = MetricDataQuery {
-        id: Some("m".to_owned()),
-        metric_stat: Some(MetricStat {
-            metric: Some(series.clone()),
-            period: i32::try_from(period).ok(),
-            stat: Some(stat.clone()),
-            unit: None,
-        }),
-        ..MetricDataQuery::default()
-    };
-    let request = GetMetricDataRequest {
-        metric_data_queries: vec![query],
-        start_time: time(start),
-        end_time: time(end),
-        scan_by: Some("TimestampAscending".to_owned()),
-        ..GetMetricDataRequest::default()
-    };
-    let found = session.client.call(request).await?;
-    let result = found.metric_data_results.first().cloned().unwrap_or_default();
+    let has_data =
+        |found: &GetMetricDataResponse| found.metric_data_results.iter().any(|one| !one.values.is_empty());
+    let service = selector.service.as_deref().map(api::service_name).filter(|_| selector.namespace == ECS);
+    let asked = selector.series(session, name.clone());
+    let mut all = vec![asked.clone()];
+    let mut found = range.read(session, &all, stat).await?;
+    let mut advice = "`berth metrics list` shows the available metrics.".to_owned();
+    if let Some(service) = service.filter(|_| !has_data(&found)) {
+        match Box::pin(service::Available::of(session, &service)).await {
+            Ok(Ok(available)) => {
+                let elsewhere = available.named(&name);
+                if !elsewhere.is_empty() {
+                    found = range.read(session, &elsewhere, stat).await?;
+                    all = elsewhere;
+                }
+                advice = Box::pin(available.explain(session, &name)).await;
+            }
+            Ok(Err(absent)) => advice = absent,
+            // A key may be allowed to read metrics, and nothing else.
+            Err(failure) if failure.exit == Exit::Rejected => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    let results = &found.metric_data_results;
     let people = || {
-        if result.values.is_empty() {
-            let name = series.metric_name();
+        if !has_data(&found) {
             context
                 .output
-                .note(&format!("No data points for {name} {} in that time range.", dimensions(&series)));
-            context.output.note("`berth metrics list` shows the available metrics.");
-            return String::new();
+                .note(&format!("No data points for {name} {} in that time range.", dimensions(&asked)));
+            context.output.note(&advice);
         }
-        let ends = [date_time(time(start).as_ref()), date_time(time(end - period).as_ref())];
+        let charted = all.iter().zip(results).filter(|(_, result)| !result.values.is_empty());
+        charted.map(|(series, result)| range.chart(series, result, stat)).collect()
+    };
+    let values = || results.iter().flat_map(|result| &result.values).map(f64::to_string).collect();
+    context.output.result(&found, values, people)
+}
+
+// === impl Range ===
+
+impl Range {
+    fn of(context: &Context, since: Duration) -> Self {
+        let columns = i64::from(
+            context.output.render_options().width.unwrap_or(COLUMNS).saturating_sub(MARGIN).max(10),
+        );
+        let minutes = i64::try_from(since.as_secs()).unwrap_or(i64::MAX).div_euclid(60).max(1);
+        // Use the shortest period, in whole minutes, at which every data point gets a column of the chart.
+        let period = 60 * (minutes.saturating_add(columns - 1) / columns).max(1);
+        let now = context.now_unix_ms().div_euclid(1_000);
+        let end = now - now.rem_euclid(period) + period;
+        let start = end.saturating_sub(minutes.saturating_mul(60)).div_euclid(period) * period;
+        Self { start, end, period, columns: usize::try_from(columns).unwrap_or_default() }
+    }
+
+    async fn read(
+        self,
+        session: &Session,
+        all: &[Series],
+        stat: &str,
+    ) -> Result<GetMetricDataResponse, Failure> {
+        let query = |(index, series): (usize, &Series)| MetricDataQuery {
+            id: Some(if index == 0 { "m".to_owned() } else { format!("m{index}") }),
+            metric_stat: Some(MetricStat {
+                metric: Some(series.clone()),
+                period: i32::try_from(self.period).ok(),
+                stat: Some(stat.to_owned()),
+                unit: None,
+            }),
+            ..MetricDataQuery::default()
+        };
+        let request = GetMetricDataRequest {
+            metric_data_queries: all.iter().enumerate().map(query).collect(),
+            start_time: Some(timestamp(self.start)),
+            end_time: Some(timestamp(self.end)),
+            scan_by: Some("TimestampAscending".to_owned()),
+            ..GetMetricDataRequest::default()
+        };
+        session.client.call(request).await
+    }
+
+    fn chart(self, series: &Series, result: &MetricDataResult, stat: &str) -> String {
+        let Self { start, end, period, columns } = self;
+        let ends = [start, end - period].map(|seconds| date_time(Some(&timestamp(seconds))));
         let title =
-            format!("{} {}: {stat} per {} min", series.metric_name(), dimensions(&series), period / 60);
-        let figures = values_by_period(&result, start, end, period);
-        let room = usize::try_from(columns).unwrap_or_default();
-        let lines = chart::columns(&figures, [&ends[0], &ends[1]], room);
+            format!("{} {}: {stat} per {} min", series.metric_name(), dimensions(series), period / 60);
+        let figures = values_by_period(result, start, end, period);
+        let lines = chart::columns(&figures, [&ends[0], &ends[1]], columns);
         let last = result.values.last().copied().map(chart::number).unwrap_or_default();
         format!("{title}, latest {last}\n{}\n", lines.join("\n"))
-    };
-    context.output.result(&found, || result.values.iter().map(f64::to_string).collect(), people)
+    }
+}
+
+fn timestamp(seconds: i64) -> Timestamp {
+    Timestamp { seconds, nanos: 0 }
 }
 
 /// Returns one value for each period from `start` to `end`, with `None` for periods without a data point.

@@ -78,7 +78,7 @@ impl FromStr for Ports {
 impl PortForward {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
-        let task = ContainerArgs::resolve_task(&session, &self.task).await?;
+        let task = ContainerArgs::resolve_task(context, &session, &self.task).await?;
         let mut listeners = Vec::new();
         for ports in &self.ports {
             let listener = TcpListener::bind((self.address, ports.local)).await;

@@ -11,10 +11,13 @@ use crate::failure::{Exit, Failure};
 #[command(after_help = "\
 Examples:
   berth ps                        running, pending and stopping tasks
-  berth ps --service web -o wide
+  berth ps web -o wide
   berth ps --all                  include stopped tasks
   berth ps -o json | jq '.tasks[].containers[].exitCode'")]
 pub(crate) struct Ps {
+    /// Only the tasks of this service, as with --service
+    #[arg(value_name = "SERVICE", conflicts_with = "service")]
+    name: Option<String>,
     #[command(flatten)]
     list: List,
 }
@@ -22,7 +25,8 @@ pub(crate) struct Ps {
 // === impl Ps ===
 
 impl Ps {
-    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+    pub(crate) async fn run(mut self, context: &Context) -> Result<Exit, Failure> {
+        self.list.service = self.name.or(self.list.service);
         self.list.show(context, &context.connect()?).await?;
         Ok(Exit::Success)
     }

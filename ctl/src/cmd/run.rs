@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use berth_proto::ecs::v1::{
     CapacityProviderStrategyItem, LaunchType, PlacementConstraint, PlacementStrategy, PortMapping,
-    RunTaskRequest, Service, Tag, Task, TaskDefinition,
+    RunTaskRequest, Service, Tag, TaskDefinition,
 };
 use clap::{ArgGroup, Args};
 
@@ -12,9 +12,9 @@ use super::task::{self, Network, Overrides, Queue};
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::logs::Prefix;
+use crate::subject::{Access, complete_names};
 use crate::syntax;
 use crate::time::parse_duration;
-use crate::view;
 
 pub(crate) mod follow;
 mod image;
@@ -94,7 +94,7 @@ const STARTED_BY: &str = "berth-run";
 impl Run {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
-        let (definition, like) = self.definition(&session).await?;
+        let (definition, like) = self.definition(context, &session).await?;
         let container = match self.overrides.container.clone() {
             Some(container) => container,
             None => task::main_container(&definition).map(|one| one.name().to_owned()).unwrap_or_default(),
@@ -116,7 +116,12 @@ impl Run {
             return Err(Failure::rejected("no task was started, and no reason was returned"));
         };
         if detach {
-            show(context, &response, task)?;
+            let table = task::table(context, &session, &response.tasks).await;
+            context.output.result(
+                &response,
+                || task::ids(&response.tasks),
+                || context.output.table(&table, ""),
+            )?;
             return Ok(Exit::Success);
         }
         let prefix = if task.containers.len() > 1 { Prefix::Container } else { Prefix::None };
@@ -124,9 +129,25 @@ impl Run {
     }
 
     /// Returns the task definition to run, and the service whose settings the task takes.
-    async fn definition(&self, session: &Session) -> Result<(TaskDefinition, Option<Service>), Failure> {
+    async fn definition(
+        &self,
+        context: &Context,
+        session: &Session,
+    ) -> Result<(TaskDefinition, Option<Service>), Failure> {
         match (&self.task_definition, &self.image) {
-            (Some(name), _) => Box::pin(service::resolve(session, name, &self.network)).await,
+            (Some(name), _) => {
+                let failure = match Box::pin(service::resolve(session, name, &self.network)).await {
+                    Err(failure) if failure.exit == Exit::Rejected => failure,
+                    found => return found,
+                };
+                let mut own = name.clone();
+                Box::pin(complete_names(context, session, std::slice::from_mut(&mut own), Access::Change))
+                    .await?;
+                if own == *name {
+                    return Err(failure);
+                }
+                Box::pin(service::resolve(session, &format!("service/{own}"), &self.network)).await
+            }
             (None, Some(image)) => {
                 let wanted = image::definition(image, self.cpu, self.memory, self.publish.clone());
                 Ok((image::ensure_registered(session, wanted).await?, None))
@@ -154,13 +175,4 @@ impl Run {
             ..RunTaskRequest::default()
         }
     }
-}
-
-fn show(
-    context: &Context,
-    response: &berth_proto::ecs::v1::RunTaskResponse,
-    task: &Task,
-) -> Result<(), Failure> {
-    let table = view::task::table(std::slice::from_ref(task), context.now_unix_ms());
-    context.output.result(response, || task::ids(&response.tasks), || context.output.table(&table, ""))
 }

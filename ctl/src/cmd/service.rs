@@ -16,8 +16,8 @@ use crate::wait::{WaitArgs, service as wait};
 
 mod autoscale;
 mod create;
-mod delete;
-mod deployments;
+pub(super) mod delete;
+pub(super) mod deployments;
 mod describe;
 mod events;
 mod expose;
@@ -78,12 +78,12 @@ pub(crate) enum Service {
 #[command(after_help = "Example:\n  berth service scale web 5 --wait")]
 pub(crate) struct Scale {
     /// The service
-    name: String,
+    pub(super) name: String,
     /// Desired number of tasks
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
-    desired_count: i32,
+    pub(super) desired_count: i32,
     #[command(flatten)]
-    wait: WaitArgs,
+    pub(super) wait: WaitArgs,
 }
 
 /// Wait until services are stable
@@ -167,6 +167,24 @@ async fn show_changed(
     show(context, &response, &response.services, "")
 }
 
+/// Replaces the tasks of a service with a rolling deployment.
+pub(super) async fn redeploy(
+    context: &Context,
+    session: &Session,
+    name: &str,
+    wait: &WaitArgs,
+) -> Result<(), Failure> {
+    let request = UpdateServiceRequest {
+        cluster: session.cluster(),
+        service: Some(name.to_owned()),
+        force_new_deployment: Some(true),
+        ..UpdateServiceRequest::default()
+    };
+    let response = session.client.call(request).await?;
+    context.output.note(&format!("Restarting {name}."));
+    show_changed(context, session, &response, response.service.as_ref(), wait).await
+}
+
 async fn list(context: &Context, session: &Session) -> Result<(), Failure> {
     let arns = api::service_arns(session).await?;
     let mut response = api::services(session, &arns).await?;
@@ -181,7 +199,7 @@ async fn list(context: &Context, session: &Session) -> Result<(), Failure> {
 // === impl Scale ===
 
 impl Scale {
-    async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
+    pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let request = UpdateServiceRequest {
             cluster: session.cluster(),
             service: Some(api::service_name(&self.name)),

@@ -9,7 +9,9 @@ use clap::{Args, Subcommand};
 use crate::context::{Context, Session};
 use crate::details::render_all;
 use crate::failure::{Exit, Failure};
+use crate::host_names::HostNames;
 use crate::names::short;
+use crate::subject::{Access, complete_names};
 use crate::view;
 use crate::{api, service_tasks};
 
@@ -55,7 +57,7 @@ pub(crate) enum Task {
 pub(crate) struct List {
     /// Filter by service
     #[arg(long, value_name = "NAME")]
-    service: Option<String>,
+    pub(super) service: Option<String>,
     /// Filter by task definition family
     #[arg(long, value_name = "NAME")]
     family: Option<String>,
@@ -112,6 +114,12 @@ impl Task {
 /// Returns the full IDs of tasks.
 pub(crate) fn ids(tasks: &[Message]) -> Vec<String> {
     tasks.iter().map(|task| short(task.task_arn()).to_owned()).collect()
+}
+
+/// Returns the table of tasks, with the names of their hosts.
+pub(crate) async fn table(context: &Context, session: &Session, tasks: &[Message]) -> crate::table::Table {
+    let hosts = HostNames::of(context, session, tasks.iter().map(view::task::instance_arn).collect()).await;
+    view::task::table(tasks, &hosts, context.now_unix_ms())
 }
 
 async fn describe(context: &Context, session: &Session, tasks: &[String]) -> Result<(), Failure> {
@@ -171,11 +179,12 @@ impl List {
     }
 
     /// Fetches and prints the tasks that match the filters.
-    pub(crate) async fn show(&self, context: &Context, session: &Session) -> Result<(), Failure> {
+    pub(crate) async fn show(mut self, context: &Context, session: &Session) -> Result<(), Failure> {
+        Box::pin(complete_names(context, session, self.service.as_mut_slice(), Access::Read)).await?;
         // Scripts take the listed tasks for those that they can use.
         let with_stopping = context.output.is_human_readable();
         let response = self.fetch(session, with_stopping).await?;
-        let table = view::task::table(&response.tasks, context.now_unix_ms());
+        let table = table(context, session, &response.tasks).await;
         let when_empty = format!("No tasks in cluster {}{}.", session.cluster, self.filtered());
         context.output.result(
             &response,
@@ -206,7 +215,7 @@ impl Stop {
                 StopTaskRequest { cluster: session.cluster(), task: Some(task), reason: self.reason.clone() };
             let response = session.client.call(request).await?;
             let tasks = response.task.as_slice();
-            let table = view::task::table(tasks, context.now_unix_ms());
+            let table = table(context, session, tasks).await;
             context.output.result(&response, || ids(tasks), || context.output.table(&table, ""))?;
         }
         Ok(())

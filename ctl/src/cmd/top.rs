@@ -8,6 +8,8 @@ use clap::Args;
 use crate::api;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::host_names::HostNames;
+use crate::subject::{Access, complete_names};
 use crate::terminal;
 use crate::view;
 
@@ -39,8 +41,9 @@ pub(crate) struct Top {
 // === impl Top ===
 
 impl Top {
-    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+    pub(crate) async fn run(mut self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
+        Box::pin(complete_names(context, &session, &mut self.services, Access::Read)).await?;
         let output = &context.output;
         let request = DescribeLoadRequest { cluster: session.cluster.clone() };
         let services: Vec<String> = self.services.iter().map(|name| api::service_name(name)).collect();
@@ -49,11 +52,16 @@ impl Top {
             load.tasks.retain(|task| services.is_empty() || services.contains(&task.service));
             Ok(load)
         };
+        let hosts_of = async |load: &DescribeLoadResponse| {
+            let instances = load.tasks.iter().map(|task| task.container_instance_id.as_str());
+            HostNames::of(context, &session, instances.collect()).await
+        };
         // An unknown terminal width means that the output is not a terminal, so print only once.
         if self.once || !output.is_human_readable() || output.render_options().width.is_none() {
             let load = load(&session.client).await?;
+            let hosts = hosts_of(&load).await;
             let names = || load.tasks.iter().map(|task| task.task_id.clone()).collect();
-            let people = || view::load::page(&session.cluster, &load, None, output.render_options());
+            let people = || view::load::page(&session.cluster, &load, &hosts, None, output.render_options());
             output.result(&load, names, people)?;
             return Ok(Exit::Success);
         }
@@ -62,8 +70,9 @@ impl Top {
         output.text(&format!("{home}{clear_below}"))?;
         loop {
             let load = load(&client).await?;
+            let hosts = hosts_of(&load).await;
             let lines = crossterm::terminal::size().ok().map(|(_, lines)| usize::from(lines));
-            let page = view::load::page(&session.cluster, &load, lines, output.render_options());
+            let page = view::load::page(&session.cluster, &load, &hosts, lines, output.render_options());
             let page = page.replace('\n', &format!("{clear_line}\n"));
             output.text(&format!("{home}{page}{clear_below}"))?;
             tokio::time::sleep(PERIOD).await;

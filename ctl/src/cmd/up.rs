@@ -41,8 +41,8 @@ Examples:
   berth up web --image shop/web:2
   berth up web --set DEBUG=1 --min 2 --max 10
   berth up web . --env-file .env --secret DATABASE_URL --release './manage.py migrate'
-  berth compose -p service/web rollback
-  berth service delete web --force")]
+  berth rollback web
+  berth down web")]
 pub(crate) struct Up {
     /// Service name: letters, digits, - and _
     name: String,

@@ -7,7 +7,8 @@ use indicatif::BinaryBytes;
 use crate::table::{Cell, Table, Visibility};
 use crate::time::{age, date_time};
 
-pub(crate) fn hosts(hosts: &[Host], now_unix_ms: i64) -> Table {
+/// An agent with the shared key, as those of `berth dev` have it, has not joined, and so has only a name.
+pub(crate) fn hosts(hosts: &[Host], shared: &[SharedKeySession], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("HOST", Visibility::Always),
         ("NAME", Visibility::Always),
@@ -31,6 +32,9 @@ pub(crate) fn hosts(hosts: &[Host], now_unix_ms: i64) -> Table {
             host.region.as_str().into(),
             one_line(&with_commit(&host.version, &host.commit)).into(),
         ]);
+    }
+    for session in shared.iter().filter(|session| session.component == "agent") {
+        table.row(["", session.host_name.as_str(), "SHARED_KEY", "", "yes", "", "", "", ""].map(Cell::from));
     }
     table
 }

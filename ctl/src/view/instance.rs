@@ -8,6 +8,7 @@ use berth_proto::host::v1::HostStatus;
 use super::host::{disk_space, one_line};
 use super::tags;
 use crate::details::Details;
+use crate::host_names::HostNames;
 use crate::names::{short, short_id};
 use crate::table::{Cell, Table, Visibility};
 use crate::time::{age, date_time};
@@ -24,7 +25,7 @@ pub(crate) fn table(instances: &[ContainerInstance], now_unix_ms: i64) -> Table 
         ("STATUS", Visibility::Always),
         ("CONNECTED", Visibility::Always),
         ("ZONE", Visibility::IfRoom(1)),
-        ("HOST", Visibility::IfRoom(5)),
+        ("HOST", Visibility::Always),
         ("TASKS", Visibility::IfRoom(2)),
         ("CPU FREE", Visibility::IfRoom(3)),
         ("MEMORY FREE", Visibility::IfRoom(3)),
@@ -103,15 +104,15 @@ fn is_capability(attribute: &Attribute) -> bool {
 }
 
 /// Returns a table of attributes. Capability attributes are included only if `with_capabilities` is set.
-pub(crate) fn attributes(attributes: &[Attribute], with_capabilities: bool) -> Table {
+pub(crate) fn attributes(attributes: &[Attribute], hosts: &HostNames, with_capabilities: bool) -> Table {
     let mut table = Table::new(&[
-        ("INSTANCE", Visibility::Always),
+        ("HOST", Visibility::Always),
         ("NAME", Visibility::Always),
         ("VALUE", Visibility::Always),
     ]);
     for attribute in attributes.iter().filter(|one| with_capabilities || !is_capability(one)) {
         table.row([
-            short_id(attribute.target_id()).into(),
+            hosts.get(attribute.target_id()).into(),
             attribute.name().into(),
             attribute.value().into(),
         ]);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use berth_proto::admin::v1::{DescribeLoadResponse, TaskLoad};
 use indicatif::BinaryBytes;
 
+use crate::host_names::HostNames;
 use crate::table::{Cell, RenderOptions, Table, Tone, Visibility};
 
 /// Thresholds for highlighting usage, in percent of the reservation. Usage is shown as busy from `BUSY` upwards, and as
@@ -36,6 +37,7 @@ struct Row {
 pub(crate) fn page(
     cluster: &str,
     load: &DescribeLoadResponse,
+    hosts: &HostNames,
     lines: Option<usize>,
     render_options: RenderOptions,
 ) -> String {
@@ -87,7 +89,7 @@ pub(crate) fn page(
     let mut table = Table::new(&[
         ("TASK", Visibility::Always),
         ("SERVICE", Visibility::Always),
-        ("INSTANCE", Visibility::IfRoom(3)),
+        ("HOST", Visibility::IfRoom(3)),
         ("CPU", Visibility::Always),
         ("RESERVED", Visibility::IfRoom(2)),
         ("CPU %", Visibility::Always),
@@ -102,7 +104,7 @@ pub(crate) fn page(
         table.row([
             id_prefix(&task.task_id).into(),
             task.service.as_str().into(),
-            id_prefix(&task.container_instance_id).into(),
+            hosts.get(&task.container_instance_id).into(),
             cpu,
             cpu_reserved,
             cpu_percent,
@@ -240,7 +242,7 @@ mod tests {
     #[test]
     fn the_busiest_comes_first_and_unreported_usage_is_a_dash() {
         let load = load(vec![task(1, "idle", Some(2.0)), task(2, "web", Some(128.0)), task(3, "web", None)]);
-        let text = page("default", &load, None, RenderOptions::default());
+        let text = page("default", &load, &HostNames::default(), None, RenderOptions::default());
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "Cluster default: 3 tasks on 2 instances");
         assert!(lines[1].starts_with("CPU 130 used, 768 reserved of 4096; memory 130.00 MiB"), "{text}");
@@ -254,7 +256,7 @@ mod tests {
     fn a_page_is_no_longer_than_the_terminal() {
         let load = load((0..100).map(|id| task(id, &format!("s{}", id % 30), Some(1.0))).collect());
         for lines in [24, 50] {
-            let text = page("default", &load, Some(lines), RenderOptions::default());
+            let text = page("default", &load, &HostNames::default(), Some(lines), RenderOptions::default());
             assert!(text.lines().count() < lines + 2, "{lines}: {text}");
             assert!(text.contains("more services") && text.contains("more tasks"), "{text}");
         }

@@ -2,6 +2,7 @@
 
 use berth_proto::scheduler::v1::{Drain, DrainPhase, ExplainResponse, RebalanceResponse, RefusalGroup};
 
+use crate::host_names::HostNames;
 use crate::names::short_id;
 use crate::table::{Cell, Table, Tone, Visibility};
 use crate::terminal;
@@ -28,9 +29,9 @@ pub(crate) fn explanation(response: &ExplainResponse) -> String {
 }
 
 /// Returns a table with one row per container instance, showing whether the task fits there and why not.
-pub(crate) fn verdicts(response: &ExplainResponse) -> Table {
+pub(crate) fn verdicts(response: &ExplainResponse, hosts: &HostNames) -> Table {
     let mut table = Table::new(&[
-        ("INSTANCE", Visibility::Always),
+        ("HOST", Visibility::Always),
         ("ZONE", Visibility::IfRoom(1)),
         ("RESULT", Visibility::Always),
         ("REASON", Visibility::Wrapped(0)),
@@ -44,7 +45,7 @@ pub(crate) fn verdicts(response: &ExplainResponse) -> Table {
         };
         let why: Vec<&str> = verdict.reasons.iter().map(|reason| reason.detail.as_str()).collect();
         table.row([
-            short_id(&verdict.container_instance_arn).into(),
+            hosts.get(&verdict.container_instance_arn).into(),
             verdict.availability_zone.as_str().into(),
             answer,
             why.join("; ").into(),
@@ -54,9 +55,9 @@ pub(crate) fn verdicts(response: &ExplainResponse) -> Table {
 }
 
 /// Returns a table with one row per task that blocks a drain, and one row for each drain that no task blocks.
-pub(crate) fn drains(drains: &[Drain]) -> Table {
+pub(crate) fn drains(drains: &[Drain], hosts: &HostNames) -> Table {
     let mut table = Table::new(&[
-        ("INSTANCE", Visibility::Always),
+        ("HOST", Visibility::Always),
         ("PHASE", Visibility::Always),
         ("DEADLINE", Visibility::IfRoom(2)),
         ("REMAINING", Visibility::IfRoom(1)),
@@ -68,7 +69,7 @@ pub(crate) fn drains(drains: &[Drain]) -> Table {
         let left = format!("{}/{}", drain.blockers.len(), drain.tasks_at_start);
         let row = |task: &str, service: &str, reason: &str| {
             [
-                short_id(&drain.container_instance_arn).into(),
+                hosts.get(&drain.container_instance_arn).into(),
                 phase(drain.phase()),
                 date_time(drain.deadline.as_ref()).into(),
                 left.as_str().into(),
@@ -88,7 +89,7 @@ pub(crate) fn drains(drains: &[Drain]) -> Table {
 }
 
 /// Returns a table with one row per task that rebalancing moves.
-pub(crate) fn moves(response: &RebalanceResponse) -> Table {
+pub(crate) fn moves(response: &RebalanceResponse, hosts: &HostNames) -> Table {
     let mut table = Table::new(&[
         ("SERVICE", Visibility::Always),
         ("TASK", Visibility::Always),
@@ -97,8 +98,8 @@ pub(crate) fn moves(response: &RebalanceResponse) -> Table {
         ("REASON", Visibility::Wrapped(0)),
     ]);
     let place = |arn: &str, zone: &str| match zone {
-        "" => short_id(arn).to_owned(),
-        zone => format!("{} ({zone})", short_id(arn)),
+        "" => hosts.get(arn).to_owned(),
+        zone => format!("{} ({zone})", hosts.get(arn)),
     };
     for one in &response.moves {
         table.row([

@@ -22,7 +22,7 @@ pub(crate) fn table(deployments: &[ServiceDeployment], now_unix_ms: i64) -> Tabl
         ("FAILED", Visibility::IfRoom(5)),
         ("AGE", Visibility::IfRoom(1)),
         ("DURATION", Visibility::IfRoom(3)),
-        ("REASON", Visibility::Wrapped(6)),
+        ("REASON", Visibility::Wrapped(0)),
     ]);
     for deployment in deployments {
         let failures = deployment.deployment_circuit_breaker.as_ref().map(|breaker| breaker.failure_count());

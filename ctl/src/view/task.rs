@@ -5,22 +5,24 @@ use berth_proto::ecs::v1::{Connectivity, Container, HealthStatus, NetworkBinding
 
 use super::tags;
 use crate::details::Details;
+use crate::host_names::HostNames;
 use crate::names::{service_of_group, short, short_id};
 use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, date_time};
 
 /// Returns a table with one row per task.
-pub(crate) fn table(tasks: &[Task], now_unix_ms: i64) -> Table {
+pub(crate) fn table(tasks: &[Task], hosts: &HostNames, now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("TASK", Visibility::Always),
         ("SERVICE", Visibility::Always),
         ("TASK DEFINITION", Visibility::IfRoom(4)),
         ("STATUS", Visibility::Always),
         ("HEALTH", Visibility::IfRoom(6)),
-        ("INSTANCE", Visibility::IfRoom(3)),
+        ("HOST", Visibility::IfRoom(3)),
         ("ZONE", Visibility::IfRoom(2)),
         ("PORTS", Visibility::IfRoom(5)),
         ("AGE", Visibility::IfRoom(1)),
+        ("INSTANCE", Visibility::Wide),
         ("STARTED BY", Visibility::Wide),
         ("REASON", Visibility::Wide),
         ("ARN", Visibility::Wide),
@@ -32,10 +34,11 @@ pub(crate) fn table(tasks: &[Task], now_unix_ms: i64) -> Table {
             short(task.task_definition_arn()).into(),
             status(task),
             health(health_of(task)),
-            short_id(instance_arn(task)).into(),
+            hosts.get(instance_arn(task)).into(),
             task.availability_zone().into(),
             ports(task).into(),
             age(task.created_at.as_ref(), now_unix_ms).into(),
+            short_id(instance_arn(task)).into(),
             task.started_by().into(),
             task.stopped_reason().into(),
             task.task_arn().into(),
@@ -231,18 +234,21 @@ mod tests {
     #[test]
     fn a_task_is_rendered_as_one_row() {
         let expected = "\
-TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PORTS                   AGE
+TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   HOST          ZONE  PORTS                   AGE
 0123456789ab  web      web:7            RUNNING  HEALTHY  fedcba987654  a     8080->80, 5353->53/udp  3m
 ";
-        assert_eq!(table(&[task()], 1_180_000).render(RenderOptions::default()), expected);
+        assert_eq!(
+            table(&[task()], &HostNames::default(), 1_180_000).render(RenderOptions::default()),
+            expected
+        );
     }
 
     #[test]
     fn a_narrow_terminal_keeps_the_most_important_columns() {
         let surface = RenderOptions { width: Some(80), ..RenderOptions::default() };
-        let text = table(&[task()], 1_180_000).render(surface);
+        let text = table(&[task()], &HostNames::default(), 1_180_000).render(surface);
         let header = text.lines().next().expect("the table has a header");
-        assert_eq!(header, "TASK          SERVICE  TASK DEFINITION  STATUS   INSTANCE      ZONE  AGE");
+        assert_eq!(header, "TASK          SERVICE  TASK DEFINITION  STATUS   HOST          ZONE  AGE");
     }
 
     #[test]
@@ -250,7 +256,11 @@ TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PO
         let mut task = task();
         task.last_status = Some("STOPPED".to_owned());
         task.containers[0].exit_code = Some(137);
-        assert!(table(&[task], 0).render(RenderOptions::default()).contains("STOPPED (137)"));
+        assert!(
+            table(&[task], &HostNames::default(), 0)
+                .render(RenderOptions::default())
+                .contains("STOPPED (137)")
+        );
     }
 
     #[test]
@@ -258,7 +268,9 @@ TASK          SERVICE  TASK DEFINITION  STATUS   HEALTH   INSTANCE      ZONE  PO
         let connectivity_at = Some(prost_types::Timestamp { seconds: 0, nanos: 0 });
         let lost = Task { connectivity: Some(Connectivity::Disconnected.into()), connectivity_at, ..task() };
         assert!(
-            table(std::slice::from_ref(&lost), 0).render(RenderOptions::default()).contains("RUNNING (lost)")
+            table(std::slice::from_ref(&lost), &HostNames::default(), 0)
+                .render(RenderOptions::default())
+                .contains("RUNNING (lost)")
         );
         let text = details(&lost, 0).render(RenderOptions::default());
         assert!(text.contains("with its host, at 1970-01-01"), "{text}");

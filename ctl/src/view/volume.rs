@@ -12,8 +12,8 @@ pub(crate) fn table(volumes: &[Volume], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("VOLUME", Visibility::Always),
         ("STATUS", Visibility::Always),
-        ("INSTANCE", Visibility::Always),
-        ("HOST", Visibility::IfRoom(2)),
+        ("INSTANCE", Visibility::IfRoom(2)),
+        ("HOST", Visibility::Always),
         ("SERVICES", Visibility::IfRoom(1)),
         ("AGE", Visibility::IfRoom(3)),
         ("BACKUP", Visibility::Always),

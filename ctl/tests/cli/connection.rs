@@ -125,7 +125,7 @@ async fn a_rejected_request_exits_with_1_and_prints_the_exception_and_a_hint() {
     assert_eq!(ran.code, 1);
     assert!(
         ran.stderr
-            .starts_with("error: Cluster not found. (ClusterNotFoundException)\nhint: `berth cluster list`")
+            .starts_with("Using profile default, cluster default.\nerror: Cluster not found. (ClusterNotFoundException)\nhint: `berth cluster list`")
     );
     assert_eq!(ran.stdout, "");
 }

@@ -79,7 +79,7 @@ async fn a_task_that_cannot_start_exits_with_5() {
     script.tasks.remove(2);
     let ran = Fixture::new(script).await.berth("run --image alpine").await;
     assert_eq!(ran.code, 5, "{}", ran.stderr);
-    assert!(ran.stderr.contains("error: task 0123456789ab did not run: Essential container in task exited"));
+    assert!(ran.stderr.contains("error: task 0123456789ab did not run: Its container exited"));
 }
 
 #[tokio::test]

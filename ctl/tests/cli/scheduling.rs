@@ -219,6 +219,6 @@ async fn an_older_controller_cannot_say_what_if_but_still_drains() {
         assert!(ran.code == 1 && ran.stderr.contains("too old"), "{}", ran.stderr);
     }
     let ran = stage.berth(&format!("instance drain {ID} -o json")).await;
-    assert_eq!((ran.code, ran.stderr.as_str()), (0, ""));
+    assert_eq!((ran.code, ran.stderr.as_str()), (0, "Using profile default, cluster default.\n"));
     assert_eq!(*calls.lock().await, ["DrainInstances None false"]);
 }

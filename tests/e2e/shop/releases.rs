@@ -62,10 +62,7 @@ async fn lose_cli_and_leader(fleet: &mut Fleet) -> Result<()> {
     output(std::process::Command::new("kill").args(["-INT", &cli.id().context("it runs")?.to_string()]))?;
     errors.read_to_string(&mut said).await?;
     fleet.kill(Member::Controller(leader));
-    ensure!(
-        cli.wait().await?.code() == Some(130) && said.contains("`berth compose -p shop cancel`"),
-        "{said}"
-    );
+    ensure!(cli.wait().await?.code() == Some(130) && said.contains("`berth cancel shop`"), "{said}");
     until("the release has succeeded", LATER, async || {
         let release = newest(fleet).await?;
         ensure!(release["number"] == 2 && release["status"] == "SUCCEEDED", "{release}");

@@ -14,19 +14,19 @@ use crate::input;
 use crate::time::parse_duration;
 
 mod command;
-mod down;
+pub(crate) mod down;
 mod history;
 mod inspect;
-mod lifecycle;
+pub(crate) mod lifecycle;
 mod logs;
 mod members;
 mod ps;
-mod releases;
+pub(crate) mod releases;
 mod up;
 mod wait;
 
 const COUNTERPARTS: &str = "for top, use `exec SERVICE ps`; for stats, `berth top`; for events, `berth events`; for images, \
-    `config --images`; for push, `build`; for scale, `up --scale`";
+    `config --images`; for push, `build`; for scale, `berth scale` or `up --scale`";
 
 /// Run Docker Compose's commands on a project
 #[derive(Debug, Args)]
@@ -47,8 +47,8 @@ pub(crate) struct Compose {
     verb: Verb,
 }
 
-#[derive(Debug, Args)]
-struct Files {
+#[derive(Debug, Default, Args)]
+pub(crate) struct Files {
     /// A Compose file, or - for standard input; later files override earlier ones [default: compose.yaml]
     #[arg(short, long, value_name = "FILE")]
     file: Vec<String>,
@@ -67,6 +67,9 @@ struct Files {
     /// Whether the command changes nothing, and so may look at the project of another repository.
     #[arg(skip)]
     is_read_only: bool,
+    /// Whether to ignore the files of the current folder, which may be those of another project.
+    #[arg(skip)]
+    is_name_only: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -133,10 +136,10 @@ enum Verb {
 }
 
 #[derive(Clone, Copy, Debug, Args)]
-struct WaitLimit {
+pub(crate) struct WaitLimit {
     /// Maximum time to wait for services; exits with 4 on timeout
     #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
-    wait_timeout: Duration,
+    pub(crate) wait_timeout: Duration,
 }
 
 // === impl Compose ===
@@ -200,6 +203,11 @@ impl Compose {
 // === impl Files ===
 
 impl Files {
+    /// Selects a deployed project by its name.
+    pub(crate) fn of(project: String) -> Self {
+        Self { project_name: Some(project), is_name_only: true, ..Self::default() }
+    }
+
     fn apply(&self, services: &[String]) -> Apply {
         Apply {
             file: self.file.clone(),

@@ -14,6 +14,7 @@ use crate::api;
 use crate::cmd::{volume, what_if};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
+use crate::host_names::HostNames;
 use crate::names::{short, short_id};
 use crate::progress::Progress;
 use crate::time::parse_duration;
@@ -59,7 +60,7 @@ pub(crate) struct Drain {
 /// Runs `berth instance drains`, which lists the progress of all drains.
 pub(super) async fn list(context: &Context, session: &Session) -> Result<(), Failure> {
     let response = drains(session, Vec::new()).await?;
-    show(context, &response, &response.drains)
+    show(context, session, &response, &response.drains).await
 }
 
 // === impl Drain ===
@@ -108,7 +109,7 @@ impl Drain {
         if self.wait {
             return self.until_empty(context, &session.for_waits(), &ids).await;
         }
-        show(context, &response, &response.drains)
+        show(context, session, &response, &response.drains).await
     }
 
     /// Says how a drain differs from the loss that the forecast describes.
@@ -164,13 +165,16 @@ fn check_all_found(missing: &[Missing]) -> Result<(), Failure> {
     )
 }
 
-fn show(
+async fn show(
     context: &Context,
+    session: &Session,
     response: &impl crate::json::HasDescriptor,
     drains: &[Progressing],
 ) -> Result<(), Failure> {
     let ids = || drains.iter().map(|drain| short(&drain.container_instance_arn).to_owned()).collect();
-    let table = view::scheduler::drains(drains);
+    let instances = drains.iter().map(|drain| drain.container_instance_arn.as_str());
+    let hosts = HostNames::of(context, session, instances.collect()).await;
+    let table = view::scheduler::drains(drains, &hosts);
     context.output.result(response, ids, || context.output.table(&table, "No instance is DRAINING."))
 }
 

@@ -20,6 +20,8 @@ use crate::traffic_shift;
 use crate::view::service_deployment as view;
 use crate::wait::{POLL, WaitArgs, service as wait};
 
+const DEFAULT_SHOWN: usize = 20;
+
 /// Show the deployments of a service, newest first
 #[derive(Debug, Args)]
 #[command(
@@ -29,7 +31,7 @@ pub(crate) struct Deployments {
     /// The service
     name: String,
     /// Number of most recent deployments to show
-    #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20)]
+    #[arg(short = 'n', long, value_name = "COUNT", default_value_t = DEFAULT_SHOWN)]
     newest: usize,
     /// Show the details of each deployment
     #[arg(long)]
@@ -47,11 +49,11 @@ Examples:
   berth service rollback web 4980306466373577095")]
 pub(crate) struct Rollback {
     /// The service
-    name: String,
+    pub(crate) name: String,
     /// The revision: ARN or number, as `berth service revisions` shows it
-    revision: Option<String>,
+    pub(crate) revision: Option<String>,
     #[command(flatten)]
-    wait: WaitArgs,
+    pub(crate) wait: WaitArgs,
 }
 
 /// Approve a paused deployment, or roll it back
@@ -68,7 +70,11 @@ pub(crate) struct Continue {
 // === impl Deployments ===
 
 impl Deployments {
-    pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
+    pub(crate) fn of(name: &str) -> Self {
+        Self { name: name.to_owned(), newest: DEFAULT_SHOWN, details: false }
+    }
+
+    pub(crate) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let service_deployments = api::service_deployments(session, &self.name, self.newest).await?;
         let response = DescribeServiceDeploymentsResponse { service_deployments, failures: Vec::new() };
         let all = &response.service_deployments;
@@ -95,7 +101,7 @@ impl Deployments {
 // === impl Rollback ===
 
 impl Rollback {
-    pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
+    pub(crate) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let name = api::service_name(&self.name);
         let newest = api::service_deployments(session, &name, 1).await?.into_iter().next();
         let under_way = newest.filter(|_| self.revision.is_none()).filter(|newest| {

@@ -6,6 +6,7 @@ use clap::Args;
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
+use crate::host_names::HostNames;
 use crate::names::short;
 use crate::view;
 
@@ -37,7 +38,12 @@ impl Rebalance {
         };
         let response = session.client.call(request).await?;
         let tasks = || response.moves.iter().map(|one| short(&one.task_arn).to_owned()).collect();
-        let table = view::scheduler::moves(&response);
+        let ends = response
+            .moves
+            .iter()
+            .flat_map(|one| [&one.from_container_instance_arn, &one.to_container_instance_arn]);
+        let hosts = HostNames::of(context, session, ends.map(String::as_str).collect()).await;
+        let table = view::scheduler::moves(&response, &hosts);
         context.output.result(&response, tasks, || context.output.table(&table, "No task would move."))?;
         for why in &response.held_back {
             context.output.note(why);

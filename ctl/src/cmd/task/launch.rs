@@ -18,7 +18,6 @@ use crate::failure::Failure;
 use crate::names::short;
 use crate::syntax;
 use crate::time::parse_duration;
-use crate::view;
 
 /// The maximum number of tasks in one `RunTask` call.
 const RUN_BATCH_SIZE: u32 = 10;
@@ -210,7 +209,7 @@ impl Run {
             all.tasks.extend(page.tasks);
             all.failures.extend(page.failures);
         }
-        let table = view::task::table(&all.tasks, context.now_unix_ms());
+        let table = super::table(context, session, &all.tasks).await;
         context.output.result(&all, || super::ids(&all.tasks), || context.output.table(&table, ""))?;
         check_placed(&all.failures)
     }
@@ -233,7 +232,7 @@ impl Start {
             ..StartTaskRequest::default()
         };
         let response = session.client.call(request).await?;
-        let table = view::task::table(&response.tasks, context.now_unix_ms());
+        let table = super::table(context, session, &response.tasks).await;
         context.output.result(
             &response,
             || super::ids(&response.tasks),

@@ -21,21 +21,21 @@ use crate::names::short;
 use crate::{api, service_tasks};
 
 #[derive(Debug, Args)]
-pub(super) struct Down {
+pub(crate) struct Down {
     /// Also delete named and anonymous volumes with their data; external volumes and bind mounts stay
     #[arg(short, long)]
-    volumes: bool,
+    pub(crate) volumes: bool,
     /// Also delete services that are no longer in the file, or whose profile is not active
     #[arg(long)]
-    remove_orphans: bool,
+    pub(crate) remove_orphans: bool,
     #[command(flatten)]
-    stop: Stop,
+    pub(crate) stop: Stop,
 }
 
 // === impl Down ===
 
 impl Down {
-    pub(super) async fn run(mut self, context: &Context, files: &Files) -> Result<(), Failure> {
+    pub(crate) async fn run(mut self, context: &Context, files: &Files) -> Result<(), Failure> {
         let mut members = Members::find(context, files, &self.stop.services).await?.at_rest(context).await?;
         // As in Compose, a name without a file means everything that the project has.
         self.remove_orphans |=

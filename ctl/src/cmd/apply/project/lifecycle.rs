@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::{image, service_tasks};
 
 #[derive(Debug, Args)]
-pub(super) struct Stop {
+pub(crate) struct Stop {
     /// The services [default: all]
     #[arg(value_name = "SERVICE")]
     pub(super) services: Vec<String>,
@@ -27,7 +27,7 @@ pub(super) struct Stop {
     timeout: Option<u32>,
     /// Stop tasks that have data in a volume of their image that is not persistent
     #[arg(long)]
-    pub(super) discard_image_volumes: bool,
+    pub(crate) discard_image_volumes: bool,
     #[command(flatten)]
     limit: WaitLimit,
 }
@@ -47,7 +47,7 @@ pub(super) struct Start {
 // === impl Stop ===
 
 impl Stop {
-    pub(super) fn of(services: Vec<String>, limit: WaitLimit) -> Self {
+    pub(crate) fn of(services: Vec<String>, limit: WaitLimit) -> Self {
         Self { services, timeout: None, discard_image_volumes: false, limit }
     }
 
@@ -70,7 +70,7 @@ impl Stop {
     }
 
     /// Stops the tasks and lets the scheduler replace them. A new deployment would also pick up a moved tag.
-    pub(super) async fn restart(self, context: &Context, files: &Files) -> Result<(), Failure> {
+    pub(crate) async fn restart(self, context: &Context, files: &Files) -> Result<(), Failure> {
         let members = Members::find(context, files, &self.services).await?;
         members.require_deployed()?;
         let (session, deadline) = (&members.session, self.begin(context, &members).await?);

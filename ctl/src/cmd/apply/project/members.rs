@@ -13,6 +13,7 @@ use super::super::one_off;
 use super::Files;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
+use crate::json::nearest::suggestion;
 use crate::names::{short, short_id};
 use crate::wait::POLL;
 use crate::{api, service_tasks};
@@ -35,11 +36,11 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) async fn find(context: &Context, files: &Files, keys: &[String]) -> Result<Self, Failure> {
-        let project = match (files.load(keys), files.apply(keys).options(None, None).name) {
-            (Err(_), Some(name)) if files.file.is_empty() => {
-                Project { given_name: name.clone(), name, ..Project::default() }
-            }
-            (loaded, _) => loaded?,
+        let named = |name: String| Project { given_name: name.clone(), name, ..Project::default() };
+        let project = match files.apply(keys).options(None, None).name {
+            Some(name) if files.is_name_only => named(name),
+            Some(name) if files.file.is_empty() => files.load(keys).unwrap_or_else(|_| named(name)),
+            _ => files.load(keys)?,
         };
         let members = Self::of(context, project, keys).await?;
         files.check_repository(&members.session, &members.project, &members.prefix).await?;
@@ -69,7 +70,8 @@ impl Members {
         for (key, name) in keys.iter().zip(&named) {
             if project.model["services"].get(key).is_none() && own.iter().all(|it| it.service_name() != name)
             {
-                return Err(Failure::usage(format!("no such service: {key}")));
+                let meant = suggestion(key, entries(&project.model["services"]).map(|(known, _)| known));
+                return Err(Failure::usage(format!("no such service: {key}{meant}")));
             }
         }
         own.retain(|one| named.is_empty() || named.iter().any(|name| name == one.service_name()));

@@ -10,39 +10,45 @@ use crate::context::{Context, Session};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
-pub(super) struct History {
+pub(crate) struct History {
     /// Show this release in full
     #[arg(value_parser = value_parser!(i32).range(1..))]
-    release: Option<i32>,
+    pub(crate) release: Option<i32>,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Rollback {
+pub(crate) struct Rollback {
     /// The release to return to [default: the last good one before the newest]
     #[arg(value_parser = value_parser!(i32).range(1..))]
-    release: Option<i32>,
-    /// Exit when the tasks have started, instead of when the services are stable
-    #[arg(short, long)]
-    detach: bool,
-    /// Show what would change, and change nothing
-    #[arg(long)]
-    dry_run: bool,
-    /// Let services start on new storage in place of this volume
-    #[arg(long, value_name = "NAME")]
-    replace_volume: Vec<String>,
+    pub(crate) release: Option<i32>,
     #[command(flatten)]
-    limit: WaitLimit,
+    pub(crate) options: RollbackOptions,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Cancel {
+pub(crate) struct RollbackOptions {
+    /// Exit when the tasks have started, instead of when the services are stable
+    #[arg(short, long)]
+    pub(crate) detach: bool,
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Let services start on new storage in place of this volume
+    #[arg(long, value_name = "NAME")]
+    pub(crate) replace_volume: Vec<String>,
+    #[command(flatten)]
+    pub(crate) limit: WaitLimit,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Cancel {
     /// The release to end [default: all that are in progress]
     #[arg(value_parser = value_parser!(i32).range(1..))]
-    release: Option<i32>,
+    pub(crate) release: Option<i32>,
 }
 
 impl History {
-    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
+    pub(crate) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
         let (session, project) = connect(context, files).await?;
         let output = &context.output;
         let cluster = session.cluster.clone();
@@ -61,27 +67,34 @@ impl History {
         let none = format!("Project {project} has no releases. Its next deployment is the first.");
         let found = submit::send(&session, pb::ListReleasesRequest { cluster, project }).await?;
         let table = history::table(&found.releases);
-        output.result(&found, || numbers(&found.releases), || output.table(&table, &none))
+        output.result(&found, || numbers(&found.releases), || output.table(&table, &none))?;
+        let newest = found.releases.iter().max_by_key(|release| release.number);
+        if let Some(failed) = newest.filter(|newest| newest.status == "FAILED" && output.is_human_readable())
+        {
+            output.note(&format!("Release {} has failed: {}", failed.number, failed.reason));
+        }
+        Ok(())
     }
 }
 
 impl Rollback {
-    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
+    pub(crate) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
         let (session, project) = connect(context, files).await?;
-        let timeout = self.limit.wait_timeout;
+        let options = self.options;
+        let timeout = options.limit.wait_timeout;
         let request = pb::RollBackProjectRequest {
             cluster: session.cluster.clone(),
             project,
             release: self.release.unwrap_or(0),
-            dry_run: self.dry_run,
+            dry_run: options.dry_run,
             timeout_seconds: submit::options(None, timeout, false).timeout_seconds,
-            replace_volumes: self.replace_volume,
+            replace_volumes: options.replace_volume,
             client_token: None,
         };
         let started = submit::send(&session, request).await?;
         let steps = submit::steps(&started);
         let preview = Preview { steps: &steps, notes: &started.notes, unsent: &[] };
-        show_release(context, preview, &started, Detail::of(self.dry_run))?;
+        show_release(context, preview, &started, Detail::of(options.dry_run))?;
         for warning in started.warnings.iter().chain([&started.quota_excess]).filter(|it| !it.is_empty()) {
             context.reporter.warn(warning);
         }
@@ -91,13 +104,13 @@ impl Rollback {
                 .output
                 .note(&format!("Release {} restores release {}.", release.number, release.rollback_to));
         }
-        let until = if self.detach { submit::Until::Started } else { submit::Until::Stable };
+        let until = if options.detach { submit::Until::Started } else { submit::Until::Stable };
         submit::follow(context, &session, release, until, timeout).await.map(drop)
     }
 }
 
 impl Cancel {
-    pub(super) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
+    pub(crate) async fn run(self, context: &Context, files: &Files) -> Result<(), Failure> {
         let (session, project) = connect(context, files).await?;
         let request = pb::CancelReleaseRequest {
             cluster: session.cluster.clone(),
