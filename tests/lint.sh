@@ -63,7 +63,7 @@ else
 fi
 
 if actionlint=$(deploy/conda-program.sh actionlint=1.7.12 actionlint); then
-    check '^\.github/workflows/.*\.yml$' "$actionlint" -shellcheck "${shellcheck:-}"
+    check '^(\.github/workflows|deploy/examples/github-actions)/.*\.yml$' "$actionlint" -shellcheck "${shellcheck:-}"
 else
     unavailable "actionlint needs its pinned version on PATH, or micromamba"
 fi

@@ -13,7 +13,7 @@ use tokio::process::Command;
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/compose_commands");
 const LIMIT: Duration = Duration::from_secs(600);
 
-async fn run_script(fleet: &Fleet, name: &str, arguments: &[&str]) {
+pub(super) async fn run_script(fleet: &Fleet, name: &str, arguments: &[&str]) {
     let berth = fleet.berth_command(&[]).expect("berth is built");
     let variables = berth.as_std().get_envs().filter_map(|(name, value)| Some((name, value?)));
     let mut script = Command::new("bash");

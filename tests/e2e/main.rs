@@ -25,6 +25,7 @@ mod configuration;
 mod console;
 mod controllers;
 mod copilot;
+mod daily;
 mod damage;
 mod debian;
 mod definitions;
