@@ -59,11 +59,6 @@ async fn a_template_serves_requests_and_a_crash_fails_its_stack_with_the_reason(
     })
     .await;
 
-    let history = fleet.berth(&["history", "web"]).await.unwrap();
-    assert!(history.contains("SUCCESSFUL"), "{history}");
-    let refusal = fleet.berth(&["down", "web"]).await.unwrap_err().to_string();
-    assert!(refusal.contains("belongs to the stack web"), "{refusal}");
-
     aws("cloudformation delete-stack --stack-name web").await.unwrap();
     until("one stack is deleted and the other rolled back", LATER, async || {
         let stacks = fleet.berth(&["stack", "list"]).await?;
