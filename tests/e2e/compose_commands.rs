@@ -79,7 +79,10 @@ async fn cpu_limits_host_names_and_secret_variables_are_obeyed() {
     if !require_hosts() || !require_shell_image() {
         return;
     }
-    let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().limit(LIMIT).start().await;
+    let builder =
+        Fleet::builder().controllers(1).agents(1).spare_agents(1).spare_agent_flag("--host-name second");
+    let mut fleet = builder.on_hosts().limit(LIMIT).start().await;
+    fleet.start(Member::Agent(1)).await;
     run_script(&fleet, "ordinary.sh", &[]).await;
     fleet.finish().await;
 }

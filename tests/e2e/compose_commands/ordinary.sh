@@ -1,26 +1,25 @@
 #!/usr/bin/env bash
-# CPU limits, host names and secret variables of an ordinary project on two hosts.
+# CPU limits, host names and secret variables of an ordinary project on two hosts, of which one is named "second".
 # shellcheck disable=SC2016 # The containers expand their commands.
 # shellcheck source=/dev/null
 . "$(dirname "$0")/common.sh"
 until berth iam enforce --strict >&2; do sleep 1; done
 deployer=$(key deployer default) viewer=$(key viewer default)
-last_host=$(berth instance list -o json | grep -oP '"ec2InstanceId": *"\K[^"]+' | sort | tail -1)
 cat >compose.yaml <<YAML
 name: shop
 x-berth: {secret_variables: [DB_PASSWORD]}
 x-base: &base {image: "berth-shell:1", init: true, restart: always, command: sleep 9999, cpus: $(nproc)}
 services:
   api: {<<: *base, environment: {DB_PASSWORD: "\${PW}", API_TOKEN: plain-token}}
-  worker: {<<: *base, scale: 3, deploy: {placement: {constraints: [node.hostname == $last_host]}}}
+  worker: {<<: *base, scale: 3, deploy: {placement: {constraints: [node.hostname == second]}}}
   busy: {<<: *base, cpus: 0.25, command: [sh, -c, "while :; do :; done"]}
 YAML
 export PW=first-password
 says 0 'viewers can read API_TOKEN;' as "$deployer" compose up --wait
 says 0 'No changes' as "$deployer" compose up --dry-run
 prints 25000 compose exec busy sh -c 'cut -d " " -f 1 /sys/fs/cgroup/cpu.max 2>/dev/null || cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us'
-on_host() { berth ps shop-worker | grep -c " $1 "; }
-prints 3 on_host "$last_host"
+workers_on() { berth ps --service shop-worker | grep -cw "$1"; }
+prints 3 workers_on second
 
 password() { compose exec api sh -c 'echo $DB_PASSWORD'; }
 prints first-password password

@@ -48,10 +48,15 @@ shows() { for _ in $(seq 50); do get https://shop.test/cart | paste -sd ' ' | gr
 ok as "$deployer" berth domain maintenance shop.test on
 ok shows 'Down for maintenance.* 503$'
 echo '<p>Back at 9 ✓</p>' >own.html
-ok as "$deployer" berth domain maintenance shop-web on --page own.html
+ok as "$deployer" berth domain maintenance web on --page own.html
 V=7 says 0 'shows its maintenance page' as "$deployer" compose up --wait
 ok shows '^<p>Back at 9 ✓</p> +503$'
 says 0 MAINTENANCE berth domain list
 says 1 AccessDenied as "$(key viewer default)" berth domain maintenance shop-web off
 ok as "$deployer" berth domain maintenance shop-web off
 ok shows ' (200|404)$'
+
+# An alarm watches a series that exists, or says that it has no data.
+says 0 'no data for RequestCuont' berth alarm create typo --metric RequestCuont --service web --above 1
+says 0 'Saved alarm' berth alarm create busy --metric CPUUtilization --service web --above 90
+says 0 'ServiceName=shop-web' berth alarm describe busy

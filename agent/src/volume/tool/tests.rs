@@ -82,7 +82,8 @@ fn files_and_directories_are_copied_to_paths_that_do_not_exist() {
 
 #[test]
 fn every_kind_of_change_is_found_and_reading_is_none() {
-    let changes: [(&str, fn(&Path)); 5] = [
+    type Change = fn(&Path);
+    let changes: [(&str, Change); 5] = [
         (UNCHANGED, |file| drop(fs::read(file).unwrap())),
         ("changed", |file| fs::remove_file(file).unwrap()),
         ("changed", |file| fs::rename(file, file.with_extension("old")).unwrap()),

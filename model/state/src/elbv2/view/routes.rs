@@ -159,6 +159,7 @@ impl Routes {
         if has_everything
             || has_routes
             || changes(&old.gateways.routing, &view.gateways.routing).next().is_some()
+            || changes(&old.gateways.maintenance, &view.gateways.maintenance).next().is_some()
             || changes(&old.gateways.domains, &view.gateways.domains).next().is_some()
         {
             dirty_set.balancers.extend(view.elb.balancers.keys().cloned());

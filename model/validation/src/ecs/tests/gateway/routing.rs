@@ -86,6 +86,23 @@ fn request(world: &World, port: u32, host: &str, path: &str) -> String {
 }
 
 #[test]
+fn maintenance_covers_all_paths_of_a_domain_and_spares_the_generated_name() {
+    let (mut world, [web, api]) = world(false);
+    set(&mut world, &[("/api", "api", 80)], Default::default()).unwrap();
+    finish(&mut world, &api);
+    let generated = route(&world, &web).host;
+    for (enabled, expected) in [(true, ["503", "503"]), (false, ["web:80 0s", "api:80 0s"])] {
+        let change =
+            pb::UpdateDomainMaintenanceRequest { service: "web".into(), enabled, ..Default::default() };
+        let mut admission = world.admission();
+        let command = domain::update_maintenance(&change, &world.state, &mut admission).unwrap().1.unwrap();
+        world.apply(command);
+        assert_eq!(["/", "/api"].map(|path| request(&world, 443, "a.test", path)), expected);
+        assert_eq!(request(&world, 80, &generated, "/"), "web:80 0s");
+    }
+}
+
+#[test]
 fn the_longest_path_wins_and_its_service_has_no_other_entrance() {
     let (mut world, [web, api]) = world(false);
     let (paths, rest) = (
