@@ -146,7 +146,7 @@ impl Alarm {
 
 impl Create {
     async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
-        let series = self.of.series(session, self.metric);
+        let series = Box::pin(self.of.watched_series(context, session, self.metric)).await?;
         let operator = if self.above.is_some() { "GreaterThanThreshold" } else { "LessThanThreshold" };
         // Percentiles, such as p99, go into the separate `extended_statistic` field.
         let (extended, plain) = Some(self.stat).into_iter().partition(|stat| stat.starts_with('p'));

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
+use crate::subject::{Access, complete_names};
 use crate::time::parse_duration;
 use crate::wait::service::until_deployed;
 
@@ -16,6 +17,7 @@ mod maintenance;
 pub(super) mod routing;
 mod view;
 
+use maintenance::Maintenance;
 use routing::RoutingArgs;
 
 /// Serve services over HTTPS at your own names
@@ -53,7 +55,7 @@ pub(crate) enum Domain {
         timeout: Duration,
     },
     /// Show a maintenance page at a service's domains, or end that
-    Maintenance(maintenance::Maintenance),
+    Maintenance(Maintenance),
     /// Remove domains from a service
     #[command(visible_alias = "rm")]
     Remove {
@@ -119,8 +121,17 @@ pub(crate) async fn urls(session: &Session, service: &str) -> Vec<String> {
 // === impl Domain ===
 
 impl Domain {
-    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
-        let (session, output) = (context.connect()?, &context.output);
+    pub(crate) async fn run(mut self, context: &Context) -> Result<Exit, Failure> {
+        let session = context.connect()?;
+        let output = &context.output;
+        let (service, access) = match &mut self {
+            Self::List { service } => (service.as_mut_slice(), Access::Read),
+            Self::Add(Add { service, .. })
+            | Self::Route { service, .. }
+            | Self::Maintenance(Maintenance { service, .. })
+            | Self::Remove { service, .. } => (std::slice::from_mut(service), Access::Change),
+        };
+        Box::pin(complete_names(context, &session, service, access)).await?;
         match self {
             Self::List { service } => {
                 let request = list(&session, &service.unwrap_or_default());

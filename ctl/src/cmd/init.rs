@@ -134,7 +134,7 @@ impl Report {
   {CA_FILE}           for AWS clients that use TLS
 Profile `{profile}` connects to {endpoints}.
 
-Start the first controller on its host, as docs/start/install.md describes:
+Start the first controller on its host, as docs/reference/manual-installation.md describes:
   install -m 600 {directory}/{CONTROLLER_FILE} /etc/berth/
   echo 'BERTH_FLAGS=--advertise {first} --bootstrap' >/etc/berth/controller.env
   systemctl enable --now berth-controller

@@ -107,8 +107,46 @@ impl Metric {
 // === impl MetricSelector ===
 
 impl MetricSelector {
+    /// Returns the series for an alarm. A service's requests are metrics of its load balancer, and an alarm on a series
+    /// without data would never fire.
+    pub(crate) async fn watched_series(
+        mut self,
+        context: &Context,
+        session: &Session,
+        name: String,
+    ) -> Result<Series, Failure> {
+        Box::pin(complete_names(context, session, self.service.as_mut_slice(), Access::Read)).await?;
+        let is_plain = self.namespace == ECS && self.dimension.is_empty();
+        let service = self.service.as_deref().map(api::service_name).filter(|_| is_plain);
+        let asked = self.series(session, name.clone());
+        let Some(service) = service else { return Ok(asked) };
+        let problem = match Box::pin(service::Available::of(session, &service)).await {
+            Ok(Ok(available)) => match &available.named(&name)[..] {
+                [only] => return Ok(only.clone()),
+                // These appear a minute after the service's first task.
+                [] if ["CPUUtilization", "MemoryUtilization"].contains(&name.as_str()) => return Ok(asked),
+                [] => Box::pin(available.explain(session, &name)).await,
+                several => {
+                    let namespace = several[0].namespace();
+                    let choices =
+                        Vec::from_iter(several.iter().map(|series| format!("-d {}", dimensions(series))));
+                    format!(
+                        "{service} has several: instead of --service, give --namespace {namespace} and {}",
+                        choices.join(" or ")
+                    )
+                }
+            },
+            Ok(Err(absent)) => absent,
+            // A key may be allowed to create alarms, and nothing else.
+            Err(failure) if failure.exit == Exit::Rejected => return Ok(asked),
+            Err(failure) => return Err(failure),
+        };
+        context.output.note(&format!("warning: the alarm has no data for {name}. {problem}"));
+        Ok(asked)
+    }
+
     /// Returns the series of the metric `name`, with the selected namespace and dimensions.
-    pub(crate) fn series(self, session: &Session, name: String) -> Series {
+    fn series(self, session: &Session, name: String) -> Series {
         let mut dimensions = self.dimension;
         if dimensions.is_empty() && [ECS, INSIGHTS, HOSTS].contains(&self.namespace.as_str()) {
             dimensions.push(("ClusterName".to_owned(), session.cluster.clone()));

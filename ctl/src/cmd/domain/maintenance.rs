@@ -10,7 +10,7 @@ use crate::failure::Failure;
 #[derive(Debug, Args)]
 pub(crate) struct Maintenance {
     /// The service, or one of its domains
-    service: String,
+    pub(super) service: String,
     /// Whether visitors get the page
     state: Switch,
     /// Your own HTML page, of up to 64 KiB, with its styles and images inside it

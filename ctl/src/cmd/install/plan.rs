@@ -227,7 +227,7 @@ impl Situation<'_> {
         if is_new && configured.is_empty() {
             let range = address::task_range(&self.hosts).ok_or_else(|| {
                 Failure::usage("every range that Berth knows for tasks overlaps a network of the hosts").hint(
-                    "follow the manual steps of docs/start/install.md, and give the controllers --task-network",
+                    "follow docs/reference/manual-installation.md, and give the controllers --task-network",
                 )
             })?;
             if range != TASK_RANGES[0] {
