@@ -121,5 +121,5 @@ for MIRROR in "file://$DIR/publish" "file://$DIR/publish/{version}/"; do
     has_only second
 done
 
-manual=$(sed -n '/^### Verify a download/,/^##/p' docs/start/install.md | sed -n '/^...sh$/,/^$/{/^[a-z]/p}' | grep .)
+manual=$(sed -n '/^### Verify a download/,/^##/p' docs/reference/installation.md | sed -n '/^...sh$/,/^$/{/^[a-z]/p}' | grep .)
 (cd "$FOLDER" && KEY=$(cat "$DIR/ours.pub") bash -euc "$manual")

@@ -88,13 +88,21 @@ async fn run_page(page: &str) {
 }
 
 /// Returns the `berth` and `curl` commands in a page's code blocks, which leaves out the build commands.
-/// `install.sh` and `berth install` need other machines, and have their own tests.
+/// `install.sh` and `berth install` need other machines, and have their own tests, as do transcripts of other clusters.
 fn commands(page: &str) -> Vec<String> {
     let text = std::fs::read_to_string(root().join(page)).expect("the page exists");
-    let blocks = text.split("```").skip(1).step_by(2);
-    let lines =
-        blocks.flat_map(str::lines).filter(|line| line.starts_with("berth") || line.starts_with("curl"));
+    let parts: Vec<&str> = text.split("```").collect();
+    let mut lines = Vec::new();
+    for (prose, block) in parts.iter().step_by(2).zip(parts.iter().skip(1).step_by(2)) {
+        if !block.starts_with("console") {
+            lines.extend(block.lines());
+        } else if prose.contains("<!-- recorded: dev -->") {
+            lines.extend(block.lines().filter_map(|line| line.strip_prefix("$ ")));
+        }
+    }
     lines
+        .into_iter()
+        .filter(|line| line.starts_with("berth") || line.starts_with("curl"))
         .filter(|line| !line.starts_with("berth install") && !line.contains("install.sh"))
         .map(str::to_owned)
         .collect()

@@ -47,6 +47,7 @@ mod format_5;
 mod format_6;
 mod formats;
 mod grace_period;
+mod guides;
 mod hooks;
 mod hosts;
 mod images;

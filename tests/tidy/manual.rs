@@ -59,9 +59,13 @@ fn every_page_is_in_the_index_and_opens_with_a_command_that_a_test_runs() {
         let opening = document.text.split_once("```").map(|(text, _)| text).unwrap_or_default();
         let marker = opening.lines().last().unwrap_or_default();
         let test = marker.strip_prefix("<!-- run by: ").and_then(|rest| rest.strip_suffix(" -->"));
-        let is_run = marker.starts_with("<!-- tested: ") || test.is_some_and(|it| root().join(it).is_file());
+        let is_marked =
+            ["<!-- tested: ", "<!-- recorded: ", "<!-- file: "].iter().any(|it| marker.starts_with(it));
+        let is_run = is_marked || test.is_some_and(|it| root().join(it).is_file());
         if !is_run && !page.starts_with("reference/") {
-            objections.push(format!("{page} has no `tested` or `run by` comment before its first command"));
+            objections.push(format!(
+                "{page} has no `tested`, `recorded` or `run by` comment before its first command"
+            ));
         }
     }
     assert_clean("CONTRIBUTING.md says how pages are tested", &objections);

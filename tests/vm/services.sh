@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Berth as people install it, from its package and by the words of docs/start/install.md:
+# Berth as people install it, from its package and by the words of docs/reference/manual-installation.md:
 #   services.sh install PACKAGE   a cluster for a look around; then the first host of the manual, and a service that runs
 #   services.sh first_host PACKAGE   only the first host of the manual
 #   services.sh upgrade           another version, which touches no container
@@ -40,7 +40,7 @@ manual() {
     awk -v heading="## $1" '
         /^```/ { if (is_block && block !~ /--join/) printf "%s", block; is_block = part && !is_block; block = ""; next }
         is_block { block = block $0 "\n"; next }
-        /^## / { part = $0 == heading }' "$SOURCE/${MANUAL:-docs/start/install.md}" | grep . || die "the manual has nothing in '$1'"
+        /^## / { part = $0 == heading }' "$SOURCE/${MANUAL:-docs/reference/manual-installation.md}" | grep . || die "the manual has nothing in '$1'"
 }
 
 follow() {
