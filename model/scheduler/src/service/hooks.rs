@@ -18,9 +18,8 @@ use berth_types::ecs::service::rollout::{HookRun, HookStatus, ServiceDeployment,
 use berth_types::ecs::service::settings::{Hook, HookAction, HookTarget};
 use berth_types::ecs::service::{Deployment, Service};
 use berth_types::ecs::task::{DesiredStatus, Owner, Queueing, StopCode, Task};
-use berth_types::ecs::task_definition::TaskDefinition;
+use berth_types::ecs::task_definition::{Facts, TaskDefinition};
 
-use super::rollout::{outcome, release_container};
 use super::start::Template;
 use super::{PLACEMENT_RETRY, Planner, advance};
 use crate::placement::{CountScope, Placer, Request};
@@ -252,4 +251,32 @@ fn failure(run: &HookRun, stage: Stage) -> String {
     let reason = &run.reason;
     let target = if run.target_arn.is_empty() { "PAUSE" } else { &run.target_arn };
     format!("Lifecycle hook {target} {verb} at {stage}: {reason}")
+}
+
+/// Returns the container in which a hook runs the service's release command, if it does.
+fn release_container(overrides: Option<&berth_proto::ecs::v1::TaskOverride>) -> Option<&str> {
+    let mut all = overrides?.container_overrides.iter();
+    all.find(|it| it.environment.iter().any(|pair| pair.name() == "BERTH_RELEASE")).map(|it| it.name())
+}
+
+/// Returns the result of a lifecycle hook's stopped task: `Ok` if its essential containers exited with 0, and otherwise
+/// the reason for the failure.
+fn outcome(task: &Task, facts: &Facts) -> Result<(), String> {
+    let essential = |name: &str| facts.containers.iter().any(|known| known.name == name && known.essential);
+    // Only the container of a release command counts, because its sidecars are killed when it exits.
+    let release = release_container(task.overrides.as_deref());
+    let counts = |name: &str| essential(name) && release.is_none_or(|it| it == name);
+    let seen = task.observed.containers.iter().filter(|seen| counts(&seen.name));
+    let mut failed = seen.clone().filter(|seen| seen.exit_code != Some(0));
+    let ended = task.stop_reason().map(|stop| stop.code) == Some(StopCode::EssentialContainerExited);
+    match failed.next() {
+        None if ended && seen.count() > 0 => Ok(()),
+        None => Err(task.stop_reason().map_or_else(String::new, |stop| stop.reason.to_string())),
+        Some(seen) => {
+            let reason = task.stop_reason().map(|stop| stop.reason.to_string()).unwrap_or_default();
+            let code =
+                seen.exit_code.map_or_else(|| "no exit code".to_owned(), |code| format!("exit code {code}"));
+            Err(format!("container {} exited with {code}: {reason}", seen.name))
+        }
+    }
 }
