@@ -1,5 +1,6 @@
 //! Builds the texts of service events, and detects duplicate events. Source: ECS service event messages.
 
+use std::fmt;
 use std::time::Duration;
 
 use berth_types::core::id::DeploymentId;
@@ -14,6 +15,21 @@ use crate::placement::dedup_key;
 /// The interval after which a service event is repeated if its condition persists. Source: ECS developer guide, service
 /// event messages.
 const REPEATED_AFTER: Duration = Duration::from_secs(6 * 3600);
+
+/// Source: ECS, `rolloutStateReason`.
+const BREAKER_PREFIX: &str = "ECS deployment circuit breaker: ";
+
+/// Why a deployment or a rollback has failed. ECS words the failures of its circuit breaker differently in each place.
+pub(super) enum FailureReason {
+    /// The failed tasks have reached the circuit breaker's threshold.
+    Breaker,
+    /// The circuit breaker has tripped for the health check of an image.
+    ImageHealthCheck,
+    /// No instance could ever run the tasks.
+    NoSuitableInstance,
+    /// Any other cause, as a sentence.
+    Other(String),
+}
 
 pub(super) fn steady(service: &Service) -> NewEvent {
     ServiceAction::SteadyState.with(format!("(service {}) has reached a steady state.", service.key.name))
@@ -42,16 +58,11 @@ pub(super) fn waiting(service: &Service, supply: &str, why: &str) -> String {
 }
 
 pub(super) fn timed_out(service: &Service) -> NewEvent {
-    let (name, minutes) = (&service.key.name, CAPACITY_TIMEOUT.as_secs() / 60);
+    let name = &service.key.name;
+    let minutes = CAPACITY_TIMEOUT.as_secs() / 60;
     ServiceAction::TaskPlacementFailure
         .with(format!("(service {name}) has stopped tasks that waited {minutes} minutes for capacity."))
 }
-
-/// The reason given when the circuit breaker fails a deployment. Source: ECS, `rolloutStateReason`.
-pub(super) const BREAKER: &str = "ECS deployment circuit breaker: tasks failed to start.";
-/// The reason given when the circuit breaker fails a deployment for the health check of its image.
-pub(super) const IMAGE_HEALTH_CHECK: &str =
-    "ECS deployment circuit breaker: a task fails its image's HEALTHCHECK.";
 
 /// Returns the reason given when a firing alarm fails a deployment.
 pub(super) fn alarm(name: &str) -> String {
@@ -78,10 +89,11 @@ pub(super) fn alarm_missing(service: &Service, deployment: DeploymentId, alarm: 
 
 /// Returns the reason given when a deployment cannot start because a listener rule already splits traffic between both
 /// target groups.
-pub(super) fn traffic_already_split(rule: &str, [one, other]: [&str; 2], share: u32) -> String {
-    let (left, right) = (percent(ALL - share), percent(share));
+pub(super) fn traffic_already_split(rule: &str, [first, second]: [&str; 2], share: u32) -> String {
+    let left = percent(ALL - share);
+    let right = percent(share);
     format!(
-        "the rule {rule} sends {left} % to {one} and {right} % to {other}. A deployment can only start when \
+        "the rule {rule} sends {left} % to {first} and {right} % to {second}. A deployment can only start when \
          one of them receives all traffic."
     )
 }
@@ -110,34 +122,31 @@ fn percent(share: u32) -> f64 {
     f64::from(share) / 10.0
 }
 
-/// The reason given when a deployment fails because no instance could ever run its tasks.
-pub(super) const NO_SUITABLE_INSTANCE: &str =
-    "no container instance is large enough for a task, or has the attributes it requires.";
-
-/// Formats a failure reason as a `rolloutStateReason`: `NO_SUITABLE_INSTANCE` gets ECS's circuit breaker prefix, and other reasons
-/// are unchanged.
-pub(super) fn rollout_reason(reason: &str) -> String {
-    if reason == NO_SUITABLE_INSTANCE {
-        format!("ECS deployment circuit breaker: {reason}")
-    } else {
-        reason.to_owned()
+/// Formats a failure reason as a `rolloutStateReason`.
+pub(super) fn rollout_reason(reason: &FailureReason) -> String {
+    match reason {
+        FailureReason::Breaker | FailureReason::ImageHealthCheck | FailureReason::NoSuitableInstance => {
+            format!("{BREAKER_PREFIX}{}", reason.cause())
+        }
+        FailureReason::Other(text) => text.clone(),
     }
 }
 
-pub(super) fn failed(service: &Service, deployment: DeploymentId, reason: &str) -> String {
-    let reason = reason.strip_prefix("ECS deployment circuit breaker: ").unwrap_or(reason);
+pub(super) fn failed(service: &Service, deployment: DeploymentId, reason: &FailureReason) -> String {
+    let reason = reason.cause();
     format!("(service {}) (deployment {deployment}) deployment failed: {reason}", service.key.name)
 }
 
 /// Returns the service event that describes a deployment's first failed task. It has none of the task's output, which not
 /// every reader of events may see.
 pub(super) fn first_failure(service: &Service, deployment: DeploymentId, failure: &TaskFailure) -> String {
-    let (name, task, reason) = (&service.key.name, failure.task, &failure.reason);
+    let name = &service.key.name;
+    let TaskFailure { task, reason, .. } = failure;
     format!("(service {name}) (deployment {deployment}) first failure: (task {task}) {reason}.")
 }
 
-pub(super) fn rollback_failed(service: &Service, to: DeploymentId, reason: &str) -> String {
-    let reason = reason.strip_prefix("ECS deployment circuit breaker: ").unwrap_or(reason);
+pub(super) fn rollback_failed(service: &Service, to: DeploymentId, reason: &FailureReason) -> String {
+    let reason = reason.cause();
     format!("(service {}) rollback to deployment {to} failed: {reason}", service.key.name)
 }
 
@@ -146,11 +155,14 @@ pub(super) fn rolling_back(service: &Service, to: DeploymentId) -> String {
 }
 
 /// Returns the `rolloutStateReason` for the earlier deployment that a rollback puts back in progress.
-pub(super) fn rolling_back_reason(reason: &str, to: DeploymentId) -> String {
-    if reason == BREAKER || reason == NO_SUITABLE_INSTANCE {
-        format!("ECS deployment circuit breaker: rolling back to deploymentId {to}.")
-    } else {
-        format!("{reason} Rolling back to deploymentId {to}.")
+pub(super) fn rolling_back_reason(reason: &FailureReason, to: DeploymentId) -> String {
+    match reason {
+        FailureReason::Breaker | FailureReason::NoSuitableInstance => {
+            format!("{BREAKER_PREFIX}rolling back to deploymentId {to}.")
+        }
+        FailureReason::ImageHealthCheck | FailureReason::Other(_) => {
+            format!("{reason} Rolling back to deploymentId {to}.")
+        }
     }
 }
 
@@ -183,6 +195,7 @@ pub(super) fn is_new(service: &Service, primary: &Deployment, now: Timestamp, ev
     if service.events.back().is_some_and(|newest| newest.message == event) {
         return false;
     }
+
     let resolved = steady(service);
     let said = dedup_key(event);
     let recent = service
@@ -193,4 +206,30 @@ pub(super) fn is_new(service: &Service, primary: &Deployment, now: Timestamp, ev
         .take_while(|earlier| earlier.created_at >= primary.created_at)
         .take_while(|earlier| now.since(earlier.created_at) < REPEATED_AFTER);
     !recent.map(|earlier| dedup_key(&earlier.message)).any(|earlier| earlier == said)
+}
+
+// === impl FailureReason ===
+
+impl FailureReason {
+    /// Returns the sentence for a service event, which does not name the circuit breaker.
+    fn cause(&self) -> &str {
+        match self {
+            Self::Breaker => "tasks failed to start.",
+            Self::ImageHealthCheck => "a task fails its image's HEALTHCHECK.",
+            Self::NoSuitableInstance => {
+                "no container instance is large enough for a task, or has the attributes it requires."
+            }
+            Self::Other(text) => text,
+        }
+    }
+}
+
+/// The wording for the status reason of a service deployment.
+impl fmt::Display for FailureReason {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Breaker | Self::ImageHealthCheck => write!(formatter, "{BREAKER_PREFIX}{}", self.cause()),
+            Self::NoSuitableInstance | Self::Other(_) => formatter.write_str(self.cause()),
+        }
+    }
 }

@@ -7,6 +7,7 @@ use berth_types::ecs::resource::fits;
 use berth_types::ecs::service::Rollout;
 use berth_types::ecs::task::Task;
 
+use super::events::FailureReason;
 use super::inventory::Inventory;
 use super::{Planner, advance, events};
 use crate::eligibility::suitable_hosts;
@@ -30,14 +31,16 @@ impl Planner<'_, '_> {
         if target.rollout != Rollout::Failed && !self.lacks_room_for_good() {
             return false;
         }
+
+        let failure = FailureReason::Other(REASON.to_owned());
         let mut advance = advance(service);
         if target.rollout != Rollout::Failed {
-            advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(REASON)));
+            advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(&failure)));
         }
         let cause = target.trouble.last_failure.as_ref().map(|it| format!(" Last failure: {}", it.reason));
         let reason =
-            format!("{}{}", events::rolling_back_reason(REASON, previous), cause.unwrap_or_default());
-        advance.events.push(events::failed(service, target.id, REASON).into());
+            format!("{}{}", events::rolling_back_reason(&failure, previous), cause.unwrap_or_default());
+        advance.events.push(events::failed(service, target.id, &failure).into());
         advance.events.push(events::rolling_back(service, previous).into());
         advance.steps.push(RolloutStep::RollBack { to: previous, reason });
         self.restore_traffic(previous, advance);

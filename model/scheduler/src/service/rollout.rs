@@ -19,6 +19,7 @@ use berth_types::ecs::service::{Deployment, Rollout, STABLE_RUN, Service};
 use berth_types::ecs::task_definition::Facts;
 
 use super::alarms::Verdict;
+use super::events::FailureReason;
 use super::health::{Readiness, started_at};
 use super::hooks::Gate;
 use super::inventory::{Disposition, Inventory};
@@ -138,11 +139,11 @@ impl Planner<'_, '_> {
         if let Some(breaker) = self.own_breaker() {
             let threshold = breaker.threshold.of(self.service.desired_count);
             if record.failures >= threshold || (record.failures > 0 && self.fits_nowhere(inventory)) {
-                return self.trip_breaker(events::BREAKER, breaker);
+                return self.trip_breaker(&FailureReason::Breaker, breaker);
             }
             // Docker has already retried the check, and no task is replaced for it, so one failure decides.
             if inventory.current().any(|task| image_health::has_failed(self.service, task)) {
-                return self.trip_breaker(events::IMAGE_HEALTH_CHECK, breaker);
+                return self.trip_breaker(&FailureReason::ImageHealthCheck, breaker);
             }
             if breaker.reset_on_healthy_task && record.failures > 0 && has_recovered(inventory, &record, self)
             {
@@ -151,7 +152,7 @@ impl Planner<'_, '_> {
         }
         if let Some(breaker) = self.service.settings.breaker {
             if self.fits_nowhere(inventory) {
-                return self.trip_breaker(events::NO_SUITABLE_INSTANCE, breaker);
+                return self.trip_breaker(&FailureReason::NoSuitableInstance, breaker);
             }
             if let Some(reason) = self.quota_failure(inventory) {
                 return self.fail_deployment(&reason, breaker.rollback);
@@ -164,23 +165,28 @@ impl Planner<'_, '_> {
     /// Returns whether the rollback failed. The scheduler keeps starting the rollback's tasks regardless, because there
     /// is no better revision to run.
     fn plan_rollback(&mut self, back: &Rollback, inventory: &Inventory<'_>) -> bool {
-        let (service, target) = (self.service, self.target);
+        let service = self.service;
+        let target = self.target;
         let threshold = service.settings.breaker.map(|breaker| breaker.threshold.of(service.desired_count));
         let reason = if self.view.task_definition(&target.task_definition).is_none() {
-            Some(format!("the task definition {} no longer exists.", target.task_definition))
+            Some(FailureReason::Other(format!(
+                "the task definition {} no longer exists.",
+                target.task_definition
+            )))
         } else if threshold.is_some_and(|threshold| back.failures >= threshold) {
-            Some(events::BREAKER.to_owned())
+            Some(FailureReason::Breaker)
         } else if self.now.since(back.started_at) >= PLACEMENT_TIMEOUT {
             self.failure_reason(inventory)
         } else {
             None
         };
         let Some(reason) = reason else { return false };
+
         let mut advance = AdvanceService { steady: false, ..advance(service) };
         advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(&reason)));
         advance.events.push(events::rollback_failed(service, target.id, &reason).into());
         let status = ServiceDeploymentStatus::RollbackFailed;
-        advance.steps.push(RolloutStep::End { status, reason });
+        advance.steps.push(RolloutStep::End { status, reason: reason.to_string() });
         self.plan.commands.push(Command::AdvanceService(advance));
         true
     }
@@ -263,7 +269,7 @@ impl Planner<'_, '_> {
 
     /// Fails the deployment, and rolls it back if `goes_back` is set and there is an earlier revision to return to.
     pub(super) fn fail_deployment(&mut self, reason: &str, goes_back: bool) -> bool {
-        self.end_deployment(advance(self.service), reason, goes_back)
+        self.end_deployment(advance(self.service), &FailureReason::Other(reason.to_owned()), goes_back)
     }
 
     /// Returns the revision that a rollback would return to, if its task definition still exists.
@@ -279,7 +285,7 @@ impl Planner<'_, '_> {
     pub(super) fn end_deployment(
         &mut self,
         mut advance: AdvanceService,
-        reason: &str,
+        reason: &FailureReason,
         goes_back: bool,
     ) -> bool {
         let (service, target) = (self.service, self.target);
@@ -291,7 +297,7 @@ impl Planner<'_, '_> {
             .extend(first.map(|failure| events::first_failure(service, target.id, &failure).into()));
         let said = self.record().and_then(|record| record.first_failure.as_ref());
         let said =
-            said.map_or_else(|| reason.to_owned(), |failure| format!("{reason} First: {}", failure.reason));
+            said.map_or_else(|| reason.to_string(), |failure| format!("{reason} First: {}", failure.reason));
         match self.rollback_target().filter(|_| goes_back).cloned() {
             Some(good) => {
                 let text = events::rolling_back_reason(reason, good.id);
@@ -366,7 +372,7 @@ impl Planner<'_, '_> {
         let reason = self.failure_reason(inventory);
         match (deployment.rollout, reason) {
             (Rollout::InProgress, Some(reason)) => {
-                steps.push(RolloutStep::Say(reason.clone()));
+                steps.push(RolloutStep::Say(reason.to_string()));
                 let text = format!("ECS deployment {} failed: {reason}", deployment.id);
                 Some((deployment.id, Rollout::Failed, text))
             }
@@ -380,10 +386,14 @@ impl Planner<'_, '_> {
 
     /// Returns the reason why the deployment cannot succeed at present, if there is one. The scheduler keeps trying,
     /// but reporting the reason lets clients stop waiting.
-    pub(super) fn failure_reason(&self, inventory: &Inventory<'_>) -> Option<String> {
-        self.start_failure()
-            .or_else(|| self.fits_nowhere(inventory).then(|| events::NO_SUITABLE_INSTANCE.to_owned()))
-            .or_else(|| self.quota_failure(inventory))
+    pub(super) fn failure_reason(&self, inventory: &Inventory<'_>) -> Option<FailureReason> {
+        if let Some(text) = self.start_failure() {
+            return Some(FailureReason::Other(text));
+        }
+        if self.fits_nowhere(inventory) {
+            return Some(FailureReason::NoSuitableInstance);
+        }
+        self.quota_failure(inventory).map(FailureReason::Other)
     }
 
     /// Returns the last failure of the deployment's tasks, if they lack something that another attempt will not bring.

@@ -18,6 +18,7 @@ use berth_types::ecs::service::settings::CircuitBreaker;
 use berth_types::ecs::service::trial::{Outcome, Trial, TrialStep, Verdict};
 use berth_types::ecs::task::Task;
 
+use super::events::FailureReason;
 use super::health::{Readiness, started_at};
 use super::inventory::{Disposition, Inventory};
 use super::{Planner, advance, events};
@@ -81,12 +82,12 @@ impl Planner<'_, '_> {
     }
 
     /// Fails the deployment for its circuit breaker, with a verdict if it is on trial.
-    pub(super) fn trip_breaker(&mut self, reason: &str, breaker: CircuitBreaker) -> bool {
+    pub(super) fn trip_breaker(&mut self, reason: &FailureReason, breaker: CircuitBreaker) -> bool {
         let trial = self.service.open_trial();
         let Some((trial, found)) =
             trial.and_then(|trial| Some((trial, diagnosis::of_primary(self.view, self.service)?)))
         else {
-            return self.fail_deployment(reason, breaker.rollback);
+            return self.end_deployment(advance(self.service), reason, breaker.rollback);
         };
         let outcome = match self.rollback_target() {
             _ if !breaker.rollback => Outcome::KeptBySetting,
@@ -170,8 +171,10 @@ impl Planner<'_, '_> {
         let is_only_version = outcome == Outcome::KeptAsOnlyVersion;
         let is_baking = service.baking_since().is_some();
         let reason = match service.settings.breaker {
-            Some(_) if !is_baking => events::BREAKER.to_owned(),
-            Some(_) | None => format!("The new version has failed: {}.", found.summary()),
+            Some(_) if !is_baking => FailureReason::Breaker,
+            Some(_) | None => {
+                FailureReason::Other(format!("The new version has failed: {}.", found.summary()))
+            }
         };
         let mut advance = self.with_verdict(trial, Verdict { diagnosis: found, outcome, at: self.now });
         if goes_back {
@@ -187,8 +190,8 @@ impl Planner<'_, '_> {
         // The version stays, so its tasks are still replaced. What it lacks may yet arrive, and a first version
         // then completes its deployment, so that the next one has a version to return to.
         if !is_baking && !is_only_version {
-            advance.rollouts.push((target.id, Rollout::Failed, reason.clone()));
-            advance.steps.push(RolloutStep::Say(reason.clone()));
+            advance.rollouts.push((target.id, Rollout::Failed, reason.to_string()));
+            advance.steps.push(RolloutStep::Say(reason.to_string()));
         }
         advance.events.push(events::failed(service, target.id, &reason).into());
         self.plan.commands.push(Command::AdvanceService(advance));
