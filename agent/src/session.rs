@@ -191,10 +191,11 @@ impl Session {
     #[must_use]
     pub fn new(mut parts: Parts) -> Self {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5), parts.entropy.clone());
-        let (named, reported) =
-            (mem::take(&mut parts.controllers), mem::take(&mut parts.learned_controllers));
-        let address_book = AddressBook::new(named, reported, parts.entropy.u64());
+        let configured = mem::take(&mut parts.controllers);
+        let learned = mem::take(&mut parts.learned_controllers);
+        let address_book = AddressBook::new(configured, learned, parts.entropy.u64());
         parts.task_controllers.set_addresses(address_book.all());
+
         Self {
             parts,
             address_book,
@@ -210,19 +211,27 @@ impl Session {
         let token = self.parts.shutdown.token().clone();
         while !token.is_cancelled() {
             self.parts.follow_address(&self.address_book);
-            self.address_book.add_moved(|it| self.parts.address.translate(it));
-            let next = self.refused.take().or_else(|| Some((self.address_book.rotation.advance()?, 0)));
-            let Some((controller, challenge)) = next else { return Ok(()) };
+            self.address_book.add_moved(|controller| self.parts.address.translate(controller));
+            let (controller, challenge) = match self.refused.take() {
+                Some(refused) => refused,
+                None => match self.address_book.rotation.advance() {
+                    Some(controller) => (controller, 0),
+                    None => return Ok(()),
+                },
+            };
+
             let error = match self.run_once(&controller, challenge, &token).await {
                 Ok(()) => return Ok(()),
                 Err(error @ Error::Ledger(_)) => return Err(error),
                 Err(error) => error,
             };
+
             self.record_failure(&controller, &error);
             if self.is_refusal(&controller, &error).await {
                 self.parts.autonomy.refused();
                 self.parts.session_counter.refused(&error.to_string());
             }
+
             let delay = match error {
                 Error::Copy if challenge == 0 => COPY_PAUSE,
                 Error::Copy | Error::Challenged => CHALLENGE_PAUSE,
@@ -257,6 +266,7 @@ impl Session {
         if matches!(error, Error::Status(status) if status.code() == tonic::Code::Unauthenticated) {
             self.parts.signer.request_refresh(controller);
         }
+
         let cluster = &self.parts.inventory.cluster;
         let is_unknown_cluster =
             matches!(error, Error::Status(status) if status.code() == tonic::Code::NotFound);
@@ -281,6 +291,7 @@ impl Session {
         self.parts.metrics.session_attempted();
         self.parts.health.note_progress();
         stream::disk::require_lease_file(&self.parts)?;
+
         let client = self.client(controller);
         let (sender, receiver) = mpsc::channel::<Box<wire::AgentMessage>>(limits::OUTBOUND);
         let outbound = ReceiverStream::new(receiver).map(|message| *message);
@@ -288,15 +299,19 @@ impl Session {
         if let Some(host) = self.parts.runtime.observed_host() {
             self.parts.inventory.refresh(host);
         }
+
         let address = self.parts.address.propose(controller, &self.address_book.all()).await;
         self.read_volumes().await;
         let mut hello = self.hello(controller, address).await;
         let actual_address = self.parts.address.actual(address, controller).await;
         hello.identity = self.parts.identity.claim(challenge, actual_address);
-        self.parts.simulated_network.iter().for_each(|network| network.complete(&mut hello));
+        if let Some(network) = &self.parts.simulated_network {
+            network.complete(&mut hello);
+        }
         if sender.try_send(Box::new(wire::AgentMessage { message: Some(Up::Hello(hello)) })).is_err() {
             return Err(Error::OutboundFull);
         }
+
         let opening = async {
             let mut inbound = client.clone().session(outbound).await?.into_inner();
             let first = inbound.message().await?;
@@ -310,6 +325,7 @@ impl Session {
             () = Box::pin(self.address_book.rotation.until_hung(controller, &channel)) => return Err(Error::Hung),
             opened = tokio::time::timeout(limits::WELCOME_TIMEOUT, opening) => opened,
         };
+
         let (inbound, first) = opened.map_err(|_| Error::NoWelcome)??;
         let welcome = match first.and_then(|first| first.message) {
             Some(wire::controller_message::Message::Welcome(welcome)) => welcome,
@@ -325,6 +341,7 @@ impl Session {
             Some(_) => return Err(Error::NotWelcome),
             None => return Err(Error::Ended),
         };
+
         self.backoff.reset();
         self.parts.autonomy.session_opened(actual_address);
         if let Some(address) = address {
@@ -338,13 +355,23 @@ impl Session {
             container_instance = welcome.container_instance_arn,
             "session opened"
         );
+
         let _open = self.parts.session_counter.open(controller);
         let channel = self.parts.channels.get(controller);
         let _connected = self.parts.task_controllers.connect(channel, self.parts.signer.clone());
         self.parts.metrics.session_opened();
-        let kept = (&mut self.address_book, &mut self.retained);
-        let stream = stream::Stream::new(&self.parts, kept, (controller, client), sender, &welcome);
+
+        let stream = stream::Stream::new(
+            &self.parts,
+            &mut self.address_book,
+            &mut self.retained,
+            controller,
+            client,
+            sender,
+            &welcome,
+        );
         let result = stream.run(inbound, token).await;
+
         self.parts.metrics.session_closed();
         self.parts.autonomy.session_closed();
         self.parts.system.set_orders(None);
@@ -396,6 +423,7 @@ impl Session {
         if let Some(network) = &self.parts.network {
             attributes.push(network.host_networks(self.servers(controller).await));
         }
+
         wire::Hello {
             container_instance_id: self.parts.ledger.instance_id().to_owned(),
             cluster: inventory.cluster.clone(),
@@ -423,7 +451,7 @@ impl Session {
 impl Parts {
     /// Returns whether the host has got a new address.
     fn follow_address(&self, controllers: &AddressBook) -> bool {
-        let has_moved = self.address.follow(&controllers.all(), (&self.health, &self.inventory.host_name));
+        let has_moved = self.address.follow(&controllers.all(), &self.health, &self.inventory.host_name);
         if has_moved {
             self.channels.reset();
         }
@@ -433,10 +461,8 @@ impl Parts {
     /// Stores the controllers' addresses. They only help the next process to find one, so a failure does not end the
     /// session.
     async fn store_controllers(&self, addresses: Vec<String>) {
-        if !matches!(
-            tokio::time::timeout(DISK_WAIT, self.ledger.record_controllers(addresses)).await,
-            Ok(Ok(()))
-        ) {
+        let stored = tokio::time::timeout(DISK_WAIT, self.ledger.record_controllers(addresses)).await;
+        if !matches!(stored, Ok(Ok(()))) {
             tracing::info!("cannot store the addresses of the controllers now");
         }
     }

@@ -43,7 +43,7 @@ impl AddressBook {
 
     /// Adds the new address of this host's own controller. The old one stays, because on a copy it is the original's.
     pub(super) fn add_moved(&mut self, translate: impl Fn(&str) -> String) {
-        for address in self.all().iter().map(|it| translate(it)) {
+        for address in self.all().iter().map(|known| translate(known)) {
             if !self.addresses().any(|known| known == address) {
                 self.configured.push(address);
                 self.rotation.replace(self.all());

@@ -35,13 +35,16 @@ impl HostAddress {
     pub(crate) fn open(configured: Option<Ipv4Addr>, data_dir: Option<&Path>) -> Self {
         let file = data_dir.map(|dir| dir.join(FILE));
         let text = file.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
-        let stored = text.and_then(|text| text.trim().parse().ok()).filter(|it| is_reachable(*it));
-        let chosen = Mutex::new(configured.or(stored));
-        let address = Self { file, chosen, followed: Mutex::default() };
-        if let Some(configured) = configured.filter(|it| is_reachable(*it) && Some(*it) != stored) {
-            address.file.iter().for_each(|file| store(file, configured));
+        let stored = text.and_then(|text| text.trim().parse().ok()).filter(|address| is_reachable(*address));
+
+        if let Some(configured) = configured
+            && is_reachable(configured)
+            && Some(configured) != stored
+            && let Some(file) = &file
+        {
+            store(file, configured);
         }
-        address
+        Self { file, chosen: Mutex::new(configured.or(stored)), followed: Mutex::default() }
     }
 
     /// Returns the address for a session with `controller`, which is one of `known`. Until an address is chosen, that
@@ -50,6 +53,7 @@ impl HostAddress {
         if let Some(chosen) = self.chosen() {
             return Some(self.followed.lock().as_ref().map_or(chosen, OwnAddress::current));
         }
+
         let direct = source_to(controller).await;
         if direct.is_some_and(is_reachable) || self.file.is_none() {
             return direct;
@@ -63,12 +67,9 @@ impl HostAddress {
         if is_reachable(address) && self.chosen().is_none() {
             *self.chosen.lock() = Some(address);
             if let Some(file) = self.file.clone() {
+                let write = tokio::task::spawn_blocking(move || store(&file, address));
                 // After the timeout, the write goes on by itself.
-                let _ = tokio::time::timeout(
-                    super::DISK_WAIT,
-                    tokio::task::spawn_blocking(move || store(&file, address)),
-                )
-                .await;
+                let _ = tokio::time::timeout(super::DISK_WAIT, write).await;
             }
         }
     }
@@ -79,6 +80,7 @@ impl HostAddress {
         if self.file.is_none() || self.chosen().is_some() {
             return false;
         }
+
         let sources = join_all(controllers.iter().map(|controller| source_to(controller))).await;
         let Some(address) = choose(controllers, &sources, || own_address::source_to(ELSEWHERE)) else {
             return false;
@@ -92,14 +94,16 @@ impl HostAddress {
     }
 
     /// Returns whether the host has got a new address. If it has lost its own and has no clear new one, that is a fault.
-    pub(super) fn follow(&self, controllers: &[String], (health, name): (&Health, &str)) -> bool {
-        let dir = self.file.as_deref().and_then(Path::parent);
-        let Some((chosen, dir)) = self.chosen().filter(|it| is_reachable(*it)).zip(dir) else { return false };
+    pub(super) fn follow(&self, controllers: &[String], health: &Health, name: &str) -> bool {
+        let Some(dir) = self.file.as_deref().and_then(Path::parent) else { return false };
+        let Some(chosen) = self.chosen().filter(|address| is_reachable(*address)) else { return false };
+
         let mut followed = self.followed.lock();
         let own = followed.get_or_insert_with(|| OwnAddress::open(chosen, dir));
         let finding = own.check(controllers);
+
         let fault = (finding == Finding::Gone).then(|| {
-            let peers = controllers.iter().filter_map(|it| own_address::of_endpoint(it));
+            let peers = controllers.iter().filter_map(|controller| own_address::of_endpoint(controller));
             let lost = format!("it has lost its address {}", own.current());
             match peers.chain([ELSEWHERE]).find_map(own_address::source_to) {
                 Some(other) => format!(
@@ -192,7 +196,8 @@ mod tests {
     #[tokio::test]
     async fn a_cluster_on_one_machine_uses_loopback_without_storing_it() {
         let dir = tempfile::tempdir().unwrap();
-        let (address, known) = (HostAddress::open(None, Some(dir.path())), [LOCAL.to_owned()]);
+        let address = HostAddress::open(None, Some(dir.path()));
+        let known = [LOCAL.to_owned()];
         assert_eq!(address.propose(LOCAL, &known).await, Some(Ipv4Addr::LOCALHOST));
         address.confirm(Ipv4Addr::LOCALHOST).await;
         assert!(!address.reconsider(&known).await);

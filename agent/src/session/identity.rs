@@ -55,8 +55,15 @@ struct Counter {
 pub(super) struct Exchange {
     pub(super) check: Option<IdentityCheck>,
     pub(super) sent: IdentityClaim,
-    /// The generation of the manifest at the last heartbeat, and whether it had volumes.
-    manifest: (u64, bool),
+    /// The manifest at the last heartbeat.
+    manifest: ManifestSummary,
+}
+
+/// What decides about a manifest how often the counter rises.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct ManifestSummary {
+    pub(super) generation: u64,
+    pub(super) has_volumes: bool,
 }
 
 // === impl Identity ===
@@ -80,10 +87,10 @@ impl Identity {
         let state = self.state.lock();
         (!self.boot_id.is_empty()).then(|| IdentityClaim {
             boot_id: self.boot_id.clone(),
-            counter: state.stored.map(|it| it.value),
-            written_at_ms: state.stored.map_or(0, |it| it.written_at_ms),
+            counter: state.stored.map(|stored| stored.value),
+            written_at_ms: state.stored.map_or(0, |stored| stored.written_at_ms),
             challenge,
-            address: address.map(|it| it.to_string()).unwrap_or_default(),
+            address: address.map(|address| address.to_string()).unwrap_or_default(),
             is_copy: state.is_copy,
         })
     }
@@ -91,7 +98,11 @@ impl Identity {
     /// Remembers that this machine is a copy, so that it does not take the host's place while the original reboots.
     pub(super) fn mark_as_copy(&self) {
         let was_known = std::mem::replace(&mut self.state.lock().is_copy, true);
-        let Some(dir) = self.dir.clone().filter(|_| !was_known) else { return };
+        if was_known {
+            return;
+        }
+        let Some(dir) = self.dir.clone() else { return };
+
         tracing::warn!(
             "this machine is a copy of a running host, and runs nothing; `berth status` has the cure"
         );
@@ -103,37 +114,44 @@ impl Identity {
         self.state.lock().raised_at = None;
     }
 
-    /// Raises the counter if that is due, and returns a claim if the session has yet to send it. `manifest` is the current
-    /// generation, and whether it has volumes.
+    /// Raises the counter if that is due, and returns a claim if the session has yet to send it.
     pub(super) fn on_heartbeat(
         &self,
         exchange: &mut Exchange,
-        manifest: (u64, bool),
+        manifest: ManifestSummary,
     ) -> Option<IdentityClaim> {
-        let (check, dir) = (exchange.check?, self.dir.as_ref()?);
+        let check = exchange.check?;
+        let dir = self.dir.as_ref()?;
         let before = std::mem::replace(&mut exchange.manifest, manifest);
         let mut state = self.state.lock();
-        let period = if manifest.1 { PERIOD_WITH_VOLUMES } else { PERIOD };
-        state
-            .raised_at
-            .take_if(|at| at.elapsed() >= period || (before != manifest && (before.1 || manifest.1)));
+
+        let period = if manifest.has_volumes { PERIOD_WITH_VOLUMES } else { PERIOD };
+        let has_changed_with_volumes = before != manifest && (before.has_volumes || manifest.has_volumes);
+        if has_changed_with_volumes || state.raised_at.is_some_and(|at| at.elapsed() >= period) {
+            state.raised_at = None;
+        }
+
         if state.raised_at.is_none() && !state.is_writing {
-            let value = state.stored.map_or(0, |it| it.value).max(check.counter_floor).saturating_add(1);
+            let value =
+                state.stored.map_or(0, |stored| stored.value).max(check.counter_floor).saturating_add(1);
             let next = Counter { value, written_at_ms: self.clock.unix_ms() };
-            let (dir, shared) = (dir.clone(), self.state.clone());
+            let file = dir.join(FILE);
+            let shared = self.state.clone();
             state.raised_at = Some(Instant::now());
             state.is_writing = in_background(move || {
-                let written = log_failure(stored_file::write_original(&dir.join(FILE), &next));
+                let written = log_failure(stored_file::write_original(&file, &next));
                 let mut state = shared.lock();
                 state.is_writing = false;
                 if written.is_ok() {
-                    (state.stored, state.is_synced) = (Some(next), true);
+                    state.stored = Some(next);
+                    state.is_synced = true;
                 }
             });
         }
-        let counter = state.stored.filter(|_| state.is_synced).map(|it| it.value);
-        Some(IdentityClaim { counter, challenge: check.challenge, ..Default::default() })
-            .filter(|it| *it != exchange.sent)
+
+        let counter = if state.is_synced { state.stored.map(|stored| stored.value) } else { None };
+        let claim = IdentityClaim { counter, challenge: check.challenge, ..Default::default() };
+        (claim != exchange.sent).then_some(claim)
     }
 }
 
@@ -159,7 +177,12 @@ mod tests {
     }
 
     /// Returns the counter that is reported once the write of a heartbeat has ended.
-    fn reported(identity: &Identity, exchange: &mut Exchange, manifest: (u64, bool)) -> Option<u64> {
+    fn reported(
+        identity: &Identity,
+        exchange: &mut Exchange,
+        (generation, has_volumes): (u64, bool),
+    ) -> Option<u64> {
+        let manifest = ManifestSummary { generation, has_volumes };
         identity.on_heartbeat(exchange, manifest);
         while identity.state.lock().is_writing {
             std::thread::yield_now();
@@ -171,7 +194,8 @@ mod tests {
     async fn the_counter_rises_only_in_a_session_and_is_on_disk_when_it_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Identity::open(Some(dir.path()), Clock::system());
-        let (identity, mut exchange) = (open(), session(40));
+        let identity = open();
+        let mut exchange = session(40);
         assert_eq!(reported(&identity, &mut Exchange::default(), (1, true)), None);
         assert_eq!(open().claim(0, None).unwrap().counter, Some(0));
         for (manifest, seconds, counter) in
@@ -187,9 +211,11 @@ mod tests {
     async fn a_disk_that_fails_reports_no_counter_but_answers_challenges() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join(FILE)).unwrap();
-        let (identity, mut exchange) = (Identity::open(Some(dir.path()), Clock::system()), session(0));
+        let identity = Identity::open(Some(dir.path()), Clock::system());
+        let mut exchange = session(0);
         assert_eq!(reported(&identity, &mut exchange, (1, true)), None);
         assert_eq!(identity.claim(0, None).unwrap().counter, None);
-        assert_eq!(identity.on_heartbeat(&mut exchange, (1, true)).unwrap().challenge, 7);
+        let manifest = ManifestSummary { generation: 1, has_volumes: true };
+        assert_eq!(identity.on_heartbeat(&mut exchange, manifest).unwrap().challenge, 7);
     }
 }

@@ -51,7 +51,10 @@ impl Logs {
             }
             is_full
         };
-        let (open, engine, runtime) = (self.open.clone(), self.engine.clone(), self.runtime.clone());
+
+        let open = self.open.clone();
+        let engine = self.engine.clone();
+        let runtime = self.runtime.clone();
         let mut client = self.client.clone();
         self.scope.spawn::<_, tonic::Status>("logs", OnError::Log, async move {
             let chunks = if is_refused {
@@ -66,12 +69,14 @@ impl Logs {
                 };
                 chunks(&request, located, &*runtime)
             };
+
             // A request stream cannot end with an error, so the first chunk is repeated to say that the log is not whole.
             let closed = token.clone();
             let break_off =
                 stream::iter([first_chunk(&request)]).filter(move |_| ready(closed.is_cancelled()));
             let chunks = chunks.take_until(token.cancelled_owned()).chain(break_off);
             let chunks = Chunks(stream::iter([first_chunk(&request)]).chain(chunks).boxed());
+
             let result = client.push_logs(chunks).await;
             if !is_refused {
                 open.lock().remove(&request.request_id);
@@ -108,16 +113,15 @@ impl Stream for Chunks {
 async fn locate_finished(request: &wire::OpenLogs, runtime: &dyn Runtime) -> Vec<ContainerRef> {
     // If listing fails, return no containers: while the container runtime is unavailable, their logs cannot be read
     // anyway.
-    let listed_container = runtime.list().await.unwrap_or_default();
-    let label = |listed_container: &ListedContainer, name: &str| {
-        listed_container.labels.get(name).cloned().unwrap_or_default()
-    };
-    listed_container
+    let listed = runtime.list().await.unwrap_or_default();
+    let label =
+        |container: &ListedContainer, name: &str| container.labels.get(name).cloned().unwrap_or_default();
+    listed
         .iter()
-        .filter(|listed_container| label(listed_container, label::TASK) == request.task_id)
-        .map(|listed_container| ContainerRef {
-            container: label(listed_container, label::CONTAINER_NAME),
-            runtime_id: listed_container.runtime_id.clone(),
+        .filter(|container| label(container, label::TASK) == request.task_id)
+        .map(|container| ContainerRef {
+            container: label(container, label::CONTAINER_NAME),
+            runtime_id: container.runtime_id.clone(),
         })
         .filter(|located| request.container.is_empty() || request.container == located.container)
         .collect()
@@ -129,6 +133,7 @@ fn chunks(request: &wire::OpenLogs, located: Vec<ContainerRef>, runtime: &dyn Ru
         let reason = format!("task {} has no {} on this instance", request.task_id, container.trim_end());
         return failure(request, reason);
     }
+
     let options = LogOptions {
         follow: request.follow,
         tail: request.tail,

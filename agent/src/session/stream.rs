@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::address_book::AddressBook;
-use super::identity::Exchange;
+use super::identity::{Exchange, ManifestSummary};
 use super::logs::Logs;
 use super::prefetch::Prefetch;
 use super::resume::RetainedState;
@@ -72,8 +72,10 @@ pub(super) struct Stream<'a> {
 impl<'a> Stream<'a> {
     pub(super) fn new(
         parts: &'a Parts,
-        (address_book, retained): (&'a mut AddressBook, &'a mut RetainedState),
-        (controller, client): (&'a str, Client),
+        address_book: &'a mut AddressBook,
+        retained: &'a mut RetainedState,
+        controller: &'a str,
+        client: Client,
         sender: mpsc::Sender<Box<wire::AgentMessage>>,
         welcome: &wire::Welcome,
     ) -> Self {
@@ -113,6 +115,7 @@ impl<'a> Stream<'a> {
         let mut heartbeat = tokio::time::interval(self.heartbeat_interval);
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut silent_peers = self.parts.health.silent_peers();
+
         loop {
             tokio::select! {
                 biased;
@@ -173,119 +176,100 @@ impl<'a> Stream<'a> {
     }
 
     async fn receive(&mut self, message: wire::ControllerMessage) -> Result<(), Error> {
-        (self.last_received_at, self.missed_heartbeats) = (Instant::now(), 0);
+        self.last_received_at = Instant::now();
+        self.missed_heartbeats = 0;
         self.retained.record_digests(&message);
+
         if self.parts.simulated_network.as_ref().is_some_and(|network| network.consume(&message)) {
             return Ok(());
         }
-        match message.message.filter(|message| !self.retained.overdue.skips(message)) {
-            Some(Down::Manifest(manifest)) => {
+
+        let Some(message) = message.message else {
+            // The controller is newer than this agent, and has sent an unknown type of message.
+            return Ok(());
+        };
+        if self.retained.overdue.skips(&message) {
+            return Ok(());
+        }
+
+        match message {
+            Down::Manifest(manifest) => {
                 let ledger = self.parts.ledger.clone();
-                self.store_manifest(Box::pin(async move { ledger.accept(manifest).await })).await
+                self.store_manifest(Box::pin(async move { ledger.accept(manifest).await })).await?;
             }
-            Some(Down::ManifestDelta(delta)) => {
+            Down::ManifestDelta(delta) => {
                 let ledger = self.parts.ledger.clone();
-                self.store_manifest(Box::pin(async move { ledger.accept_delta(delta).await })).await
+                self.store_manifest(Box::pin(async move { ledger.accept_delta(delta).await })).await?;
             }
-            Some(Down::ReportsAck(ack)) => {
+            Down::ReportsAck(ack) => {
                 let acknowledged = self.parts.outbox.acknowledge(ack.sequence);
                 self.parts.metrics.acknowledged(acknowledged.len());
                 self.parts.engine.acknowledge(acknowledged).await;
                 self.expect_acknowledgement(true);
-                Ok(())
             }
-            Some(Down::StopConfirmation(confirmation)) => {
-                self.parts.engine.confirm(confirmation).await;
-                Ok(())
-            }
-            Some(Down::Lease(lease)) => {
-                self.renew_lease(lease).await;
-                Ok(())
-            }
-            Some(Down::OpenLogs(request)) => {
-                self.logs.open(request);
-                Ok(())
-            }
-            Some(Down::OpenConduit(request)) => {
+            Down::StopConfirmation(confirmation) => self.parts.engine.confirm(confirmation).await,
+            Down::Lease(lease) => self.renew_lease(lease).await,
+            Down::OpenLogs(request) => self.logs.open(request),
+            Down::OpenConduit(request) => {
                 // This may be a backup. Raising the counter makes a later rollback of the disk to before that backup
                 // noticeable.
                 if request.task_id.is_empty() {
                     self.parts.identity.raise_soon();
                 }
                 self.parts.exec_streams.open(self.controller, request);
-                Ok(())
             }
-            Some(Down::CloseLogs(request)) => {
-                self.logs.close(&request.request_id);
-                Ok(())
-            }
-            Some(Down::Prefetch(wanted)) => {
-                self.prefetch.set_images(wanted);
-                Ok(())
-            }
-            Some(Down::ReadUsage(wire::ReadUsage { request_id, disks: Some(disks), .. })) => {
+            Down::CloseLogs(request) => self.logs.close(&request.request_id),
+            Down::Prefetch(wanted) => self.prefetch.set_images(wanted),
+            Down::ReadUsage(wire::ReadUsage { request_id, disks: Some(disks), .. }) => {
                 usage::read_disks(self.parts, request_id, disks.prune, self.sender.clone());
-                Ok(())
             }
-            Some(Down::ReadUsage(question)) => {
+            Down::ReadUsage(question) => {
                 let response = usage::read_usage(self.parts, question).await;
                 match self.push(Up::Usage(response)) {
                     // Drop the response if the channel is full. The caller will retry.
-                    Err(Error::OutboundFull) => Ok(()),
-                    result => result,
+                    Err(Error::OutboundFull) => {}
+                    result => result?,
                 }
             }
-            Some(Down::Controllers(controllers)) => {
+            Down::Controllers(controllers) => {
                 if let Some(reported) = self.address_book.learn(controllers.addresses) {
                     self.parts.task_controllers.set_addresses(self.address_book.all());
                     self.parts.store_controllers(reported).await;
                 }
                 let known = self.address_book.all();
-                if self.parts.address.reconsider(&known).await { Err(Error::AddressChosen) } else { Ok(()) }
+                if self.parts.address.reconsider(&known).await {
+                    return Err(Error::AddressChosen);
+                }
             }
-            Some(Down::Network(whole)) => {
+            Down::Network(whole) => {
                 self.retained.network = whole;
                 self.apply_network();
-                Ok(())
             }
-            Some(Down::NetworkDelta(delta)) => {
+            Down::NetworkDelta(delta) => {
                 merge(&mut self.retained.network, delta);
                 self.apply_network();
-                Ok(())
             }
-            Some(Down::Names(news)) => {
-                self.apply_names(news, &[]);
-                Ok(())
+            Down::Names(news) => self.apply_names(news, &[]),
+            Down::NamesUpdate(piece) => {
+                if let Err(error) = self.add_names(piece) {
+                    // The digests already count this update, so the next session has to ask for all names.
+                    self.retained.digests.names.clear();
+                    return Err(error);
+                }
             }
-            Some(Down::NamesUpdate(piece)) => {
-                self.add_names(piece).inspect_err(|_| self.retained.digests.names.clear())
-            }
-            Some(Down::Monitoring(monitoring)) => {
-                self.monitoring.configure(monitoring);
-                Ok(())
-            }
-            Some(Down::DetectionsAck(ack)) => {
-                self.monitoring.acknowledge(ack);
-                Ok(())
-            }
-            Some(Down::Identity(check)) => {
-                self.identity.check = Some(check);
-                Ok(())
-            }
-            Some(Down::Orders(orders)) => {
+            Down::Monitoring(monitoring) => self.monitoring.configure(monitoring),
+            Down::DetectionsAck(ack) => self.monitoring.acknowledge(ack),
+            Down::Identity(check) => self.identity.check = Some(check),
+            Down::Orders(orders) => {
                 self.parts.health.set_public_ports(&orders.public_ports);
                 self.parts.autonomy.remember_floating_ips(&orders.floating_ips);
                 self.parts.system.set_orders(Some(orders));
-                Ok(())
             }
-            Some(Down::Heartbeat(_)) => {
-                self.peer_sends_heartbeats = true;
-                Ok(())
-            }
-            // Ignore a repeated welcome. Also ignore an empty message, which means that the controller is newer than
-            // this agent and sent an unknown message type.
-            Some(Down::Welcome(_)) | None => Ok(()),
+            Down::Heartbeat(_) => self.peer_sends_heartbeats = true,
+            // Ignore a repeated welcome.
+            Down::Welcome(_) => {}
         }
+        Ok(())
     }
 
     /// Buffers a piece of a DNS names update. The update is applied when its last piece arrives, so the resolver never
@@ -337,23 +321,28 @@ impl<'a> Stream<'a> {
         if self.peer_sends_heartbeats && self.missed_heartbeats > MAX_MISSED_HEARTBEATS {
             return Err(Error::HeartbeatTimeout { silent_ms: self.last_received_at.elapsed().as_millis() });
         }
+
         if self.send_at.is_none() && self.sender.capacity() > RESERVED_SLOTS {
             // Send any reports that were held back while the channel was full.
             self.send_at = Some(Instant::now());
         }
+
         if self.parts.runtime.observed_host().is_some_and(|host| !self.parts.inventory.is_current(&host)) {
             return Err(Error::RuntimeChanged);
         }
         if self.parts.follow_address(self.address_book) {
             return Err(Error::AddressChosen);
         }
+
         self.send_identity();
         self.parts.health.note_progress();
         disk::require_lease_file(self.parts)?;
+
         let health = self.parts.health.current();
         if health != self.health && self.push(Up::Health(health.clone())).is_ok() {
             self.health = health;
         }
+
         let boot = self.parts.system.report();
         if boot != self.boot {
             match self.push(Up::Boot(boot.clone())) {
@@ -363,6 +352,7 @@ impl<'a> Stream<'a> {
             }
             self.boot = boot;
         }
+
         match self.push(Up::Heartbeat(wire::Heartbeat {})) {
             // Skip the heartbeat if the channel is full. The connection's keepalive pings detect a dead peer.
             Err(Error::OutboundFull) => Ok(()),
@@ -373,8 +363,8 @@ impl<'a> Stream<'a> {
     fn send_identity(&mut self) {
         let manifest = self.parts.ledger.manifest();
         let has_volumes = manifest.tasks.values().any(|task| !task.volumes.is_empty());
-        if let Some(claim) =
-            self.parts.identity.on_heartbeat(&mut self.identity, (manifest.generation, has_volumes))
+        let summary = ManifestSummary { generation: manifest.generation, has_volumes };
+        if let Some(claim) = self.parts.identity.on_heartbeat(&mut self.identity, summary)
             && self.push(Up::Identity(claim.clone())).is_ok()
         {
             self.identity.sent = claim;
@@ -411,8 +401,9 @@ impl<'a> Stream<'a> {
         if let Some(host) = &mut reported.host {
             host.manifest_generation = self.parts.ledger.manifest().generation;
         }
-        if (reported.tasks.is_empty() && reported.host.is_none()) || self.sender.capacity() <= RESERVED_SLOTS
-        {
+
+        let is_empty = reported.tasks.is_empty() && reported.host.is_none();
+        if is_empty || self.sender.capacity() <= RESERVED_SLOTS {
             return Ok(());
         }
         self.push(Up::Samples(reported))

@@ -21,20 +21,22 @@ pub(super) fn read_disks(
     prune: bool,
     sender: mpsc::Sender<Box<wire::AgentMessage>>,
 ) {
-    let (disks, token) = (parts.disks.clone(), parts.shutdown.token().clone());
+    let disks = parts.disks.clone();
+    let token = parts.shutdown.token().clone();
     let respond = async move {
         let mut report = disks.report().await;
         let pruning = async { if prune { disks.prune().await } else { Ok(()) } }.boxed().shared();
         if let Ok(Err(error)) = tokio::time::timeout(PRUNE_PATIENCE, pruning.clone()).await {
             report.error = error.to_string();
         }
+
         let usage = wire::Usage { request_id, disks: Some(report), ..wire::Usage::default() };
+        let message = wire::AgentMessage { message: Some(wire::agent_message::Message::Usage(usage)) };
         // The session may have ended. What a failed removal leaves is in the next report.
-        let _ = sender
-            .send(Box::new(wire::AgentMessage { message: Some(wire::agent_message::Message::Usage(usage)) }))
-            .await;
+        let _ = sender.send(Box::new(message)).await;
         let _ = pruning.await;
     };
+
     parts.shutdown.spawn("disk report", OnError::Shutdown, async move {
         token.run_until_cancelled(Box::pin(respond)).await;
         Ok::<(), Infallible>(())
@@ -46,6 +48,7 @@ pub(super) async fn read_usage(parts: &Parts, question: wire::ReadUsage) -> wire
     let since_ms = question.since_seconds.map_or(i64::MIN, |seconds| {
         parts.clock.unix_ms().saturating_sub(i64::from(seconds).saturating_mul(1_000))
     });
+
     let mut pulls: Vec<wire::ImagePull> = Vec::new();
     if let Some(task) = parts.engine.task(&question.task_id).await {
         for container in &task.desired.definition.containers {
@@ -53,16 +56,18 @@ pub(super) async fn read_usage(parts: &Parts, question: wire::ReadUsage) -> wire
             if pulls.iter().any(|pull| pull.image == image) {
                 continue;
             }
-            pulls.extend(parts.images.progress(image).map(|(since_ms, progress)| wire::ImagePull {
+            let Some((since_ms, progress)) = parts.images.progress(image) else { continue };
+            pulls.push(wire::ImagePull {
                 image: image.to_owned(),
                 started_at: Some(timestamp(since_ms)),
                 layers: progress.layers,
                 layers_done: progress.layers_done,
                 bytes: progress.bytes,
                 total_bytes: progress.total_bytes,
-            }));
+            });
         }
     }
+
     let containers = parts.usage.of_task(&question.task_id, since_ms);
     wire::Usage { request_id: question.request_id, containers, pulls, disks: None }
 }
