@@ -50,7 +50,7 @@ pub use handle::{ActiveTasks, ContainerRef, Engine, Handle, TaskSnapshot};
 pub use parts::{Options, Parts};
 
 use handle::Message;
-use operation::{CreatedContainer, Operator, Outcome};
+use operation::{Cause, CreatedContainer, Failure, Operator, Outcome};
 
 /// The state of the task engine's event loop.
 struct EventLoop {
@@ -66,10 +66,13 @@ struct EventLoop {
     /// The task id and container index of every existing container, by runtime id.
     by_runtime_id: HashMap<String, (String, usize)>,
     generation: u64,
+    /// The ids of the tasks that wait for resources.
     waiting: BTreeSet<String>,
     /// Timers for re-evaluating tasks, as the due time in Unix milliseconds and the task id.
     timers: BTreeSet<(i64, String)>,
+    /// The ids of the tasks that may have a new report.
     dirty: BTreeSet<String>,
+    /// Whether a write of reports to the ledger is in progress.
     is_recording: bool,
     launches: launches::Launches,
     resync: resync::State,
@@ -125,6 +128,7 @@ impl EventLoop {
         let period = self.options.resync_period.unwrap_or(Duration::MAX);
         let mut resync_at = tokio::time::Instant::now().checked_add(period);
         let clock = self.clock.clone();
+
         loop {
             self.record();
             let wake = self.timers.first().map(|(at_ms, _)| *at_ms);
@@ -135,7 +139,7 @@ impl EventLoop {
                 // Cancel-safe: a message that is not received stays in the channel.
                 Some(message) = mailbox.recv() => self.receive(message),
                 // Cancel-safe: a result that is not taken stays in the set of operations.
-                Some(response) = self.operations.next() => self.apply_outcome(response)?,
+                Some(outcome) = self.operations.next() => self.apply_outcome(outcome)?,
                 // Cancel-safe: the stream keeps an event that is not taken.
                 Some(event) = events.next() => self.on_event(event),
                 // Cancel-safe: the wake time is recomputed in every iteration.
@@ -185,12 +189,14 @@ impl EventLoop {
         self.generation = desired_set.generation;
         self.metrics.manifest_generation(desired_set.generation);
         let difference = manifest::difference(desired_set, self.tasks.keys());
+
         for id in difference.wanted.iter().chain(&difference.stopped) {
             self.update_task(id, |task, _| task.set_manifest_status(ManifestStatus::InManifest));
         }
         for desired in desired_set.tasks.values() {
             self.redefine(desired);
         }
+
         for id in difference.stopped {
             self.advance_with(&id, |task, _| task.stop());
         }
@@ -199,6 +205,7 @@ impl EventLoop {
                 self.advance_with(id, |task, now| task.end_standby(desired.clone(), now));
             }
         }
+
         for id in difference.removed {
             self.update_task(&id, |task, _| task.set_manifest_status(ManifestStatus::Orphan));
             self.forget_if_finished(&id);
@@ -206,15 +213,20 @@ impl EventLoop {
         for desired in difference.added {
             self.add(desired);
         }
+
         self.offer_candidates();
     }
 
     fn confirm(&mut self, confirmation: wire::StopConfirmation) {
         if confirmation.generation != self.generation {
-            let (generation, ours) = (confirmation.generation, self.generation);
-            tracing::info!(generation, ours, "ignoring a stop confirmation for another manifest generation");
+            tracing::info!(
+                generation = confirmation.generation,
+                ours = self.generation,
+                "ignoring a stop confirmation for another manifest generation"
+            );
             return;
         }
+
         for id in confirmation.task_ids {
             let is_orphan =
                 self.tasks.get(&id).is_some_and(|task| task.manifest_status() == ManifestStatus::Orphan);
@@ -240,12 +252,13 @@ impl EventLoop {
         if !self.tasks.get(id).is_some_and(Task::can_be_forgotten) {
             return;
         }
+
         if let Some(task) = self.tasks.remove(id) {
             for runtime_id in task.containers().iter().filter_map(|container| container.runtime_id.as_ref()) {
                 self.by_runtime_id.remove(runtime_id);
             }
         }
-        self.timers.retain(|(_, of)| of != id);
+        self.timers.retain(|(_, task_id)| task_id != id);
         self.operations.push(operation::forget(self.ledger.clone(), id.to_owned()));
     }
 
@@ -256,13 +269,13 @@ impl EventLoop {
         self.advance(&id);
     }
 
-    fn apply_outcome(&mut self, answer: Outcome) -> Result<(), Error> {
-        match answer {
+    fn apply_outcome(&mut self, outcome: Outcome) -> Result<(), Error> {
+        match outcome {
             Outcome::Pulled { id, at, image } => {
                 self.advance_with(&id, |task, now| task.pulled(at, image, now))
             }
             Outcome::Created(created) => self.on_created(created),
-            Outcome::Released(id) => {
+            Outcome::Freed(id) => {
                 self.update_task(&id, Task::left_network);
                 self.dirty.insert(id);
             }
@@ -282,16 +295,7 @@ impl EventLoop {
                 self.by_runtime_id.remove(&runtime_id);
                 self.advance_with(&id, |task, _| task.lost_ports(at));
             }
-            Outcome::Failed { id, at, action, reason } => {
-                tracing::info!(task = id, reason, "container failed to start");
-                self.metrics.launch_failed();
-                if action != Action::Pull {
-                    self.health.note_failed_start(&reason);
-                }
-                self.release_pause(&id);
-                self.advance_with(&id, |task, _| task.failed(at, action, &reason));
-                self.admit_waiting();
-            }
+            Outcome::Failed { id, at, action, failure } => self.on_failed(&id, at, action, &failure),
             Outcome::RestartFailed { id, at, reason } => {
                 tracing::info!(task = id, reason, "cannot restart a container without the controllers");
                 self.advance_with(&id, |task, _| task.restart_failed(at));
@@ -316,19 +320,39 @@ impl EventLoop {
         Ok(())
     }
 
+    fn on_failed(&mut self, id: &str, at: usize, action: Action, failure: &Failure) {
+        let reason = &failure.reason;
+        tracing::info!(task = id, reason, "container failed to start");
+        self.metrics.launch_failed();
+        if action != Action::Pull {
+            match &failure.cause {
+                Cause::NetworkSetup(error) => self.health.note_failed_network_setup(error),
+                Cause::Runtime | Cause::Timeout | Cause::Other => self.health.note_failed_start(reason),
+            }
+        }
+
+        self.free_pause(id);
+        self.advance_with(id, |task, _| task.failed(at, action, reason));
+        self.admit_waiting();
+    }
+
     fn on_created(&mut self, created: CreatedContainer) {
         let CreatedContainer { id, index, runtime_id, address, permit } = created;
         if address.is_some() {
             self.health.note_network_setup();
         }
-        self.release_pause(&id);
+
+        self.free_pause(&id);
         self.by_runtime_id.insert(runtime_id.clone(), (id.clone(), index));
         self.update_task(&id, |task, _| {
             task.created(index, runtime_id);
-            address.into_iter().for_each(|address| task.set_address(address));
+            if let Some(address) = address {
+                task.set_address(address);
+            }
         });
+
         // Hand the permit that limits concurrent launches to the operation that starts this container. If no such
-        // operation begins, the permit is released.
+        // operation begins, the permit is freed.
         self.advance_holding(&id, permit);
     }
 
@@ -354,6 +378,7 @@ impl EventLoop {
         self.admit(id);
         let now = self.clock.unix_ms();
         let Some(task) = self.tasks.get_mut(id) else { return };
+
         if task.desired().is_fenced && self.operator.lease.has_lapsed() {
             task.blame(Outage::Lease);
         }
@@ -361,6 +386,7 @@ impl EventLoop {
         if task.has_held_exits() {
             next = task.next_alone(self.autonomy.contact(), now);
         }
+
         let wake = next.wake_at_ms.map(|at| (at, id.to_owned()));
         let taken_ports = self.taken_ports(id, &next.begin);
         for (at, action) in next.begin {
@@ -371,10 +397,13 @@ impl EventLoop {
                 self.operations.push(operation);
             }
         }
+
         self.await_ports(id);
         self.examine(id);
-        self.timers.extend(wake);
-        self.release_pause(id);
+        if let Some(timer) = wake {
+            self.timers.insert(timer);
+        }
+        self.free_pause(id);
         self.dirty.insert(id.to_owned());
     }
 
@@ -395,6 +424,7 @@ impl EventLoop {
         if self.is_recording {
             return;
         }
+
         let mut reports = Vec::new();
         while reports.len() < limits::REPORTS_PER_MESSAGE {
             let Some(id) = self.dirty.pop_first() else { break };
@@ -403,6 +433,7 @@ impl EventLoop {
             self.launches.observe(task, &report, self.clock.unix_ms());
             reports.push(Arc::new(report));
         }
+
         if reports.is_empty() {
             return;
         }

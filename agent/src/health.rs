@@ -28,8 +28,6 @@ mod space;
 mod starts;
 mod writes;
 
-pub(crate) use starts::SETUP_FAILED;
-
 /// The interval between health checks.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The number of consecutive successful checks that end an impairment. Each check must finish within half the timeout.

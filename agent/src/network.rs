@@ -60,6 +60,7 @@ mod tunnel;
 mod virtual_ip;
 mod vpc;
 
+pub(crate) use attach::AttachError;
 pub use attach::Attached;
 pub(crate) use dial::dial;
 pub(crate) use kernel::{OVERLAY_PORT, TASK_INTERFACE};

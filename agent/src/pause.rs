@@ -58,7 +58,7 @@ struct Pause {
     /// The gVisor sandbox, if the task's containers are isolated from the host's kernel.
     sandbox: Option<Sandbox>,
     /// Whether the task has ended and the pause container is being removed.
-    is_releasing: bool,
+    is_being_removed: bool,
     /// Serialises the creation and removal of the pause container, because a task's containers can be created
     /// concurrently.
     lifecycle_lock: Arc<tokio::sync::Mutex<()>>,
@@ -148,13 +148,13 @@ impl PauseContainers {
     }
 
     /// Marks a task's pause container for removal. Returns true only on the first call, and only if the task has one.
-    pub(crate) fn begin_release(&self, task_id: &str) -> bool {
+    pub(crate) fn begin_removal(&self, task_id: &str) -> bool {
         let mut of_tasks = self.by_task.lock();
-        of_tasks.get_mut(task_id).is_some_and(|pause| !std::mem::replace(&mut pause.is_releasing, true))
+        of_tasks.get_mut(task_id).is_some_and(|pause| !std::mem::replace(&mut pause.is_being_removed, true))
     }
 
     /// Stops and removes a task's pause container and sandbox.
-    pub(crate) async fn release(&self, task_id: &str) -> Result<(), runtime::Error> {
+    pub(crate) async fn remove(&self, task_id: &str) -> Result<(), runtime::Error> {
         let Some(gate) = self.by_task.lock().get(task_id).map(|pause| pause.lifecycle_lock.clone()) else {
             return Ok(());
         };
@@ -178,7 +178,7 @@ impl PauseContainers {
 
     /// Returns a task's pause container if it is running and not being removed.
     pub(crate) fn holder(&self, task_id: &str) -> Option<RunningPause> {
-        self.by_task.lock().get(task_id).filter(|pause| !pause.is_releasing)?.holder.clone()
+        self.by_task.lock().get(task_id).filter(|pause| !pause.is_being_removed)?.holder.clone()
     }
 
     /// Returns the id of a process in the network namespace of a task that has its own IP address.
@@ -195,13 +195,13 @@ impl PauseContainers {
             [pause.runtime_id.as_deref(), sandbox].contains(&Some(runtime_id))
         };
         let found = of_tasks.iter().find(|(_, pause)| is_it(pause));
-        found.filter(|(_, pause)| !pause.is_releasing).map(|(id, _)| id.clone())
+        found.filter(|(_, pause)| !pause.is_being_removed).map(|(id, _)| id.clone())
     }
 
     /// Returns the runtime ids of the pause containers that are running and not being removed.
     pub(crate) fn running(&self) -> Vec<String> {
         let of_tasks = self.by_task.lock();
-        let staying = of_tasks.values().filter(|pause| !pause.is_releasing);
+        let staying = of_tasks.values().filter(|pause| !pause.is_being_removed);
         staying.filter_map(|pause| Some(pause.holder.as_ref()?.runtime_id.clone())).collect()
     }
 

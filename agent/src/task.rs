@@ -91,8 +91,8 @@ pub struct Task {
     /// The task's own IP address, once it is assigned.
     address: Option<Ipv4Addr>,
     is_finished: bool,
-    /// Whether the task's containers have exited but its IP address has not been released yet.
-    is_releasing: bool,
+    /// Whether the task's containers have exited but its IP address has not been freed yet.
+    is_deprovisioning: bool,
     /// The version of the latest report.
     version: u64,
     /// The latest report version that a controller has acknowledged.
@@ -141,7 +141,7 @@ impl Task {
             times: Times::default(),
             address: None,
             is_finished: false,
-            is_releasing: false,
+            is_deprovisioning: false,
             version: 0,
             acknowledged: 0,
             is_dirty: false,
@@ -213,6 +213,7 @@ impl Task {
         if !self.is_admitted {
             return Requirements::default();
         }
+
         let mut held = self.desired.definition.requirements(|at| !self.has_ended(at));
         let live = self.containers.iter().filter(|container| container.observed.stage != Stage::Stopped);
         for binding in live.flat_map(|container| &container.network_bindings) {
@@ -256,10 +257,12 @@ impl Task {
             let fault = format!("{fault}, taskArn: {}", self.desired.arn);
             self.reject(fault, now_ms);
         }
+
         let mut next = NextActions::default();
         if self.is_holding(now_ms) {
             return next;
         }
+
         while !self.is_finished {
             match self.step(now_ms) {
                 Step::Wait { until_ms } => {
@@ -282,6 +285,7 @@ impl Task {
                 }
             }
         }
+
         self.outage = None;
         next
     }
@@ -315,10 +319,10 @@ impl Task {
         self.address = Some(address);
     }
 
-    /// Records that the task's IP address has been released. If the task's containers have exited, the task becomes
+    /// Records that the task's IP address has been freed. If the task's containers have exited, the task becomes
     /// STOPPED.
     pub fn left_network(&mut self, now_ms: i64) {
-        if std::mem::take(&mut self.is_releasing) {
+        if std::mem::take(&mut self.is_deprovisioning) {
             self.times.stopped = Some(now_ms);
             self.is_dirty = true;
         }
@@ -339,7 +343,8 @@ impl Task {
     /// Returns whether the caller should now start polling the task's ports for a listener. Returns true only once.
     pub fn begin_port_wait(&mut self) -> bool {
         let is_due = self.port_wait == PortWait::NotStarted && !self.desired.awaited_ports.is_empty();
-        let begins = is_due && self.times.started.is_none() && self.stopping.is_none() && self.is_up();
+        let is_starting = self.times.started.is_none() && self.stopping.is_none();
+        let begins = is_due && is_starting && self.is_up();
         if begins {
             self.port_wait = PortWait::Polling;
         }
@@ -391,7 +396,7 @@ impl Task {
     #[must_use]
     pub fn can_be_forgotten(&self) -> bool {
         self.is_finished
-            && !self.is_releasing
+            && !self.is_deprovisioning
             && !self.is_dirty
             && self.acknowledged >= self.version
             && self.manifest_status == ManifestStatus::Orphan
@@ -414,6 +419,7 @@ impl Task {
         if action == Action::Discard {
             self.is_dirty = true;
         }
+
         if action == Action::Discard && self.stopping.is_none() {
             let reason = self.unresolvable();
             self.update(at, |container| container.abandon_launch(&reason));

@@ -27,6 +27,7 @@ impl EventLoop {
             self.waiting.remove(id);
             return;
         }
+
         let timeout_ms = i64::try_from(self.options.admission_timeout.as_millis()).unwrap_or(i64::MAX);
         let deadline_ms = task.arrived_at_ms().saturating_add(timeout_ms);
         let needed = task.desired().definition.requirements(|_| true);
@@ -34,6 +35,7 @@ impl EventLoop {
             Some(other) => Err(format!("task {other} has not exited")),
             None => self.check_capacity(&needed).map_err(|short| format_shortages(&short)),
         };
+
         match free {
             Ok(()) => {
                 self.waiting.remove(id);
@@ -53,7 +55,7 @@ impl EventLoop {
         }
     }
 
-    /// Starts the waiting tasks that fit after resources were released.
+    /// Starts the waiting tasks that fit after resources were freed.
     pub(super) fn admit_waiting(&mut self) {
         for id in self.waiting.clone() {
             self.advance(&id);
@@ -63,17 +65,21 @@ impl EventLoop {
     /// Returns the host ports to avoid when allocating a port range for a new container: ports that tasks hold or wait
     /// for, and reserved ports. The result is empty if no action in `begin` allocates a range.
     pub(super) fn taken_ports(&self, id: &str, begin: &[(usize, Action)]) -> Arc<Requirements> {
-        let chooses = |(at, action): &(usize, Action)| {
+        let chooses_ports = |(at, action): &(usize, Action)| {
             let task = self.tasks.get(id);
             *action == Action::Create
                 && task.is_some_and(|task| has_port_ranges(&task.desired().definition, *at))
         };
-        if !begin.iter().any(chooses) {
+        if !begin.iter().any(chooses_ports) {
             return Arc::default();
         }
+
         let mut taken = self.reserved_resources();
         let waiting = self.tasks.values().filter(|task| !task.is_finished() && !task.is_admitted());
-        waiting.for_each(|task| taken.add(&task.desired().definition.requirements(|_| true)));
+        for task in waiting {
+            taken.add(&task.desired().definition.requirements(|_| true));
+        }
+
         let capacity = &self.options.capacity;
         for port in capacity.reserved_tcp_ports.iter() {
             taken.tcp_ports.insert(port);
@@ -92,9 +98,11 @@ impl EventLoop {
         if new.volumes.is_empty() && !new.is_fenced {
             return None;
         }
+
         let is_related = |old: &DesiredTask| {
-            old.definition.message.family() == new.definition.message.family()
-                || old.volumes.iter().any(|volume| new.volumes.iter().any(|it| it.name == volume.name))
+            let is_same_family = old.definition.message.family() == new.definition.message.family();
+            let is_wanted = |name: &str| new.volumes.iter().any(|volume| volume.name == name);
+            is_same_family || old.volumes.iter().any(|volume| is_wanted(&volume.name))
         };
         let mut orphans = self.tasks.values().filter(|old| old.manifest_status() == ManifestStatus::Orphan);
         let old = orphans.find(|old| old.is_admitted() && !old.is_finished() && is_related(old.desired()))?;
@@ -107,10 +115,9 @@ impl EventLoop {
 
     fn reserved_resources(&self) -> Requirements {
         let mut held = Requirements::default();
-        self.tasks
-            .values()
-            .filter(|task| !task.is_finished())
-            .for_each(|task| held.add(&task.reserved_resources()));
+        for task in self.tasks.values().filter(|task| !task.is_finished()) {
+            held.add(&task.reserved_resources());
+        }
         held
     }
 }

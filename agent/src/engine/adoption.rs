@@ -34,12 +34,15 @@ pub(super) fn adopt(
             containers.entry(task_id).or_default().push(container.clone());
         }
     }
-    let runs = |of: &Vec<runtime::Container>| of.iter().any(|container| container.status == Status::Running);
-    let running = containers.iter().filter(|(_, of)| runs(of)).map(|(id, _)| id);
+
+    let is_running = |container: &runtime::Container| container.status == Status::Running;
+    let running = containers.iter().filter(|(_, of_task)| of_task.iter().any(is_running)).map(|(id, _)| id);
     let ids: BTreeSet<String> =
         desired_set.tasks.keys().chain(reports.keys().copied()).chain(running).cloned().collect();
+
     let tasks = ids.into_iter().map(|id| {
-        let (found, report) = (containers.remove(&id).unwrap_or_default(), reports.get(&id).copied());
+        let found = containers.remove(&id).unwrap_or_default();
+        let report = reports.get(&id).copied();
         let task = match desired_set.tasks.get(&id) {
             Some(desired) => {
                 Task::restore(desired.clone(), ManifestStatus::InManifest, report, &found, now_ms)
@@ -62,17 +65,21 @@ pub(super) fn reconstruct(
 ) -> DesiredTask {
     let of_label =
         |key: &str| found.iter().find_map(|container| container.labels.get(key)).cloned().unwrap_or_default();
+
     let labelled = found.iter().filter_map(|container| container.labels.get(label::CONTAINER_NAME).cloned());
     let reported =
         report.into_iter().flat_map(|report| &report.containers).map(|container| container.name.clone());
     let names: BTreeSet<String> = labelled.chain(reported).collect();
+
     let running = found.iter().filter(|container| container.status == Status::Running);
-    let running: BTreeSet<_> = running.filter_map(|it| it.labels.get(label::CONTAINER_NAME)).collect();
+    let running: BTreeSet<_> =
+        running.filter_map(|container| container.labels.get(label::CONTAINER_NAME)).collect();
     // A container that has exited beside running ones, such as one that initialises a volume, was not essential.
     let containers = names.into_iter().map(|name| {
         let is_essential = running.is_empty() || running.contains(&name);
         (name, is_essential)
     });
+
     let revision = of_label(label::REVISION).parse().unwrap_or(0);
     DesiredTask {
         id: id.to_owned(),
@@ -122,21 +129,29 @@ impl EventLoop {
             }
             tokio::time::sleep(backoff.next_delay()).await;
         };
+
         let set = parts.ledger.manifest();
         let reports = std::mem::take(&mut parts.reports);
         let has_host_restarted = parts.has_host_restarted;
         let mut state = Self::new(options, parts);
         state.generation = set.generation;
         state.tasks = adopt(&set, &reports, &found, state.clock.unix_ms());
+
         if has_host_restarted {
-            state.tasks.values_mut().for_each(|task| task.blame(Outage::Host));
+            for task in state.tasks.values_mut() {
+                task.blame(Outage::Host);
+            }
         }
-        state.tasks.values_mut().for_each(Task::settle_found_exits);
+        for task in state.tasks.values_mut() {
+            task.settle_found_exits();
+        }
         state.adopt_pauses(&found);
+
         let adopted = state.tasks.values().filter(|task| task.is_admitted() && !task.is_finished()).count();
         if adopted > 0 {
             tracing::info!(tasks = adopted, "adopted the running tasks");
         }
+
         for task in state.tasks.values() {
             for (at, container) in task.containers().iter().enumerate() {
                 if let Some(runtime_id) = container.runtime_id.clone() {
@@ -144,6 +159,7 @@ impl EventLoop {
                 }
             }
         }
+
         let ids: Vec<_> = state.tasks.keys().cloned().collect();
         for (id, desired) in &set.tasks {
             if desired.stopped {

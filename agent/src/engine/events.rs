@@ -40,12 +40,15 @@ impl EventLoop {
 
     /// Runs an operation that ends with a container's exit. After a crash, it also looks at the task's volumes.
     fn examine_exit(&mut self, runtime_id: &str, operation: BoxFuture<'static, Outcome>) {
-        let found =
-            self.by_runtime_id.get(runtime_id).and_then(|(id, index)| Some((self.tasks.get(id)?, *index)));
-        self.operations.push(match found.filter(|(task, _)| !task.is_stopping()) {
-            Some((task, index)) => self.operator.with_volume_check(task, index, operation),
-            None => operation,
-        });
+        let operation = if let Some((id, index)) = self.by_runtime_id.get(runtime_id)
+            && let Some(task) = self.tasks.get(id)
+            && !task.is_stopping()
+        {
+            self.operator.with_volume_check(task, *index, operation)
+        } else {
+            operation
+        };
+        self.operations.push(operation);
     }
 
     /// Returns whether this container's exit is unexpected, because its task is not being stopped.
@@ -59,7 +62,7 @@ impl EventLoop {
         let Some((id, at)) = self.by_runtime_id.get(runtime_id).cloned() else { return };
         tracing::debug!(task = id, runtime_id, exit_code = exit.code, "container exited");
         self.advance_with(&id, |task, _| task.exited(at, exit));
-        // Waiting tasks may fit now that the container has released its resources.
+        // Waiting tasks may fit now that the container has freed its resources.
         self.admit_waiting();
     }
 

@@ -165,8 +165,8 @@ impl Handle {
     /// Returns the task's existing container named `container`, or all its existing containers if the name is empty.
     pub async fn locate(&self, task_id: &str, container: &str) -> Vec<ContainerRef> {
         let (reply, response) = oneshot::channel();
-        let (task_id, container) = (task_id.to_owned(), container.to_owned());
-        self.send(Message::Locate { task_id, container, reply }).await;
+        self.send(Message::Locate { task_id: task_id.to_owned(), container: container.to_owned(), reply })
+            .await;
         response.await.unwrap_or_default()
     }
 
@@ -185,19 +185,22 @@ impl EventLoop {
         for (id, task) in self.tasks.iter().filter(|(_, task)| !task.is_finished()) {
             active.tasks.insert(id.clone());
             active.suspended += usize::from(task.is_suspended());
+
             let containers = task.desired().definition.containers.iter().enumerate();
             for (at, container) in containers.filter(|(at, _)| !task.has_ended(*at)) {
                 let image = container.image();
                 active.images.insert(image.to_owned());
                 if task.desired().builtin_images.contains(image) {
                     let pulled = task.containers().get(at).map(|container| container.image.digest.as_str());
-                    let digest = image_name::digest(image).or(pulled);
-                    active.images.extend(digest.map(|digest| image_name::by_digest(image, digest)));
+                    if let Some(digest) = image_name::digest(image).or(pulled) {
+                        active.images.insert(image_name::by_digest(image, digest));
+                    }
                 }
             }
         }
         active
     }
+
     /// Returns the task's existing container named `container`, or all its existing containers if the name is empty.
     pub(super) fn locate(&self, task_id: &str, container: &str) -> Vec<ContainerRef> {
         let Some(task) = self.tasks.get(task_id) else { return Vec::new() };

@@ -30,6 +30,7 @@ impl Launches {
         if matches!(action, Action::Stop | Action::Discard) {
             return "";
         }
+
         if !self.0.contains_key(&desired.id)
             && matches!(task.last_status(), "PROVISIONING" | "PENDING")
             && let Some(span) = Span::begin_at("launch task", &desired.traceparent, task.arrived_at_ms())
@@ -41,29 +42,42 @@ impl Launches {
             let launch = Launch { traceparent: span.traceparent(), span: Some(span), running_since_ms: None };
             self.0.insert(desired.id.clone(), launch);
         }
-        self.0.get(&desired.id).filter(|it| it.is_recent(now_ms)).map_or("", |it| &it.traceparent)
+        match self.0.get(&desired.id) {
+            Some(launch) if launch.is_recent(now_ms) => &launch.traceparent,
+            _ => "",
+        }
     }
 
     /// Ends the spans that a task's new report decides.
     pub(super) fn observe(&mut self, task: &Task, report: &wire::TaskReport, now_ms: i64) {
-        let (id, parent) = (&report.task_id, &task.desired().traceparent);
+        let id = &report.task_id;
         let Some(launch) = self.0.get_mut(id) else {
             // The host has rejected the task before its first operation.
-            if report.stopped_at.is_some() && report.pull_started_at.is_none() && report.stop_code.is_some() {
-                let span = Span::begin_at("launch task", parent, task.arrived_at_ms());
-                span.into_iter().for_each(|it| it.with("task", id).end(Some(&report.stopped_reason)));
+            let was_rejected =
+                report.stopped_at.is_some() && report.pull_started_at.is_none() && report.stop_code.is_some();
+            if was_rejected
+                && let Some(span) =
+                    Span::begin_at("launch task", &task.desired().traceparent, task.arrived_at_ms())
+            {
+                span.with("task", id).end(Some(&report.stopped_reason));
             }
             return;
         };
+
         launch.running_since_ms = report.started_at.as_ref().map(unix_ms);
         let Some(since_ms) = launch.running_since_ms else {
-            if report.stopped_at.is_some() {
-                let span = self.0.remove(id).and_then(|launch| launch.span);
-                span.into_iter().for_each(|it| it.end(failure(report).as_deref()));
+            if report.stopped_at.is_some()
+                && let Some(span) = self.0.remove(id).and_then(|launch| launch.span)
+            {
+                span.end(failure(report).as_deref());
             }
             return;
         };
-        launch.span.take().into_iter().for_each(|span| span.end_at(since_ms, None));
+
+        if let Some(span) = launch.span.take() {
+            span.end_at(since_ms, None);
+        }
+
         let outcome = match health(task, report) {
             Some(HealthStatus::Healthy) => Some(("wait for health", None)),
             Some(HealthStatus::Unhealthy) => {
@@ -72,12 +86,18 @@ impl Launches {
             _ if !task.is_stopping() => return,
             Some(_) => failure(report).map(|reason| ("wait for health", Some(reason))),
             None => {
-                let has_crashed =
-                    report.containers.iter().any(|it| it.exit_code.is_some_and(|code| code != 0));
-                let reason = failure(report).filter(|_| has_crashed && launch.is_recent(now_ms));
-                reason.map(|reason| ("run task", Some(reason)))
+                let has_crashed = report
+                    .containers
+                    .iter()
+                    .any(|container| container.exit_code.is_some_and(|code| code != 0));
+                if has_crashed && launch.is_recent(now_ms) {
+                    failure(report).map(|reason| ("run task", Some(reason)))
+                } else {
+                    None
+                }
             }
         };
+
         if let Some((name, error)) = outcome
             && let Some(span) = Span::begin_at(name, &launch.traceparent, since_ms)
         {
@@ -97,16 +117,21 @@ impl Launch {
 fn health(task: &Task, report: &wire::TaskReport) -> Option<HealthStatus> {
     let definition = &task.desired().definition;
     let mut containers = definition.containers.iter().zip(&definition.order);
-    let has_own = containers.any(|(it, order)| order.essential && it.health_check.is_some());
+    let has_own = containers.any(|(container, order)| order.essential && container.health_check.is_some());
     let of_image = report.image_health_status.map(|_| report.image_health_status());
     let results = has_own.then(|| report.health_status()).into_iter().chain(of_image);
-    results.max_by_key(|it| (*it == HealthStatus::Unhealthy, *it != HealthStatus::Healthy))
+    results.max_by_key(|status| (*status == HealthStatus::Unhealthy, *status != HealthStatus::Healthy))
 }
 
 /// Returns why a task has stopped by itself, or `None` if a controller has stopped it.
 fn failure(report: &wire::TaskReport) -> Option<String> {
-    let exits =
-        report.containers.iter().filter_map(|it| Some((&it.name, it.exit_code.filter(|code| *code != 0)?)));
-    let exits: String = exits.map(|(name, code)| format!("; {name} exited with {code}")).collect();
+    let mut exits = String::new();
+    for container in &report.containers {
+        if let Some(code) = container.exit_code
+            && code != 0
+        {
+            exits.push_str(&format!("; {} exited with {code}", container.name));
+        }
+    }
     report.stop_code.map(|_| format!("{}{exits}", report.stopped_reason))
 }

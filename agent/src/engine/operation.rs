@@ -44,6 +44,7 @@ use crate::volume::registry::Registry;
 mod archives;
 mod examination;
 mod exclusive;
+mod failure;
 mod kind;
 mod launch;
 mod listening;
@@ -53,6 +54,7 @@ mod prerequisites;
 mod restart;
 mod unchanged;
 
+pub(super) use failure::{Cause, Failure};
 pub(super) use launch::has_port_ranges;
 use launch::{Launcher, Ports, host_bindings};
 pub(super) use outcome::{CreatedContainer, Listing, Outcome};
@@ -145,26 +147,30 @@ impl Operator {
         &self.pauses
     }
 
-    /// Returns an operation that removes a task's pause container, retrying until it succeeds, and releases the task's
+    /// Returns an operation that removes a task's pause container, retrying until it succeeds, and frees the task's
     /// IP address. Returns `None` if the task has no pause container or its removal has already begun.
-    pub(super) fn release(self: &Arc<Self>, id: &str) -> Option<BoxFuture<'static, Outcome>> {
-        self.simulated_network.iter().for_each(|network| network.detach(id));
-        if !self.pauses.begin_release(id) {
+    pub(super) fn free_pause(self: &Arc<Self>, id: &str) -> Option<BoxFuture<'static, Outcome>> {
+        if let Some(network) = &self.simulated_network {
+            network.detach(id);
+        }
+        if !self.pauses.begin_removal(id) {
             return None;
         }
-        let (operator, id) = (self.clone(), id.to_owned());
-        Some(
-            async move {
-                let mut backoff = runtime_backoff(&operator.entropy);
-                while let Err(error) = operator.pauses.release(&id).await {
-                    tracing::debug!(task = id, error = %error, "cannot remove a task's pause container");
-                    tokio::time::sleep(backoff.next_delay()).await;
-                }
-                operator.network().into_iter().for_each(|network| network.detach(&id));
-                Outcome::Released(id)
+
+        let operator = self.clone();
+        let id = id.to_owned();
+        let removal = async move {
+            let mut backoff = runtime_backoff(&operator.entropy);
+            while let Err(error) = operator.pauses.remove(&id).await {
+                tracing::debug!(task = id, error = %error, "cannot remove a task's pause container");
+                tokio::time::sleep(backoff.next_delay()).await;
             }
-            .boxed(),
-        )
+            if let Some(network) = operator.network() {
+                network.detach(&id);
+            }
+            Outcome::Freed(id)
+        };
+        Some(removal.boxed())
     }
 
     /// Notifies the log shipper that a container has exited and will write no more output.
@@ -174,7 +180,7 @@ impl Operator {
         }
     }
 
-    /// Returns the operation that performs `action` on the task's container at index `at`, or `None` if there is
+    /// Returns the operation that performs `action` on the task's container at `index`, or `None` if there is
     /// nothing to do.
     pub(super) fn begin(
         self: &Arc<Self>,
@@ -190,28 +196,33 @@ impl Operator {
         let id = task.desired().id.clone();
         let span = span_of(action, &id, definition.name());
         telemetry::set_parent(&span, traceparent);
-        let subject = Launcher { operator: self.clone(), id, index, span: span.clone() };
-        let standby = (action == Action::Pull && task.desired().is_standby).then(|| subject.clone());
+
+        let launcher = Launcher { operator: self.clone(), id, index, span: span.clone() };
+        let standby = (action == Action::Pull && task.desired().is_standby).then(|| launcher.clone());
+
         let mut operation = match action {
             Action::Pull if task.desired().builtin_images.contains(definition.image()) => {
                 let policy = definition.docker_options.as_ref().map(|options| options.pull_policy());
-                subject.pull_builtin(definition.image().to_owned(), policy.unwrap_or_default()).boxed()
+                launcher.pull_builtin(definition.image().to_owned(), policy.unwrap_or_default()).boxed()
             }
             Action::Pull => {
                 let name = definition.repository_credentials.is_some().then(|| definition.name().to_owned());
                 let policy = definition.docker_options.as_ref().map(|options| options.pull_policy());
-                let (image, desired) = (definition.image().to_owned(), task.desired().clone());
-                let pull = subject.pull(image.clone(), name, policy.unwrap_or_default());
+                let image = definition.image().to_owned();
+                let desired = task.desired().clone();
+                let pull = launcher.pull(image.clone(), name, policy.unwrap_or_default());
                 let explained = move |mut outcome| {
-                    if let Outcome::Failed { reason, .. } = &mut outcome {
-                        hooks::image::explain(reason, &image, &desired);
+                    if let Outcome::Failed { failure, .. } = &mut outcome {
+                        let is_denied =
+                            failure.cause == Cause::Runtime && runtime::denial::is_denial(&failure.reason);
+                        hooks::image::explain(&mut failure.reason, is_denied, &image, &desired);
                     }
                     outcome
                 };
                 pull.map(explained).boxed()
             }
             Action::Create => {
-                let surroundings = hooks::HostContext {
+                let host_context = hooks::HostContext {
                     instance_id: &self.instance_id,
                     stop_timeout: self.stop_timeout,
                     log_spool_bytes: self.log_spool_bytes,
@@ -219,11 +230,11 @@ impl Operator {
                     taken_ports,
                     files: self.files.as_deref(),
                 };
-                let launch = hooks::launch(task, index, surroundings)?;
+                let launch = hooks::launch(task, index, host_context)?;
                 let needs = Prerequisites::of(task, index)?;
                 match hooks::volumes::of_task(task, &self.instance_id, &self.file_systems) {
-                    Ok(volumes) => subject.create(task.desired().clone(), launch, volumes, needs).boxed(),
-                    Err(reason) => std::future::ready(subject.failure(action, reason)).boxed(),
+                    Ok(volumes) => launcher.create(task.desired().clone(), launch, volumes, needs).boxed(),
+                    Err(reason) => std::future::ready(launcher.failure(action, reason)).boxed(),
                 }
             }
             Action::Start => {
@@ -237,14 +248,14 @@ impl Operator {
                 let log = hooks::labels(task, index, &self.instance_id)
                     .and_then(|labels| logs::Options::from_labels(&labels, &runtime_id));
                 let start =
-                    subject.clone().start(task.desired().clone(), runtime_id, ports, log, permit).boxed();
+                    launcher.clone().start(task.desired().clone(), runtime_id, ports, log, permit).boxed();
                 if task.is_restarting(index) {
-                    subject.restart(task.desired().clone(), start).boxed()
+                    launcher.restart(task.desired().clone(), start).boxed()
                 } else {
                     start
                 }
             }
-            Action::Stop if self.ledger.quarantined().contains(&subject.id) => {
+            Action::Stop if self.ledger.quarantined().contains(&launcher.id) => {
                 self.clone().kill(container.runtime_id.clone()?).boxed()
             }
             Action::Stop => {
@@ -257,13 +268,15 @@ impl Operator {
             }
             Action::Discard => return None,
         };
+
         if let Some(standby) = standby {
             let needs = Prerequisites::of(task, index)?;
             operation = standby.prepare(operation, definition.name().to_owned(), needs).boxed();
         }
+
         let operation = operation.inspect(|outcome| {
-            if let Outcome::Failed { reason, .. } = outcome {
-                telemetry::record_error(reason);
+            if let Outcome::Failed { failure, .. } = outcome {
+                telemetry::record_error(&failure.reason);
             }
         });
         Some(operation.instrument(span).boxed())
@@ -278,16 +291,18 @@ impl Operator {
     ) -> BoxFuture<'static, Outcome> {
         let operator = self.clone();
         async move {
+            // A failed inspection counts as a container that is gone.
             let found = operator
                 .retry_while_unavailable(|| operator.runtime.inspect(&runtime_id))
                 .await
-                .unwrap_or_default();
+                .unwrap_or(None);
             let mut ended = found.filter(|found| found.status == runtime::Status::Exited);
             if let Some(ended) = ended.as_mut().filter(|ended| ended.eviction.is_none()) {
                 ended.out_of_memory = ended.out_of_memory
                     || operator.ran_out_of_memory(&ended.labels).await
                     || operator.runtime.reports_out_of_memory(&runtime_id, at_ms).await;
             }
+
             // If the container was already removed, the exit event is the only information left.
             let mut exit =
                 ended.map_or_else(|| Exit::with_code(KILLED, at_ms), |found| Exit::of(&found, at_ms));
@@ -303,7 +318,7 @@ impl Operator {
         let Some(sandbox) = labels.get(label::TASK).and_then(|task| self.pauses.sandbox(task)) else {
             return false;
         };
-        let found = self.retry_while_unavailable(|| self.runtime.inspect(&sandbox)).await.unwrap_or_default();
+        let found = self.retry_while_unavailable(|| self.runtime.inspect(&sandbox)).await.unwrap_or(None);
         found.is_some_and(|found| found.out_of_memory || found.eviction.is_some())
     }
 
@@ -413,18 +428,23 @@ impl Operator {
         &self,
         operation_kind: &OperationKind,
         call: impl Fn() -> F,
-    ) -> Result<T, String>
+    ) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Error>>,
     {
         match tokio::time::timeout(operation_kind.timeout, self.retry_while_unavailable(call)).await {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) => Err(format!("{}: {error}", operation_kind.error_name)),
+            Ok(Err(error)) => Err(Failure {
+                cause: Cause::Runtime,
+                reason: format!("{}: {error}", operation_kind.error_name),
+            }),
             Err(_) => {
-                let (status, limit) = (operation_kind.status, go_duration(operation_kind.timeout));
-                Err(format!(
+                let status = operation_kind.status;
+                let limit = go_duration(operation_kind.timeout);
+                let reason = format!(
                     "DockerTimeoutError: Could not transition to {status}; timed out after waiting {limit}"
-                ))
+                );
+                Err(Failure { cause: Cause::Timeout, reason })
             }
         }
     }

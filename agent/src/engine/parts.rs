@@ -39,7 +39,7 @@ pub struct Options {
     pub file_systems: FileSystems,
     /// The maximum number of containers that are created and started concurrently.
     pub launch_concurrency: usize,
-    /// How long a task waits for other tasks to release the resources that it needs.
+    /// How long a task waits for other tasks to free the resources that it needs.
     pub admission_timeout: Duration,
     /// The interval between full comparisons of the engine's state with the container runtime. `None` for a runtime
     /// that cannot miss events.

@@ -1,4 +1,4 @@
-//! The task engine's handling of pause containers. A pause container and its IP address are released when its task
+//! The task engine's handling of pause containers. A pause container and its IP address are freed when its task
 //! ends, and a task is stopped if its pause container exits.
 
 use super::EventLoop;
@@ -11,31 +11,42 @@ impl EventLoop {
     /// Adopts the pause containers that were found at startup, and restores their tasks' IP addresses. Removes the
     /// pause containers of finished and unknown tasks.
     pub(super) fn adopt_pauses(&mut self, found: &[runtime::Container]) {
-        let (pauses, network) = (self.operator.pauses().clone(), self.operator.network().cloned());
+        let pauses = self.operator.pauses().clone();
+        let network = self.operator.network().cloned();
         pauses.adopt(found);
-        network.iter().for_each(|network| network.adopt());
+        if let Some(network) = &network {
+            network.adopt();
+        }
+
         for (id, address) in pauses.tasks() {
-            match self.tasks.get_mut(&id).filter(|task| !task.is_finished()) {
-                Some(task) => {
-                    network.iter().for_each(|network| network.restore_task_settings(task.desired()));
-                    address.into_iter().for_each(|address| task.set_address(address));
-                    if pauses.has_ended(&id) {
-                        let now = self.clock.unix_ms();
-                        task.on_pause_exit(now);
-                    }
+            let Some(task) = self.tasks.get_mut(&id).filter(|task| !task.is_finished()) else {
+                if let Some(removal) = self.operator.free_pause(&id) {
+                    self.operations.push(removal);
                 }
-                None => self.operations.extend(self.operator.release(&id)),
+                continue;
+            };
+            if let Some(network) = &network {
+                network.restore_task_settings(task.desired());
+            }
+            if let Some(address) = address {
+                task.set_address(address);
+            }
+            if pauses.has_ended(&id) {
+                task.on_pause_exit(self.clock.unix_ms());
             }
         }
     }
 
-    /// Releases the pause container of a finished task, if it has one. An unknown task counts as finished, because a
+    /// Frees the pause container of a finished task, if it has one. An unknown task counts as finished, because a
     /// task's IP address can be assigned after the engine has dropped its record of the task.
-    pub(super) fn release_pause(&mut self, id: &str) {
+    pub(super) fn free_pause(&mut self, id: &str) {
         if self.tasks.get(id).is_some_and(|task| !task.is_finished()) {
             return;
         }
-        self.operations.extend(self.operator.release(id));
+
+        if let Some(removal) = self.operator.free_pause(id) {
+            self.operations.push(removal);
+        }
         if !self.operator.pauses().exists(id) {
             self.update_task(id, Task::left_network);
         }

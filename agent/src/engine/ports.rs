@@ -17,7 +17,9 @@ impl EventLoop {
     pub(super) fn examine(&mut self, id: &str) {
         let Some(task) = self.tasks.get_mut(id) else { return };
         for at in task.begin_examinations() {
-            self.operations.extend(self.operator.examine(task, at));
+            if let Some(examination) = self.operator.examine(task, at) {
+                self.operations.push(examination);
+            }
         }
     }
 }

@@ -35,11 +35,16 @@ impl EventLoop {
             return;
         };
         task.redefine(desired.clone());
-        task.supersede(self.stale_reports.remove(id).unwrap_or_default());
-        self.by_runtime_id.retain(|_, (of, _)| of != id);
+        task.supersede(self.stale_reports.remove(id).unwrap_or(0));
+
+        // The definition may list the containers in another order.
+        self.by_runtime_id.retain(|_, (task_id, _)| task_id != id);
         for (at, container) in task.containers().iter().enumerate() {
-            self.by_runtime_id.extend(container.runtime_id.clone().map(|it| (it, (id.clone(), at))));
+            if let Some(runtime_id) = &container.runtime_id {
+                self.by_runtime_id.insert(runtime_id.clone(), (id.clone(), at));
+            }
         }
+
         if let Some(network) = self.operator.network() {
             network.restore_task_settings(desired);
         }
@@ -60,10 +65,15 @@ impl EventLoop {
         let orphans = self.tasks.values().filter(|task| {
             task.manifest_status() == ManifestStatus::Orphan && !task.is_finished() && !task.is_stopping()
         });
+
         // The agent normally offers to keep running the service tasks that the controller no longer lists. Make no such
         // offer while another task is waiting for resources, because it may need the resources that those tasks hold.
-        let services =
-            orphans.clone().filter(|_| self.waiting.is_empty()).filter_map(stateless_service).collect();
+        let services = if self.waiting.is_empty() {
+            orphans.clone().filter_map(stateless_service).collect()
+        } else {
+            BTreeMap::new()
+        };
+
         let orphans: Vec<_> = orphans.map(|task| task.desired().id.clone()).collect();
         if !orphans.is_empty() {
             tracing::info!(
@@ -79,7 +89,9 @@ impl EventLoop {
 /// Returns the task's id and `CLUSTER/SERVICE` if it belongs to a service and has no volumes.
 fn stateless_service(task: &Task) -> Option<(String, String)> {
     let desired = task.desired();
-    let name =
-        desired.group.strip_prefix("service:").filter(|_| desired.definition.message.volumes.is_empty())?;
+    if !desired.definition.message.volumes.is_empty() {
+        return None;
+    }
+    let name = desired.group.strip_prefix("service:")?;
     Some((desired.id.clone(), format!("{}/{name}", desired.cluster)))
 }

@@ -46,16 +46,19 @@ impl EventLoop {
         let Listing { expected_running, listed } = listing;
         let running: BTreeSet<_> = listed
             .iter()
-            .filter(|one| one.status == Status::Running)
-            .map(|one| one.runtime_id.as_str())
+            .filter(|container| container.status == Status::Running)
+            .map(|container| container.runtime_id.as_str())
             .collect();
+
         let checks_health =
             |id: &str| self.by_runtime_id.get(id).is_some_and(|(task, at)| self.has_health_check(task, *at));
         let ended =
             expected_running.iter().filter(|id| !running.contains(id.as_str()) || checks_health(id)).cloned();
-        let unknown =
-            listed.iter().filter(|one| one.status == Status::Running && !self.is_expected(&one.runtime_id));
-        let suspects: Vec<_> = ended.chain(unknown.map(|one| one.runtime_id.clone())).collect();
+        let unknown = listed.iter().filter(|container| {
+            container.status == Status::Running && !self.is_expected(&container.runtime_id)
+        });
+
+        let suspects: Vec<_> = ended.chain(unknown.map(|container| container.runtime_id.clone())).collect();
         self.operations.push(self.operator.inspect_all(suspects));
     }
 
@@ -76,6 +79,7 @@ impl EventLoop {
                 self.on_unexpected_container(found);
             }
         }
+
         if std::mem::take(&mut self.resync.is_wanted_again) {
             self.resync();
         } else {
@@ -104,10 +108,10 @@ impl EventLoop {
             }
             None => {
                 let desired = Arc::new(adoption::reconstruct(&id, None, std::slice::from_ref(&found)));
-                let at = desired
-                    .definition
-                    .position(found.labels.get(label::CONTAINER_NAME).map_or("", String::as_str));
+                let name = found.labels.get(label::CONTAINER_NAME).map_or("", String::as_str);
+                let at = desired.definition.position(name);
                 self.by_runtime_id.insert(found.runtime_id.clone(), (id.clone(), at.unwrap_or(0)));
+
                 let task =
                     Task::restore(desired, ManifestStatus::Orphan, None, &[found], self.clock.unix_ms());
                 self.tasks.insert(id.clone(), task);

@@ -59,6 +59,11 @@ impl Health {
         self.starts.lock().note_failure(reason);
     }
 
+    /// Records that the kernel would not set up a task's network interface.
+    pub(crate) fn note_failed_network_setup(&self, error: &str) {
+        self.starts.lock().note_failed_setup(error);
+    }
+
     /// Records that a task got its network interface.
     pub(crate) fn note_network_setup(&self) {
         self.starts.lock().note_setup();

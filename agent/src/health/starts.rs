@@ -10,9 +10,6 @@ use tokio::time::Instant;
 
 use crate::runtime;
 
-/// The start of the error of a task whose network interface the kernel would not set up.
-pub(crate) const SETUP_FAILED: &str = "cannot set up the task's network interface";
-
 /// Phrases in Docker's errors about its own firewall rules, bridge and address pool.
 const DOCKER_NETWORK_ERRORS: [&str; 7] = [
     "iptables",
@@ -60,15 +57,17 @@ pub(super) fn has_docker_rules(listing: &str) -> Option<bool> {
 impl Evidence {
     /// Records why a container of a task could not be created or started.
     pub(super) fn note_failure(&mut self, reason: &str) {
-        let setup = reason.strip_prefix("ResourceInitializationError: ");
-        if let Some(error) = setup.filter(|error| error.starts_with(SETUP_FAILED)) {
-            self.setup_failures = self.setup_failures.saturating_add(1);
-            self.last_setup_failure = Some((Instant::now(), error.to_owned()));
-        } else if DOCKER_NETWORK_ERRORS.iter().any(|phrase| reason.contains(phrase))
+        if DOCKER_NETWORK_ERRORS.iter().any(|phrase| reason.contains(phrase))
             && !PORT_ERRORS.iter().any(|phrase| reason.contains(phrase))
         {
             self.is_trial_due = true;
         }
+    }
+
+    /// Records that the kernel would not set up a task's network interface.
+    pub(super) fn note_failed_setup(&mut self, error: &str) {
+        self.setup_failures = self.setup_failures.saturating_add(1);
+        self.last_setup_failure = Some((Instant::now(), error.to_owned()));
     }
 
     /// Records that a task got its network interface.
@@ -150,17 +149,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn repeated_failures_of_the_network_setup_are_a_fault_for_a_while() {
-        let (mut evidence, reason) =
-            (Evidence::default(), format!("ResourceInitializationError: {SETUP_FAILED}: nft"));
+        let mut evidence = Evidence::default();
         for _ in 0..SETUP_FAILURES {
             assert_eq!(evidence.fault(), None);
-            evidence.note_failure(&reason);
+            evidence.note_failed_setup("nft");
         }
         assert!(evidence.fault().is_some());
         tokio::time::advance(SETUP_PENALTY).await;
         assert_eq!(evidence.fault(), None);
         evidence.note_setup();
-        evidence.note_failure(&reason);
+        evidence.note_failed_setup("nft");
         assert_eq!(evidence.fault(), None);
     }
 

@@ -27,13 +27,23 @@ pub struct Attached {
     pub pause: String,
 }
 
+/// Why a task could not be attached to the task network.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AttachError {
+    /// The kernel would not set up the interface, which counts against the host's health.
+    #[error("cannot set up the task's network interface: {0}")]
+    Setup(String),
+    #[error("{0}")]
+    Other(String),
+}
+
 // === impl Network ===
 
 impl Network {
     /// Gives a task its IP address and network namespace. Idempotent.
-    pub(crate) async fn attach(&self, task: &DesiredTask) -> Result<Attached, String> {
-        let address = self.reserve(task).await?;
-        self.claim_host_ports(task).await?;
+    pub(crate) async fn attach(&self, task: &DesiredTask) -> Result<Attached, AttachError> {
+        let address = self.reserve(task).await.map_err(AttachError::Other)?;
+        self.claim_host_ports(task).await.map_err(AttachError::Other)?;
         if let Some(member) = self.state.lock().members.get_mut(&task.id) {
             // A pause container that starts again has a new, empty namespace.
             member.is_attached &= !self.pauses.has_ended(&task.id);
@@ -46,13 +56,15 @@ impl Network {
                 let _ = self.bring_up_to_date(Recheck::Always).await;
             }
         };
-        let holder =
-            tokio::join!(Box::pin(self.pauses.ensure_running(task, Some(address))), Box::pin(write_rules))
-                .0?;
+        let (holder, ()) =
+            tokio::join!(Box::pin(self.pauses.ensure_running(task, Some(address))), Box::pin(write_rules));
+        let holder = holder.map_err(AttachError::Other)?;
         if !is_attached() {
-            let pid = holder.pid.ok_or("its network namespace is not on this host")?;
+            let Some(pid) = holder.pid else {
+                return Err(AttachError::Other("its network namespace is not on this host".to_owned()));
+            };
             let set_up = self.reconcile_for(&link::name(&task.id)).await;
-            set_up.map_err(|error| format!("{}: {error}", crate::health::SETUP_FAILED))?;
+            set_up.map_err(AttachError::Setup)?;
             // Only a task that has names to resolve gets the redirect. A failure is not fatal, because most tasks work
             // without it.
             if !task.search_domain.is_empty()

@@ -12,6 +12,17 @@ use crate::{limits, runtime};
 /// The exit code of a process killed by SIGKILL.
 pub(crate) const KILLED: i32 = 137;
 
+/// The reason of a container that the kernel has killed for its memory.
+const OUT_OF_MEMORY: &str = "OutOfMemoryError: Container killed due to memory usage";
+
+/// Who has killed a container for lack of memory.
+#[derive(Clone, Copy)]
+enum MemoryKill {
+    /// The agent, because the host ran out of memory for tasks.
+    Eviction,
+    Kernel,
+}
+
 /// The details of a container's exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
@@ -65,10 +76,30 @@ pub struct Container {
 /// Returns the (container port, host port) pairs of a binding, which is a single port or a range.
 pub(crate) fn pairs(binding: &ecs::NetworkBinding) -> impl Iterator<Item = (u16, u16)> + use<> {
     let range = |text: &Option<String>| text.as_deref().and_then(|text| text.parse::<PortRange>().ok());
-    let ranges = range(&binding.container_port_range).zip(range(&binding.host_port_range));
     let port = |port: i32| u16::try_from(port).ok();
-    let single = port(binding.container_port()).zip(port(binding.host_port())).filter(|_| ranges.is_none());
+
+    let ranges = range(&binding.container_port_range).zip(range(&binding.host_port_range));
+    let single = match ranges {
+        Some(_) => None,
+        None => port(binding.container_port()).zip(port(binding.host_port())),
+    };
     ranges.into_iter().flat_map(|(inside, host)| inside.ports().zip(host.ports())).chain(single)
+}
+
+// === impl MemoryKill ===
+
+impl MemoryKill {
+    /// Classifies a container's reason. The text has to decide, because a restarted agent gets it from a stored report, which
+    /// has no field that tells the two apart.
+    fn of(reason: &str) -> Option<Self> {
+        if reason.starts_with(Eviction::REASON) {
+            Some(Self::Eviction)
+        } else if reason.starts_with("OutOfMemoryError") {
+            Some(Self::Kernel)
+        } else {
+            None
+        }
+    }
 }
 
 // === impl Exit ===
@@ -111,24 +142,19 @@ impl Exit {
     fn reason(&self, was_asked: bool) -> &str {
         // With cgroup v1, Docker flags all containers of a task that exceeded its shared memory limit as OOM-killed,
         // even those that the kernel did not kill. So ignore the flag if the agent stopped the container.
-        if self.out_of_memory && !was_asked && self.reason.is_empty() {
-            "OutOfMemoryError: Container killed due to memory usage"
-        } else {
-            &self.reason
-        }
+        if self.out_of_memory && !was_asked && self.reason.is_empty() { OUT_OF_MEMORY } else { &self.reason }
     }
 }
 
 /// Returns the stop reason of a task whose essential container `at` has exited with `reason`.
 pub(super) fn essential_exit(definition: &crate::definition::Definition, at: usize, reason: &str) -> String {
     let has_no_limit = definition.memory_mib.is_none()
-        && definition.containers.get(at).is_some_and(|it| it.memory.is_none());
-    if reason.starts_with(Eviction::REASON) {
-        reason
-    } else if has_no_limit && reason.starts_with("OutOfMemoryError") {
-        Eviction::REASON
-    } else {
-        "Essential container in task exited"
+        && definition.containers.get(at).is_some_and(|container| container.memory.is_none());
+    match MemoryKill::of(reason) {
+        Some(MemoryKill::Eviction) => reason,
+        // Without a limit of its own, the container can only have hit that of the host.
+        Some(MemoryKill::Kernel) if has_no_limit => Eviction::REASON,
+        Some(MemoryKill::Kernel) | None => "Essential container in task exited",
     }
     .to_owned()
 }
@@ -167,6 +193,7 @@ impl Container {
         if !self.completes(Action::Start) {
             return;
         }
+
         self.network_bindings = bindings;
         self.observed.stage = Stage::Running;
         self.observed.exit_code = None;
@@ -223,6 +250,7 @@ impl Container {
             self.early_exit = Some(exit.clone());
             return;
         }
+
         let was_asked = self.observed.busy.take() == Some(Action::Stop);
         self.observed.stage = Stage::Stopped;
         self.observed.exit_code = exit.code;

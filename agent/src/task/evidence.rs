@@ -20,8 +20,12 @@ pub(super) enum Examination {
 impl Task {
     /// Returns the containers that the caller should start to look at now.
     pub fn begin_examinations(&mut self) -> Vec<usize> {
+        if self.stopping.is_some() {
+            return Vec::new();
+        }
+
         let mut due = Vec::new();
-        for (at, container) in self.containers.iter_mut().enumerate().filter(|_| self.stopping.is_none()) {
+        for (at, container) in self.containers.iter_mut().enumerate() {
             let is_due = match container.examination {
                 Examination::Due => true,
                 Examination::Running => false,
@@ -38,10 +42,13 @@ impl Task {
     pub fn end_examination(&mut self, at: usize, evidence: Option<wire::Evidence>, is_well: bool) {
         let Some(container) = self.containers.get_mut(at) else { return };
         container.examination = if is_well { Examination::Done } else { Examination::Due };
-        // What was found last stays once the task stops, because it may be why.
-        let evidence =
-            evidence.filter(|_| self.stopping.is_none() && container.observed.stage == Stage::Running);
-        if let Some(evidence) = evidence.filter(|evidence| *evidence != container.evidence) {
+
+        // The last evidence stays once the task stops, because it may explain the stop.
+        let is_running = self.stopping.is_none() && container.observed.stage == Stage::Running;
+        if is_running
+            && let Some(evidence) = evidence
+            && evidence != container.evidence
+        {
             container.evidence = evidence;
             self.is_dirty = true;
         }

@@ -53,6 +53,7 @@ pub fn launch(task: &Task, at: usize, host_context: HostContext<'_>) -> Option<C
     let container = task.desired().definition.containers.get(at)?;
     let message = &task.desired().definition.message;
     let context = Context { task, container };
+
     let mut launch = ContainerSpec {
         name: context.unique_name(container.name()),
         labels: context.labels(host_context.instance_id),
@@ -64,12 +65,14 @@ pub fn launch(task: &Task, at: usize, host_context: HostContext<'_>) -> Option<C
         stop_timeout: stop_timeout(container, host_context.stop_timeout),
         ..ContainerSpec::default()
     };
+
     if task.desired().builtin_images.contains(container.image()) {
         launch.definition.image = Some(image_name::local(container.image()));
     }
     if task.desired().is_fenced {
         launch.labels.insert(label::FENCED.to_owned(), "true".to_owned());
     }
+
     network::add(&context, &mut launch);
     resources::add(&context, &mut launch);
     volumes::add(&context, &mut launch);
@@ -127,6 +130,7 @@ impl Context<'_> {
             (label::TASK, desired.id.clone()),
             (label::GROUP, desired.group.clone()),
         ];
+
         let mut labels = self.container.docker_labels.clone();
         labels.extend(ours.into_iter().chain(log::label(self)).map(|(key, value)| (key.to_owned(), value)));
         labels

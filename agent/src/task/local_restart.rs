@@ -78,14 +78,17 @@ impl Task {
         let delay = exponential(FIRST_DELAY, LONGEST_DELAY, self.quick_restarts);
         let delay_ms = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
         let Some(hold) = &mut self.hold else { return NextActions::default() };
+
         // The clock may have been set back.
-        let since_ms = *hold.since_ms.insert(hold.since_ms.unwrap_or(now_ms).min(now_ms));
+        let since_ms = hold.since_ms.unwrap_or(now_ms).min(now_ms);
+        hold.since_ms = Some(since_ms);
         let waited_ms = now_ms - since_ms;
         let is_due = match contact {
             Contact::Expected => waited_ms >= delay_ms.max(ACKNOWLEDGEMENT_WAIT_MS),
             Contact::Lost => waited_ms >= delay_ms,
             Contact::Barred => false,
         };
+
         let is_busy = self.containers.iter().any(is_restarting);
         let must_stop = hold.is_suspended || (is_due && hold.has_lost_pause);
         let begin = if must_stop && self.containers.iter().any(is_alive) {
@@ -115,9 +118,10 @@ impl Task {
         if self.hold.is_none() && !(self.ends_task(at, exit) && self.restarts_after(exit)) {
             return false;
         }
-        if container.observed.started_at_ms.is_some_and(|started| exit.at_ms - started >= STABLE_RUN_MS)
-            && container.held_exit.is_none()
-        {
+
+        let has_run_long =
+            container.observed.started_at_ms.is_some_and(|started| exit.at_ms - started >= STABLE_RUN_MS);
+        if has_run_long && container.held_exit.is_none() {
             self.quick_restarts = 0;
         }
         self.begin_hold();
@@ -129,7 +133,8 @@ impl Task {
     /// [`Self::blame`].
     pub(crate) fn settle_found_exits(&mut self) {
         let exits = &std::mem::take(&mut self.found_exits);
-        let is_essential = |at: usize| self.desired.definition.order.get(at).is_some_and(|it| it.essential);
+        let is_essential =
+            |at: usize| self.desired.definition.order.get(at).is_some_and(|order| order.essential);
         if exits.iter().any(|(at, exit)| is_essential(*at) && self.restarts_after(exit)) {
             self.begin_hold();
         }
@@ -144,9 +149,11 @@ impl Task {
         let Some(hold) = &mut self.hold else { return false };
         hold.outage = hold.outage.or(self.outage);
         self.outage = None;
+
         if self.containers.iter().any(is_restarting) {
             return true;
         }
+
         // Another host can have attached such a volume while this one was off.
         let is_shared = |volume| matches!(Source::from_message(volume), Some(Source::Driver(_)));
         let may_have_moved = hold.outage == Some(Outage::Host) && self.desired.volumes.iter().any(is_shared);
@@ -154,11 +161,12 @@ impl Task {
         let mut held_exits = self.containers.iter().filter_map(|container| container.held_exit.as_ref());
         let has_vanished = held_exits.clone().any(|exit| exit.code.is_none());
         let is_needed = hold.has_lost_pause || hold.is_suspended || held_exits.next().is_some();
+
         if !is_needed {
             self.outage = hold.outage;
             self.hold = None;
         } else if !is_wanted || is_answered || may_have_moved || has_vanished {
-            self.release_exits(now_ms);
+            self.record_held_exits(now_ms);
         }
         self.hold.is_some()
     }
@@ -191,6 +199,7 @@ impl Task {
             let seen = &container.observed;
             order.essential && seen.stage == Stage::Stopped && !step::restarts(order, seen)
         });
+
         is_service
             && !has_ended
             && !self.desired.is_fenced
@@ -237,6 +246,7 @@ impl Task {
             let container = &self.containers[*at];
             is_alive(container) && container.observed.busy.is_none() && !is_needed(*at)
         };
+
         let next: Vec<usize> = (0..self.containers.len()).filter(is_next).collect();
         for at in &next {
             self.containers[*at].observed.busy = Some(Action::Stop);
@@ -250,6 +260,7 @@ impl Task {
             hold.since_ms = Some(now_ms);
             hold.has_lost_pause = false;
         }
+
         let mut begin = Vec::new();
         for (at, container) in self.containers.iter_mut().enumerate() {
             if container.held_exit.is_some() {
@@ -261,10 +272,11 @@ impl Task {
     }
 
     /// Records the held exits, so that the task stops as it would have without the hold.
-    fn release_exits(&mut self, now_ms: i64) {
+    fn record_held_exits(&mut self, now_ms: i64) {
         let Some(hold) = self.hold.take() else { return };
         self.outage = hold.outage;
         self.is_dirty = true;
+
         for container in &mut self.containers {
             if let Some(exit) = container.held_exit.take() {
                 container.exited(&exit);

@@ -22,19 +22,19 @@ impl Task {
     /// Returns a full report of the task's current state, without incrementing the version.
     #[must_use]
     pub fn report(&self) -> wire::TaskReport {
-        let names = self.desired().definition.containers.iter();
+        let definitions = self.desired().definition.containers.iter();
         let time = |at: Option<i64>| at.map(timestamp);
+        let own_health = self.health(|definition, _| definition.health_check.is_some());
+
         wire::TaskReport {
             task_id: self.desired().id.clone(),
             version: self.version,
             last_status: self.last_status().to_owned(),
-            containers: names
+            containers: definitions
                 .zip(&self.containers)
                 .map(|(definition, container)| container_report(definition, container))
                 .collect(),
-            health_status: Some(
-                self.health(|it, _| it.health_check.is_some()).unwrap_or(ecs::HealthStatus::Unknown).into(),
-            ),
+            health_status: Some(own_health.unwrap_or(ecs::HealthStatus::Unknown).into()),
             image_health_status: self.health(runs_image_check).map(Into::into),
             pull_started_at: time(self.times.pull_started),
             pull_stopped_at: time(self.times.pull_stopped),
@@ -56,7 +56,7 @@ impl Task {
     /// IP address is ever DEPROVISIONING.
     #[must_use]
     pub fn last_status(&self) -> &'static str {
-        if self.is_releasing {
+        if self.is_deprovisioning {
             "DEPROVISIONING"
         } else if self.is_finished {
             "STOPPED"
@@ -78,13 +78,14 @@ impl Task {
         is_checked: fn(&ecs::ContainerDefinition, &Container) -> bool,
     ) -> Option<ecs::HealthStatus> {
         let definition = &self.desired().definition;
-        let checked = definition.containers.iter().zip(&definition.order).zip(&self.containers);
-        let states = checked
-            .filter(|((definition, order), container)| order.essential && is_checked(definition, container))
-            .map(|(_, container)| container.observed.health);
         let mut worst = None;
-        for state in states {
-            worst = Some(match (worst, state) {
+        for ((own, order), container) in
+            definition.containers.iter().zip(&definition.order).zip(&self.containers)
+        {
+            if !order.essential || !is_checked(own, container) {
+                continue;
+            }
+            worst = Some(match (worst, container.observed.health) {
                 (_, Health::Unhealthy) | (Some(Health::Unhealthy), _) => Health::Unhealthy,
                 (_, Health::Unknown) | (Some(Health::Unknown), _) => Health::Unknown,
                 (_, Health::Healthy) => Health::Healthy,

@@ -35,30 +35,38 @@ impl Task {
             task.restore_from_report(report);
         }
         if !task.is_finished {
-            let names: Vec<_> =
-                task.desired.definition.containers.iter().map(|one| one.name().to_owned()).collect();
-            let mut exits = Vec::new();
-            for (at, name) in names.iter().enumerate() {
-                let of_name = |found: &&runtime::Container| {
-                    found.labels.get(runtime::label::CONTAINER_NAME) == Some(name)
-                };
-                // If several containers have this name, use the newest.
-                let found = found
-                    .iter()
-                    .filter(of_name)
-                    .max_by_key(|found| (found.started_at_ms, found.finished_at_ms));
-                let is_checked = task.may_be_checked(at);
-                task.update(at, |container| {
-                    exits.extend(container.adopt(found, is_checked, now_ms).map(|exit| (at, exit)));
-                });
-            }
-            task.is_admitted = task.containers.iter().any(|container| container.runtime_id.is_some());
-            task.found_exits = exits;
-            task.mark_running(now_ms);
+            task.adopt_containers(found, now_ms);
         }
+
         // Report again, because the last report may not have reached a controller.
         task.is_dirty = report.is_some() || task.is_admitted;
         task
+    }
+
+    fn adopt_containers(&mut self, found: &[runtime::Container], now_ms: i64) {
+        let desired = self.desired.clone();
+        for (at, definition) in desired.definition.containers.iter().enumerate() {
+            let has_name = |container: &&runtime::Container| {
+                container
+                    .labels
+                    .get(runtime::label::CONTAINER_NAME)
+                    .is_some_and(|name| name == definition.name())
+            };
+            // If several containers have this name, use the newest.
+            let newest = found
+                .iter()
+                .filter(has_name)
+                .max_by_key(|container| (container.started_at_ms, container.finished_at_ms));
+            let is_checked = self.may_be_checked(at);
+            if let Some(container) = self.containers.get_mut(at)
+                && let Some(exit) = container.adopt(newest, is_checked, now_ms)
+            {
+                self.found_exits.push((at, exit));
+            }
+        }
+
+        self.is_admitted = self.containers.iter().any(|container| container.runtime_id.is_some());
+        self.mark_running(now_ms);
     }
 
     /// Returns whether the container at index `at` has a health check, or would run that of its image.
@@ -66,7 +74,9 @@ impl Task {
     pub fn may_be_checked(&self, at: usize) -> bool {
         let container = self.desired.definition.containers.get(at);
         self.desired.is_reconstructed
-            || container.is_some_and(|it| it.health_check.is_some() || image_health::is_inherited(it))
+            || container.is_some_and(|container| {
+                container.health_check.is_some() || image_health::is_inherited(container)
+            })
     }
 
     /// Gives a task that was reconstructed from its containers' labels the definition that a manifest has brought.
@@ -74,8 +84,12 @@ impl Task {
         let known = |definition: &ecs::ContainerDefinition| {
             self.containers.get(self.desired.definition.position(definition.name())?).cloned()
         };
-        self.containers =
-            desired.definition.containers.iter().map(|it| known(it).unwrap_or_default()).collect();
+        self.containers = desired
+            .definition
+            .containers
+            .iter()
+            .map(|definition| known(definition).unwrap_or_default())
+            .collect();
         self.desired = desired;
         self.is_dirty = true;
     }
@@ -97,8 +111,8 @@ impl Task {
     fn restore_from_report(&mut self, report: &wire::TaskReport) {
         let time = |at: &Option<prost_types::Timestamp>| at.as_ref().map(unix_ms);
         self.version = report.version;
-        self.is_releasing = report.last_status == "DEPROVISIONING";
-        self.is_finished = self.is_releasing || report.last_status == "STOPPED";
+        self.is_deprovisioning = report.last_status == "DEPROVISIONING";
+        self.is_finished = self.is_deprovisioning || report.last_status == "STOPPED";
         self.address = report.address.parse().ok();
         self.times = Times {
             pull_started: time(&report.pull_started_at),
@@ -108,10 +122,12 @@ impl Task {
             execution_stopped: time(&report.execution_stopped_at),
             stopped: time(&report.stopped_at),
         };
+
         if self.times.stopping.is_some() {
             let code = report.stop_code.and_then(|code| ecs::TaskStopCode::try_from(code).ok());
             self.stopping = Some(StopReason { code, reason: report.stopped_reason.clone() });
         }
+
         for reported in &report.containers {
             if let Some(at) = self.desired.definition.position(&reported.name) {
                 self.update(at, |container| {
@@ -136,6 +152,7 @@ impl Container {
         self.restarts = reported.restart_count;
         self.last_exit_code = reported.last_exit_code;
         self.observed.exit_code = reported.exit_code;
+
         self.observed.stage = match reported.last_status.as_str() {
             "STOPPED" => Stage::Stopped,
             "RUNNING" => Stage::Running,
@@ -160,11 +177,13 @@ impl Container {
             }
             return None;
         };
+
         self.runtime_id = Some(found.runtime_id.clone());
         self.observed.started_at_ms = found.started_at_ms;
         if !found.network_bindings.is_empty() {
             self.network_bindings.clone_from(&found.network_bindings);
         }
+
         match found.status {
             runtime::Status::Created => self.observed.stage = Stage::Created,
             runtime::Status::Running => {

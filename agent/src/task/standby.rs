@@ -21,6 +21,7 @@ impl Task {
     }
 
     pub(super) fn is_preparing(&self) -> bool {
-        self.desired.is_standby && self.containers.iter().any(|it| it.observed.stage == Stage::Waiting)
+        self.desired.is_standby
+            && self.containers.iter().any(|container| container.observed.stage == Stage::Waiting)
     }
 }

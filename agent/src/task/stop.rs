@@ -70,8 +70,8 @@ impl Task {
         self.is_dirty = true;
         let last_exit = self.containers.iter().filter_map(|container| container.observed.exited_at_ms).max();
         self.times.execution_stopped = Some(last_exit.unwrap_or(now_ms));
-        self.is_releasing = self.desired.definition.network_mode() == ecs::NetworkMode::Awsvpc;
-        if !self.is_releasing {
+        self.is_deprovisioning = self.desired.definition.network_mode() == ecs::NetworkMode::Awsvpc;
+        if !self.is_deprovisioning {
             self.times.stopped = Some(now_ms);
         }
     }

@@ -46,7 +46,7 @@ impl Operator {
     async fn seed(&self, task: &DesiredTask, archive: &DockerArchive, path: &str) -> io::Result<()> {
         let source = Some(Source::Path(path.to_owned()));
         // A seed must not hide that the data of a used volume is gone.
-        if task.volumes.iter().any(|it| it.must_exist && Source::from_message(it) == source) {
+        if task.volumes.iter().any(|volume| volume.must_exist && Source::from_message(volume) == source) {
             return Ok(());
         }
         seed::run(&*self.runtime, &self.pauses, path, self.download(&task.id, archive)?).await
@@ -64,12 +64,14 @@ impl Operator {
         if mounts.is_empty() {
             return Ok(());
         }
+
         let files = self.files.as_ref().ok_or_else(|| io::Error::other("this host cannot mount files"))?;
         let target = files.on_disk(task_id)?.join(number.to_string());
         if !target.try_exists()? {
             let spool = target.with_extension(format!("{:x}.tar", self.entropy.u64()));
             unpack_through(spool, self.download(task_id, archive)?, target.clone()).await?;
         }
+
         container
             .files
             .extend(mounts.into_iter().map(|mount| Mount { source: target.display().to_string(), ..mount }));
@@ -84,7 +86,8 @@ impl Operator {
 /// Returns the task's archives, each with its host path and its position. A folder comes before the paths in it, which
 /// would make it look occupied.
 fn in_order(task: &DesiredTask) -> Vec<(Option<&str>, usize, &DockerArchive)> {
-    let (definition, mut all) = (&task.definition.message, Vec::new());
+    let definition = &task.definition.message;
+    let mut all = Vec::new();
     for (number, archive) in named_by(definition).enumerate() {
         let volume = definition.volumes.iter().find(|volume| volume.name == archive.volume);
         all.push((volume.and_then(host_path), number, archive));
@@ -99,6 +102,7 @@ async fn unpack_through(spool: PathBuf, archive: Archive, target: PathBuf) -> io
     tokio::fs::remove_file(&spool).await?;
     tokio::io::copy_buf(&mut StreamReader::new(archive), &mut file).await?;
     file.flush().await?;
+
     let mut file = file.into_std().await;
     file.rewind()?;
     tokio::task::spawn_blocking(move || unpack::if_vacant(BufReader::new(file), &target)).await?

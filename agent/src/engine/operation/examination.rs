@@ -40,31 +40,40 @@ impl Operator {
     /// Returns an operation that ends when the evidence about a container has changed, or when nothing looks wrong. Evidence
     /// counts once two looks agree, so an ordinary start causes no report.
     pub(crate) fn examine(self: &Arc<Self>, task: &Task, at: usize) -> Option<BoxFuture<'static, Outcome>> {
-        let (container, definition) = (task.containers().get(at)?, &task.desired().definition);
+        let container = task.containers().get(at)?;
+        let definition = &task.desired().definition;
         let own = definition.containers.get(at)?;
-        let tcp =
-            own.port_mappings.iter().filter(|mapping| mapping.protocol() != ecs::TransportProtocol::Udp);
-        let is_visible = self.pauses.sandbox(&task.desired().id).is_none();
+
+        // The host cannot see the sockets in a sandbox.
+        let ports = if self.pauses.sandbox(&task.desired().id).is_none() {
+            let tcp =
+                own.port_mappings.iter().filter(|mapping| mapping.protocol() != ecs::TransportProtocol::Udp);
+            tcp.filter_map(|mapping| mapping.container_port?.try_into().ok()).collect()
+        } else {
+            Vec::new()
+        };
         let subject = Subject {
             runtime_id: container.runtime_id.clone()?,
-            ports: tcp
-                .filter_map(|mapping| mapping.container_port?.try_into().ok())
-                .filter(|_| is_visible)
-                .collect(),
+            ports,
             shares_network: definition.network_mode() == ecs::NetworkMode::Host,
             has_health_check: own.health_check.is_some() || container.image.has_health_check,
         };
         if self.runtime.is_simulated() || (subject.ports.is_empty() && !subject.has_health_check) {
             return None;
         }
-        let (operator, id, known) = (Arc::clone(self), task.desired().id.clone(), container.evidence.clone());
+
+        let operator = Arc::clone(self);
+        let id = task.desired().id.clone();
+        let known = container.evidence.clone();
         let examination = async move {
-            let (begun, mut previous) = (Instant::now(), None);
+            let begun = Instant::now();
+            let mut previous = None;
             loop {
                 sleep((begun.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
                 let Some((evidence, is_well)) = operator.look_at(&subject).await else {
                     return Outcome::Examined { id, at, evidence: None, is_well: false };
                 };
+
                 let is_confirmed = previous.as_ref().is_some_and(|previous| agree(previous, &evidence));
                 if is_well || (is_confirmed && !agree(&known, &evidence)) {
                     return Outcome::Examined { id, at, evidence: Some(evidence), is_well };
@@ -79,6 +88,7 @@ impl Operator {
     async fn look_at(&self, subject: &Subject) -> Option<(wire::Evidence, bool)> {
         let inspected = self.retry_while_unavailable(|| self.runtime.inspect(&subject.runtime_id)).await;
         let found = inspected.ok().flatten().filter(|found| found.status == Status::Running)?;
+
         let listeners = found.pid.and_then(|process| subject.listeners(listening::accepting(process)));
         let is_unproven = subject.has_health_check && found.health != Health::Healthy;
         let failed_check = if is_unproven { self.failed_check(&subject.runtime_id).await } else { None };
@@ -98,10 +108,11 @@ impl Operator {
 }
 
 /// Compares all but a check's output, which often has a time in it.
-fn agree(one: &wire::Evidence, other: &wire::Evidence) -> bool {
-    let check =
-        |evidence: &wire::Evidence| evidence.failed_check.as_ref().map(|it| (it.exit_code, it.cannot_run));
-    one.listeners == other.listeners && check(one) == check(other)
+fn agree(first: &wire::Evidence, second: &wire::Evidence) -> bool {
+    let check = |evidence: &wire::Evidence| {
+        evidence.failed_check.as_ref().map(|check| (check.exit_code, check.cannot_run))
+    };
+    first.listeners == second.listeners && check(first) == check(second)
 }
 
 /// Docker gives -1 both to a check that timed out and to one that it could not start. A shell exits with 126 or 127 if it cannot
@@ -123,10 +134,13 @@ fn failure(details: &HealthDetails) -> Option<wire::FailedHealthCheck> {
 impl Subject {
     /// Returns the addresses to report, or `None` if every port is open.
     fn listeners(&self, mut addresses: Vec<SocketAddr>) -> Option<wire::Listeners> {
-        let is_open = |port: &u16| addresses.iter().any(|at| at.port() == *port && !at.ip().is_loopback());
+        let is_open = |port: &u16| {
+            addresses.iter().any(|address| address.port() == *port && !address.ip().is_loopback())
+        };
         if self.ports.iter().all(is_open) {
             return None;
         }
+
         let is_own = |address: &SocketAddr| self.ports.contains(&address.port());
         addresses
             .retain(|address| is_own(address) || !(self.shares_network || address.ip() == DOCKER_RESOLVER));

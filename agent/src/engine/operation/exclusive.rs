@@ -45,24 +45,23 @@ impl Operator {
         if task.is_fenced && self.ledger.manifest().tasks.get(&task.id).is_none_or(|task| task.stopped) {
             return Err("The task was stopped before it started".to_owned());
         }
+
         if task.volumes.is_empty() {
             return Ok(());
         }
         let writers = self.retry_until_timeout(&VOLUME, || self.runtime.writers()).await?;
         for volume in &task.volumes {
-            let claim =
-                Source::from_message(volume).and_then(|it| Claim::of(&task.definition.message, "", &it));
+            let claim = Source::from_message(volume)
+                .and_then(|source| Claim::of(&task.definition.message, "", &source));
             if claim.is_some_and(|claim| claim.is_writable) {
                 crate::volume::writers::check_no_strangers(&writers, volume)
                     .map_err(|why| format!("ResourceInitializationError: {why}"))?;
             }
         }
+
         let is_stray = |container: &&ListedContainer| {
-            container.status == Status::Running
-                && container
-                    .labels
-                    .get(label::TASK)
-                    .is_some_and(|id| !self.ledger.manifest().tasks.contains_key(id))
+            let is_unlisted = |id: &String| !self.ledger.manifest().tasks.contains_key(id);
+            container.status == Status::Running && container.labels.get(label::TASK).is_some_and(is_unlisted)
         };
         let containers = || crate::volume::containers(&*self.runtime, &task.volumes);
         match self.retry_until_timeout(&VOLUME, containers).await?.iter().find(is_stray) {

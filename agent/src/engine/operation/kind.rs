@@ -36,9 +36,8 @@ pub(super) const VOLUME: OperationKind = OperationKind {
 
 /// Formats a duration as the ECS agent does, such as `4m0s`.
 pub(super) fn go_duration(duration: Duration) -> String {
-    let (minutes, seconds) = (duration.as_secs() / 60, duration.as_secs() % 60);
-    match (minutes / 60, minutes % 60) {
-        (0, minutes) => format!("{minutes}m{seconds}s"),
-        (hours, minutes) => format!("{hours}h{minutes}m{seconds}s"),
-    }
+    let hours = duration.as_secs() / 3_600;
+    let minutes = duration.as_secs() / 60 % 60;
+    let seconds = duration.as_secs() % 60;
+    if hours == 0 { format!("{minutes}m{seconds}s") } else { format!("{hours}h{minutes}m{seconds}s") }
 }

@@ -13,9 +13,10 @@ use berth_types::ecs::task::step::Action;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::prerequisites::Prerequisites;
-use super::{CREATE, CreatedContainer, NETWORK, Operator, Outcome, PULL, START, VOLUME};
+use super::{CREATE, Cause, CreatedContainer, Failure, NETWORK, Operator, Outcome, PULL, START, VOLUME};
 use crate::definition::Definition;
 use crate::manifest::DesiredTask;
+use crate::network::AttachError;
 use crate::pull::Workload;
 use crate::runtime::{self, ContainerSpec, Error, Mount, Runtime};
 use crate::task::Task;
@@ -76,6 +77,7 @@ pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBi
         })),
         ..Default::default()
     };
+
     let is_fixed = |mapping: &ecs::PortMapping| mapping.host_port.is_some_and(|port| port != 0);
     match definition.network_mode() {
         ecs::NetworkMode::Host => Some(mappings.iter().map(binding).collect()),
@@ -107,6 +109,7 @@ impl Launcher {
                 Err(reason) => return self.failure(Action::Pull, reason),
             },
         };
+
         let images = self.operator.images.clone();
         self.run_pull(|| images.ensure_with_policy(policy, &reference, credentials.as_ref())).await
     }
@@ -114,7 +117,8 @@ impl Launcher {
     /// Pulls from the built-in registry, which authorises the pull by the task's execution role instead of registry
     /// credentials.
     pub(super) async fn pull_builtin(self, reference: String, policy: ecs::DockerPullPolicy) -> Outcome {
-        let (images, task) = (self.operator.images.clone(), Workload::TaskId(self.id.clone()));
+        let images = self.operator.images.clone();
+        let task = Workload::TaskId(self.id.clone());
         self.run_pull(|| images.ensure_builtin(policy, &reference, task.clone())).await
     }
 
@@ -127,7 +131,7 @@ impl Launcher {
         self.operator.metrics.pulled(begun.elapsed());
         match pulled {
             Ok(image) => Outcome::Pulled { id: self.id, at: self.index, image },
-            Err(reason) => self.failure(Action::Pull, reason),
+            Err(failure) => self.failure(Action::Pull, failure),
         }
     }
 
@@ -147,6 +151,7 @@ impl Launcher {
         if let Err(reason) = self.operator.unpack_archives(&desired, &mut container_spec).await {
             return self.failure(Action::Create, reason);
         }
+
         if prerequisites.secrets {
             match self.secrets(container_spec.definition.name()).await {
                 Ok(found) => {
@@ -168,24 +173,27 @@ impl Launcher {
         {
             return self.failure(Action::Create, reason);
         }
+
         let address = match self.attach(&desired, &mut container_spec).await {
             Ok(address) => address,
-            Err(reason) => return self.failure(Action::Create, reason),
+            Err(failure) => return self.failure(Action::Create, failure),
         };
         self.use_local_resolver(&mut container_spec, &desired.search_domain).await;
+
         // Acquiring cannot fail, because the semaphore is never closed.
         let permit = self.operator.launches.clone().acquire_owned().await.ok();
         let runtime = self.operator.runtime.clone();
         for volume in &volumes {
-            if let Err(reason) =
+            if let Err(failure) =
                 self.operator.retry_until_timeout(&VOLUME, || runtime.create_volume(volume)).await
             {
-                return self.failure(Action::Create, reason);
+                return self.failure(Action::Create, failure);
             }
         }
+
         container_spec.limited_by = match self.create_task_cgroup(&desired).await {
             Ok(limited_by) => limited_by,
-            Err(reason) => return self.failure(Action::Create, reason),
+            Err(failure) => return self.failure(Action::Create, failure),
         };
         match self.operator.retry_until_timeout(&CREATE, || runtime.create(&container_spec)).await {
             Ok(runtime_id) => Outcome::Created(CreatedContainer {
@@ -195,7 +203,7 @@ impl Launcher {
                 address,
                 permit,
             }),
-            Err(reason) => self.failure(Action::Create, reason),
+            Err(failure) => self.failure(Action::Create, failure),
         }
     }
 
@@ -205,7 +213,7 @@ impl Launcher {
         &self,
         desired: &DesiredTask,
         container_spec: &mut ContainerSpec,
-    ) -> Result<Option<Ipv4Addr>, String> {
+    ) -> Result<Option<Ipv4Addr>, Failure> {
         let reported = |error: String| format!("ResourceInitializationError: {error}");
         if container_spec.network_mode != ecs::NetworkMode::Awsvpc {
             if pause::is_needed(&desired.definition.message) {
@@ -215,6 +223,7 @@ impl Launcher {
             }
             return Ok(None);
         }
+
         if self.operator.runtime().is_simulated() {
             let Some(network) = &self.operator.simulated_network else { return Ok(None) };
             return self
@@ -222,14 +231,25 @@ impl Launcher {
                 .retry_until_timeout(&NETWORK, || async { Ok(Some(network.attach(desired).await)) })
                 .await;
         }
+
         let Some(network) = self.operator.network() else {
-            return Err(reported("task networking (awsvpc) is unavailable on this instance".to_owned()));
+            return Err(
+                reported("task networking (awsvpc) is unavailable on this instance".to_owned()).into()
+            );
         };
         let attached = self
             .operator
             .retry_until_timeout(&NETWORK, || async { Ok(network.attach(desired).await) })
             .await?;
-        let attached = attached.map_err(reported)?;
+        let attached = attached.map_err(|error| {
+            let reason = reported(error.to_string());
+            let cause = match error {
+                AttachError::Setup(_) => Cause::NetworkSetup(error.to_string()),
+                AttachError::Other(_) => Cause::Other,
+            };
+            Failure { cause, reason }
+        })?;
+
         if self.operator.pauses.wants_sandbox(desired) {
             let enclose = || async { Ok(self.operator.pauses.start_sandbox(desired, &attached.pause).await) };
             container_spec.sandbox =
@@ -242,18 +262,20 @@ impl Launcher {
     /// Points the container at this host's DNS resolver, unless its definition sets `dnsServers`. A container that
     /// joins another container's network inherits that container's resolver.
     async fn use_local_resolver(&self, container_spec: &mut ContainerSpec, search_domain: &str) {
-        let is_its_own = match container_spec.network_mode {
+        let has_own_resolver = match container_spec.network_mode {
             ecs::NetworkMode::Bridge | ecs::NetworkMode::Host => true,
             ecs::NetworkMode::None | ecs::NetworkMode::Awsvpc | ecs::NetworkMode::Unspecified => false,
         };
-        let asks_others = !container_spec.definition.dns_servers.is_empty();
-        if let Some(names) = self.operator.names.as_ref().filter(|_| is_its_own && !asks_others) {
+        if has_own_resolver
+            && container_spec.definition.dns_servers.is_empty()
+            && let Some(names) = &self.operator.names
+        {
             names.configure_container(&mut container_spec.definition, search_domain).await;
         }
     }
 
     /// Creates the cgroup that enforces the task-level resource limits, if the task has any.
-    async fn create_task_cgroup(&self, desired: &DesiredTask) -> Result<Option<String>, String> {
+    async fn create_task_cgroup(&self, desired: &DesiredTask) -> Result<Option<String>, Failure> {
         let Some(limits) = resources::task_limits(&desired.definition) else { return Ok(None) };
         let runtime = &self.operator.runtime;
         self.operator.retry_until_timeout(&CREATE, || runtime.create_task_cgroup(&self.id, limits)).await
@@ -272,16 +294,18 @@ impl Launcher {
             Some(permit) => Some(permit),
             None => self.operator.launches.clone().acquire_owned().await.ok(),
         };
+
         if let Some(network) = self.operator.network() {
             network.await_membership(&self.id).await;
         }
         // Create the task's cgroup again, because the host may have rebooted since the container was created.
-        if let Err(reason) = self.create_task_cgroup(&desired).await {
-            return self.failure(Action::Start, reason);
+        if let Err(failure) = self.create_task_cgroup(&desired).await {
+            return self.failure(Action::Start, failure);
         }
         if let Err(reason) = self.operator.check_exclusive(&desired).await {
             return self.failure(Action::Start, reason);
         }
+
         let runtime = self.operator.runtime.clone();
         let start = || start(&*runtime, &runtime_id, ports.may_choose_again);
         match self.operator.retry_until_timeout(&START, start).await {
@@ -289,14 +313,15 @@ impl Launcher {
             Ok(StartOutcome::Removed) => {
                 return Outcome::PortsLost { id: self.id, at: self.index, runtime_id };
             }
-            Err(reason) => {
+            Err(failure) => {
                 // After a timeout, the container may have started anyway.
-                if reason.starts_with("DockerTimeoutError") {
+                if failure.cause == Cause::Timeout {
                     self.abort_start(&runtime_id).await;
                 }
-                return self.failure(Action::Start, reason);
+                return self.failure(Action::Start, failure);
             }
         }
+
         self.operator.metrics.launched(begun.elapsed());
         if let (Some(logs), Some(log)) = (&self.operator.logs, log) {
             logs.follow(&log);
@@ -313,7 +338,8 @@ impl Launcher {
     /// Stops and removes a container whose start timed out, retrying until that succeeds. Otherwise a hung runtime
     /// could still start it later.
     async fn abort_start(&self, runtime_id: &str) {
-        let (runtime, mut backoff) = (&self.operator.runtime, super::runtime_backoff(&self.operator.entropy));
+        let runtime = &self.operator.runtime;
+        let mut backoff = super::runtime_backoff(&self.operator.entropy);
         loop {
             // Ignore a failed stop: if the container still runs, the removal below fails and the loop retries.
             let _ = runtime.stop(runtime_id, Some(Duration::ZERO)).await;
@@ -381,7 +407,7 @@ impl Launcher {
             let found = self.secrets(&container).await?.log_options;
             runtime::secret_names::add(
                 container_spec,
-                found.keys().map(|it| firelens::variable(it, position)),
+                found.keys().map(|option| firelens::variable(option, position)),
             );
             let variables = found.into_iter().map(|(option, value)| ecs::KeyValuePair {
                 name: Some(firelens::variable(&option, position)),
@@ -389,6 +415,7 @@ impl Launcher {
             });
             container_spec.definition.environment.extend(variables);
         }
+
         if let Some(path) = router.external_path {
             let content =
                 self.secrets(container_spec.definition.name()).await?.log_router_configuration.ok_or(
@@ -400,11 +427,13 @@ impl Launcher {
                 .await?;
             container_spec.files.push(Mount { source, container_path: path.to_owned(), read_only: true });
         }
-        let (name, content) =
-            (format!("{}-firelens", container_spec.definition.name()), router.configuration);
+
+        let name = format!("{}-firelens", container_spec.definition.name());
+        let content = router.configuration;
         let source =
             self.create_task_file(move |files, task| files.write(task, &name, content.as_bytes())).await?;
         container_spec.files.push(Mount { source, container_path: router.path.to_owned(), read_only: true });
+
         let source = self.create_task_file(|files, task| files.create_directory(task, SOCKET_DIR)).await?;
         let container_path = firelens::SOCKET_DIR.to_owned();
         container_spec.files.push(Mount { source, container_path, read_only: false });
@@ -420,6 +449,7 @@ impl Launcher {
             let is_simulated = self.operator.runtime().is_simulated();
             return if is_simulated { Ok(String::new()) } else { Err(NO_FILES.to_owned()) };
         };
+
         let id = self.id.clone();
         let made = tokio::task::spawn_blocking(move || make(&files, &id)).await;
         let made = made.map_err(std::io::Error::other).flatten();
@@ -443,8 +473,8 @@ impl Launcher {
         }
     }
 
-    pub(super) fn failure(self, action: Action, reason: String) -> Outcome {
-        Outcome::Failed { id: self.id, at: self.index, action, reason }
+    pub(super) fn failure(self, action: Action, failure: impl Into<Failure>) -> Outcome {
+        Outcome::Failed { id: self.id, at: self.index, action, failure: failure.into() }
     }
 }
 
@@ -467,7 +497,7 @@ async fn start(
         Err(Error::PortTaken(_)) => {
             runtime.remove(runtime_id).await?;
             // Wait briefly: the conflict may be on a fixed host port rather than an allocated one, and that port may be
-            // about to be released.
+            // about to be freed.
             tokio::time::sleep(PORT_RETRY_DELAY).await;
             Ok(StartOutcome::Removed)
         }

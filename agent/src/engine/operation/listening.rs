@@ -26,25 +26,30 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 impl Operator {
     /// Returns an operation that completes when the task listens on all its service ports, or the wait times out.
     pub(crate) fn await_ports(self: &Arc<Self>, task: &Task) -> BoxFuture<'static, Outcome> {
-        let (operator, id) = (Arc::clone(self), task.desired().id.clone());
-        let (ports, address) = (task.desired().awaited_ports.clone(), task.address());
+        let operator = Arc::clone(self);
+        let id = task.desired().id.clone();
+        let ports = task.desired().awaited_ports.clone();
+        let address = task.address();
         let containers: Vec<String> =
             task.containers().iter().filter_map(|container| container.runtime_id.clone()).collect();
+
         async move {
-            let (begun, mut checks) = (Instant::now(), 0);
+            let begun = Instant::now();
+            let mut checks = 0;
             while begun.elapsed() < LISTEN_TIMEOUT {
-                let is_heard = match address {
+                let is_listening = match address {
                     // Never connect to a simulated task's address, which may belong to a real machine.
                     _ if operator.runtime.is_simulated() => true,
                     Some(address) => all_accept_connections(address, &ports).await,
                     None => operator.all_listen(&containers, &ports).await,
                 };
-                if is_heard {
+                if is_listening {
                     return Outcome::Listening(id);
                 }
                 sleep(exponential(INITIAL_POLL_INTERVAL, MAX_POLL_INTERVAL, checks)).await;
                 checks += 1;
             }
+
             tracing::info!(
                 task = id,
                 ?ports,
@@ -58,14 +63,17 @@ impl Operator {
     /// Returns whether every port has a listener in one of the running containers. Also returns true if no container is
     /// running, because there is nothing left to wait for.
     async fn all_listen(&self, containers: &[String], ports: &[u16]) -> bool {
-        let (mut open, mut any) = (Vec::new(), false);
+        let mut open = Vec::new();
+        let mut is_any_running = false;
         for container in containers {
             let Ok(found) = self.runtime.inspect(container).await else { return false };
             let Some(found) = found.filter(|found| found.status == Status::Running) else { continue };
-            any = true;
-            open.extend(found.pid.into_iter().flat_map(listening::ports));
+            is_any_running = true;
+            if let Some(pid) = found.pid {
+                open.extend(listening::ports(pid));
+            }
         }
-        !any || ports.iter().all(|port| open.contains(port))
+        !is_any_running || ports.iter().all(|port| open.contains(port))
     }
 }
 

@@ -8,6 +8,7 @@ use berth_proto::ecs::v1 as ecs;
 use berth_types::ecs::task::step::Action;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::Failure;
 use crate::ledger;
 use crate::runtime::{self, ListedContainer};
 use crate::task::container::Exit;
@@ -44,7 +45,7 @@ pub(in crate::engine) enum Outcome {
         id: String,
         at: usize,
         action: Action,
-        reason: String,
+        failure: Failure,
     },
     /// A container that has exited could not be started again.
     RestartFailed {
@@ -64,8 +65,8 @@ pub(in crate::engine) enum Outcome {
     Resynced(Vec<(String, Option<runtime::Container>)>),
     Recorded(Vec<Arc<wire::TaskReport>>, Result<(), ledger::Error>),
     Forgotten(Result<(), ledger::Error>),
-    /// The pause container and IP address of the task with this id were released.
-    Released(String),
+    /// The pause container and IP address of the task with this id were freed.
+    Freed(String),
 }
 
 /// The result of creating a container.

@@ -26,7 +26,7 @@ impl Launcher {
             Err(reason) => reason,
             Ok(()) => match start.await {
                 Outcome::Failed { .. } if self.has_lost_files(&desired) => LOST_FILES.to_owned(),
-                Outcome::Failed { reason, .. } => reason,
+                Outcome::Failed { failure, .. } => failure.reason,
                 outcome => return outcome,
             },
         };

@@ -34,6 +34,7 @@ impl Operator {
         if sources.is_empty() || self.runtime.is_simulated() {
             return crash;
         }
+
         let operator = Arc::clone(self);
         async move {
             let mut outcome = crash.await;
@@ -51,6 +52,7 @@ impl Operator {
         let runtime = &*self.runtime;
         let start = Box::pin(Toolbox::start(runtime, &self.pauses, source, IfMissing::Fail, None));
         let Ok(Ok(toolbox)) = timeout(CREATE_TIMEOUT, start).await else { return false };
+
         let input = stream::iter([Ok(since_ms.to_string().into())]).boxed();
         let printed = timeout(VOLUME_CHANGES_TIMEOUT, toolbox.run(runtime, ("changes", ""), input)).await;
         let _ = timeout(CREATE_TIMEOUT, toolbox.remove(runtime)).await;

@@ -17,11 +17,12 @@ pub(super) fn add(
             environment.push(pair(name, value));
         }
     }
-    let mut unless_said = vec![("AWS_EXECUTION_ENV", format!("AWS_ECS_{}", desired.launch_type()))];
+
+    let mut defaults = vec![("AWS_EXECUTION_ENV", format!("AWS_ECS_{}", desired.launch_type()))];
     if let Some(region) = desired.arn.split(':').nth(3).filter(|region| !region.is_empty()) {
-        unless_said.extend(["AWS_REGION", "AWS_DEFAULT_REGION"].map(|name| (name, region.to_owned())));
+        defaults.extend(["AWS_REGION", "AWS_DEFAULT_REGION"].map(|name| (name, region.to_owned())));
     }
-    for (name, value) in unless_said {
+    for (name, value) in defaults {
         if !environment.iter().any(|pair| pair.name() == name) {
             environment.push(pair(name, value));
         }

@@ -31,6 +31,7 @@ pub fn of_router(task: &Task, at: usize) -> Option<Router> {
     if position != at {
         return None;
     }
+
     let about = TaskMetadata {
         cluster: desired.cluster.clone(),
         task_arn: desired.arn.clone(),
@@ -68,10 +69,12 @@ pub(super) fn add(context: &Context<'_>, host_context: &HostContext<'_>, contain
     if router.name() == context.container.name() {
         return;
     }
+
     // Docker can only link to a container that exists. The log router is only certain to exist already if this
     // container depends on it.
     let order = definition.position(context.container.name()).and_then(|at| definition.order.get(at));
     let waits = order.is_some_and(|container| container.depends_on.iter().any(|edge| edge.on == on));
+
     let host = match reachability(container_spec.network_mode) {
         Reachability::SameNamespace => Some("127.0.0.1".to_owned()),
         Reachability::Linked if !waits => None,
@@ -81,6 +84,7 @@ pub(super) fn add(context: &Context<'_>, host_context: &HostContext<'_>, contain
         }
         Reachability::Unreachable => None,
     };
+
     if let Some(host) = host {
         let port = firelens::PORT.to_string();
         container_spec.definition.environment.extend([pair("FLUENT_HOST", host), pair("FLUENT_PORT", port)]);

@@ -21,7 +21,7 @@ use crate::limits;
 use crate::manifest::DesiredTask;
 use crate::pull::{Registry, Workload};
 use crate::runtime::progress::{Progress, PullProgress};
-use crate::runtime::{Error, Image, Runtime, denial, image_name};
+use crate::runtime::{Error, Image, Runtime, image_name};
 
 mod builtin;
 
@@ -48,7 +48,7 @@ pub enum PullBehavior {
     PreferCached,
 }
 
-/// A shared pull. The reference is weak, so that the pull is cancelled and releases its permit when no caller waits for
+/// A shared pull. The reference is weak, so that the pull is cancelled and frees its permit when no caller waits for
 /// it.
 type Pull = WeakShared<BoxFuture<'static, Result<Image, Error>>>;
 
@@ -140,21 +140,28 @@ impl Images {
         let (pull, progress) = {
             let mut state = self.state.lock();
             state.active_pulls.retain(|under_way| under_way.pull.upgrade().is_some());
-            let same = state.active_pulls.iter().find(|it| it.reference == reference && it.origin == origin);
-            let joined = same.and_then(|same| Some((same.pull.upgrade()?, same.progress.clone())));
-            joined.unwrap_or_else(|| {
+            let is_same =
+                |under_way: &&ActivePull| under_way.reference == reference && under_way.origin == origin;
+            if let Some(same) = state.active_pulls.iter().find(is_same)
+                && let Some(pull) = same.pull.upgrade()
+            {
+                (pull, same.progress.clone())
+            } else {
                 let progress = Arc::<PullProgress>::default();
                 let pull = begin(progress.clone()).boxed().shared();
-                state.active_pulls.extend(pull.downgrade().map(|pull| ActivePull {
-                    reference: reference.to_owned(),
-                    origin,
-                    since_ms: self.clock.unix_ms(),
-                    progress: progress.clone(),
-                    pull,
-                }));
+                if let Some(weak) = pull.downgrade() {
+                    state.active_pulls.push(ActivePull {
+                        reference: reference.to_owned(),
+                        origin,
+                        since_ms: self.clock.unix_ms(),
+                        progress: progress.clone(),
+                        pull: weak,
+                    });
+                }
                 (pull, progress)
-            })
+            }
         };
+
         let result = pull.await;
         self.state.lock().active_pulls.retain(|under_way| !Arc::ptr_eq(&under_way.progress, &progress));
         result
@@ -199,6 +206,7 @@ impl Images {
             if is_here {
                 continue;
             }
+
             let service = Workload::Service(wanted.service.clone());
             let fetched = if is_builtin {
                 self.ensure_builtin(DockerPullPolicy::Unspecified, reference, service).await
@@ -253,6 +261,7 @@ impl Images {
             Some(cached) if self.may_use(&reference) => self.with_registry_digest(&reference, cached),
             cached => self.pull(&reference, credentials.as_ref(), cached, &progress).await?,
         };
+
         self.note_use(&reference).await;
         // The image may be tracked by its id instead of its name: see `track_for_cleanup`.
         self.note_use(&image.id).await;
@@ -323,11 +332,14 @@ impl Images {
                 Error::Rejected(format!("timed out after {} minutes", limits::PULL_TIMEOUT.as_secs() / 60))
             }
         };
-        let Some(cached) = cached.filter(|_| self.behavior != PullBehavior::Always) else {
-            return Err(failure);
+
+        let cached = match cached {
+            Some(cached) if self.behavior != PullBehavior::Always => cached,
+            _ => return Err(failure),
         };
         tracing::info!(image = reference, error = %failure, "cannot pull the image; using the cached one");
         let cached = self.with_registry_digest(reference, cached);
+
         let mut state = self.state.lock();
         state.failures.retain(|_, at| at.elapsed() < FAILURE_TTL);
         if state.failures.len() < limits::CACHED_PULL_RESULTS {
@@ -397,9 +409,8 @@ fn log_failure(reference: &str, recorded: Result<(), crate::ledger::Error>) {
 }
 
 /// Adds to the reason of a failed pull what the engine cannot know: a missing built-in repository, or how to log in.
-pub fn explain(reason: &mut String, image: &str, task: &DesiredTask) {
+pub fn explain(reason: &mut String, is_denied: bool, image: &str, task: &DesiredTask) {
     let registry = berth_proto::convention::registry_of(image);
-    let is_denied = reason.starts_with("CannotPull") && denial::is_denial(reason);
     if let Some(name) = image_name::own_repository(image, &task.arn) {
         let cause = format!(": the repository {name} does not exist in the built-in registry: ");
         *reason = reason.replacen(": ", &cause, 1);

@@ -32,6 +32,7 @@ pub(super) fn add(context: &Context<'_>, spool_bytes: u64, container_spec: &mut 
     } else {
         (FILES.to_owned(), FILE_SIZE.to_owned())
     };
+
     // Docker fills in unset options from its own configuration, so set them all: the agent cannot read compressed
     // files, and a non-blocking buffer could drop lines.
     let options = [("max-file", &*files), ("max-size", &size), ("compress", "false"), ("mode", "blocking")];

@@ -52,7 +52,9 @@ fn shares(definition: &Definition, container: &ecs::ContainerDefinition) -> i64 
     let shares = match (container.cpu(), definition.cpu_units) {
         (1.., _) => container.cpu().into(),
         (_, Some(units @ 1..)) => {
-            (i64::from(units) - all().sum::<i64>()) / all().filter(|own| *own == 0).count().max(1) as i64
+            let left = i64::from(units) - all().sum::<i64>();
+            let without_setting = all().filter(|own| *own == 0).count();
+            left / without_setting.max(1) as i64
         }
         _ => DEFAULT_SHARES,
     };
@@ -67,11 +69,14 @@ pub(super) fn add(context: &Context<'_>, container_spec: &mut ContainerSpec) {
     container_spec.cpu_shares = shares(definition, context.container);
     let of_task = definition.cpu_units.filter(|units| *units > 0);
     container_spec.cpu_limit_units = of_task.into_iter().chain(cpu_limit(context.container)).min();
+
     let own = context.container.memory.and_then(|mib| u32::try_from(mib).ok());
     container_spec.memory_limit_mib = own.or(definition.memory_mib).filter(|mib| *mib > 0);
     container_spec.disk_limit_mib = definition.disk_mib;
+
     container_spec.gpu_ids =
         gpus_of_container(&context.task.desired().gpu_ids, &definition.containers, context.container);
+
     let has_nofile =
         container_spec.definition.ulimits.iter().any(|limit| limit.name() == ecs::UlimitName::Nofile);
     if context.task.desired().is_host_isolated && !has_nofile {
@@ -136,7 +141,8 @@ mod tests {
         let plain = ecs::ContainerDefinition { name: Some("log".to_owned()), ..Default::default() };
         let all = [container("a", "1"), plain, container("b", "2")];
         let ids = ["x", "y", "z"].map(str::to_owned);
-        let shares: Vec<Vec<String>> = all.iter().map(|one| gpus_of_container(&ids, &all, one)).collect();
+        let shares: Vec<Vec<String>> =
+            all.iter().map(|container| gpus_of_container(&ids, &all, container)).collect();
         assert_eq!(shares, [vec!["x"], vec![], vec!["y", "z"]]);
     }
 }

@@ -60,6 +60,7 @@ pub fn add(
 ) -> BTreeMap<String, String> {
     let names = found.secrets.keys().chain(found.file_variables.keys()).chain(found.log_options.keys());
     secret_names::add(container_spec, names.cloned());
+
     let environment = &mut container_spec.definition.environment;
     let pair = |(name, value)| ecs::KeyValuePair { name: Some(name), value: Some(value) };
     for (name, value) in found.file_variables {
@@ -67,10 +68,12 @@ pub fn add(
             environment.push(pair((name, value)));
         }
     }
+
     let (files, variables): (BTreeMap<_, _>, BTreeMap<_, _>) =
         found.secrets.into_iter().partition(|(name, _)| is_secret_file(name));
     environment.retain(|known| !variables.contains_key(known.name()));
     environment.extend(variables.into_iter().map(pair));
+
     let log = container_spec.definition.log_configuration.as_mut();
     if let Some(log) = log.filter(|log| !log.secret_options.is_empty()) {
         log.options.extend(found.log_options);

@@ -13,7 +13,8 @@ use crate::runtime::{ContainerSpec, Mount, Volume, label};
 pub fn of_task(task: &Task, instance_id: &str, known: &FileSystems) -> Result<Vec<Volume>, String> {
     let volumes = &task.desired().definition.message.volumes;
     let has_archive = |volume: &ecs::Volume| {
-        berth_types::archive::named_by(&task.desired().definition.message).any(|it| it.volume == volume.name)
+        berth_types::archive::named_by(&task.desired().definition.message)
+            .any(|archive| archive.volume == volume.name)
     };
     let made = volumes.iter().filter(|volume| host_path(volume).is_none() && !has_archive(volume));
     made.map(|volume| of_definition(task, volume, instance_id, known)).collect()
@@ -29,6 +30,7 @@ fn of_definition(
         (label::CONTAINER_INSTANCE.to_owned(), instance_id.to_owned()),
         (label::TASK.to_owned(), task.desired().id.clone()),
     ];
+
     let mut made = Volume { name: source(task, volume), ..Volume::default() };
     if let Some(docker) = &volume.docker_volume_configuration {
         made.labels = docker.labels.clone();
@@ -53,21 +55,25 @@ pub(super) fn add(context: &Context<'_>, container_spec: &mut ContainerSpec) {
             continue;
         };
         let source = source(context.task, volume);
+
         // If a source path is missing, Docker creates it for an entry of `mounts`, but fails for an entry of `files`.
         // So a path that must already exist goes into `files`.
-        let must_exist =
-            host_path(volume).is_some() && persistent(context.task, &source).is_some_and(|it| it.must_exist);
-        if must_exist { &mut container_spec.files } else { &mut container_spec.mounts }.push(Mount {
+        let must_exist = host_path(volume).is_some()
+            && persistent(context.task, &source).is_some_and(|volume| volume.must_exist);
+        let mounts = if must_exist { &mut container_spec.files } else { &mut container_spec.mounts };
+        mounts.push(Mount {
             source,
             container_path: point.container_path().to_owned(),
             read_only: point.read_only(),
         });
     }
+
     let from = context.container.volumes_from.iter().map(|from| {
         let mode = if from.read_only() { ":ro" } else { "" };
         format!("{}{mode}", context.unique_name(from.source_container()))
     });
     container_spec.volumes_from = from.collect();
+
     let names: Vec<&str> = context.task.desired().volumes.iter().map(|volume| volume.name.as_str()).collect();
     if !names.is_empty() {
         container_spec.labels.insert(label::VOLUMES.to_owned(), names.join(","));
@@ -79,7 +85,7 @@ fn persistent<'a>(task: &'a Task, source: &str) -> Option<&'a PersistentVolume> 
     task.desired()
         .volumes
         .iter()
-        .find(|volume| Source::from_message(volume).is_some_and(|it| it.as_str() == source))
+        .find(|volume| Source::from_message(volume).is_some_and(|own| own.as_str() == source))
 }
 
 pub(crate) fn host_path(volume: &ecs::Volume) -> Option<&str> {

@@ -33,16 +33,25 @@ impl Images {
         if image_name::is_reserved(reference) {
             return Err(Error::Rejected(format!("the tag of {reference} is reserved for the agent")));
         }
-        let (registry, local) = (self.registry()?, image_name::local(reference));
-        let mut cached = self.runtime.image(&local).await?.filter(|_| self.behavior != PullBehavior::Always);
-        if let Some((cached, digest)) = cached.as_mut().zip(image_name::digest(reference)) {
+
+        let registry = self.registry()?;
+        let local = image_name::local(reference);
+        let mut cached = self.runtime.image(&local).await?;
+        if self.behavior == PullBehavior::Always {
+            cached = None;
+        }
+        if let Some(cached) = &mut cached
+            && let Some(digest) = image_name::digest(reference)
+        {
             digest.clone_into(&mut cached.digest);
         }
+
         let is_current = policy != DockerPullPolicy::Unspecified || self.may_use(reference);
-        let reused = cached.clone().filter(|_| is_current);
+        let reused = if is_current { cached.clone() } else { None };
         if reused.is_none() && policy == DockerPullPolicy::Never {
             return Err(never_pulls(reference));
         }
+
         let image_use = registry.image_use(reference, workload);
         let limit = if cached.is_some() { CACHED_IMAGE_TIMEOUT } else { IMAGE_RESOLVE_TIMEOUT };
         let result = match (registry.resolve(&image_use, reused.is_some(), limit).await, reused) {
@@ -57,6 +66,7 @@ impl Images {
                 .await
             }
         };
+
         let image = match (result, cached) {
             (Ok(image), _) => image,
             (Err(error @ Error::Unavailable(_)), _) | (Err(error), None) => return Err(error),
@@ -65,6 +75,7 @@ impl Images {
                 cached
             }
         };
+
         self.note_use(&local).await;
         self.note_use(&image_name::by_digest(reference, &image.digest)).await;
         Ok(image)
@@ -94,6 +105,7 @@ impl Images {
                 image
             }
         };
+
         if image_name::digest(reference).is_none() {
             let before = self.runtime.image(reference).await?;
             if before.as_ref().is_none_or(|before| before.id != image.id) {
@@ -121,7 +133,8 @@ mod tests {
     /// Requests an image of the built-in registry while no controller is reachable. The simulated runtime has every
     /// image cached.
     async fn ensure(behavior: PullBehavior, reference: &str) -> Result<String, String> {
-        let (clock, entropy) = (Clock::simulated(0), Entropy::seeded(1));
+        let clock = Clock::simulated(0);
+        let entropy = Entropy::seeded(1);
         let runtime = Arc::new(Sim::new(sim::Options::default(), clock.clone(), entropy.clone()));
         let (ledger, _) =
             Ledger::open(Box::new(memory::MemoryStore::default()), Arc::default(), &entropy).await.unwrap();
