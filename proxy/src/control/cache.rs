@@ -12,7 +12,7 @@ use berth_proto::traffic::v1::{CacheRecord, Table};
 use prost::Message as _;
 use ring::digest::{SHA256, digest};
 
-use self::writer::{Job, Writer};
+use self::writer::{FileWrite, Writer};
 
 mod writer;
 
@@ -58,15 +58,21 @@ impl TableCache {
         // older version of the proxy has run since it was written.
         let path = self.directory.join(FULL_TABLE_FILE);
         if let Ok(bytes) = std::fs::read(&path) {
-            let warn = |error: &_| tracing::warn!(%error, path = %path.display(), "cannot read the cached configuration");
-            return Table::read(&bytes).inspect_err(warn).into_iter().collect();
+            return match Table::read(&bytes) {
+                Ok(table) => vec![table],
+                Err(error) => {
+                    tracing::warn!(%error, path = %path.display(), "cannot read the cached configuration");
+                    Vec::new()
+                }
+            };
         }
+
         let bytes = std::fs::read(self.directory.join(UPDATES_FILE)).unwrap_or_default();
         let mut rest = bytes.as_slice();
         let next = || {
             let record = CacheRecord::decode_length_delimited(&mut rest).ok()?;
             let is_intact = digest(&SHA256, &record.table).as_ref() == record.checksum;
-            is_intact.then(|| Table::read(&record.table).ok())?
+            if is_intact { Table::read(&record.table).ok() } else { None }
         };
         std::iter::from_fn(next).collect()
     }
@@ -76,7 +82,7 @@ impl TableCache {
     pub(super) fn append(&mut self, update: &Table) -> bool {
         let Some(room) = self.remaining_bytes.checked_sub(update.encoded_len() + 1) else { return false };
         self.remaining_bytes = room;
-        self.writer.write(Job {
+        self.writer.write(FileWrite {
             path: self.directory.join(UPDATES_FILE),
             bytes: record(update),
             outdates: None,
@@ -93,7 +99,7 @@ impl TableCache {
             (FULL_TABLE_FILE, UPDATES_FILE, table.written())
         };
         self.remaining_bytes = if is_update { bytes.len().max(MIN_APPEND_BYTES) } else { 0 };
-        self.writer.write(Job {
+        self.writer.write(FileWrite {
             path: self.directory.join(name),
             bytes,
             outdates: Some(self.directory.join(other)),

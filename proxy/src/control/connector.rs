@@ -24,14 +24,15 @@ const UNREACHABLE_AFTER: Duration = Duration::from_millis(1_500);
 /// Creates a connector that trusts the installation's CA. If one of `controllers` is on this host, it follows that one to
 /// the host's new address.
 pub(crate) fn new(trust: tls::Trust, controllers: Vec<String>, data_dir: &Path) -> Connector {
-    let addresses = controllers.iter().filter_map(|it| own_address::of_endpoint(it));
-    let addresses = Mutex::new(Vec::from_iter(addresses.map(|it| OwnAddress::open(it, data_dir))));
+    let addresses = controllers.iter().filter_map(|controller| own_address::of_endpoint(controller));
+    let addresses = Mutex::new(Vec::from_iter(addresses.map(|address| OwnAddress::open(address, data_dir))));
     Connector::custom(Arc::new(move |configured| {
         let mut current = configured.clone();
         for own in addresses.lock().iter_mut() {
             own.check(&controllers);
             current = own.translate(&current);
         }
+
         let tls = TlsConnector::from(trust.config());
         if current == configured {
             return Box::pin(connect(tls, configured));

@@ -29,24 +29,30 @@ const CONCURRENT_CONNECTIONS: usize = 256;
 
 /// Starts fallback health checks whenever the proxy has no session. Runs until the future is dropped.
 pub(crate) async fn watch(traffic: &Traffic) {
-    let (mut requests, mut alone) = (BTreeMap::new(), 0_u32);
+    let mut requests = BTreeMap::new();
+    let mut scans_alone = 0_u32;
     loop {
         sleep(PERIOD).await;
         if traffic.has_session() {
-            if std::mem::take(&mut alone) > GRACE {
+            if std::mem::take(&mut scans_alone) > GRACE {
                 for group in traffic.routes().groups.values() {
                     traffic.check_unassigned(group, false);
-                    group.targets().iter().for_each(|target| target.set_reachable(true));
+                    for target in group.targets().iter() {
+                        target.set_reachable(true);
+                    }
                 }
             }
             requests.clear();
             continue;
         }
-        alone = alone.saturating_add(1);
+
+        scans_alone = scans_alone.saturating_add(1);
         let mut targets = Vec::new();
         for (arn, group) in &traffic.routes().groups {
             let now = group.counters.requests();
-            if *requests.entry(arn.clone()).or_insert(now) != now && alone > GRACE {
+            // The count at the first scan without a session.
+            let before = *requests.entry(arn.clone()).or_insert(now);
+            if before != now && scans_alone > GRACE {
                 traffic.check_unassigned(group, true);
                 // A simulated proxy opens no connection.
                 if !traffic.is_simulated() {

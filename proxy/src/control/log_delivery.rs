@@ -38,7 +38,8 @@ pub(crate) struct AccessLogSender {
 impl AccessLogSender {
     /// Sends access log lines until shutdown, and then sends the lines of the requests that were still in flight.
     pub(crate) async fn run(self, token: CancellationToken) {
-        let (mut turn, mut reported) = (0, None);
+        let mut turn = 0;
+        let mut warned_at: Option<Instant> = None;
         let mut end: Option<Instant> = None;
         loop {
             match end {
@@ -48,19 +49,20 @@ impl AccessLogSender {
                 None => {}
                 Some(_) => sleep(SHUTDOWN_PERIOD).await,
             }
+
             let sent = self.send(&self.controllers[turn % self.controllers.len()]).await;
             let lost = self.traffic.access_logs().dropped.load(Ordering::Relaxed);
-            if (sent.is_err() || lost > 0)
-                && reported.is_none_or(|at: Instant| at.elapsed() >= limits::WARNING_INTERVAL)
-            {
+            let may_warn = warned_at.is_none_or(|at| at.elapsed() >= limits::WARNING_INTERVAL);
+            if (sent.is_err() || lost > 0) && may_warn {
                 self.traffic.access_logs().dropped.fetch_sub(lost, Ordering::Relaxed);
                 let error = sent.as_ref().err().map(|status| status.message().to_owned());
                 warn!(error, lost, "cannot deliver access logs; buffering or dropping lines");
-                reported = Some(Instant::now());
+                warned_at = Some(Instant::now());
             }
             if sent.is_err() {
                 turn += 1;
             }
+
             let is_over = |end: Instant| {
                 Instant::now() >= end
                     || (self.traffic.has_no_clients() && self.traffic.access_logs().is_empty())

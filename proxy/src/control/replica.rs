@@ -20,9 +20,8 @@ pub(crate) type Observer = Box<dyn Fn(&wire::TargetGroup) + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct Replica {
     settings: wire::Table,
-    /// The version and the value of each routing table entry, by key. Empty while the controller sends full tables
-    /// instead of updates.
-    entries: BTreeMap<u64, (u64, Option<Value>)>,
+    /// The routing table's entries, by key. Empty while the controller sends full tables instead of updates.
+    entries: BTreeMap<u64, Entry>,
     /// The errors of entries that could not be decoded, by key. Those entries retain their previous values.
     errors: BTreeMap<u64, String>,
     cache: Option<TableCache>,
@@ -30,6 +29,13 @@ pub(crate) struct Replica {
     /// Whether to retain only the target groups that this proxy health-checks, so that a thousand simulated proxies fit
     /// into one process.
     pub(super) is_sparse: bool,
+}
+
+#[derive(Default)]
+struct Entry {
+    version: u64,
+    /// `None` if the entry was never decoded, or a sparse replica does not keep it.
+    value: Option<Value>,
 }
 
 enum Value {
@@ -43,7 +49,8 @@ enum Value {
 impl Replica {
     /// Loads the cached routing table and starts serving it. Also returns whether the cache had a table.
     pub(crate) fn open(cache: TableCache, traffic: &Traffic) -> (Self, bool) {
-        let (mut replica, tables) = (Self::default(), cache.load());
+        let mut replica = Self::default();
+        let tables = cache.load();
         match tables.as_slice() {
             [] => {}
             [whole] if whole.update.is_none() => traffic.serve(whole),
@@ -64,7 +71,7 @@ impl Replica {
         if self.entries.is_empty() {
             return Vec::new();
         }
-        digests(self.entries.iter().map(|(key, (version, _))| (*key, *version)))
+        digests(self.entries.iter().map(|(key, entry)| (*key, entry.version)))
     }
 
     /// Returns the error of an entry that could not be applied, if there is one.
@@ -87,13 +94,19 @@ impl Replica {
             }
             traffic.serve(&table);
             self.settings = wire::Table { beat_ms: table.beat_ms, ..wire::Table::default() };
-            (self.entries, self.errors) = (BTreeMap::new(), BTreeMap::new());
-            self.cache.iter_mut().for_each(|cache| cache.store(&table));
+            self.entries.clear();
+            self.errors.clear();
+            if let Some(cache) = &mut self.cache {
+                cache.store(&table);
+            }
             return;
         };
-        if self.merge(&table, traffic).is_none_or(|groups| !traffic.serve_targets(&groups)) {
+
+        let is_served = self.merge(&table, traffic).is_some_and(|groups| traffic.serve_targets(&groups));
+        if !is_served {
             self.serve(traffic);
         }
+
         // After the controllers are restored from a backup, the proxy carries over the targets that it was serving (a
         // handover). Those targets are not in the update, so the whole cache must be rewritten.
         let has_handover = update.entries.iter().any(|entry| entry.handover.is_some());
@@ -109,10 +122,12 @@ impl Replica {
     /// returns `None`.
     fn merge(&mut self, table: &wire::Table, traffic: &Traffic) -> Option<Vec<Arc<wire::TargetGroup>>> {
         let update = table.update.as_ref()?;
-        let (mut groups, mut has_more) = (Vec::new(), update.has_settings);
+        let mut groups = Vec::new();
+        let mut has_other_changes = update.has_settings;
         if update.has_settings {
             self.settings = wire::Table { update: None, ..table.clone() };
         }
+
         let mut removed = update.removed.clone();
         if !update.replaced_buckets.is_empty() {
             let buckets: BTreeSet<u32> = update.replaced_buckets.iter().copied().collect();
@@ -122,9 +137,10 @@ impl Replica {
             );
         }
         for key in removed {
-            has_more |= self.entries.remove(&key).is_some_and(|(_, value)| value.is_some());
+            has_other_changes |= self.entries.remove(&key).is_some_and(|entry| entry.value.is_some());
             self.errors.remove(&key);
         }
+
         for entry in &update.entries {
             let read = self.read(entry, traffic);
             let known = self.entries.entry(entry.key).or_default();
@@ -132,20 +148,20 @@ impl Replica {
                 Ok(value) => {
                     match &value {
                         Some(Value::Group(group)) => groups.push(Arc::clone(group)),
-                        other => has_more |= other.is_some() || known.1.is_some(),
+                        other => has_other_changes |= other.is_some() || known.value.is_some(),
                     }
-                    *known = (entry.version, value);
+                    *known = Entry { version: entry.version, value };
                     self.errors.remove(&entry.key);
                 }
                 Err(error) => {
                     // Record version 0 for the rejected entry. The digest of its hash bucket then differs from the
                     // controller's, so the controller resends the entry in the next session.
-                    known.0 = 0;
+                    known.version = 0;
                     self.errors.insert(entry.key, error);
                 }
             }
         }
-        (!has_more).then_some(groups)
+        (!has_other_changes).then_some(groups)
     }
 
     fn read(&self, entry: &wire::Entry, traffic: &Traffic) -> Result<Option<Value>, String> {
@@ -157,7 +173,9 @@ impl Replica {
             }
             EntryKind::TargetGroup => {
                 let mut group = wire::TargetGroup::read(&entry.body).map_err(invalid)?;
-                self.observer.iter().for_each(|observe| observe(&group));
+                if let Some(observe) = &self.observer {
+                    observe(&group);
+                }
                 if let Some(handover) = &entry.handover {
                     carry_over(&mut group, handover, traffic);
                 }
@@ -175,9 +193,13 @@ impl Replica {
     }
 
     fn serve(&self, traffic: &Traffic) {
-        let (listeners, groups, certificates) = Default::default();
-        let mut parts = Parts { settings: &self.settings, listeners, groups, certificates };
-        for value in self.entries.values().filter_map(|(_, value)| value.as_ref()) {
+        let mut parts = Parts {
+            settings: &self.settings,
+            listeners: Vec::new(),
+            groups: Vec::new(),
+            certificates: Vec::new(),
+        };
+        for value in self.entries.values().filter_map(|entry| entry.value.as_ref()) {
             match value {
                 Value::Listener(listener) => parts.listeners.push(Arc::clone(listener)),
                 Value::Group(group) => parts.groups.push(Arc::clone(group)),
@@ -189,13 +211,13 @@ impl Replica {
 
     /// Returns the whole table as a single update.
     fn snapshot(&self) -> wire::Table {
-        let entry = |(key, (version, value)): (&u64, &(u64, Option<Value>))| {
-            let (kind, body) = match value.as_ref()? {
+        let entry = |(key, entry): (&u64, &Entry)| {
+            let (kind, body) = match entry.value.as_ref()? {
                 Value::Listener(listener) => (EntryKind::Listener, listener.written()),
                 Value::Group(group) => (EntryKind::TargetGroup, group.written()),
                 Value::Certificate(certificate) => (EntryKind::Certificate, certificate.written()),
             };
-            Some(wire::Entry { key: *key, version: *version, kind: kind.into(), body, handover: None })
+            Some(wire::Entry { key: *key, version: entry.version, kind: kind.into(), body, handover: None })
         };
         let entries = self.entries.iter().filter_map(entry).collect();
         let update = wire::Update { entries, has_settings: true, ..wire::Update::default() };
@@ -210,12 +232,13 @@ fn carry_over(group: &mut wire::TargetGroup, handover: &wire::Handover, traffic:
     let Some(old) = served.filter(|old| old.is_secure == group.is_secure && !old.targets.is_empty()) else {
         return;
     };
+
     group.targets.retain(|target| !handover.restored.contains(target) && !old.targets.contains(target));
     group.targets.extend(old.targets.iter().filter(|target| !handover.stopping.contains(target)).cloned());
     group.zones.extend(old.zones.clone());
     group.hosts.extend(old.hosts.clone());
     if old.has_verdicts {
-        let others = old.not_healthy.iter().filter(|it| !group.not_healthy.contains(it));
+        let others = old.not_healthy.iter().filter(|target| !group.not_healthy.contains(target));
         let others: Vec<String> = others.cloned().collect();
         group.not_healthy.extend(others);
     } else {

@@ -28,6 +28,7 @@ impl Reporter {
             load_balancers: traffic.report_balancers(),
             ..wire::Report::default()
         };
+
         *self = Self::default();
         for target in &report.targets {
             let group = self.targets.entry(target.target_group.clone()).or_default();
@@ -35,7 +36,8 @@ impl Reporter {
         }
         let used = report.target_groups.iter().filter(|group| group.requests > 0);
         self.groups = used.map(|group| (group.arn.clone(), group.clone())).collect();
-        self.balancers = report.load_balancers.iter().map(|it| (it.arn.clone(), it.clone())).collect();
+        self.balancers =
+            report.load_balancers.iter().map(|balancer| (balancer.arn.clone(), balancer.clone())).collect();
         report
     }
 
@@ -47,6 +49,7 @@ impl Reporter {
             for target in traffic.report_group(&arn) {
                 now.entry(target.address.clone()).or_insert(target);
             }
+
             let mut before = self.targets.remove(&arn).unwrap_or_default();
             for (address, target) in &now {
                 if before.remove(address).is_none_or(|before| before != *target) {
@@ -77,6 +80,7 @@ impl Reporter {
             if is_unchanged && targets.is_empty() {
                 continue;
             }
+
             let now = group.counters.report(arn);
             let before = self.groups.insert(arn.clone(), now.clone());
             // The counters of a group that was removed from the table and added again restart at zero.
@@ -91,6 +95,7 @@ impl Reporter {
                 targets,
             });
         }
+
         self.balancers.retain(|arn, _| routes.error_counters.contains_key(arn));
         for mut now in traffic.report_balancers().into_iter().filter(|now| !now.faults.is_empty()) {
             let before = self.balancers.insert(now.arn.clone(), now.clone()).unwrap_or_default();
@@ -98,7 +103,9 @@ impl Reporter {
                 *count = count.saturating_sub(before.faults.get(status).copied().unwrap_or_default());
                 *count > 0
             });
-            report.load_balancers.extend(Some(now).filter(|now| !now.faults.is_empty()));
+            if !now.faults.is_empty() {
+                report.load_balancers.push(now);
+            }
         }
     }
 }

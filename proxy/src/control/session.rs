@@ -93,8 +93,11 @@ impl Session {
         shutdown: &Shutdown,
         observer: Observer,
     ) -> Self {
-        let (entropy, mut replica) = (Entropy::system(), Replica::default());
-        (replica.observer, replica.is_sparse) = (Some(observer), true);
+        let entropy = Entropy::system();
+        let mut replica = Replica::default();
+        replica.observer = Some(observer);
+        replica.is_sparse = true;
+
         Self {
             controllers,
             connector,
@@ -131,12 +134,14 @@ impl Session {
             Backoff::new(Duration::from_millis(100), Duration::from_secs(5), self.entropy.clone());
         let mut rotation = Rotation::new(self.controllers.clone(), self.entropy.below(1 << 16));
         while let Some(address) = rotation.advance() {
-            let (controller, mut exchange) = (address.as_str(), ConnectionState::default());
-            let ended = self.run_connection(controller, &mut rotation, &mut exchange, &token).await;
+            let controller = address.as_str();
+            let mut connection_state = ConnectionState::default();
+            let ended = self.run_connection(controller, &mut rotation, &mut connection_state, &token).await;
             self.traffic.set_has_session(false);
             if token.is_cancelled() {
                 return;
             }
+
             info!(controller, error = %chain(&ended), "no controller session; serving the last configuration");
             if ended.code() == tonic::Code::Unauthenticated {
                 self.signer.request_refresh(controller);
@@ -146,7 +151,8 @@ impl Session {
                 self.replica.apply(Table::default(), &self.traffic);
                 self.readiness.set_ready(false, ended.message());
             }
-            if exchange.has_table {
+
+            if connection_state.has_table {
                 backoff.reset();
             }
             token.run_until_cancelled(sleep(backoff.next_delay())).await;
@@ -163,9 +169,11 @@ impl Session {
     ) -> Status {
         // Updates are split into parts, but a message can still have any size: it may hold one large entry, or a full
         // table from a controller of an older Berth version.
-        let (connector, own) = (self.connector.clone(), self.connector.channel(controller));
+        let connector = self.connector.clone();
+        let own = connector.channel(controller);
         let mut client = ProxiesClient::with_interceptor(own.clone(), self.signer.clone())
             .max_decoding_message_size(usize::MAX);
+
         let (sender, reports) = mpsc::channel(OUTBOUND);
         let mut first = Report {
             digests: self.replica.digests(),
@@ -176,6 +184,7 @@ impl Session {
         if sender.try_send(first).is_err() {
             return Status::internal("cannot queue the first report");
         }
+
         let channel =
             |address: &str| if address == controller { own.clone() } else { connector.channel(address) };
         // Cancel-safe: dropping the call only means that the session is never opened, and probes change nothing.
@@ -190,13 +199,15 @@ impl Session {
             Ok(response) => response.into_inner(),
             Err(status) => return status,
         };
+
         let mut ticks = interval(REPORT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.reset();
-        let (traffic, mut reported) = (self.traffic.clone(), Instant::now());
+        let traffic = self.traffic.clone();
+        let mut reported = Instant::now();
         loop {
-            let beat = Some(millis(self.replica.heartbeat_ms()))
-                .filter(|every| connection_state.has_table && !every.is_zero());
+            let every = millis(self.replica.heartbeat_ms());
+            let beat = (connection_state.has_table && !every.is_zero()).then_some(every);
             // A burst of changes must not fill the queue. Changes that are held back go into a later report.
             let has_room = sender.capacity() > OUTBOUND / 2;
             let occasion = tokio::select! {
@@ -223,6 +234,7 @@ impl Session {
                     return Status::cancelled("the proxy is shutting down");
                 }
             };
+
             let report = self.report(connection_state, occasion);
             let is_empty = report.is_delta && report.targets.is_empty() && report.waking.is_empty();
             if occasion == ReportReason::TargetChanged && is_empty {
@@ -242,6 +254,7 @@ impl Session {
             self.signer.request_refresh(controller);
             info!(controller, "received the routing table from a controller");
         }
+
         let revision = table.update.as_ref().map(|update| update.revision);
         let had_error = self.replica.error().is_some();
         self.traffic.set_has_session(true);
@@ -280,6 +293,7 @@ impl Session {
                 ..connection_state.reporter.full(&self.traffic)
             }
         };
+
         let routes = self.traffic.routes();
         if report_reason == ReportReason::Tick {
             report.activity = Some(self.traffic.sample_activity());
@@ -305,15 +319,15 @@ impl Session {
         sender: &mpsc::Sender<Report>,
         tables: &mut Streaming<Table>,
     ) {
-        if self.traffic.sockets().are_stored() {
-            let back_within_ms = u32::try_from(RESTART_TIME.as_millis()).unwrap_or(u32::MAX);
-            if sender
-                .try_send(Report { back_within_ms, ..self.report(connection_state, ReportReason::Tick) })
-                .is_ok()
-            {
-                // Wait for the controller's next routing table message, so that the report has time to be sent.
-                let _ = timeout(FINAL_REPORT_TIMEOUT, tables.message()).await;
-            }
+        if !self.traffic.sockets().are_stored() {
+            return;
+        }
+
+        let back_within_ms = u32::try_from(RESTART_TIME.as_millis()).unwrap_or(u32::MAX);
+        let report = Report { back_within_ms, ..self.report(connection_state, ReportReason::Tick) };
+        if sender.try_send(report).is_ok() {
+            // Wait for the controller's next routing table message, so that the report has time to be sent.
+            let _ = timeout(FINAL_REPORT_TIMEOUT, tables.message()).await;
         }
     }
 }

@@ -17,10 +17,17 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Writer(Arc<(Mutex<Queue>, Condvar)>);
+pub(super) struct Writer(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    queue: Mutex<Queue>,
+    /// Notified when the thread has emptied the queue.
+    emptied: Condvar,
+}
 
 #[derive(Debug)]
-pub(super) struct Job {
+pub(super) struct FileWrite {
     pub(super) path: PathBuf,
     pub(super) bytes: Vec<u8>,
     /// `None` appends to the file. Otherwise the file is replaced, and this other one is removed.
@@ -30,7 +37,7 @@ pub(super) struct Job {
 /// The writes that wait for the disk. The queue is bounded like the file, because a replacement of the file empties it.
 #[derive(Debug, Default)]
 struct Queue {
-    jobs: VecDeque<Job>,
+    writes: VecDeque<FileWrite>,
     has_thread: bool,
     /// Whether the file lacks an update, so that nothing may be appended to it.
     has_gap: bool,
@@ -43,30 +50,32 @@ struct Queue {
 
 impl Writer {
     /// Returns false if the file has to be replaced.
-    pub(super) fn write(&self, job: Job) -> bool {
-        let (mut queue, ended) = (self.0.0.lock(), &self.0.1);
-        if job.outdates.is_some() {
-            queue.jobs.clear();
+    pub(super) fn write(&self, write: FileWrite) -> bool {
+        let mut queue = self.0.queue.lock();
+        if write.outdates.is_some() {
+            queue.writes.clear();
         }
-        queue.jobs.push_back(job);
+        queue.writes.push_back(write);
+
         if !queue.has_thread {
             let writer = self.clone();
             queue.has_thread = std::thread::Builder::new().spawn(move || writer.run()).is_ok();
-            ended.wait_while_for(&mut queue, |queue| queue.has_thread, PATIENCE);
+            self.0.emptied.wait_while_for(&mut queue, |queue| queue.has_thread, PATIENCE);
         }
         !queue.has_gap
     }
 
     fn run(&self) {
-        let (mut queue, ended) = (self.0.0.lock(), &self.0.1);
-        while let Some(job) = queue.jobs.pop_front() {
-            if job.outdates.is_some() || !queue.has_gap {
-                queue.has_gap = MutexGuard::unlocked(&mut queue, || job.run()).is_err();
-                queue.unsynced = Some(job.path);
+        let mut queue = self.0.queue.lock();
+        while let Some(write) = queue.writes.pop_front() {
+            if write.outdates.is_some() || !queue.has_gap {
+                queue.has_gap = MutexGuard::unlocked(&mut queue, || write.run()).is_err();
+                queue.unsynced = Some(write.path);
             }
         }
         queue.has_thread = false;
-        ended.notify_all();
+        self.0.emptied.notify_all();
+
         // After a power cut, the proxy may have to serve this file without a controller. No update waits for the sync.
         if std::mem::replace(&mut queue.is_syncing, true) {
             return;
@@ -81,14 +90,16 @@ impl Writer {
     }
 }
 
-// === impl Job ===
+// === impl FileWrite ===
 
-impl Job {
+impl FileWrite {
     fn run(&self) -> io::Result<()> {
         let Some(outdated) = &self.outdates else {
             return OpenOptions::new().append(true).open(&self.path)?.write_all(&self.bytes);
         };
-        let (path, beside) = (&self.path, self.path.with_file_name("table.tmp"));
+
+        let path = &self.path;
+        let beside = path.with_file_name("table.tmp");
         let replace = || {
             // The file contains the private keys of certificates.
             let mut file =
