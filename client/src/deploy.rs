@@ -1,10 +1,10 @@
-//! Makes a cluster match a Compose project or a manifest, as `berth apply` and `berth compose up` do. It reads the
+//! Makes a cluster match a Compose project or a manifest file, as `berth apply` and `berth compose up` do. It reads the
 //! files, builds and uploads, and submits one desired state. The controllers plan the release and carry it out.
 
 use std::path::Path;
 
 use berth_proto::admin::v1::{
-    DeployProjectRequest, DeployProjectResponse, ProjectRepository, Release, ReleaseOptions,
+    DeployProjectRequest, DeployProjectResponse, ProjectRepository, Release, ReleaseOptions, ServiceGoal,
 };
 use berth_proto::ecs::v1::{CapacityProviderStrategyItem, RunTaskRequest, SchedulingStrategy};
 use tokio::time::Instant;
@@ -71,7 +71,8 @@ pub use self::{
 };
 
 use compose::load;
-use manifest::Manifest;
+use manifest::{DesiredService, Manifest};
+use notes::Note;
 use repository::Naming;
 use submit::Until;
 
@@ -129,13 +130,15 @@ impl Deployment {
     /// Reads a Compose project, builds its images, and changes what differs.
     pub async fn compose(&self, context: &Context, files: &Files, review: Review<'_>) -> Result<(), Failure> {
         let project = load::load(files).map_err(|errors| invalid(&errors))?;
-        project.warnings.iter().for_each(|warning| context.reporter.note(warning));
+        for warning in &project.warnings {
+            context.reporter.note(warning);
+        }
         let former_name = manifest::plain_name(&project.given_name);
         let review = |preview: Preview<'_>, _: &DeployProjectResponse| review(preview);
         Box::pin(self.project(context, project, former_name, &review)).await.map(drop)
     }
 
-    /// Deploys a manifest with `taskDefinitions` and `services`. Errors name it as `file`.
+    /// Deploys a manifest file with `taskDefinitions` and `services`. Errors name it as `file`.
     pub async fn manifest(
         &self,
         context: &Context,
@@ -160,21 +163,24 @@ impl Deployment {
         review: PlanReview<'_>,
     ) -> Result<(), Failure> {
         context.credentials().check(file, &document.to_string())?;
-        let mut wanted = manifest::read(document, name, file)?;
-        self.set_capacity(&mut wanted);
+        let mut desired = manifest::read(document, name, file)?;
+        self.set_capacity(&mut desired);
+
         let session = context.connect()?;
-        let dir = Path::new(file).parent().filter(|_| Path::new(file).is_file());
+        // `file` may be only a name for errors, as for standard input.
+        let path = Path::new(file);
+        let dir = if path.is_file() { path.parent() } else { None };
         let repository = match dir {
             Some(dir) => Box::pin(repository::find(dir, naming)).await,
             None => None,
         };
-        let request = self.request(&session, &wanted, dir, repository);
-        Box::pin(self.apply(context, &session, &wanted, Vec::new(), request, review)).await.map(drop)
+        let request = self.request(&session, &desired, dir, repository);
+        Box::pin(self.apply(context, &session, &desired, Vec::new(), request, review)).await.map(drop)
     }
 
     /// Deploys a Compose project. Returns the request that starts the one-off task, if there is one.
     ///
-    /// `former_name` is the name under which earlier releases may have deployed the project.
+    /// `former_name` is the name under which earlier versions of Berth may have deployed the project.
     #[doc(hidden)]
     pub async fn project(
         &self,
@@ -202,6 +208,7 @@ impl Deployment {
         self.selection.check_size(&project)?;
         self.selection.prepare(&mut project)?;
         check_credentials(&project, &context.credentials())?;
+
         // Convert the project to ECS requests offline first, so that errors in the files are reported even when no
         // cluster is reachable.
         let offline =
@@ -209,6 +216,7 @@ impl Deployment {
         let mut checked = compose::read(&project, &offline).map_err(|errors| invalid(&errors))?;
         self.selection.narrow(&mut checked);
         build::check(&checked)?;
+
         let session = context.connect()?;
         if !checked.builds.is_empty() {
             submit::require_support(&session).await?;
@@ -218,35 +226,44 @@ impl Deployment {
         let repository = Box::pin(repository::find(&project.dir, naming)).await;
         // The plan would be refused too, but only after images have been pulled, built and pushed.
         repository::check(&session, &target.prefix, repository.as_ref()).await?;
+
+        // Convert it again, now with what the cluster already has.
         let mut target = compose::Target { may_build: !self.no_build, ..target };
         target.storage.replaced.extend(self.volumes.replace_volume.iter().cloned());
-        let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
-        self.set_capacity(&mut wanted);
-        self.selection.narrow(&mut wanted);
-        Box::pin(pull::force_outdated(context, &session, &project, &mut wanted)).await?;
+        let mut desired = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
+        self.set_capacity(&mut desired);
+        self.selection.narrow(&mut desired);
+        Box::pin(pull::force_outdated(context, &session, &project, &mut desired)).await?;
+
         let mode = if self.dry_run { Mode::DryRun } else { Mode::Push };
-        let images = Box::pin(build::run(context, &session, &mut wanted, mode)).await?;
-        let declared = Box::pin(volume::of_images(&session, &wanted, &target.storage)).await;
-        compose::image_volumes::add(&project, &target, &declared, &mut wanted);
+        let images = Box::pin(build::run(context, &session, &mut desired, mode)).await?;
+        let declared = Box::pin(volume::of_images(&session, &desired, &target.storage)).await;
+        compose::image_volumes::add(&project, &target, &declared, &mut desired);
+
+        // The order matters from here on: `expose` and `cpu_limit` compare finished task definitions with the deployed ones.
         if let Some(one_off) = &self.one_off {
-            one_off.convert(&mut wanted);
+            one_off.convert(&mut desired);
         }
-        archive::pack(&session, &mut wanted)?;
+        archive::pack(&session, &mut desired)?;
         if self.one_off.is_none() {
-            seed::check(&session, &mut wanted)?;
+            seed::check(&session, &mut desired)?;
         }
-        host_name::keep(&mut wanted, &target.storage);
-        Box::pin(expose::add(&session, &mut wanted, &target.storage)).await?;
-        Box::pin(cpu_limit::keep(&session, &mut wanted, &target)).await?;
+        host_name::keep(&mut desired, &target.storage);
+        Box::pin(expose::add(&session, &mut desired, &target.storage)).await?;
+        Box::pin(cpu_limit::keep(&session, &mut desired, &target)).await?;
         if self.selection.is_stopped {
-            wanted.services.iter_mut().try_for_each(stopped::from_the_start)?;
+            for service in &mut desired.services {
+                stopped::from_the_start(service)?;
+            }
         }
-        let request = self.request(&session, &wanted, Some(&project.dir), repository);
-        Box::pin(self.apply(context, &session, &wanted, images, request, review)).await
+
+        let request = self.request(&session, &desired, Some(&project.dir), repository);
+        Box::pin(self.apply(context, &session, &desired, images, request, review)).await
     }
 
-    fn set_capacity(&self, manifest: &mut Manifest) {
-        for request in manifest.services.iter_mut().map(|wanted| &mut wanted.request) {
+    fn set_capacity(&self, desired: &mut Manifest) {
+        for service in &mut desired.services {
+            let request = &mut service.request;
             let is_set = request.launch_type.is_some() || !request.capacity_provider_strategy.is_empty();
             if !is_set && request.scheduling_strategy() != SchedulingStrategy::Daemon {
                 request.capacity_provider_strategy.clone_from(&self.capacity_provider);
@@ -254,81 +271,96 @@ impl Deployment {
         }
     }
 
+    /// Has the controllers plan the release, shows the plan, and then starts the release and follows it.
     async fn apply(
         &self,
         context: &Context,
         session: &Session,
-        wanted: &Manifest,
+        desired: &Manifest,
         mut steps: Vec<Step>,
         request: DeployProjectRequest,
         review: PlanReview<'_>,
     ) -> Result<Option<RunTaskRequest>, Failure> {
         let plan = submit::send(session, DeployProjectRequest { plan_only: true, ..request.clone() }).await?;
         steps.extend(submit::steps(&plan));
-        let changed =
-            |resource| steps.iter().filter(move |it| it.resource == resource && it.kind != Kind::Unchanged);
-        let is_changed = |name: &str| changed(Resource::Service).any(|it| it.name == name);
-        let mut notes = [&wanted.notes[..], &plan.notes].concat();
-        for unkept in &wanted.unkept {
-            notes.push(unkept.check(is_changed(&unkept.service))?);
+        let changed = |resource| {
+            steps.iter().filter(move |step| step.resource == resource && step.kind != Kind::Unchanged)
+        };
+        let is_changed = |name: &str| changed(Resource::Service).any(|step| step.name == name);
+
+        let mut notes = desired.notes.clone();
+        notes.extend(plan.notes.iter().cloned().map(Note::general));
+        for unkept in &desired.unkept {
+            notes.push(Note::general(unkept.check(is_changed(&unkept.service))?));
         }
         if self.one_off.is_none() {
-            review(Preview { steps: &steps, notes: &notes::merge(&notes), unsent: &wanted.unsent }, &plan)?;
+            review(Preview { steps: &steps, notes: &notes::merge(&notes), unsent: &desired.unsent }, &plan)?;
         } else {
-            // Standard output belongs to the task.
-            for one in
-                wanted.services.iter().filter(|it| !it.is_one_off && is_changed(it.request.service_name()))
-            {
-                context.reporter.note(&format!("Deploying {} first.", one.request.service_name()));
+            // Standard output belongs to the task, so the plan is not shown.
+            for service in &desired.services {
+                let name = service.request.service_name();
+                if !service.is_one_off && is_changed(name) {
+                    context.reporter.note(&format!("Deploying {name} first."));
+                }
             }
         }
-        if self.dry_run || changed(Resource::Files).next().is_some() {
+
+        // Files are uploaded only after a dry run, so that a release which would be rejected stores none.
+        let has_new_files = changed(Resource::Files).next().is_some();
+        if self.dry_run || has_new_files {
             let checked =
                 submit::send(session, DeployProjectRequest { dry_run: true, ..request.clone() }).await?;
             if self.dry_run {
                 warn_of_quota(context, &checked.quota_excess);
-                checked.warnings.iter().for_each(|text| context.reporter.warn(text));
+                for warning in &checked.warnings {
+                    context.reporter.warn(warning);
+                }
                 return Ok(None);
             }
-            Box::pin(archive::put(session, wanted)).await?;
+            Box::pin(archive::put(session, desired)).await?;
         }
+
         let started = submit::send(session, request).await?;
         warn_of_quota(context, &started.quota_excess);
-        Box::pin(self.follow(context, session, wanted, started.release.unwrap_or_default())).await
+        // Only the responses to a plan and to a dry run have no release.
+        let release = started.release.unwrap_or_default();
+        Box::pin(self.follow(context, session, desired, release)).await
     }
 
     fn request(
         &self,
         session: &Session,
-        wanted: &Manifest,
+        desired: &Manifest,
         dir: Option<&Path>,
         repository: Option<ProjectRepository>,
     ) -> DeployProjectRequest {
-        let name = |it: &manifest::DesiredService| it.request.service_name().to_owned();
+        let name = |service: &DesiredService| service.request.service_name().to_owned();
+        let one_off_service = desired.services.iter().find(|service| service.is_one_off);
         let options = ReleaseOptions {
             prune: self.prune,
             replace_volumes: self.volumes.replace_volume.clone(),
             volume_hosts: self.volumes.volume_host.iter().cloned().collect(),
-            forced_services: wanted.services.iter().filter(|it| it.is_forced).map(name).collect(),
-            one_off_service: wanted.services.iter().find(|it| it.is_one_off).map(name).unwrap_or_default(),
+            forced_services: desired.services.iter().filter(|service| service.is_forced).map(name).collect(),
+            one_off_service: one_off_service.map_or_else(String::new, name),
             bake_seconds: self.bake_time.map(submit::seconds),
             repository,
             ..submit::options(dir, self.wait.timeout, self.rollback_on_failure)
         };
         DeployProjectRequest {
             cluster: session.cluster.clone(),
-            project: wanted.name.clone(),
-            content: Some(wanted.content()),
+            project: desired.name.clone(),
+            content: Some(desired.content()),
             options: Some(options),
             ..Default::default()
         }
     }
 
+    /// Waits as far as the options ask. Returns the request that starts the one-off task, if there is one.
     async fn follow(
         &self,
         context: &Context,
         session: &Session,
-        wanted: &Manifest,
+        desired: &Manifest,
         release: Release,
     ) -> Result<Option<RunTaskRequest>, Failure> {
         let deadline = Instant::now() + self.wait.timeout;
@@ -340,7 +372,8 @@ impl Deployment {
             None => Until::Completed,
         };
         let release = submit::follow(context, session, release, until, self.wait.timeout).await?;
-        if let Some(task) = wanted.services.iter().find(|it| it.is_one_off) {
+
+        if let Some(task) = desired.services.iter().find(|service| service.is_one_off) {
             let waiter = condition::Waiter::new(context, session, remaining()).among(&release.services);
             for needed in &task.depends_on {
                 match waiter.until(&needed.service, needed.condition).await {
@@ -350,29 +383,31 @@ impl Deployment {
                     outcome => outcome?,
                 }
             }
-            let own = release.services.iter().find(|it| it.name == task.request.service_name());
-            let (definition, _) =
-                deployed::definition(session, own.map_or("", |it| &it.task_definition)).await?;
-            return Ok(Some(one_off::request(session, wanted, task, definition)));
+
+            let registered =
+                release.services.iter().find(|service| service.name == task.request.service_name());
+            let definition_arn = registered.map_or("", |service| &service.task_definition);
+            let (definition, _) = deployed::definition(session, definition_arn).await?;
+            return Ok(Some(one_off::request(session, desired, task, definition)));
         }
-        for service in wanted.services.iter().filter(|it| !it.domains.is_empty()) {
-            let (name, timeout) = (service.request.service_name(), self.wait.wait.then(remaining));
-            for domain in
-                crate::domain::settle(context, session, name, &service.domains, timeout).await?.domains
-            {
+
+        for service in desired.services.iter().filter(|service| !service.domains.is_empty()) {
+            let name = service.request.service_name();
+            let timeout = self.wait.wait.then(remaining);
+            let settled = crate::domain::settle(context, session, name, &service.domains, timeout).await?;
+            for domain in settled.domains {
                 context.reporter.note(&match domain.redirect_to.as_str() {
                     "" => format!("{name} is published at {}", domain.url),
                     other => format!("{} redirects to {other}", domain.url),
                 });
             }
         }
+
         if self.wait.wait {
-            let awaited = release
-                .services
-                .iter()
-                .filter(|it| it.goal() != berth_proto::admin::v1::ServiceGoal::Unspecified);
-            let services: Vec<&str> = awaited.map(|it| it.name.as_str()).collect();
-            Box::pin(crate::wait::old_tasks_stopped(context, session, &services, remaining())).await;
+            let awaited =
+                release.services.iter().filter(|service| service.goal() != ServiceGoal::Unspecified);
+            let names: Vec<&str> = awaited.map(|service| service.name.as_str()).collect();
+            Box::pin(crate::wait::old_tasks_stopped(context, session, &names, remaining())).await;
         }
         Ok(None)
     }
@@ -387,14 +422,17 @@ fn warn_of_quota(context: &Context, excess: &str) {
 /// Fails if a project would get the caller's own credentials.
 fn check_credentials(project: &load::Project, credentials: &OwnCredentials) -> Result<(), Failure> {
     // Other extensions are not deployed, and the anchors in them have been expanded where they are used.
-    for (key, part) in
-        load::entries(&project.model).filter(|(key, _)| *key == "x-berth" || !key.starts_with("x-"))
-    {
-        credentials.check_document(key, part)?;
+    for (key, part) in load::entries(&project.model) {
+        if key == "x-berth" || !key.starts_with("x-") {
+            credentials.check_document(key, part)?;
+        }
     }
+
     for kind in ["configs", "secrets"] {
         for (name, file) in load::entries(&project.model[kind]) {
-            if let Some(value) = file["environment"].as_str().and_then(|it| project.variables.get(it)) {
+            if let Some(variable) = file["environment"].as_str()
+                && let Some(value) = project.variables.get(variable)
+            {
                 credentials.check(&format!("{kind}.{name}"), value)?;
             }
         }

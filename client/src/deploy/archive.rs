@@ -19,23 +19,32 @@ use crate::{names, owner};
 const PART_BYTES: usize = 2 << 20;
 
 /// Packs the content that the task definitions mount, and makes them refer to it.
-pub(super) fn pack(session: &Session, manifest: &mut Manifest) -> Result<(), Failure> {
-    let containers = manifest.definitions.iter_mut().flat_map(|it| &mut it.container_definitions);
-    let references = containers.filter_map(|it| it.docker_options.as_mut()).flat_map(|it| &mut it.archives);
+pub(super) fn pack(session: &Session, desired: &mut Manifest) -> Result<(), Failure> {
+    let references = desired
+        .definitions
+        .iter_mut()
+        .flat_map(|definition| &mut definition.container_definitions)
+        .filter_map(|container| container.docker_options.as_mut())
+        .flat_map(|options| &mut options.archives);
+
+    // The secret's name and the size of each volume's archive. Several services may mount one volume.
     let mut packed = BTreeMap::new();
     for reference in references {
-        let Some((volume, tree)) = manifest.trees.get_key_value(reference.volume()) else { continue };
+        let Some((volume, tree)) = desired.trees.get_key_value(reference.volume()) else { continue };
         if !packed.contains_key(volume) {
             let (bytes, digest) = tree.pack().map_err(|error| {
                 Failure::usage(format!("cannot send {} to the hosts: {error}", tree.shown)).hint(
                     "put large content into the image; to mount a path that the host already has, give the mount `x-berth: {kind: host}`",
                 )
             })?;
-            let name = secret_name(session, &manifest.name, tree, digest.as_ref());
-            packed.insert(volume, (Some(name.clone()), i64::try_from(bytes.len()).ok()));
-            manifest.archives.insert(name, bytes);
+            let name = secret_name(session, &desired.name, tree, digest.as_ref());
+            packed.insert(volume, (name.clone(), i64::try_from(bytes.len()).ok()));
+            desired.archives.insert(name, bytes);
         }
-        (reference.secret_id, reference.size_bytes) = packed[volume].clone();
+
+        let (name, size_bytes) = &packed[volume];
+        reference.secret_id = Some(name.clone());
+        reference.size_bytes = *size_bytes;
     }
     Ok(())
 }
@@ -50,20 +59,22 @@ pub(super) fn secret_name(session: &Session, project: &str, tree: &Tree, digest:
 
 /// Returns how much of an archive is stored, or `None` if its secret does not exist.
 pub async fn stored_bytes(session: &Session, name: &str) -> Result<Option<usize>, Failure> {
-    let found = deployed::find(session, DescribeArchiveRequest { secret_id: name.to_owned() }).await;
-    Ok(found.map_err(|failure| explained(name, failure))?.and_then(|it| it.stored_bytes.try_into().ok()))
+    let request = DescribeArchiveRequest { secret_id: name.to_owned() };
+    let found = deployed::find(session, request).await.map_err(|failure| explained(name, failure))?;
+    Ok(found.and_then(|archive| archive.stored_bytes.try_into().ok()))
 }
 
 /// Uploads what the controllers lack.
-pub(super) async fn put(session: &Session, manifest: &Manifest) -> Result<(), Failure> {
-    for (name, bytes) in &manifest.archives {
+pub(super) async fn put(session: &Session, desired: &Manifest) -> Result<(), Failure> {
+    for (name, bytes) in &desired.archives {
         let stored = stored_bytes(session, name).await?;
         if stored.is_none() {
             create_key(session, name).await.map_err(|failure| explained(name, failure))?;
         }
-        for (index, part) in
-            bytes.chunks(PART_BYTES).enumerate().skip(stored.unwrap_or(0).div_ceil(PART_BYTES))
-        {
+
+        // An interrupted upload continues after its last part.
+        let stored_parts = stored.unwrap_or(0).div_ceil(PART_BYTES);
+        for (index, part) in bytes.chunks(PART_BYTES).enumerate().skip(stored_parts) {
             let request = PutArchivePartRequest {
                 secret_id: name.clone(),
                 size_bytes: bytes.len() as u64,
@@ -88,6 +99,7 @@ pub async fn create_key(session: &Session, name: &str) -> Result<(), Failure> {
         tags: owner::secret(session),
         ..Default::default()
     };
+
     match session.client.call(request).await {
         // Another apply is storing the same content.
         Err(failure) if failure.is("ResourceExistsException") => Ok(()),

@@ -9,32 +9,33 @@ use crate::failure::Failure;
 use crate::image::{self, Architecture, Mode};
 
 /// Checks for missing files in every image build, before the first build starts.
-pub fn check(manifest: &Manifest) -> Result<(), Failure> {
-    manifest
-        .builds
-        .iter()
-        .try_for_each(|one| one.build.check().map_err(|problem| with_context(one, Failure::usage(problem))))
+pub fn check(desired: &Manifest) -> Result<(), Failure> {
+    for image in &desired.builds {
+        image.build.check().map_err(|problem| with_context(image, Failure::usage(problem)))?;
+    }
+    Ok(())
 }
 
 /// Builds the project's images, and returns a plan step for each. Nothing is deployed unless every build succeeds.
 pub async fn run(
     context: &Context,
     session: &Session,
-    manifest: &mut Manifest,
+    desired: &mut Manifest,
     mode: Mode,
 ) -> Result<Vec<Step>, Failure> {
     let mut steps = Vec::new();
-    for one in &manifest.builds {
-        let built = image::build(context, session, &one.service, &one.build, mode).await;
-        let built = built.map_err(|failure| with_context(one, failure))?;
-        let uses = |definition: &&mut ecs::RegisterTaskDefinitionRequest| {
-            one.families.iter().any(|family| family == definition.family())
-        };
-        for definition in manifest.definitions.iter_mut().filter(uses) {
-            set_image(definition, &built.pushed.image_uri, built.architecture);
+    for wanted in &desired.builds {
+        let built = image::build(context, session, &wanted.service, &wanted.build, mode).await;
+        let built = built.map_err(|failure| with_context(wanted, failure))?;
+
+        for definition in &mut desired.definitions {
+            if wanted.families.iter().any(|family| family == definition.family()) {
+                set_image(definition, &built.pushed.image_uri, built.architecture);
+            }
         }
-        manifest.built_ports.insert(built.pushed.image_uri.clone(), built.ports);
-        manifest.built_volumes.insert(built.pushed.image_uri, built.volumes);
+        desired.built_ports.insert(built.pushed.image_uri.clone(), built.ports);
+        desired.built_volumes.insert(built.pushed.image_uri, built.volumes);
+
         let kind = if built.pushed.is_new { Kind::New } else { Kind::Unchanged };
         steps.push(Step { kind, resource: Resource::Image, name: built.pushed.repository_name });
     }
@@ -55,6 +56,7 @@ fn set_image(
         }
         container.docker_options.take_if(|options| *options == ecs::DockerOptions::default());
     }
+
     if let Some(architecture) = architecture {
         definition.runtime_platform.get_or_insert_default().set_cpu_architecture(match architecture {
             Architecture::Amd64 => ecs::CpuArchitecture::X8664,
@@ -63,10 +65,10 @@ fn set_image(
     }
 }
 
-fn with_context(one: &ImageBuild, failure: Failure) -> Failure {
-    let other_way = one.has_image.then(|| "`--no-build` deploys the service's `image` instead".to_owned());
+fn with_context(image: &ImageBuild, failure: Failure) -> Failure {
+    let other_way = image.has_image.then(|| "`--no-build` deploys the service's `image` instead".to_owned());
     Failure {
-        message: format!("{}: {}", one.service, failure.message),
+        message: format!("{}: {}", image.service, failure.message),
         hint: failure.hint.or(other_way),
         ..failure
     }

@@ -3,20 +3,6 @@
 use berth_proto::admin::v1::PlanStep;
 use serde_json::{Value, json};
 
-const CHANGES: [(Kind, &str); 4] =
-    [(Kind::New, "create"), (Kind::Changed, "update"), (Kind::Removed, "delete"), (Kind::Unchanged, "none")];
-const NOUNS: [(Resource, &str); 9] = [
-    (Resource::Image, "image"),
-    (Resource::Secret, "secret"),
-    (Resource::Parameter, "parameter"),
-    (Resource::Files, "files"),
-    (Resource::Namespace, "namespace"),
-    (Resource::Network, "network"),
-    (Resource::Definition, "task definition"),
-    (Resource::Service, "service"),
-    (Resource::Stack, "stack"),
-];
-
 /// The kind of change that `berth apply` makes to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -48,25 +34,86 @@ pub struct Step {
     pub name: String,
 }
 
+// === impl Kind ===
+
+impl Kind {
+    /// Parses `PlanStep.change`.
+    fn parse(change: &str) -> Option<Self> {
+        match change {
+            "create" => Some(Self::New),
+            "update" => Some(Self::Changed),
+            "delete" => Some(Self::Removed),
+            "none" => Some(Self::Unchanged),
+            _ => None,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::New => "create",
+            Self::Changed => "update",
+            Self::Removed => "delete",
+            Self::Unchanged => "none",
+        }
+    }
+}
+
+// === impl Resource ===
+
+impl Resource {
+    /// Parses `PlanStep.kind`.
+    fn parse(noun: &str) -> Option<Self> {
+        match noun {
+            "image" => Some(Self::Image),
+            "secret" => Some(Self::Secret),
+            "parameter" => Some(Self::Parameter),
+            "files" => Some(Self::Files),
+            "namespace" => Some(Self::Namespace),
+            "network" => Some(Self::Network),
+            "task definition" => Some(Self::Definition),
+            "service" => Some(Self::Service),
+            "stack" => Some(Self::Stack),
+            _ => None,
+        }
+    }
+
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Image => "image",
+            Self::Secret => "secret",
+            Self::Parameter => "parameter",
+            Self::Files => "files",
+            Self::Namespace => "namespace",
+            Self::Network => "network",
+            Self::Definition => "task definition",
+            Self::Service => "service",
+            Self::Stack => "stack",
+        }
+    }
+}
+
 // === impl Step ===
 
 impl Step {
     /// Returns `None` for a step that only newer controllers know.
     pub fn from_message(step: &PlanStep) -> Option<Self> {
-        let kind = CHANGES.iter().find(|it| it.1 == step.change)?.0;
-        Some(Self { kind, resource: NOUNS.iter().find(|it| it.1 == step.kind)?.0, name: step.name.clone() })
+        Some(Self {
+            kind: Kind::parse(&step.change)?,
+            resource: Resource::parse(&step.kind)?,
+            name: step.name.clone(),
+        })
     }
 
     pub fn to_message(&self) -> PlanStep {
         PlanStep {
-            kind: NOUNS.iter().filter(|it| it.0 == self.resource).map(|it| it.1).collect(),
+            kind: self.resource.noun().to_owned(),
             name: self.name.clone(),
-            change: CHANGES.iter().filter(|it| it.0 == self.kind).map(|it| it.1).collect(),
+            change: self.kind.name().to_owned(),
         }
     }
 
     pub fn text(&self) -> String {
-        format!("{} {}", self.to_message().kind, self.name)
+        format!("{} {}", self.resource.noun(), self.name)
     }
 
     pub fn document(&self) -> Value {

@@ -4,12 +4,13 @@
 //! specification.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
 use super::manifest::{DesiredService, Manifest, plain_name};
+use super::notes::Note;
 use super::storage::Storage;
 
 mod binds;
@@ -27,7 +28,7 @@ mod networks;
 mod overlap;
 mod placement;
 mod ports;
-mod release;
+mod release_command;
 mod routing;
 mod secret_variables;
 mod sleep;
@@ -68,7 +69,7 @@ pub struct Target {
     pub prefix: String,
     pub cluster: String,
     pub namespace: String,
-    /// The keys of the volumes that an earlier release created without the project name as a prefix.
+    /// The keys of the volumes that an earlier version of Berth created without the project name as a prefix.
     pub(super) bare_volumes: BTreeSet<String>,
     pub storage: Storage,
     /// Whether the cluster's hosts support the `awsvpc` network mode.
@@ -89,10 +90,19 @@ pub struct Target {
 struct Scope<'a> {
     project: &'a Project,
     target: &'a Target,
-    kind: &'static str,
+    kind: Subject,
     key: &'a str,
     value: &'a Value,
     report: &'a mut Report,
+}
+
+/// What a [`Scope`] converts. Its errors and notes begin with this word.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    Project,
+    Network,
+    Volume,
+    Service,
 }
 
 pub fn service_name(prefix: &str, key: &str) -> String {
@@ -109,17 +119,26 @@ pub fn entries(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
     value.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
 }
 
+/// Converts a project for a cluster, or returns all its errors. It makes no call.
 pub fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<String>> {
-    let (model, mut report) = (&project.model, Report::default());
-    let mut manifest = Manifest {
+    let model = &project.model;
+    let mut report = Report::default();
+    let mut desired = Manifest {
         name: target.prefix.clone(),
         namespace: Some(target.namespace.clone()),
         project: Some(project.name.clone()),
         inactive: project.disabled.iter().map(|key| service_name(&target.prefix, key)).collect(),
         ..Manifest::default()
     };
-    let mut scope =
-        Scope { project, target, kind: "project", key: &project.name, value: model, report: &mut report };
+
+    let mut scope = Scope {
+        project,
+        target,
+        kind: Subject::Project,
+        key: &project.name,
+        value: model,
+        report: &mut report,
+    };
     scope.check_keys("", model, TOP_KEYS, &[]);
     if target.prefix != plain_name(&project.given_name) {
         scope.note(format!("it is already deployed as {}, and its services keep their names", target.prefix));
@@ -127,38 +146,50 @@ pub fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<String>>
     if !target.has_task_network {
         scope.note("no host has a task network (agents need root and nftables), so only published ports work: services do not reach each other by name");
     }
+
     for (key, value) in entries(&model["networks"]) {
-        manifest.networks.extend(networks::network(&mut scope.of("network", key, value)));
+        if let Some(network) = networks::network(&mut scope.of(Subject::Network, key, value)) {
+            desired.networks.push(network);
+        }
     }
     for (key, value) in entries(&model["volumes"]) {
-        volumes::check(&mut scope.of("volume", key, value));
+        volumes::check(&mut scope.of(Subject::Volume, key, value));
     }
     let binds = binds::Binds::of(&mut scope);
-    (manifest.trees, manifest.seeds) = (binds.trees(), binds.seeds());
+    desired.trees = binds.trees();
+    desired.seeds = binds.seeds();
     for key in dependencies::order(&mut scope) {
-        service(&mut scope.of("service", key, &model["services"][key]), &binds, &mut manifest);
+        service(&mut scope.of(Subject::Service, key, &model["services"][key]), &binds, &mut desired);
     }
+
     let expiry = sleep::expiry(&mut scope);
-    manifest.services.iter_mut().for_each(|service| service.request.expires_in_seconds = expiry);
+    for service in &mut desired.services {
+        service.request.expires_in_seconds = expiry;
+    }
     deploy::note_default_restart(&mut scope);
     note_unset_variables(&mut scope);
     secret_variables::check_project(&mut scope);
+
     if report.errors.is_empty() {
-        Ok(Manifest { notes: report.notes, ..manifest })
+        Ok(Manifest { notes: report.notes, ..desired })
     } else {
         Err(report.errors)
     }
 }
 
-fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest) {
+/// Adds one Compose service, as a task definition and an ECS service of the same name.
+fn service(scope: &mut Scope<'_>, binds: &binds::Binds, desired: &mut Manifest) {
     let name = service_name(&scope.target.prefix, scope.key);
-    if manifest.services.iter().any(|other| other.request.service_name() == name) {
+    if desired.services.iter().any(|other| other.request.service_name() == name) {
         scope.error(format!("another service is also deployed as {name}"));
     }
     scope.check_keys("", scope.value, &[SERVICE_KEYS, container::KEYS].concat(), &[]);
-    manifest.builds.extend(build::map(scope));
+    if let Some(build) = build::map(scope) {
+        desired.builds.push(build);
+    }
     let container::MappedDefinition { mut definition, secrets } =
         container::definition(scope.project, scope.key, &name, scope.report);
+
     let request = ecs::CreateServiceRequest {
         service_name: Some(name.clone()),
         task_definition: Some(name),
@@ -169,25 +200,31 @@ fn service(scope: &mut Scope<'_>, binds: &binds::Binds, manifest: &mut Manifest)
     deploy::map(scope, &mut wanted);
     placement::map(scope, &mut wanted.request);
     sleep::idle_time(scope, &mut wanted.request);
-    let mode = networks::attach(scope, &mut wanted.request, &mut manifest.networks);
+    let mode = networks::attach(scope, &mut wanted.request, &mut desired.networks);
     definition.network_mode = Some(mode.into());
+
+    // The definition has exactly one container. It is taken out while the remaining keys add to it.
     let mut container = definition.container_definitions.pop().unwrap_or_default();
-    (container.port_mappings, wanted.exposed, wanted.host_ports) =
-        ports::map(scope, mode, &manifest.services);
-    domain::map(scope, &mut container, &mut wanted, &manifest.services);
+    let ports = ports::map(scope, mode, &desired.services);
+    container.port_mappings = ports.mappings;
+    wanted.exposed = ports.published;
+    wanted.host_ports = ports.translated;
+    domain::map(scope, &mut container, &mut wanted, &desired.services);
     routing::map(scope, &mut container, &mut wanted);
     traefik::note(scope);
     host_ports::map(scope, &mut container, &mut wanted);
+
     definition.volumes.extend(volumes::mount(scope, binds, &mut container));
     extension::service(scope, &mut container, &mut wanted.request);
-    manifest.secrets.extend(secret_variables::map(scope, definition.family(), &mut container));
-    release::map(scope, container.name(), &mut wanted.request);
+    desired.secrets.extend(secret_variables::map(scope, definition.family(), &mut container));
+    release_command::map(scope, container.name(), &mut wanted.request);
     definition.container_definitions.push(container);
-    manifest
-        .secrets
-        .extend(secrets.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())));
-    manifest.definitions.push(definition);
-    manifest.services.push(wanted);
+
+    for (name, content) in secrets {
+        desired.secrets.push((name, String::from_utf8_lossy(&content).into_owned()));
+    }
+    desired.definitions.push(definition);
+    desired.services.push(wanted);
 }
 
 fn note_unset_variables(scope: &mut Scope<'_>) {
@@ -234,10 +271,24 @@ impl Target {
     }
 }
 
+// === impl Subject ===
+
+impl Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Project => "project",
+            Self::Network => "network",
+            Self::Volume => "volume",
+            Self::Service => "service",
+        })
+    }
+}
+
 // === impl Scope ===
 
 impl<'a> Scope<'a> {
-    fn of<'b>(&'b mut self, kind: &'static str, key: &'b str, value: &'b Value) -> Scope<'b> {
+    /// Returns the scope of another part of the project, which adds to the same report.
+    fn of<'b>(&'b mut self, kind: Subject, key: &'b str, value: &'b Value) -> Scope<'b> {
         Scope { project: self.project, target: self.target, kind, key, value, report: self.report }
     }
 
@@ -253,9 +304,13 @@ impl<'a> Scope<'a> {
     }
 
     fn note(&mut self, message: impl Display) {
-        let line = format!("{} {}: {message}", self.kind, self.key);
-        if !self.report.notes.contains(&line) {
-            self.report.notes.push(line);
+        let note = if self.kind == Subject::Service {
+            Note::of_service(self.key, message.to_string())
+        } else {
+            Note::general(format!("{} {}: {message}", self.kind, self.key))
+        };
+        if !self.report.notes.contains(&note) {
+            self.report.notes.push(note);
         }
     }
 

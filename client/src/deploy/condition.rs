@@ -20,7 +20,7 @@ use crate::wait::release::until_released;
 use crate::wait::service::{OBSTRUCTED_FOR, until_all_released, until_deployed};
 use crate::wait::{POLL, diagnosis};
 
-/// If it is unclear whether a service is a one-off job or a server, it is assumed to be a server once it has run this
+/// If it is unclear whether a service runs once or is a server, it is assumed to be a server once it has run this
 /// long.
 const SETTLED_MS: i64 = 20_000;
 /// Without a health check, a task that has run this long is healthy. The scheduler uses the same time.
@@ -65,9 +65,10 @@ impl<'a> Waiter<'a> {
 
     /// Returns a waiter that knows which services of a release will exit.
     pub fn among(self, services: &[ReleaseService]) -> Self {
-        let one_shots =
-            services.iter().filter(|it| !matches!(it.goal(), Condition::Healthy | Condition::Stable));
-        Self { one_shots: Some(one_shots.map(|it| it.name.clone()).collect()), ..self }
+        let one_shots = services
+            .iter()
+            .filter(|service| !matches!(service.goal(), Condition::Healthy | Condition::Stable));
+        Self { one_shots: Some(one_shots.map(|service| service.name.clone()).collect()), ..self }
     }
 
     pub fn text(name: &str, condition: Condition) -> String {
@@ -90,6 +91,7 @@ impl<'a> Waiter<'a> {
             let text = format!("service {name} did not {}: it was rolled back or deleted", verb(condition));
             return Err(Failure::wait_failed(text).hint(format!("see `berth service events {name}`")));
         }
+
         loop {
             let result = if condition == Condition::Stable {
                 let services = vec![(name.to_owned(), Some(awaited.clone()))];
@@ -107,10 +109,10 @@ impl<'a> Waiter<'a> {
     /// Waits for the release command of a deployment. A later deployment stops that command, and runs its own instead.
     pub async fn until_released(&self, name: &str, mut awaited: ecs::Deployment) -> Result<(), Failure> {
         loop {
-            let service = deployed::service(&self.session, name).await?.unwrap_or_default();
-            let released =
+            let service = self.service(name).await?;
+            let release_command =
                 until_released(self.context, &self.session, &service, Some(&awaited), self.remaining());
-            let Err(failure) = released.await else { return Ok(()) };
+            let Err(failure) = release_command.await else { return Ok(()) };
             awaited = self.successor(name, &awaited).await?.ok_or(failure)?;
         }
     }
@@ -121,17 +123,20 @@ impl<'a> Waiter<'a> {
         name: &str,
         replaced: &ecs::Deployment,
     ) -> Result<Option<ecs::Deployment>, Failure> {
-        let is_later = |it: &ecs::Deployment| it.id != replaced.id && created(it) >= created(replaced);
-        Ok(Some(self.primary(name).await?).filter(|it| is_later(it) && !is_returned_to(it)))
+        let current = self.primary(name).await?;
+        let is_later = current.id != replaced.id && created(&current) >= created(replaced);
+        Ok((is_later && !is_returned_to(&current)).then_some(current))
     }
 
+    /// Returns an empty deployment if the service does not exist. It is older than any other.
     async fn primary(&self, name: &str) -> Result<ecs::Deployment, Failure> {
-        Ok(deployed::service(&self.session, name)
-            .await?
-            .as_ref()
-            .and_then(primary)
-            .cloned()
-            .unwrap_or_default())
+        let service = self.service(name).await?;
+        Ok(primary(&service).cloned().unwrap_or_default())
+    }
+
+    /// Returns an empty service if it does not exist, which a wait treats like one that was deleted.
+    async fn service(&self, name: &str) -> Result<ecs::Service, Failure> {
+        Ok(deployed::service(&self.session, name).await?.unwrap_or_default())
     }
 
     pub async fn until(&self, name: &str, condition: Condition) -> Result<(), Failure> {
@@ -148,40 +153,47 @@ impl<'a> Waiter<'a> {
             Failure::wait_failed(format!("service {name} did not {goal}: {reason}"))
                 .hint(format!("see `berth ps --all --service {name}` and `berth logs TASK`"))
         };
-        let first = deployed::service(&self.session, name).await?.unwrap_or_default();
+
+        let first = self.service(name).await?;
         let (definition, _) = deployed::definition(&self.session, first.task_definition()).await?;
-        let has_health_check = definition.container_definitions.iter().any(|one| one.health_check.is_some());
+        let has_health_check =
+            definition.container_definitions.iter().any(|container| container.health_check.is_some());
+
         let waiting = Self::text(name, condition);
         let progress = Activity::start(&self.context.reporter, &waiting);
-        let (mut seen, mut machines) = (BTreeSet::new(), ScalingProgress::default());
+        let mut seen_tasks = BTreeSet::new();
+        let mut machines = ScalingProgress::default();
+        // When the tasks last had a prospect of being placed.
         let mut hopeful_at = Instant::now();
+
         loop {
-            let service = deployed::service(&self.session, name).await?.unwrap_or_default();
+            let service = self.service(name).await?;
             let is_current = service.status() == "ACTIVE" && service.task_definition == first.task_definition;
-            let deployment = primary(&service).filter(|primary| {
-                is_current && (!is_returned_to(primary) || primary.id.as_deref() == wanted)
-            });
-            let deployment = deployment.ok_or_else(|| {
-                let awaited = primary(&first).and_then(|deployment| deployment.id.as_deref());
-                diagnosis::explain(failed("it was rolled back, changed or deleted"), &service, awaited)
-            })?;
+            let deployment = match primary(&service) {
+                Some(primary)
+                    if is_current && (!is_returned_to(primary) || primary.id.as_deref() == wanted) =>
+                {
+                    primary
+                }
+                _ => {
+                    let awaited = primary(&first).and_then(|deployment| deployment.id.as_deref());
+                    let failure = failed("it was rolled back, changed or deleted");
+                    return Err(diagnosis::explain(failure, &service, awaited));
+                }
+            };
+
             let filter = ecs::ListTasksRequest { started_by: deployment.id.clone(), ..Default::default() };
             let arns = api::task_arns(&self.session, filter, false).await?;
             let tasks = api::tasks(&self.session, &arns).await?.tasks;
-            seen.extend(arns);
-            let image_check = match service.passed_image_health_check() {
-                true => ImageCheck::Binding,
-                false if self.remaining() > UNPROVEN_CHECK_MARGIN => ImageCheck::Awaited,
-                false => ImageCheck::Ignored,
-            };
-            let now_ms = self.context.now_unix_ms();
+            seen_tasks.extend(arns);
+
             let status = Status {
                 deployment,
                 tasks: &tasks,
                 has_health_check,
-                image_check,
+                image_check: self.image_check(&service),
                 is_on_trial: service.on_trial(),
-                now_ms,
+                now_ms: self.context.now_unix_ms(),
             };
             let failed =
                 |reason: &str| diagnosis::explain(failed(reason), &service, deployment.id.as_deref());
@@ -195,16 +207,12 @@ impl<'a> Waiter<'a> {
                 }
                 return Ok(());
             }
-            let is_limited = service.restart_policy.is_some_and(|policy| policy.max_attempts.is_some());
-            let count = usize::try_from(deployment.desired_count() + deployment.completed_count())
-                .unwrap_or(0)
-                .max(1);
-            if !is_limited
-                && !service.on_trial()
-                && seen.len().saturating_sub(tasks.len()) >= ATTEMPTS * count
-            {
+
+            let ended_tasks = seen_tasks.len().saturating_sub(tasks.len());
+            if keeps_failing(&service, deployment, ended_tasks) {
                 return Err(failed(&format!("its tasks keep failing: {}", deployment.last_failure_reason())));
             }
+
             if service.capacity_obstacle.is_none() || self.may_get_room().await? {
                 hopeful_at = Instant::now();
             } else if hopeful_at.elapsed() >= OBSTRUCTED_FOR {
@@ -213,20 +221,30 @@ impl<'a> Waiter<'a> {
                     service.capacity_obstacle()
                 )));
             }
+
             progress.update(&(waiting.clone() + machines.of_service(&self.session, &service).await));
             self.pause(&service, goal).await?;
         }
     }
 
-    async fn may_get_room(&self) -> Result<bool, Failure> {
-        let Some(names) = &self.one_shots else { return Ok(true) };
-        Ok(api::services(&self.session, names)
-            .await?
-            .services
-            .iter()
-            .any(|it| it.running_count() + it.pending_count() > 0))
+    fn image_check(&self, service: &ecs::Service) -> ImageCheck {
+        if service.passed_image_health_check() {
+            ImageCheck::Binding
+        } else if self.remaining() > UNPROVEN_CHECK_MARGIN {
+            ImageCheck::Awaited
+        } else {
+            ImageCheck::Ignored
+        }
     }
 
+    /// Returns whether a task may still exit and free its resources.
+    async fn may_get_room(&self) -> Result<bool, Failure> {
+        let Some(names) = &self.one_shots else { return Ok(true) };
+        let services = api::services(&self.session, names).await?.services;
+        Ok(services.iter().any(|service| service.running_count() + service.pending_count() > 0))
+    }
+
+    /// Sleeps until the next poll, or fails if the deadline has passed.
     async fn pause(&self, service: &ecs::Service, goal: &str) -> Result<(), Failure> {
         if Instant::now() >= self.deadline {
             let event = service.events.first().map_or("none", ecs::ServiceEvent::message);
@@ -242,7 +260,16 @@ impl<'a> Waiter<'a> {
     }
 }
 
-/// Returns whether the service is rolling back to this deployment. ECS says so only in this text.
+/// Returns whether a wait should give up. A restart policy with a limit, or a trial, leaves that to the controllers.
+fn keeps_failing(service: &ecs::Service, deployment: &ecs::Deployment, ended_tasks: usize) -> bool {
+    let is_limited = service.restart_policy.is_some_and(|policy| policy.max_attempts.is_some());
+    let count =
+        usize::try_from(deployment.desired_count() + deployment.completed_count()).unwrap_or(0).max(1);
+    !is_limited && !service.on_trial() && ended_tasks >= ATTEMPTS * count
+}
+
+/// Returns whether the service is rolling back to this deployment. A `Deployment` has no field for that: as in ECS, only
+/// this text says so.
 fn is_returned_to(deployment: &ecs::Deployment) -> bool {
     deployment.rollout_state_reason().contains("rolling back")
 }
@@ -300,57 +327,60 @@ impl Status<'_> {
         }
         if deployment.desired_count() == 0 {
             return match (deployment.completed_count(), condition) {
-                (0, _) => Ok((deployment.rollout_state() == ecs::DeploymentRolloutState::Completed)
-                    .then_some("has no tasks")),
+                (0, _) => {
+                    let is_complete = deployment.rollout_state() == ecs::DeploymentRolloutState::Completed;
+                    Ok(is_complete.then_some("has no tasks"))
+                }
                 (_, Condition::Healthy) => Err("it exited"),
                 _ => Ok(Some("completed")),
             };
         }
-        let all = |test: &dyn Fn(&ecs::Task) -> bool| {
-            let count =
-                self.tasks.iter().filter(|task| task.last_status() == "RUNNING" && test(task)).count();
-            i32::try_from(count).is_ok_and(|count| count >= deployment.desired_count())
-        };
-        let have_run =
-            |ms: i64| all(&|task| task.started_at.as_ref().is_some_and(|at| self.now_ms - unix_ms(at) >= ms));
+
         match condition {
-            Condition::Unspecified | Condition::Started => Ok(all(&|_| true).then_some("started")),
-            Condition::Healthy
-                if self.tasks.iter().any(|task| task.health_status() == ecs::HealthStatus::Unhealthy) =>
-            {
-                if self.is_on_trial {
-                    Ok(None)
-                } else {
-                    Err("its health check fails")
-                }
+            Condition::Unspecified | Condition::Started => {
+                Ok(self.all_running(|_| true).then_some("started"))
             }
-            Condition::Healthy if self.has_health_check => {
-                Ok(all(&|task| task.health_status() == ecs::HealthStatus::Healthy).then_some("is healthy"))
-            }
-            Condition::Healthy => {
-                let is_pending = self.has_image_health(ecs::HealthStatus::Unknown);
-                match self.image_check {
-                    ImageCheck::Binding
-                        if self.is_on_trial && self.has_image_health(ecs::HealthStatus::Unhealthy) =>
-                    {
-                        Ok(None)
-                    }
-                    ImageCheck::Binding if self.has_image_health(ecs::HealthStatus::Unhealthy) => Err(
-                        "it is unhealthy: its image's HEALTHCHECK fails, which the service has passed before",
-                    ),
-                    ImageCheck::Binding if is_pending => Ok(None),
-                    ImageCheck::Awaited if is_pending && !have_run(UNPROVEN_CHECK_MS) => Ok(None),
-                    _ if all(&|task| task.image_health_status() == ecs::HealthStatus::Healthy) => {
-                        Ok(Some("is healthy"))
-                    }
-                    _ => Ok(have_run(HEALTHY_MS).then_some("is running")),
-                }
-            }
+            Condition::Healthy => self.evaluate_health(),
             Condition::Completed | Condition::Stable => Ok(None),
             Condition::Settled => {
-                Ok(have_run(SETTLED_MS).then_some("is still running; not waiting for it to exit"))
+                Ok(self.have_run(SETTLED_MS).then_some("is still running; not waiting for it to exit"))
             }
         }
+    }
+
+    fn evaluate_health(&self) -> Result<Option<&'static str>, &'static str> {
+        use ecs::HealthStatus::{Healthy, Unhealthy, Unknown};
+        let unhealthy = |reason| if self.is_on_trial { Ok(None) } else { Err(reason) };
+
+        if self.tasks.iter().any(|task| task.health_status() == Unhealthy) {
+            return unhealthy("its health check fails");
+        }
+        if self.has_health_check {
+            return Ok(self.all_running(|task| task.health_status() == Healthy).then_some("is healthy"));
+        }
+
+        let is_pending = self.has_image_health(Unknown);
+        match self.image_check {
+            ImageCheck::Binding if self.has_image_health(Unhealthy) => unhealthy(
+                "it is unhealthy: its image's HEALTHCHECK fails, which the service has passed before",
+            ),
+            ImageCheck::Binding if is_pending => Ok(None),
+            ImageCheck::Awaited if is_pending && !self.have_run(UNPROVEN_CHECK_MS) => Ok(None),
+            _ if self.all_running(|task| task.image_health_status() == Healthy) => Ok(Some("is healthy")),
+            _ => Ok(self.have_run(HEALTHY_MS).then_some("is running")),
+        }
+    }
+
+    /// Returns whether the desired number of tasks run and pass `test`.
+    fn all_running(&self, test: impl Fn(&ecs::Task) -> bool) -> bool {
+        let count = self.tasks.iter().filter(|task| task.last_status() == "RUNNING" && test(task)).count();
+        i32::try_from(count).is_ok_and(|count| count >= self.deployment.desired_count())
+    }
+
+    fn have_run(&self, duration_ms: i64) -> bool {
+        self.all_running(|task| {
+            task.started_at.as_ref().is_some_and(|started| self.now_ms - unix_ms(started) >= duration_ms)
+        })
     }
 }
 
@@ -387,7 +417,7 @@ mod tests {
                 is_on_trial: false,
                 now_ms,
             };
-            let result = status.evaluate(Condition::Healthy).ok().map(|it| it.is_some());
+            let result = status.evaluate(Condition::Healthy).ok().map(|outcome| outcome.is_some());
             assert_eq!(result, expected, "{image_check:?} {health:?} {now_ms}");
         }
     }
@@ -408,17 +438,17 @@ mod tests {
                 health_status: Some(health.into()),
                 ..Default::default()
             };
-            let (tasks, image_check) = (&[task], ImageCheck::Awaited);
+            let tasks = &[task];
             let status = Status {
                 deployment: &deployment,
                 tasks,
                 has_health_check: true,
-                image_check,
+                image_check: ImageCheck::Awaited,
                 is_on_trial: false,
                 now_ms: 0,
             };
             assert_eq!(
-                status.evaluate(condition).ok().map(|it| it.is_some()),
+                status.evaluate(condition).ok().map(|outcome| outcome.is_some()),
                 expected,
                 "{health:?} {condition:?}"
             );

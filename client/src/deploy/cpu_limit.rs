@@ -6,6 +6,7 @@ use berth_proto::ecs::v1 as ecs;
 use super::compose::Target;
 use super::deployed;
 use super::manifest::Manifest;
+use super::notes::Note;
 use crate::context::Session;
 use crate::failure::Failure;
 
@@ -13,27 +14,31 @@ use crate::failure::Failure;
 const MIN_TASK_CPU_UNITS: i32 = 128;
 
 /// Gives the earlier form to the services that run it and have not changed, and to all if no host knows today's.
-pub(super) async fn keep(session: &Session, manifest: &mut Manifest, target: &Target) -> Result<(), Failure> {
-    for service in &manifest.services {
+pub(super) async fn keep(session: &Session, desired: &mut Manifest, target: &Target) -> Result<(), Failure> {
+    for service in &desired.services {
         let family = service.request.task_definition();
-        let Some(wanted) = manifest.definitions.iter_mut().find(|definition| definition.family() == family)
+        let Some(wanted) = desired.definitions.iter_mut().find(|definition| definition.family() == family)
         else {
             continue;
         };
         let Some(reserved) = as_reservation(wanted) else { continue };
+
         if !target.is_upgraded {
-            manifest.notes.push(format!(
-                "service {family}: its CPU limit is also reserved, until `berth upgrade` has run"
-            ));
+            let remark = "its CPU limit is also reserved, until `berth upgrade` has run";
+            desired.notes.push(Note::of_service(family, remark));
             *wanted = reserved;
             continue;
         }
+
         // A service that has no task may be waiting for the very CPU that it reserves.
-        let is_settled = |known: &&ecs::Service| known.running_count() > 0 || known.desired_count() == 0;
-        let known = target.deployed.get(family).filter(is_settled).filter(|_| !service.is_forced);
-        let Some(known) = known else { continue };
-        if deployed::is_revision_of(&reserved, &deployed::definition(session, known.task_definition()).await?)
-        {
+        let is_settled = |known: &ecs::Service| known.running_count() > 0 || known.desired_count() == 0;
+        let Some(known) = target.deployed.get(family) else { continue };
+        if service.is_forced || !is_settled(known) {
+            continue;
+        }
+
+        let running = deployed::definition(session, known.task_definition()).await?;
+        if deployed::is_revision_of(&reserved, &running) {
             *wanted = reserved;
         }
     }

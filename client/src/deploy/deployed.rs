@@ -16,7 +16,7 @@ use crate::context::Session;
 use crate::failure::Failure;
 use crate::names::short;
 
-/// The tag that names the project or manifest which owns a resource.
+/// The tag that names the project or manifest file which owns a resource.
 pub const OWNER: &str = "berth:manifest";
 /// The tag that holds a checksum of the resource's settings in the applied file. Anyone may write or copy a tag, so
 /// another checksum shows that the file has changed, but an equal one proves nothing.
@@ -52,7 +52,7 @@ pub fn is_revision_of(
     let described =
         ecs::DescribeTaskDefinitionResponse { task_definition: Some(revision.clone()), tags: Vec::new() };
     tag(tags, CHECKSUM) == Some(&definition_checksum(wanted))
-        && wanted.tags.iter().all(|one| tag(tags, one.key()) == Some(one.value()))
+        && wanted.tags.iter().all(|expected| tag(tags, expected.key()) == Some(expected.value()))
         && comparable(wanted.clone()) == comparable(copy_of(described))
 }
 
@@ -63,6 +63,7 @@ pub fn comparable(mut request: ecs::RegisterTaskDefinitionRequest) -> ecs::Regis
         fill_defaults(container, mode);
         container.docker_labels.remove(IMAGE_HEALTH_LABEL);
     }
+
     ecs::RegisterTaskDefinitionRequest {
         cpu: cpu_units(request.cpu())
             .map(|units| units.to_string())
@@ -85,12 +86,12 @@ fn non_empty(text: Option<String>) -> Option<String> {
 
 /// Returns whether a service needs a new deployment to run its tasks, even if nothing else changes.
 pub fn needs_new_deployment(known: &ecs::Service) -> bool {
-    has_failed(known) || primary(known).is_some_and(|one| one.completed_count() > 0)
+    has_failed(known) || primary(known).is_some_and(|deployment| deployment.completed_count() > 0)
 }
 
 pub fn has_failed(known: &ecs::Service) -> bool {
-    primary(known).is_some_and(|one| {
-        one.rollout_state() == ecs::DeploymentRolloutState::Failed || one.abandoned_count() > 0
+    primary(known).is_some_and(|deployment| {
+        deployment.rollout_state() == ecs::DeploymentRolloutState::Failed || deployment.abandoned_count() > 0
     })
 }
 
@@ -101,14 +102,14 @@ pub fn is_daemon(known: &ecs::Service) -> bool {
 /// Sends a request for a resource that may not exist. Returns `None` if it does not.
 pub async fn find<R: Operation>(session: &Session, request: R) -> Result<Option<R::Response>, Failure> {
     match session.client.call(request).await {
-        Err(failure)
-            if failure.is("ParameterNotFound")
-                || ["NotFound)", "NotFoundException)"].iter().any(|end| failure.message.ends_with(end)) =>
-        {
-            Ok(None)
-        }
+        Err(failure) if failure.exception().is_some_and(means_not_found) => Ok(None),
         other => other.map(Some),
     }
+}
+
+/// Each AWS service has its own names, such as `ParameterNotFound`, `InvalidGroup.NotFound` or `ResourceNotFoundException`.
+fn means_not_found(exception: &str) -> bool {
+    exception.ends_with("NotFound") || exception.ends_with("NotFoundException")
 }
 
 /// Returns the active services of the cluster.
@@ -128,8 +129,9 @@ pub fn limited_to(session: &Session, projects: &[&str]) -> Session {
     for name in projects {
         match name.parse() {
             Ok(value) if name.bytes().all(|byte| byte.is_ascii_graphic()) => {
-                _ = filter.append(PROJECT_FILTER, value)
+                filter.append(PROJECT_FILTER, value);
             }
+            // A name that cannot be sent in a header leaves the lists unfiltered.
             _ => return session.clone(),
         }
     }
@@ -168,6 +170,7 @@ pub async fn definition(
         include: vec![ecs::TaskDefinitionField::Tags.into()],
     };
     let response = session.client.call(request).await?;
+    // A successful response always has the task definition.
     Ok((response.task_definition.unwrap_or_default(), response.tags))
 }
 
@@ -196,8 +199,11 @@ pub async fn volumes(
     if related_to.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let (cluster, related_to) = (session.cluster.clone(), Vec::from_iter(related_to));
-    let request = DescribeVolumesRequest { cluster, related_to, ..Default::default() };
+    let request = DescribeVolumesRequest {
+        cluster: session.cluster.clone(),
+        related_to: Vec::from_iter(related_to),
+        ..Default::default()
+    };
     match session.client.call(request).await {
         Err(failure) if is_unavailable(&failure) => Ok(BTreeMap::new()),
         response => Ok(response?.volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect()),
@@ -218,15 +224,20 @@ pub async fn storage(
 ) -> Result<Storage, Failure> {
     let mut storage = Storage::default();
     for name in names {
-        let service = all.iter().find(|one| one.service_name() == name && one.task_definition.is_some());
+        let service =
+            all.iter().find(|service| service.service_name() == name && service.task_definition.is_some());
         let found = match service {
             Some(service) => Some(definition(session, service.task_definition()).await?),
+            // A deleted service has left its volumes behind, and its last task definition names them.
             None => newest(session, &name).await?.filter(|(_, tags)| tag(tags, OWNER) == Some(owner)),
         };
-        if service.is_some_and(|one| one.running_count() + one.pending_count() > 0) {
+
+        if service.is_some_and(|service| service.running_count() + service.pending_count() > 0) {
             storage.running.insert(name.clone());
         }
-        storage.definitions.extend(found.map(|(definition, _)| (name, definition)));
+        if let Some((definition, _)) = found {
+            storage.definitions.insert(name, definition);
+        }
     }
     Ok(storage)
 }

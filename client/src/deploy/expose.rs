@@ -13,31 +13,32 @@ use crate::image;
 const NAME: &str = "image-port";
 
 /// Adds the ports to task definitions that are otherwise complete.
-pub(super) async fn add(
-    session: &Session,
-    manifest: &mut Manifest,
-    storage: &Storage,
-) -> Result<(), Failure> {
-    route_domains(manifest, storage).await;
-    for service in manifest.services.iter().filter(|it| it.may_be_called && !it.is_one_shot && !it.is_one_off)
-    {
-        let own = manifest.definitions.iter_mut().find(|it| it.family == service.request.task_definition);
-        let Some(definition) = own.filter(|it| it.network_mode() == ecs::NetworkMode::Awsvpc) else {
+pub(super) async fn add(session: &Session, desired: &mut Manifest, storage: &Storage) -> Result<(), Failure> {
+    route_domains(desired, storage).await;
+    for service in &desired.services {
+        if !service.may_be_called || service.is_one_shot || service.is_one_off {
+            continue;
+        }
+        let family = &service.request.task_definition;
+        let Some(definition) = desired.definitions.iter_mut().find(|definition| definition.family == *family)
+        else {
             continue;
         };
-        let (before, without_port) = (storage.definitions.get(definition.family()), definition.clone());
+        if definition.network_mode() != ecs::NetworkMode::Awsvpc {
+            continue;
+        }
+
+        let before = storage.definitions.get(definition.family());
+        let without_port = definition.clone();
         let Some(container) = definition.container_definitions.last_mut() else { continue };
         if !container.port_mappings.is_empty() || container.health_check.is_some() {
             continue;
         }
-        let built = manifest.built_ports.get(container.image());
-        let ports = match built {
-            Some(ports) => ports.clone(),
-            None => {
-                image::ports::declared(container.image()).await.unwrap_or_else(|| kept(before, container))
-            }
-        };
+
+        let built = desired.built_ports.get(container.image());
+        let ports = image_ports(built, before, container).await;
         let Some(port) = awaited(container, &ports) else { continue };
+
         // Learning the port is no reason to restart a service. It is added with the next change.
         if let Some(before) = before {
             let running = deployed::definition(session, before.task_definition_arn()).await?;
@@ -46,6 +47,7 @@ pub(super) async fn add(
                 continue;
             }
         }
+
         container.port_mappings.push(ecs::PortMapping {
             container_port: Some(port.into()),
             name: Some(if built.is_some() { format!("port-{port}") } else { NAME.to_owned() }),
@@ -56,55 +58,85 @@ pub(super) async fn add(
 }
 
 /// Sends the requests of domains to the image's only port instead of to port 80, if the file names none.
-async fn route_domains(manifest: &mut Manifest, storage: &Storage) {
-    for request in manifest.services.iter_mut().filter(|it| it.guesses_port).map(|it| &mut it.request) {
-        let own = manifest.definitions.iter_mut().find(|it| it.family == request.task_definition);
-        let Some(container) = own.and_then(|it| it.container_definitions.last_mut()) else { continue };
-        let before = storage.definitions.get(request.task_definition());
-        // An application may serve on port 80 whatever its image declares. Only variables that name an address count,
-        // because a password or a commit ID may contain 80 too.
-        let is_address = |it: &&ecs::KeyValuePair| {
-            ["PORT", "ADDR", "BIND", "LISTEN", "URLS"].iter().any(|part| it.name().contains(part))
+async fn route_domains(desired: &mut Manifest, storage: &Storage) {
+    for service in desired.services.iter_mut().filter(|service| service.guesses_port) {
+        let request = &mut service.request;
+        let Some(definition) =
+            desired.definitions.iter_mut().find(|definition| definition.family == request.task_definition)
+        else {
+            continue;
         };
-        let values = container.environment.iter().filter(is_address).filter_map(|it| it.value.as_ref());
-        let mut settings = values.chain(&container.command).chain(&container.entry_point);
-        let mut earlier =
-            before.iter().flat_map(|it| &it.container_definitions).flat_map(|it| &it.port_mappings);
-        if settings.any(|text| names_port(text, 80)) || earlier.any(|it| it.container_port() == 80) {
+        let Some(container) = definition.container_definitions.last_mut() else { continue };
+        let before = storage.definitions.get(request.task_definition());
+        if may_serve_port_80(container, before) {
             continue;
         }
-        let ports = match manifest.built_ports.get(container.image()) {
-            Some(ports) => ports.clone(),
-            None => {
-                image::ports::declared(container.image()).await.unwrap_or_else(|| kept(before, container))
-            }
-        };
-        if let ([port], [mapping, further @ ..], [connector, ..]) =
-            (&ports[..], &mut container.port_mappings[..], &mut request.gateway_connectors[..])
-            && *port != 80
-            && further.iter().all(|it| it.container_port() != i32::from(*port))
+
+        let ports = image_ports(desired.built_ports.get(container.image()), before, container).await;
+        if let [port] = ports[..]
+            && port != 80
+            && let [mapping, further @ ..] = &mut container.port_mappings[..]
+            && let [connector, ..] = &mut request.gateway_connectors[..]
+            && further.iter().all(|other| other.container_port() != i32::from(port))
         {
-            (mapping.container_port, mapping.name) = (Some((*port).into()), Some(NAME.to_owned()));
+            mapping.container_port = Some(port.into());
+            mapping.name = Some(NAME.to_owned());
             connector.port_name.clone_from(&mapping.name);
         }
     }
 }
 
+/// An application may serve on port 80 whatever its image declares, if its settings name that port or it has had it before.
+fn may_serve_port_80(container: &ecs::ContainerDefinition, before: Option<&ecs::TaskDefinition>) -> bool {
+    // Only variables that name an address count, because a password or a commit ID may contain 80 too.
+    let is_address = |variable: &&ecs::KeyValuePair| {
+        ["PORT", "ADDR", "BIND", "LISTEN", "URLS"].iter().any(|part| variable.name().contains(part))
+    };
+    let addresses =
+        container.environment.iter().filter(is_address).filter_map(|variable| variable.value.as_ref());
+    let mut settings = addresses.chain(&container.command).chain(&container.entry_point);
+
+    let earlier_containers = before.iter().flat_map(|definition| &definition.container_definitions);
+    let mut earlier_mappings = earlier_containers.flat_map(|earlier| &earlier.port_mappings);
+    settings.any(|text| names_port(text, 80))
+        || earlier_mappings.any(|mapping| mapping.container_port() == 80)
+}
+
+/// Returns the ports that a container's image declares. `built` has them if this apply has built the image.
+async fn image_ports(
+    built: Option<&Vec<u16>>,
+    before: Option<&ecs::TaskDefinition>,
+    container: &ecs::ContainerDefinition,
+) -> Vec<u16> {
+    match built {
+        Some(ports) => ports.clone(),
+        None => image::ports::declared(container.image()).await.unwrap_or_else(|| kept(before, container)),
+    }
+}
+
 fn names_port(text: &str, port: u16) -> bool {
-    text.split(|it: char| !it.is_ascii_digit()).any(|it| it.parse() == Ok(port))
+    text.split(|letter: char| !letter.is_ascii_digit()).any(|number| number.parse() == Ok(port))
 }
 
 /// Returns the port that an earlier apply read from any tag of the container's image.
 fn kept(before: Option<&ecs::TaskDefinition>, container: &ecs::ContainerDefinition) -> Vec<u16> {
-    let name = |it: &ecs::ContainerDefinition| {
-        Some(it.image().rsplit('/').next()?.split([':', '@']).next()?.to_owned())
-    };
-    let same =
-        before.into_iter().flat_map(|it| &it.container_definitions).filter(|it| name(it) == name(container));
-    let mappings = same.flat_map(|it| &it.port_mappings).filter(|it| it.name() == NAME);
-    mappings.filter_map(|it| it.container_port().try_into().ok()).collect()
+    let Some(before) = before else { return Vec::new() };
+    before
+        .container_definitions
+        .iter()
+        .filter(|earlier| image_name(earlier) == image_name(container))
+        .flat_map(|earlier| &earlier.port_mappings)
+        .filter(|mapping| mapping.name() == NAME)
+        .filter_map(|mapping| mapping.container_port().try_into().ok())
+        .collect()
 }
 
+/// Returns the name of a container's image without its registry, folders, tag and digest.
+fn image_name(container: &ecs::ContainerDefinition) -> Option<&str> {
+    container.image().rsplit('/').next()?.split([':', '@']).next()
+}
+
+/// Returns the image's only port, if the container can be expected to listen on it.
 fn awaited(container: &ecs::ContainerDefinition, ports: &[u16]) -> Option<u16> {
     let [port] = ports else { return None };
     // A worker often runs the server's image with another command, and never listens.

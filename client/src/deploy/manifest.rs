@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::deployed::tag;
 pub use super::fingerprint::checksum;
+use super::notes::Note;
 use super::storage::Unkept;
 use super::tarball::Tree;
 use crate::failure::Failure;
@@ -26,10 +27,11 @@ use crate::placement::PRIORITY_TAG;
 /// The ports of the hosts that all domains share.
 pub const DOMAIN_PORTS: [i32; 2] = [80, 443];
 
-/// The desired state that a manifest or Compose project describes.
+/// The desired state that a manifest file or a Compose project describes. It is unrelated to the manifest that the
+/// controllers send to a host.
 #[derive(Debug, Default)]
 pub struct Manifest {
-    /// The manifest's name. Its resources are tagged with it, so that later runs recognise them.
+    /// The project's name. Its resources are tagged with it, so that later runs recognise them.
     pub name: String,
     /// The namespace in which the services discover each other, or `None` if the file specifies none.
     pub namespace: Option<String>,
@@ -53,15 +55,15 @@ pub struct Manifest {
     pub(super) trees: BTreeMap<String, Tree>,
     /// The archives that were packed from `trees`, by the name of the secret that stores each.
     pub(super) archives: BTreeMap<String, Vec<u8>>,
-    /// The Compose project name, or `None` for a manifest of AWS requests.
+    /// The Compose project name, or `None` for a manifest file of AWS requests.
     pub project: Option<String>,
     /// Services of inactive profiles, which are neither deployed nor pruned.
     pub(super) inactive: Vec<String>,
     /// Notes to show to the user.
-    pub notes: Vec<String>,
+    pub notes: Vec<Note>,
 }
 
-/// A local folder or file that has seeded a volume, and that Berth took for data without being told.
+/// A local folder or file that has seeded a volume. Berth has guessed that it is data: no `x-berth.kind` says so.
 #[derive(Clone, Debug)]
 pub(super) struct Seed {
     pub tree: Tree,
@@ -220,21 +222,23 @@ pub(super) fn check_service_count(count: usize) -> Result<(), Failure> {
     )))
 }
 
-/// Parses a manifest: either lists of AWS API requests, or a single task definition or service request.
+/// Parses a manifest file: either lists of AWS API requests, or a single task definition or service request.
 pub fn read(document: &Value, name: &str, path: &str) -> Result<Manifest, Failure> {
     let wrong = |text: String| Failure::usage(format!("{path}: {text}"));
-    let mut manifest = Manifest { name: name.to_owned(), ..Manifest::default() };
+    let mut desired = Manifest { name: name.to_owned(), ..Manifest::default() };
     let Some(members) = document.as_object() else {
         return Err(wrong("expected an object with `services` or `taskDefinitions`".to_owned()));
     };
+
     if members.contains_key("containerDefinitions") {
-        manifest.definitions.push(message_of(document, path)?);
-        return Ok(manifest);
+        desired.definitions.push(message_of(document, path)?);
+        return Ok(desired);
     }
     if members.contains_key("serviceName") {
-        manifest.services.push(service(document, path)?);
-        return Ok(manifest);
+        desired.services.push(service(document, path)?);
+        return Ok(desired);
     }
+
     check_service_count(document["services"].as_array().map_or(0, Vec::len))?;
     for (member, value) in members {
         let list = || {
@@ -242,15 +246,15 @@ pub fn read(document: &Value, name: &str, path: &str) -> Result<Manifest, Failur
         };
         match member.as_str() {
             "name" => {}
-            "namespace" => manifest.namespace = value.as_str().map(plain_name),
+            "namespace" => desired.namespace = value.as_str().map(plain_name),
             "taskDefinitions" => {
                 for definition in list()? {
-                    manifest.definitions.push(message_of(definition, path)?);
+                    desired.definitions.push(message_of(definition, path)?);
                 }
             }
             "services" => {
-                for one in list()? {
-                    manifest.services.push(service(one, path)?);
+                for request in list()? {
+                    desired.services.push(service(request, path)?);
                 }
             }
             "secrets" => {
@@ -260,7 +264,7 @@ pub fn read(document: &Value, name: &str, path: &str) -> Result<Manifest, Failur
                 let secrets: Vec<Secret> = serde_json::from_value(value.clone()).map_err(|error| {
                     wrong(format!("each item of `secrets` needs a name and a value: {error}"))
                 })?;
-                manifest.secrets = secrets.into_iter().map(|one| (one.name, one.value)).collect();
+                desired.secrets = secrets.into_iter().map(|secret| (secret.name, secret.value)).collect();
             }
             other => {
                 let meant = suggestion(other, TOP_KEYS);
@@ -273,18 +277,20 @@ pub fn read(document: &Value, name: &str, path: &str) -> Result<Manifest, Failur
             }
         }
     }
-    Ok(manifest)
+    Ok(desired)
 }
 
-/// Parses a service in a manifest: a `CreateService` request with the extra fields `expose` and `scaling`.
+/// Parses a service in a manifest file: a `CreateService` request with the extra fields `expose` and `scaling`.
 fn service(document: &Value, path: &str) -> Result<DesiredService, Failure> {
     let mut request = document.clone();
-    let mut own = |member: &str| request.as_object_mut().and_then(|members| members.remove(member));
-    let (exposed, scaling) = (own("expose"), own("scaling"));
+    let mut take = |member: &str| request.as_object_mut().and_then(|members| members.remove(member));
+    let exposed = take("expose");
+    let scaling = take("scaling");
+
     let wrong = |what: &str, error: serde_json::Error| Failure::usage(format!("{path}: `{what}`: {error}"));
     let exposed = match exposed {
         Some(Value::Array(list)) => list,
-        Some(one) => vec![one],
+        Some(port) => vec![port],
         None => Vec::new(),
     };
     for port in &exposed {
@@ -293,18 +299,21 @@ fn service(document: &Value, path: &str) -> Result<DesiredService, Failure> {
     check_spelling(&document["scaling"], &["min", "max", "cpu", "memory", "requests"], path)?;
     check_spelling(document, &["expose", "scaling"], path)?;
     let exposed = exposed.into_iter().map(serde_json::from_value).collect::<Result<_, _>>();
+
     let request: CreateServiceRequest = message_of(&request, path)?;
     if request.service_name().is_empty() || request.task_definition().is_empty() {
         return Err(Failure::usage(format!("{path}: a service needs a serviceName and a taskDefinition")));
     }
     // An update sends the field and the tags in separate requests, so the controllers cannot compare them.
-    if let Some((field, tagged)) = request.priority.zip(tag(&request.tags, PRIORITY_TAG))
+    if let Some(field) = request.priority
+        && let Some(tagged) = tag(&request.tags, PRIORITY_TAG)
         && tagged.parse() != Ok(field)
     {
         return Err(Failure::usage(format!(
             "{path}: priority is {field}, but the tag {PRIORITY_TAG} is {tagged}"
         )));
     }
+
     Ok(DesiredService {
         request,
         exposed: exposed.map_err(|error| wrong("expose", error))?,
@@ -330,10 +339,10 @@ fn check_spelling(value: &Value, known: &[&str], path: &str) -> Result<(), Failu
 impl Manifest {
     /// Returns what the controllers need, once the images are built and the archives packed.
     pub fn content(&self) -> pb::ProjectContent {
-        let network = |it: &Network| pb::ProjectNetwork {
-            group: it.group.clone(),
-            internal: it.is_internal,
-            external: it.is_external,
+        let network = |network: &Network| pb::ProjectNetwork {
+            group: network.group.clone(),
+            internal: network.is_internal,
+            external: network.is_external,
         };
         pb::ProjectContent {
             compose_project: self.project.clone().unwrap_or_default(),
@@ -355,11 +364,11 @@ impl Manifest {
 }
 
 fn service_message(service: &DesiredService) -> pb::ProjectService {
-    let dependency = |it: &Dependency| pb::ProjectDependency {
-        service: it.service.clone(),
-        goal: it.condition.into(),
-        is_optional: !it.is_required,
-        restarts: it.restarts,
+    let dependency = |dependency: &Dependency| pb::ProjectDependency {
+        service: dependency.service.clone(),
+        goal: dependency.condition.into(),
+        is_optional: !dependency.is_required,
+        restarts: dependency.restarts,
     };
     pb::ProjectService {
         request: Some(service.request.clone()),

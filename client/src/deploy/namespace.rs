@@ -11,6 +11,7 @@ use crate::context::Session;
 use crate::failure::Failure;
 use crate::names::{cluster_of, short};
 
+/// The name of the exception with which a release fails if another cluster has taken its namespace.
 pub const TAKEN: &str = "NamespaceAlreadyExists";
 
 /// Fails if another cluster has taken the namespace that was chosen for a new project.
@@ -25,11 +26,14 @@ pub async fn confirm(session: &Session, prefix: &str, name: &str) -> Result<(), 
 pub async fn choose(session: &Session, prefix: &str, services: &[ecs::Service]) -> Result<String, Failure> {
     let cluster = short(&session.cluster);
     let qualified = format!("{prefix}.{}", plain_name(cluster));
-    let found = (find(session, prefix).await?, find(session, &qualified).await?);
-    let own = services.iter().filter(|one| tag(&one.tags, OWNER) == Some(prefix));
-    let mut used = own.filter_map(|one| primary(one)?.service_connect_configuration.as_ref());
-    let is_plain = match &found {
-        (Some(plain), _) if used.any(|it| it.namespace == plain.arn) => true,
+    let plain_namespace = find(session, prefix).await?;
+    let qualified_namespace = find(session, &qualified).await?;
+
+    let own = services.iter().filter(|service| tag(&service.tags, OWNER) == Some(prefix));
+    let mut configurations =
+        own.filter_map(|service| primary(service)?.service_connect_configuration.as_ref());
+    let is_plain = match (&plain_namespace, &qualified_namespace) {
+        (Some(plain), _) if configurations.any(|configuration| configuration.namespace == plain.arn) => true,
         (_, Some(_)) => false,
         (None, None) => true,
         (Some(plain), None) => {
@@ -52,5 +56,5 @@ pub async fn find(session: &Session, name: &str) -> Result<Option<NamespaceSumma
         condition: Some("EQ".to_owned()),
     };
     let request = ListNamespacesRequest { filters: vec![filter], ..Default::default() };
-    Ok(api::list_all(&session.client, request).await?.into_iter().find(|it| it.name() == name))
+    Ok(api::list_all(&session.client, request).await?.into_iter().find(|namespace| namespace.name() == name))
 }

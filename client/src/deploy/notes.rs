@@ -1,26 +1,43 @@
-//! Shortens the notes of an apply, so that repeated ones do not hide the others.
+//! The notes of an apply, and how they are shortened so that repeated ones do not hide the others.
+
+use std::borrow::Borrow;
+use std::ops::Deref;
 
 /// The number of names that an abridged list shows.
 const NAMES_SHOWN: usize = 8;
 
-/// Merges the notes of the form `service NAME: TEXT` that have the same text.
-pub(super) fn merge(notes: &[String]) -> Vec<String> {
-    let mut merged: Vec<(Vec<&str>, &str)> = Vec::new();
+/// A line for the user. It dereferences to its text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Note {
+    line: String,
+    /// The parts of the line, if it is a remark that several services may share.
+    remark: Option<Remark>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Remark {
+    service: String,
+    text: String,
+}
+
+/// Returns the lines to show. Services with the same remark share a line, at the place of the first.
+pub(super) fn merge(notes: &[Note]) -> Vec<String> {
+    let mut merged: Vec<(&Note, Vec<&str>)> = Vec::new();
     for note in notes {
-        let parts = note.strip_prefix("service ").and_then(|rest| rest.split_once(": "));
-        let Some((name, text)) = parts.filter(|(name, _)| !name.contains(' ')) else {
-            merged.push((Vec::new(), note.as_str()));
+        let Some(Remark { service, text }) = &note.remark else {
+            merged.push((note, Vec::new()));
             continue;
         };
-        match merged.iter_mut().find(|(_, known)| *known == text) {
-            Some((names, _)) => names.push(name),
-            None => merged.push((vec![name], text)),
+        let is_same = |earlier: &Note| earlier.remark.as_ref().is_some_and(|remark| remark.text == *text);
+        match merged.iter_mut().find(|(earlier, _)| is_same(earlier)) {
+            Some((_, services)) => services.push(service),
+            None => merged.push((note, vec![service])),
         }
     }
-    let lines = merged.into_iter().map(|(names, text)| match names[..] {
-        [] => text.to_owned(),
-        [name] => format!("service {name}: {text}"),
-        _ => format!("services {}: {text}", names.join(", ")),
+
+    let lines = merged.into_iter().map(|(note, services)| match &note.remark {
+        Some(remark) if services.len() > 1 => format!("services {}: {}", services.join(", "), remark.text),
+        _ => note.line.clone(),
     });
     lines.collect()
 }
@@ -33,13 +50,49 @@ pub(super) fn abridged(names: &[&str]) -> String {
     }
 }
 
+// === impl Note ===
+
+impl Note {
+    pub(super) fn general(line: String) -> Self {
+        Self { line, remark: None }
+    }
+
+    pub(super) fn of_service(service: &str, text: impl Into<String>) -> Self {
+        let text = text.into();
+        Self {
+            line: format!("service {service}: {text}"),
+            remark: Some(Remark { service: service.to_owned(), text }),
+        }
+    }
+}
+
+impl Deref for Note {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.line
+    }
+}
+
+/// Lets a list of notes be joined like one of strings.
+impl Borrow<str> for Note {
+    fn borrow(&self) -> &str {
+        &self.line
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_note_that_services_share_appears_once() {
-        let notes = ["service a: x", "project p: x", "service b: y", "service c: x"].map(str::to_owned);
+        let notes = [
+            Note::of_service("a", "x"),
+            Note::general("project p: x".to_owned()),
+            Note::of_service("b", "y"),
+            Note::of_service("c", "x"),
+        ];
         assert_eq!(merge(&notes), ["services a, c: x", "project p: x", "service b: y"]);
         assert!(abridged(&["a"; 400]).ends_with("a and 392 more"));
     }

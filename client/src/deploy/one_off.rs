@@ -1,4 +1,4 @@
-//! Turns a service of a manifest into the task of `berth compose run`. It passes through the apply like the service would,
+//! Turns a service of a project into the task of `berth compose run`. It passes through the apply like the service would,
 //! so its image is built, its dependencies are deployed and its volumes are checked.
 
 use berth_proto::ecs::v1 as ecs;
@@ -31,7 +31,7 @@ pub fn started_by(prefix: &str) -> String {
 /// Returns the request that starts the task. It has an empty override for the container.
 pub fn request(
     session: &Session,
-    manifest: &Manifest,
+    desired: &Manifest,
     wanted: &DesiredService,
     mut definition: ecs::TaskDefinition,
 ) -> ecs::RunTaskRequest {
@@ -41,7 +41,7 @@ pub fn request(
         cluster: session.cluster(),
         task_definition: definition.task_definition_arn,
         overrides: Some(ecs::TaskOverride { container_overrides, ..Default::default() }),
-        started_by: Some(started_by(&manifest.name)),
+        started_by: Some(started_by(&desired.name)),
         network_configuration: wanted.request.network_configuration.clone(),
         placement_constraints: wanted.request.placement_constraints.clone(),
         ..Default::default()
@@ -51,16 +51,17 @@ pub fn request(
 // === impl OneOff ===
 
 impl OneOff {
-    pub fn convert(&self, manifest: &mut Manifest) {
-        let name = service_name(&manifest.name, &self.key);
+    pub fn convert(&self, desired: &mut Manifest) {
+        let name = service_name(&desired.name, &self.key);
         let family = format!("{name}{FAMILY_SUFFIX}");
-        manifest.unkept.retain(|it| it.service != name);
-        for service in manifest.services.iter_mut().filter(|it| it.request.service_name() == name) {
+
+        desired.unkept.retain(|unkept| unkept.service != name);
+        for service in desired.services.iter_mut().filter(|service| service.request.service_name() == name) {
             service.is_one_off = true;
             service.exposed.clear();
             service.request.task_definition = Some(family.clone());
         }
-        for definition in manifest.definitions.iter_mut().filter(|it| it.family() == name) {
+        for definition in desired.definitions.iter_mut().filter(|definition| definition.family() == name) {
             definition.family = Some(family.clone());
             if let Some(container) = definition.container_definitions.last_mut() {
                 self.adjust(container);
@@ -74,14 +75,22 @@ impl OneOff {
         container.docker_labels.remove(berth_proto::convention::IMAGE_HEALTH_LABEL);
         // The output is read from the container's log, which the service may have turned off.
         container.log_configuration = None;
-        container.user = self.user.clone().or_else(|| container.user.take());
-        container.working_directory = self.workdir.clone().or_else(|| container.working_directory.take());
+
+        if let Some(user) = &self.user {
+            container.user = Some(user.clone());
+        }
+        if let Some(workdir) = &self.workdir {
+            container.working_directory = Some(workdir.clone());
+        }
         container.pseudo_terminal = Some(self.tty);
         container.interactive = Some(self.has_input);
         container.docker_labels.insert(STDIN_ONCE_LABEL.to_owned(), "true".to_owned());
+
         if let Some(options) = &mut container.docker_options {
             options.health_check = None;
-            options.clear_entry_point.take_if(|_| self.entry_point.is_some());
+            if self.entry_point.is_some() {
+                options.clear_entry_point = None;
+            }
         }
         if let Some(words) = &self.entry_point {
             // Docker reads [""] as "no entry point".

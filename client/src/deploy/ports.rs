@@ -15,7 +15,7 @@ pub async fn describe(
     let pb::ExposeServiceRequest { cluster, service, ports, .. } = request(session, service, ports);
     let has_ports = !ports.is_empty();
     match session.client.call(pb::DescribeExposedPortsRequest { cluster, service, ports }).await {
-        Err(failure) if !has_ports && is_needless(&failure, known) => {
+        Err(failure) if !has_ports && can_do_without(&failure, known) => {
             Ok(pb::DescribeExposedPortsResponse { is_current: true, ..Default::default() })
         }
         result => result,
@@ -47,6 +47,6 @@ pub async fn send(
 }
 
 /// Older controllers lack the operation, but can still run a service that has no load balancer.
-fn is_needless(failure: &Failure, known: Option<&Service>) -> bool {
-    failure.is("UnknownOperationException") && known.is_none_or(|it| it.load_balancers.is_empty())
+fn can_do_without(failure: &Failure, known: Option<&Service>) -> bool {
+    failure.is("UnknownOperationException") && known.is_none_or(|service| service.load_balancers.is_empty())
 }

@@ -9,6 +9,7 @@ use super::compose::load::{Project, text};
 use super::compose::{entries, follows_tag, service_name};
 use super::deployed::{self, new_tag, tag};
 use super::manifest::Manifest;
+use super::notes::Note;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::image;
@@ -27,9 +28,10 @@ pub struct Users<'a> {
 /// Returns the keys of the services whose image the project does not build.
 pub fn pulled_services(project: &Project) -> Vec<String> {
     let all = || entries(&project.model["services"]);
-    let pulled = all().filter(|(_, one)| {
-        let is_built = all().any(|(_, other)| other["image"] == one["image"] && !other["build"].is_null());
-        one["image"].is_string() && (!is_built || follows_tag(text(&one["pull_policy"])))
+    let pulled = all().filter(|(_, service)| {
+        let is_built =
+            all().any(|(_, other)| other["image"] == service["image"] && !other["build"].is_null());
+        service["image"].is_string() && (!is_built || follows_tag(text(&service["pull_policy"])))
     });
     pulled.map(|(key, _)| key.to_owned()).collect()
 }
@@ -37,15 +39,12 @@ pub fn pulled_services(project: &Project) -> Vec<String> {
 /// Makes the next apply deploy a service again.
 pub async fn mark(session: &Session, service: &ecs::Service) -> Result<(), Failure> {
     let tags = vec![new_tag(OUTDATED, primary(service).map_or("", ecs::Deployment::id))];
-    session
-        .client
-        .call(ecs::TagResourceRequest { resource_arn: service.service_arn.clone(), tags })
-        .await
-        .map(drop)
+    let request = ecs::TagResourceRequest { resource_arn: service.service_arn.clone(), tags };
+    session.client.call(request).await.map(drop)
 }
 
 pub fn is_marked(service: &ecs::Service) -> bool {
-    primary(service).is_some_and(|it| tag(&service.tags, OUTDATED) == Some(it.id()))
+    primary(service).is_some_and(|deployment| tag(&service.tags, OUTDATED) == Some(deployment.id()))
 }
 
 /// Forces a deployment of the services whose `pull_policy` follows a tag that has moved.
@@ -53,27 +52,28 @@ pub(super) async fn force_outdated(
     context: &Context,
     session: &Session,
     project: &Project,
-    manifest: &mut Manifest,
+    desired: &mut Manifest,
 ) -> Result<(), Failure> {
     let mut keys = pulled_services(project);
     keys.retain(|key| {
         follows_tag(text(&project.model["services"][key]["pull_policy"]))
-            && !manifest.inactive.contains(&service_name(&manifest.name, key))
+            && !desired.inactive.contains(&service_name(&desired.name, key))
     });
-    for (image, users) in by_image(session, project, &manifest.name, &keys).await? {
+
+    for (image, users) in by_image(session, project, &desired.name, &keys).await? {
         if users.deployed.is_empty() {
             continue;
         }
         match users.outdated(context, session, image).await {
             Ok(outdated) => {
-                for one in &mut manifest.services {
-                    one.is_forced |= outdated.iter().any(|it| it.service_name == one.request.service_name);
+                for wanted in &mut desired.services {
+wanted.is_forced |= outdated.iter().any(|service| service.service_name == wanted.request.service_name);
                 }
             }
             // The hosts may reach a registry that this machine cannot.
-            Err(failure) => manifest.notes.push(format!(
+            Err(failure) => desired.notes.push(Note::general(format!(
                 "Cannot tell whether {image} has changed; `--force-recreate` makes the hosts pull it. {failure}"
-            )),
+            ))),
         }
     }
     Ok(())
@@ -92,14 +92,20 @@ pub async fn by_image<'a>(
         let Some(image) = given["image"].as_str().filter(|image| !image.contains('@')) else { continue };
         let users = all.entry(image).or_default();
         users.platform = given["platform"].as_str().or(users.platform);
+
         let known = deployed::service(session, &service_name(prefix, key)).await?;
-        let Some(known) = known.filter(|it| it.status() == "ACTIVE") else { continue };
-        let Some(arn) = known.current_service_revisions.first().and_then(|it| it.arn.clone()) else {
+        let Some(known) = known.filter(|service| service.status() == "ACTIVE") else { continue };
+        let Some(arn) =
+            known.current_service_revisions.first().and_then(|service_revision| service_revision.arn.clone())
+        else {
             continue;
         };
+
         let request = ecs::DescribeServiceRevisionsRequest { service_revision_arns: vec![arn] };
-        let revisions = session.client.call(request).await?.service_revisions;
-        let pinned = revisions.into_iter().flat_map(|it| it.container_images).find_map(|it| it.image_digest);
+        let service_revisions = session.client.call(request).await?.service_revisions;
+        let mut images =
+            service_revisions.into_iter().flat_map(|service_revision| service_revision.container_images);
+        let pinned = images.find_map(|image| image.image_digest);
         users.deployed.push((known, pinned));
     }
     Ok(all)
@@ -123,8 +129,12 @@ impl Users<'_> {
                 "The deployed digest of {image} is unknown; `--force-recreate` makes the hosts pull it."
             ));
         }
-        self.deployed.retain(|(_, pinned)| pinned.as_ref().is_none_or(|it| !current.contains(it)));
+
+        self.deployed.retain(|(_, pinned)| pinned.as_ref().is_none_or(|digest| !current.contains(digest)));
         let has_moved = self.deployed.iter().any(|(_, pinned)| pinned.is_some());
-        Ok(self.deployed.into_iter().filter(|_| has_moved).map(|(service, _)| service).collect())
+        if !has_moved {
+            return Ok(Vec::new());
+        }
+        Ok(self.deployed.into_iter().map(|(service, _)| service).collect())
     }
 }

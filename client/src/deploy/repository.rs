@@ -56,6 +56,7 @@ pub(super) async fn check(
     let Some(repository) = repository.filter(|repository| repository.name_is_from_folder) else {
         return Ok(());
     };
+
     let request = pb::DeployProjectRequest {
         cluster: session.cluster.clone(),
         project: project.to_owned(),
@@ -86,6 +87,7 @@ pub(super) async fn find(dir: &Path, naming: Naming) -> Option<pb::ProjectReposi
     let place = ask(dir, &["rev-parse", "--is-shallow-repository", "--show-prefix"], GIT_TIME).await?;
     let (is_shallow, folder) = place.split_once('\n')?;
     let remotes = remotes(&ask(dir, &["remote", "--verbose"], GIT_TIME).await?);
+
     // The oldest commit of a shallow clone only looks like a root.
     let root_commits = if is_shallow == "true" {
         Vec::new()
@@ -111,6 +113,7 @@ fn remotes(listing: &str) -> Vec<String> {
         let position = if name == "origin" { 0 } else { remotes.len() };
         remotes.insert(position, printable(&remote, PATH_CHARACTERS));
     }
+
     let mut seen = BTreeSet::new();
     remotes.retain(|remote| seen.insert(remote.clone()));
     remotes.truncate(ENTRIES);

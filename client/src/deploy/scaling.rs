@@ -1,4 +1,4 @@
-//! Compares a service's current auto scaling with the `scaling` in its manifest.
+//! Compares a service's current auto scaling with the `scaling` in its project's file.
 
 use berth_proto::admin::v1::ProjectScaling as Scaling;
 use berth_proto::autoscaling::v1 as pb;
@@ -41,7 +41,8 @@ impl CurrentScaling {
 
     /// Returns whether scaling in, scaling out and scheduled scaling are suspended.
     pub fn suspended(&self) -> [bool; 3] {
-        let state = self.target.as_ref().and_then(|it| it.suspended_state).unwrap_or_default();
+        // Without a state, nothing is suspended.
+        let state = self.target.as_ref().and_then(|target| target.suspended_state).unwrap_or_default();
         [
             state.dynamic_scaling_in_suspended(),
             state.dynamic_scaling_out_suspended(),
@@ -52,14 +53,15 @@ impl CurrentScaling {
     /// Sets what [`Self::suspended`] returns, if the service has auto scaling.
     pub async fn suspend(self, session: &Session, wanted: [bool; 3]) -> Result<(), Failure> {
         let Some(target) = self.target else { return Ok(()) };
+        let [scaling_in, scaling_out, scheduled] = wanted;
         let request = pb::RegisterScalableTargetRequest {
             service_namespace: target.service_namespace,
             resource_id: target.resource_id,
             scalable_dimension: target.scalable_dimension,
             suspended_state: Some(pb::SuspendedState {
-                dynamic_scaling_in_suspended: Some(wanted[0]),
-                dynamic_scaling_out_suspended: Some(wanted[1]),
-                scheduled_scaling_suspended: Some(wanted[2]),
+                dynamic_scaling_in_suspended: Some(scaling_in),
+                dynamic_scaling_out_suspended: Some(scaling_out),
+                scheduled_scaling_suspended: Some(scheduled),
             }),
             ..Default::default()
         };
@@ -83,18 +85,15 @@ impl CurrentScaling {
         else {
             return Ok(());
         };
+
         let Some(wanted) = wanted else {
-            session
-                .client
-                .call(pb::DeregisterScalableTargetRequest {
-                    service_namespace,
-                    resource_id,
-                    scalable_dimension,
-                })
-                .await?;
+            let request =
+                pb::DeregisterScalableTargetRequest { service_namespace, resource_id, scalable_dimension };
+            session.client.call(request).await?;
             self.target = None;
             return Ok(());
         };
+
         let mut request = pb::DeleteScalingPolicyRequest {
             policy_name: None,
             service_namespace,

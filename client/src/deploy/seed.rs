@@ -9,25 +9,29 @@ use crate::failure::Failure;
 
 /// Fails if text was edited, because that is configuration or code. Other differences may come from running the project
 /// locally, so they only give a note.
-pub(super) fn check(session: &Session, manifest: &mut Manifest) -> Result<(), Failure> {
+pub(super) fn check(session: &Session, desired: &mut Manifest) -> Result<(), Failure> {
+    // Only Linux has this file. Any other machine is no host, and needs no name.
     let own_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let is_this_machine = |host: &String| session.client.is_local() || host == own_name.trim();
-    let options = manifest
+    let deployed: Vec<&str> = desired
         .definitions
         .iter()
-        .flat_map(|it| &it.container_definitions)
-        .flat_map(|it| &it.docker_options);
-    let deployed: Vec<&str> = options.flat_map(|it| &it.archives).map(|it| it.secret_id()).collect();
-    for Seed { tree, volume, secret_id, host_with_path } in &manifest.seeds {
+        .flat_map(|definition| &definition.container_definitions)
+        .flat_map(|container| &container.docker_options)
+        .flat_map(|options| &options.archives)
+        .map(|archive| archive.secret_id())
+        .collect();
+    for Seed { tree, volume, secret_id, host_with_path } in &desired.seeds {
         // Skips a seed that is not deployed, and a folder that is the volume itself, whose files change whenever its
         // service writes.
         if !deployed.contains(&secret_id.as_str()) || host_with_path.as_ref().is_some_and(is_this_machine) {
             continue;
         }
         let Ok((bytes, digest)) = tree.pack() else { continue };
-        if archive::secret_name(session, &manifest.name, tree, digest.as_ref()) == *secret_id {
+        if archive::secret_name(session, &desired.name, tree, digest.as_ref()) == *secret_id {
             continue;
         }
+
         let problem = format!(
             "{} has changed since it seeded volume {volume}, and its changes are not deployed",
             tree.shown
@@ -39,7 +43,7 @@ pub(super) fn check(session: &Session, manifest: &mut Manifest) -> Result<(), Fa
         if is_text(&bytes) {
             return Err(Failure::rejected(problem).hint(advice));
         }
-        manifest.unsent.push(format!("{problem}: {advice}."));
+        desired.unsent.push(format!("{problem}: {advice}."));
     }
     Ok(())
 }

@@ -69,6 +69,7 @@ impl Selection {
         for key in self.services.iter().chain(self.scale.iter().map(|(key, _)| key)) {
             check_defined(project, key)?;
         }
+
         for (key, count) in &self.scale {
             project.model["services"][key]["deploy"]["replicas"] = (*count).into();
         }
@@ -81,29 +82,31 @@ impl Selection {
     }
 
     /// Removes the services that are not selected. They are neither deployed nor pruned.
-    pub fn narrow(&self, manifest: &mut Manifest) {
+    pub fn narrow(&self, desired: &mut Manifest) {
         let mut kept: BTreeSet<String> =
-            self.services.iter().map(|key| service_name(&manifest.name, key)).collect();
-        for one in &mut manifest.services {
-            one.is_forced =
-                self.force_recreate && (kept.is_empty() || kept.contains(one.request.service_name()));
+            self.services.iter().map(|key| service_name(&desired.name, key)).collect();
+        for service in &mut desired.services {
+            let is_selected = kept.is_empty() || kept.contains(service.request.service_name());
+            service.is_forced = self.force_recreate && is_selected;
         }
         if kept.is_empty() {
             return;
         }
+
         // A service comes after its dependencies, so one pass backwards finds them all.
-        for one in manifest.services.iter_mut().rev() {
-            if !kept.contains(one.request.service_name()) {
-                manifest.inactive.push(one.request.service_name().to_owned());
+        for service in desired.services.iter_mut().rev() {
+            let name = service.request.service_name();
+            if !kept.contains(name) {
+                desired.inactive.push(name.to_owned());
             } else if self.no_deps {
-                one.depends_on.retain(|it| kept.contains(&it.service));
+                service.depends_on.retain(|dependency| kept.contains(&dependency.service));
             } else {
-                kept.extend(one.depends_on.iter().map(|it| it.service.clone()));
+                kept.extend(service.depends_on.iter().map(|dependency| dependency.service.clone()));
             }
         }
-        manifest.services.retain(|one| kept.contains(one.request.service_name()));
-        manifest.definitions.retain(|one| kept.contains(one.family()));
-        manifest.builds.retain(|one| one.families.iter().any(|family| kept.contains(family)));
+        desired.services.retain(|service| kept.contains(service.request.service_name()));
+        desired.definitions.retain(|definition| kept.contains(definition.family()));
+        desired.builds.retain(|build| build.families.iter().any(|family| kept.contains(family)));
     }
 }
 

@@ -22,21 +22,27 @@ pub fn is_stopped(service: &ecs::Service) -> bool {
 
 /// Returns the desired count that a stopped replica service had.
 pub fn former_count(service: &ecs::Service) -> Option<i32> {
-    tag(&service.tags, STOPPED).filter(|_| !is_daemon(service))?.split(' ').next()?.parse().ok()
+    if is_daemon(service) {
+        return None;
+    }
+    tag(&service.tags, STOPPED)?.split(' ').next()?.parse().ok()
 }
 
 /// Makes a new service begin as a stopped one.
 pub(super) fn from_the_start(service: &mut super::manifest::DesiredService) -> Result<(), Failure> {
     let request = &mut service.request;
-    let has_hooks =
-        request.deployment_configuration.as_ref().is_some_and(|it| !it.lifecycle_hooks.is_empty());
-    let Some(count) = request.desired_count.replace(0).filter(|_| !has_hooks && service.scaling.is_none())
-    else {
-        let name = request.service_name();
-        return Err(Failure::usage(format!(
-            "{name} is global or has a release command, so creating it would start it"
-        ))
-        .hint("use `berth compose up`"));
+    let has_hooks = request
+        .deployment_configuration
+        .as_ref()
+        .is_some_and(|configuration| !configuration.lifecycle_hooks.is_empty());
+    // A daemon service has no count.
+    let count = match request.desired_count.replace(0) {
+        Some(count) if !has_hooks && service.scaling.is_none() => count,
+        _ => {
+            let name = request.service_name();
+            let message = format!("{name} is global or has a release command, so creating it would start it");
+            return Err(Failure::usage(message).hint("use `berth compose up`"));
+        }
     };
     request.tags.push(new_tag(STOPPED, &count.to_string()));
     service.depends_on.clear();
@@ -46,18 +52,20 @@ pub(super) fn from_the_start(service: &mut super::manifest::DesiredService) -> R
 pub async fn stop(session: &Session, service: &ecs::Service) -> Result<(), Failure> {
     let count = service.desired_count().max(i32::from(service.sleeping()));
     let scaling = CurrentScaling::load(session, service.service_name()).await?;
+
     // A service that has completed gets no tag, which would make the next apply run it again.
     if !is_stopped(service) && (count > 0 || is_daemon(service) || scaling.is_enabled()) {
         let mut words = vec![count.to_string()];
-        words.extend(
-            SUSPENSIONS.into_iter().zip(scaling.suspended()).filter(|it| it.1).map(|it| it.0.to_owned()),
-        );
+        for (word, is_suspended) in SUSPENSIONS.into_iter().zip(scaling.suspended()) {
+            if is_suspended {
+                words.push(word.to_owned());
+            }
+        }
         let tags = vec![new_tag(STOPPED, &words.join(" "))];
-        session
-            .client
-            .call(ecs::TagResourceRequest { resource_arn: service.service_arn.clone(), tags })
-            .await?;
+        let request = ecs::TagResourceRequest { resource_arn: service.service_arn.clone(), tags };
+        session.client.call(request).await?;
     }
+
     scaling.suspend(session, [true; 3]).await?;
     let mut request = update(session, service, 0);
     if let Some(constraints) = &mut request.placement_constraints {
@@ -72,11 +80,15 @@ pub async fn stop(session: &Session, service: &ecs::Service) -> Result<(), Failu
 /// Starts a service that was stopped, or whose restart policy gave up. With `repeat`, one that has completed runs again
 /// too. Returns whether anything was started.
 pub async fn start(session: &Session, service: &ecs::Service, repeat: bool) -> Result<bool, Failure> {
-    let exited =
-        primary(service).map_or(0, |it| it.abandoned_count() + if repeat { it.completed_count() } else { 0 });
+    let exited = match primary(service) {
+        Some(deployment) if repeat => deployment.abandoned_count() + deployment.completed_count(),
+        Some(deployment) => deployment.abandoned_count(),
+        None => 0,
+    };
     if !is_stopped(service) && exited == 0 {
         return Ok(false);
     }
+
     let count = service.desired_count().max(former_count(service).unwrap_or(0)) + exited;
     let mut request = update(session, service, count);
     request.force_new_deployment = needs_new_deployment(service).then_some(true);
@@ -90,6 +102,7 @@ pub async fn clear(session: &Session, service: &ecs::Service) -> Result<(), Fail
     let Some(saved) = tag(&service.tags, STOPPED) else { return Ok(()) };
     let before = SUSPENSIONS.map(|name| saved.split(' ').any(|word| word == name));
     CurrentScaling::load(session, service.service_name()).await?.suspend(session, before).await?;
+
     let request = ecs::UntagResourceRequest {
         resource_arn: service.service_arn.clone(),
         tag_keys: vec![STOPPED.to_owned()],
@@ -102,6 +115,7 @@ pub async fn remove(context: &Context, session: &Session, name: &str) -> Result<
     let known = deployed::service(session, name).await?;
     ports::send(session, ports::request(session, name, &[]), known.as_ref()).await?;
     CurrentScaling::load(session, name).await?.reduce_to(session, None).await?;
+
     let request = ecs::DeleteServiceRequest {
         cluster: session.cluster(),
         service: Some(name.to_owned()),
@@ -114,8 +128,12 @@ pub async fn remove(context: &Context, session: &Session, name: &str) -> Result<
 
 /// Returns the request that sets a replica service's count, or gives a daemon service its own constraints.
 fn update(session: &Session, service: &ecs::Service, count: i32) -> ecs::UpdateServiceRequest {
-    let items =
-        service.placement_constraints.iter().filter(|it| it.expression() != NO_HOST).cloned().collect();
+    let items = service
+        .placement_constraints
+        .iter()
+        .filter(|constraint| constraint.expression() != NO_HOST)
+        .cloned()
+        .collect();
     ecs::UpdateServiceRequest {
         cluster: session.cluster(),
         service: service.service_name.clone(),

@@ -60,7 +60,7 @@ pub fn persistent_name<'a>(
 ) -> Option<&'a str> {
     let key = format!("{PERSISTENT_LABEL_PREFIX}{}", volume.name());
     let own = || volume.docker_volume_configuration.as_ref()?.labels.get("berth.volume");
-    containers.iter().find_map(|one| one.docker_labels.get(&key)).or_else(own).map(String::as_str)
+    containers.iter().find_map(|container| container.docker_labels.get(&key)).or_else(own).map(String::as_str)
 }
 
 pub fn mounts<'a>(
@@ -70,8 +70,10 @@ pub fn mounts<'a>(
     let mounted = |point: &'a ecs::MountPoint| {
         let volume = volumes.iter().find(|volume| volume.name == point.source_volume)?;
         let host_path = volume.host.as_ref().and_then(|host| host.source_path.as_deref());
-        let is_shared =
-            volume.docker_volume_configuration.as_ref().is_some_and(|it| it.scope() == ecs::Scope::Shared);
+        let is_shared = volume
+            .docker_volume_configuration
+            .as_ref()
+            .is_some_and(|docker| docker.scope() == ecs::Scope::Shared);
         Some(Mounted {
             path: point.container_path(),
             source: host_path.unwrap_or_else(|| volume.name()),
@@ -86,21 +88,21 @@ pub fn mounts<'a>(
 /// Returns the persistent volumes that the containers write to. That includes a host path of which they mount only a part.
 pub fn written(containers: &[ecs::ContainerDefinition], volumes: &[ecs::Volume]) -> BTreeSet<String> {
     let mut writable = mounts(containers, volumes);
-    writable.retain(|it| it.is_writable);
-    let enclosing = volumes.iter().filter(|volume| {
-        let path = volume.host.as_ref().map(|host| Path::new(host.source_path()));
-        path.is_some_and(|path| {
-            path.has_root() && writable.iter().any(|it| Path::new(it.source).starts_with(path))
-        })
-    });
-    let enclosing = enclosing.filter_map(|volume| persistent_name(containers, volume));
-    writable.iter().filter_map(|it| it.name).chain(enclosing).map(str::to_owned).collect()
+    writable.retain(|mount| mount.is_writable);
+    let encloses_writable = |volume: &&ecs::Volume| {
+        let Some(host) = &volume.host else { return false };
+        let path = Path::new(host.source_path());
+        path.has_root() && writable.iter().any(|mount| Path::new(mount.source).starts_with(path))
+    };
+    let enclosing =
+        volumes.iter().filter(encloses_writable).filter_map(|volume| persistent_name(containers, volume));
+    writable.iter().filter_map(|mount| mount.name).chain(enclosing).map(str::to_owned).collect()
 }
 
 /// Returns the names and sources by which the volumes behind these mounts can be looked up.
 pub fn search_terms<'a>(mounts: impl IntoIterator<Item = Mounted<'a>>) -> BTreeSet<String> {
-    let lasting = mounts.into_iter().filter(|it| it.outlives_task);
-    lasting.flat_map(|it| it.name.into_iter().chain([it.source])).map(str::to_owned).collect()
+    let lasting = mounts.into_iter().filter(|mount| mount.outlives_task);
+    lasting.flat_map(|mount| mount.name.into_iter().chain([mount.source])).map(str::to_owned).collect()
 }
 
 // === impl Storage ===
@@ -118,41 +120,48 @@ impl Storage {
     }
 
     pub fn mounts_of(&self, service: &str) -> Vec<Mounted<'_>> {
-        self.definitions
-            .get(service)
-            .map(|it| mounts(&it.container_definitions, &it.volumes))
-            .unwrap_or_default()
+        match self.definitions.get(service) {
+            Some(definition) => mounts(&definition.container_definitions, &definition.volumes),
+            None => Vec::new(),
+        }
     }
 
     /// Returns the archive that a deployed task definition has for a volume.
     pub fn archive(&self, volume: &str) -> Option<&ecs::DockerArchive> {
-        let containers = self.definitions.values().flat_map(|it| &it.container_definitions);
+        let containers = self.definitions.values().flat_map(|definition| &definition.container_definitions);
         containers
-            .filter_map(|it| it.docker_options.as_ref())
-            .flat_map(|it| &it.archives)
-            .find(|it| it.volume() == volume)
+            .filter_map(|container| container.docker_options.as_ref())
+            .flat_map(|options| &options.archives)
+            .find(|archive| archive.volume() == volume)
     }
 
     /// Fails if `wanted` gives a service new storage in place of a persistent volume. Returns a note for each volume
     /// that it merely stops using.
     pub fn check(&self, service: &str, wanted: &[Mounted<'_>]) -> Result<Vec<String>, Failure> {
-        let (before, mut notes) = (self.mounts_of(service), Vec::new());
+        let before = self.mounts_of(service);
+        let mut notes = Vec::new();
         for old in &before {
             let Some(volume) = self.volume_of(service, old) else { continue };
             let name = &volume.name;
             if self.replaced.contains(name) || volume.status == "RELEASED" {
                 continue;
             }
+
             let is_same = |new: &Mounted<'_>| new.outlives_task && new.source == old.source;
             let is_dropped = !wanted.iter().any(is_same);
             let replaces = |new: &&Mounted<'_>| {
-                let is_added = new.name.is_some() && before.iter().all(|it| it.source != new.source);
-                let is_in_place = new.path == old.path
-                    && !before.iter().any(|it| {
-                        (it.path, it.source, it.outlives_task) == (new.path, new.source, new.outlives_task)
-                    });
-                (is_in_place || (is_dropped && is_added)) && self.volume_of(service, new).is_none()
+                let is_added = new.name.is_some() && before.iter().all(|mount| mount.source != new.source);
+                let is_unchanged = before.iter().any(|mount| {
+                    mount.path == new.path
+                        && mount.source == new.source
+                        && mount.outlives_task == new.outlives_task
+                });
+                let takes_its_path = new.path == old.path && !is_unchanged;
+                // A volume that is added while another is dropped may be the same data under a new name and path.
+                let takes_its_place = takes_its_path || (is_dropped && is_added);
+                takes_its_place && self.volume_of(service, new).is_none()
             };
+
             if let Some(new) = wanted.iter().find(replaces) {
                 let text = format!(
                     "service {service} has its data at {} in volume {name}, and would start on new storage instead: {}",
@@ -173,14 +182,13 @@ impl Storage {
 
     /// Returns the existing volume behind a mount. A service keeps its volume even if the label is removed.
     fn volume_of(&self, service: &str, mount: &Mounted<'_>) -> Option<&Volume> {
-        self.volumes.values().filter(|volume| mount.outlives_task && volume.source == mount.source).find(
-            |volume| {
-                mount.name.map_or_else(
-                    || volume.services.iter().any(|user| user == service),
-                    |name| name == volume.name,
-                )
-            },
-        )
+        if !mount.outlives_task {
+            return None;
+        }
+        self.volumes.values().filter(|volume| volume.source == mount.source).find(|volume| match mount.name {
+            Some(name) => name == volume.name,
+            None => volume.services.iter().any(|user| user == service),
+        })
     }
 }
 

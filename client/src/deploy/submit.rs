@@ -18,8 +18,10 @@ use crate::wait::diagnosis::Narrator;
 use crate::wait::service::until_all_released;
 
 const IN_PROGRESS: &str = "IN_PROGRESS";
-/// The default and the longest timeout of a release. Source: `ReleaseOptions.timeout_seconds`.
-const RELEASE_TIMES: (Duration, Duration) = (Duration::from_hours(1), Duration::from_hours(20));
+/// The default timeout of a release. Source: `ReleaseOptions.timeout_seconds`.
+const DEFAULT_TIMEOUT: Duration = Duration::from_hours(1);
+/// The longest timeout of a release. Source: `ReleaseOptions.timeout_seconds`.
+const MAX_TIMEOUT: Duration = Duration::from_hours(20);
 /// How long the controllers get to record a result that the follower has seen already.
 const RESULT_DELAY: Duration = Duration::from_secs(5);
 /// A timeout limits the waiting for tasks. The calls between two waits get this long in any case.
@@ -43,6 +45,7 @@ pub enum Until {
     Stable,
 }
 
+/// Reports the progress of a release, and moves on to the release that supersedes it or rolls it back.
 struct Follower<'a> {
     context: &'a Context,
     session: Session,
@@ -50,17 +53,18 @@ struct Follower<'a> {
     deadline: Instant,
     shown_notes: usize,
     /// The services whose release command has been looked for.
-    released: BTreeSet<String>,
+    checked_services: BTreeSet<String>,
 }
 
 /// Returns the options of a release whose files are in `dir`, and whose caller waits up to `timeout`.
 pub fn options(dir: Option<&Path>, timeout: Duration, rollback_on_failure: bool) -> pb::ReleaseOptions {
+    // Files outside a repository have no commit.
     let commit = dir.and_then(repository::head).unwrap_or_default();
     // A release outlasts an impatient caller, unless that caller wants a slow one taken back.
-    let least = if rollback_on_failure { Duration::from_secs(1) } else { RELEASE_TIMES.0 };
+    let least = if rollback_on_failure { Duration::from_secs(1) } else { DEFAULT_TIMEOUT };
     pb::ReleaseOptions {
         rollback_on_failure,
-        timeout_seconds: timeout.clamp(least, RELEASE_TIMES.1).as_secs().try_into().unwrap_or_default(),
+        timeout_seconds: seconds(timeout.clamp(least, MAX_TIMEOUT)),
         commit: commit.id,
         commit_subject: commit.subject,
         ..Default::default()
@@ -79,11 +83,8 @@ pub async fn send<R: Operation>(session: &Session, request: R) -> Result<R::Resp
 
 /// Fails if the controllers cannot deploy projects. Call this before anything is pushed.
 pub async fn require_support(session: &Session) -> Result<(), Failure> {
-    match session
-        .client
-        .call(pb::ListReleasesRequest { cluster: session.cluster.clone(), project: String::new() })
-        .await
-    {
+    let request = pb::ListReleasesRequest { cluster: session.cluster.clone(), project: String::new() };
+    match session.client.call(request).await {
         Err(failure) if failure.is_unknown_operation() || failure.exit != Exit::Rejected => {
             Err(explained(failure))
         }
@@ -112,18 +113,26 @@ pub async fn follow(
     until: Until,
     timeout: Duration,
 ) -> Result<Release, Failure> {
-    let (session, deadline) = (session.for_waits().in_cluster(&release.cluster), Instant::now() + timeout);
-    let mut follower =
-        Follower { context, session, release, deadline, shown_notes: 0, released: BTreeSet::new() };
-    context.reporter.send(Event::Release(Some(&follower.release).filter(|it| it.status == IN_PROGRESS)));
-    let (session, first, mut narrator) =
-        (follower.session.clone(), follower.release.clone(), Narrator::default());
+    let session = session.for_waits().in_cluster(&release.cluster);
+    let first = release.clone();
+    let mut follower = Follower {
+        context,
+        session: session.clone(),
+        release,
+        deadline: Instant::now() + timeout,
+        shown_notes: 0,
+        checked_services: BTreeSet::new(),
+    };
+    context.reporter.send(Event::Release((first.status == IN_PROGRESS).then_some(&first)));
+
+    let mut narrator = Narrator::default();
     let result = tokio::select! {
         biased;
         // Neither future is resumed, and a follower changes nothing.
         result = Box::pin(follower.run(until)) => result,
         failure = Box::pin(until_verdict(context, &session, &first, &mut narrator)) => Err(failure),
     };
+
     let result = match result {
         Ok(()) => Ok(follower.release),
         Err(failure) => {
@@ -157,10 +166,13 @@ async fn diagnose(
     release: &Release,
     narrator: &mut Narrator,
 ) -> Option<Failure> {
-    // A release that has ended is one that changed nothing now.
-    let number = Some(release.number).filter(|_| release.status == IN_PROGRESS)?;
+    // A release that had ended before it was followed has changed nothing, so no diagnosis is about it.
+    if release.status != IN_PROGRESS {
+        return None;
+    }
+
     let mut failure = None;
-    for service in read(session, release, number, 0).await.ok()?.services {
+    for service in read(session, release, release.number, 0).await.ok()?.services {
         let Some(diagnosis) = service.diagnosis else { continue };
         narrator.tell(context, session, &service.name, &diagnosis);
         if !diagnosis.outcome.is_empty() {
@@ -171,17 +183,21 @@ async fn diagnose(
     failure
 }
 
-/// Reads a release of the same project as `known`.
+/// Reads a release of the same project as `known`. With `after_generation`, the controllers first wait for a later one.
 async fn read(
     session: &Session,
     known: &Release,
     release: i32,
     after_generation: i64,
 ) -> Result<Release, Failure> {
-    let (cluster, project) = (known.cluster.clone(), known.project.clone());
-    let response =
-        session.client.call(pb::DescribeReleaseRequest { cluster, project, release, after_generation });
-    Ok(response.await?.release.unwrap_or_default())
+    let request = pb::DescribeReleaseRequest {
+        cluster: known.cluster.clone(),
+        project: known.project.clone(),
+        release,
+        after_generation,
+    };
+    // A successful response always has the release.
+    Ok(session.client.call(request).await?.release.unwrap_or_default())
 }
 
 // === impl Follower ===
@@ -189,30 +205,10 @@ async fn read(
 impl Follower<'_> {
     async fn run(&mut self, until: Until) -> Result<(), Failure> {
         self.until_applied(until).await?;
-        let (context, mut servers) = (self.context, Vec::new());
-        let waiter = Waiter::new(context, &self.session, self.remaining()).among(&self.release.services);
-        for service in self.release.services.iter().filter(|_| until >= Until::Completed) {
-            let (name, own) = (&service.name, service.deployment.as_ref());
-            match (service.goal(), until) {
-                (ServiceGoal::Unspecified, _) => {}
-                (goal @ (ServiceGoal::Completed | ServiceGoal::Settled), _) => {
-                    waiter.until(name, goal).await?
-                }
-                (goal, Until::Stable) => {
-                    if goal == ServiceGoal::Healthy {
-                        waiter.until_newest(name, goal, own).await?;
-                    }
-                    servers.push((name.clone(), own.cloned()));
-                }
-                (_, Until::Started) if own.is_some() => {
-                    waiter.until_newest(name, ServiceGoal::Started, own).await?
-                }
-                _ => {}
-            }
+        if until >= Until::Completed {
+            self.until_goals_reached(until).await?;
         }
-        if !servers.is_empty() {
-            until_all_released(context, &self.session, servers, self.remaining()).await?;
-        }
+
         if until == Until::Stable {
             // The next command may roll back to this release, which must have succeeded for that.
             if self.release.rollback_on_failure {
@@ -226,38 +222,65 @@ impl Follower<'_> {
         Ok(())
     }
 
+    /// Waits for the services that run once, and for as much of the others as `until` asks.
+    async fn until_goals_reached(&self, until: Until) -> Result<(), Failure> {
+        let waiter = Waiter::new(self.context, &self.session, self.remaining()).among(&self.release.services);
+        let mut servers = Vec::new();
+        for service in &self.release.services {
+            let name = &service.name;
+            let deployment = service.deployment.as_ref();
+            match (service.goal(), until) {
+                (ServiceGoal::Unspecified, _) => {}
+                (goal @ (ServiceGoal::Completed | ServiceGoal::Settled), _) => {
+                    waiter.until(name, goal).await?
+                }
+                (goal, Until::Stable) => {
+                    if goal == ServiceGoal::Healthy {
+                        waiter.until_newest(name, goal, deployment).await?;
+                    }
+                    servers.push((name.clone(), deployment.cloned()));
+                }
+                (_, Until::Started) if deployment.is_some() => {
+                    waiter.until_newest(name, ServiceGoal::Started, deployment).await?
+                }
+                _ => {}
+            }
+        }
+
+        if !servers.is_empty() {
+            until_all_released(self.context, &self.session, servers, self.remaining()).await?;
+        }
+        Ok(())
+    }
+
     async fn until_applied(&mut self, until: Until) -> Result<(), Failure> {
+        // The reason for which the release waits, and the activity that shows it.
         let mut waiting: Option<(String, Activity)> = None;
         loop {
-            let is_changed = || self.release.services.iter().all(|it| it.deployment.is_some());
-            let is_enough = until == Until::Changed && is_changed();
-            waiting.take_if(|(text, _)| *text != self.release.reason);
+            waiting.take_if(|(reason, _)| *reason != self.release.reason);
             self.show_notes();
-            if is_enough {
+            if until == Until::Changed
+                && self.release.services.iter().all(|service| service.deployment.is_some())
+            {
                 return Ok(());
             }
+
             self.show_release_commands().await?;
             if self.release.applied {
                 return Ok(());
             }
             if self.release.status != IN_PROGRESS {
-                // Another job has submitted the same content.
-                let (failure, version) = (self.failure(), self.release.version);
-                if self.release.status != "SUPERSEDED"
-                    || self.read(self.release.successor, 0).await?.version != version
-                {
-                    return Err(failure);
+                if !self.is_superseded_by_same_content().await? {
+                    return Err(self.failure());
                 }
                 self.turn_to_successor().await?;
                 continue;
             }
+
             let reason = self.release.reason.clone();
             let deadline =
                 if reason.is_empty() { self.deadline.max(Instant::now() + STEP_TIME) } else { self.deadline };
-            if waiting.is_none()
-                && !reason.is_empty()
-                && !reason.starts_with("waiting for the release command")
-            {
+            if waiting.is_none() && !reason.is_empty() && !is_wait_for_release_command(&reason) {
                 waiting = Some((reason.clone(), Activity::start(&self.context.reporter, &reason)));
             }
             if !self.advance(deadline).await? {
@@ -271,9 +294,18 @@ impl Follower<'_> {
         }
     }
 
+    /// Returns whether another caller, such as a second pipeline, has submitted the same content.
+    async fn is_superseded_by_same_content(&self) -> Result<bool, Failure> {
+        if self.release.status != "SUPERSEDED" {
+            return Ok(false);
+        }
+        let successor = self.read(self.release.successor, 0).await?;
+        Ok(successor.version == self.release.version)
+    }
+
     fn show_notes(&mut self) {
         for note in self.release.notes.iter().skip(self.shown_notes) {
-            match note.strip_prefix("warning: ") {
+            match as_warning(note) {
                 Some(warning) => self.context.reporter.warn(warning),
                 None => self.context.reporter.note(note),
             }
@@ -285,11 +317,11 @@ impl Follower<'_> {
     /// not store it.
     async fn show_release_commands(&mut self) -> Result<(), Failure> {
         let waiter = Waiter::new(self.context, &self.session, self.remaining());
-        for one in &self.release.services {
-            if let Some(deployment) =
-                one.deployment.clone().filter(|_| self.released.insert(one.name.clone()))
+        for service in &self.release.services {
+            if let Some(deployment) = &service.deployment
+                && self.checked_services.insert(service.name.clone())
             {
-                waiter.until_released(&one.name, deployment).await?;
+                waiter.until_released(&service.name, deployment.clone()).await?;
             }
         }
         Ok(())
@@ -297,14 +329,15 @@ impl Follower<'_> {
 
     /// Follows the automatic rollback, if there is one, and returns the failure to report.
     async fn after_failure(&mut self, failure: Failure, timeout: Duration) -> Failure {
-        let (rolls_back, soon) = (self.release.rollback_on_failure, Instant::now() + RESULT_DELAY);
+        let rolls_back = self.release.rollback_on_failure;
         if failure.exit == Exit::WaitFailed || (rolls_back && failure.exit == Exit::TimedOut) {
+            let soon = Instant::now() + RESULT_DELAY;
+            let deadline = if rolls_back { soon.max(self.deadline + RESULT_DELAY) } else { soon };
             // An error in reading the result is ignored, because `failure` says more.
-            _ = self
-                .until_ended(if rolls_back { soon.max(self.deadline + RESULT_DELAY) } else { soon })
-                .await;
+            _ = self.until_ended(deadline).await;
             self.show_notes();
         }
+
         let number = self.release.number;
         if self.release.status != "FAILED" || self.release.successor == 0 {
             return failure;
@@ -314,6 +347,7 @@ impl Follower<'_> {
         if self.turn_to_successor().await.is_err() {
             return failure;
         }
+
         let (beginning, end) = match self.release.rollback_to {
             0 => ("Undoing its changes.".to_owned(), "Its changes have been undone.".to_owned()),
             target => (
@@ -326,7 +360,7 @@ impl Follower<'_> {
         match Box::pin(self.run(Until::Stable)).await {
             Ok(()) => self.context.reporter.note(&end),
             Err(second) => {
-                let hint = second.hint.as_ref().map(|it| format!("; {it}")).unwrap_or_default();
+                let hint = second.hint.as_ref().map_or_else(String::new, |hint| format!("; {hint}"));
                 self.context.reporter.warn(&format!("the rollback is not complete: {second}{hint}"));
             }
         }
@@ -335,7 +369,8 @@ impl Follower<'_> {
 
     async fn turn_to_successor(&mut self) -> Result<(), Failure> {
         self.release = self.read(self.release.successor, 0).await?;
-        (self.shown_notes, self.released) = (0, BTreeSet::new());
+        self.shown_notes = 0;
+        self.checked_services.clear();
         self.context.reporter.send(Event::Release(Some(&self.release)));
         Ok(())
     }
@@ -357,7 +392,9 @@ impl Follower<'_> {
             }
             self.advance(Instant::now() + STEP_TIME).await?;
         }
-        if let Some(activity) = activity.filter(|_| self.release.status == "SUCCEEDED") {
+        if let Some(activity) = activity
+            && self.release.status == "SUCCEEDED"
+        {
             activity.done("the bake time has ended");
         }
         Ok(())
@@ -387,10 +424,22 @@ impl Follower<'_> {
         let Release { reason, hint, exit_code, .. } = &self.release;
         Failure {
             exit: Exit::of_failure(*exit_code),
-            hint: Some(hint.clone()).filter(|it| !it.is_empty()),
+            hint: (!hint.is_empty()).then(|| hint.clone()),
             ..Failure::wait_failed(reason)
         }
     }
+}
+
+/// Recognises the wait that [`Follower::show_release_commands`] already shows. `Release.reason` is only text, in every
+/// version of the controllers, so this must match what `berth_release::journal` writes.
+fn is_wait_for_release_command(reason: &str) -> bool {
+    reason.starts_with("waiting for the release command")
+}
+
+/// Returns the text of a note that is a warning. `Release.notes` has no field for that, so the controllers mark it with this
+/// prefix.
+fn as_warning(note: &str) -> Option<&str> {
+    note.strip_prefix("warning: ")
 }
 
 fn explained(failure: Failure) -> Failure {

@@ -35,10 +35,16 @@ pub(super) struct Tree {
 
 struct Packer<'a> {
     tree: &'a Tree,
-    /// The user and the group of the checkout.
-    owner: (u32, u32),
+    /// The owner of the checkout.
+    owner: Owner,
     builder: Builder<Vec<u8>>,
     digest: Context,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Owner {
+    uid: u32,
+    gid: u32,
 }
 
 // === impl Tree ===
@@ -49,9 +55,11 @@ impl Tree {
         if !root.is_file() && !root.is_dir() {
             return Err(io::Error::other("it is neither a file nor a folder"));
         }
-        let owner = fs::metadata(&self.project_dir).map(|it| (it.uid(), it.gid()))?;
+
+        let owner = Owner::from(&fs::metadata(&self.project_dir)?);
         let mut packer =
             Packer { tree: self, owner, builder: Builder::new(Vec::new()), digest: Context::new(&SHA256) };
+
         let mut pending = vec![(self.path.clone(), PathBuf::from(ROOT))];
         while let Some((path, name)) = pending.pop() {
             let children = packer.add(&path, &name).map_err(|error| match error.kind() {
@@ -67,8 +75,16 @@ impl Tree {
     fn towards_mount_points(&self, folder: &Path) -> BTreeSet<PathBuf> {
         self.mount_points
             .iter()
-            .filter_map(|it| it.strip_prefix(folder).ok()?.iter().next().map(PathBuf::from))
+            .filter_map(|mount_point| mount_point.strip_prefix(folder).ok()?.iter().next().map(PathBuf::from))
             .collect()
+    }
+}
+
+// === impl Owner ===
+
+impl From<&Metadata> for Owner {
+    fn from(metadata: &Metadata) -> Self {
+        Self { uid: metadata.uid(), gid: metadata.gid() }
     }
 }
 
@@ -81,14 +97,18 @@ impl Packer<'_> {
         let mut children = tree.towards_mount_points(path);
         if tree.mount_points.contains(path) {
             let kind = if path.is_file() { EntryType::Regular } else { EntryType::Directory };
-            return self.append(name, kind, None, &[]).map(|()| BTreeSet::new());
+            self.append(name, kind, None, &[])?;
+            return Ok(BTreeSet::new());
         }
         if !children.is_empty() && !path.exists() {
-            return self.append(name, EntryType::Directory, None, &[]).map(|()| children);
+            self.append(name, EntryType::Directory, None, &[])?;
+            return Ok(children);
         }
-        let about = if path == tree.path { fs::metadata(path) } else { fs::symlink_metadata(path) }?;
-        if about.is_dir() {
-            self.append(name, EntryType::Directory, Some(&about), &[])?;
+
+        // Only the root is followed if it is a link.
+        let metadata = if path == tree.path { fs::metadata(path) } else { fs::symlink_metadata(path) }?;
+        if metadata.is_dir() {
+            self.append(name, EntryType::Directory, Some(&metadata), &[])?;
             for entry in fs::read_dir(path)? {
                 children.insert(entry?.file_name().into());
             }
@@ -97,13 +117,19 @@ impl Packer<'_> {
             }
             return Ok(children);
         }
-        if about.is_symlink() {
-            self.append(name, EntryType::Symlink, Some(&about), fs::read_link(path)?.as_os_str().as_bytes())?;
-        } else if about.is_file() {
-            self.check_room(about.len())?;
+
+        if metadata.is_symlink() {
+            self.append(
+                name,
+                EntryType::Symlink,
+                Some(&metadata),
+                fs::read_link(path)?.as_os_str().as_bytes(),
+            )?;
+        } else if metadata.is_file() {
+            self.check_room(metadata.len())?;
             let mut content = Vec::new();
             File::open(path)?.take(ARCHIVE_BYTES).read_to_end(&mut content)?;
-            self.append(name, EntryType::Regular, Some(&about), &content)?;
+            self.append(name, EntryType::Regular, Some(&metadata), &content)?;
         }
         Ok(BTreeSet::new())
     }
@@ -113,16 +139,21 @@ impl Packer<'_> {
         &mut self,
         name: &Path,
         kind: EntryType,
-        about: Option<&Metadata>,
+        metadata: Option<&Metadata>,
         content: &[u8],
     ) -> io::Result<()> {
         let is_link = kind == EntryType::Symlink;
-        let mode = about.filter(|_| !is_link).map_or(0o755, |it| it.mode() & 0o1777);
-        let owner = about.map_or(self.owner, |it| (it.uid(), it.gid()));
+        let mode = match metadata {
+            Some(metadata) if !is_link => metadata.mode() & 0o1777,
+            _ => 0o755,
+        };
+        let owner = metadata.map_or(self.owner, Owner::from);
+
+        // The digest has the same placeholder for the owner of every checkout.
         let access = if owner == self.owner {
             [mode & !GROUP_WRITE, u32::MAX, u32::MAX]
         } else {
-            [mode, owner.0, owner.1]
+            [mode, owner.uid, owner.gid]
         };
         let access = access.map(u32::to_be_bytes);
         let fields: [&[u8]; 4] =
@@ -131,13 +162,14 @@ impl Packer<'_> {
             self.digest.update(&(field.len() as u64).to_be_bytes());
             self.digest.update(field);
         }
+
         let mut header = Header::new_gnu();
         header.set_entry_type(kind);
         header.set_mode(mode);
-        header.set_uid(owner.0.into());
-        header.set_gid(owner.1.into());
+        header.set_uid(owner.uid.into());
+        header.set_gid(owner.gid.into());
         // Web servers derive ETags from the time, so it must change with the content and be the same on every host.
-        header.set_mtime(about.and_then(|it| it.mtime().try_into().ok()).unwrap_or(0));
+        header.set_mtime(metadata.and_then(|metadata| metadata.mtime().try_into().ok()).unwrap_or(0));
         header.set_size(if is_link { 0 } else { content.len() as u64 });
         if is_link {
             self.builder.append_link(&mut header, name, std::ffi::OsStr::from_bytes(content))?;

@@ -17,7 +17,7 @@ const TASK_NETWORK: &str = "ecs.capability.task-eni";
 const CPU_LIMITS: &str = "berth.capability.cpu-limits";
 
 /// Fetches the cluster details that are needed to map a Compose project. `former_name` is the project's name under
-/// earlier releases.
+/// earlier versions of Berth.
 pub async fn read(session: &Session, project: &Project, former_name: &str) -> Result<Target, Failure> {
     let mut target =
         Target { cluster: short(&session.cluster).to_owned(), ..Target::new(&project.given_name) };
@@ -28,38 +28,39 @@ pub async fn read(session: &Session, project: &Project, former_name: &str) -> Re
     };
     let mut all =
         of_project(session, &[&target.prefix, &project.name, former_name], names(&target.prefix)).await?;
-    if !all.iter().any(|one| tag(&one.tags, OWNER) == Some(&target.prefix)) {
+
+    // A project that is already deployed under another prefix keeps it, because its services cannot be renamed.
+    if !all.iter().any(|service| is_owned_by(service, &target.prefix)) {
         let former = BTreeSet::from_iter(names(former_name));
-        let is_same_project = |one: &&ecs::Service| {
-            let is_old = tag(&one.tags, SETTINGS).is_none() && tag(&one.tags, OWNER) == Some(former_name);
-            tag(&one.tags, PROJECT) == Some(&project.name) || (is_old && former.contains(one.service_name()))
+        let is_same_project = |service: &&ecs::Service| {
+            let is_old = tag(&service.tags, SETTINGS).is_none() && is_owned_by(service, former_name);
+            tag(&service.tags, PROJECT) == Some(&project.name)
+                || (is_old && former.contains(service.service_name()))
         };
-        if let Some(owner) = all.iter().find(is_same_project).and_then(|one| tag(&one.tags, OWNER)) {
+        if let Some(owner) = all.iter().find(is_same_project).and_then(|service| tag(&service.tags, OWNER)) {
             owner.clone_into(&mut target.prefix);
             all = of_project(session, &[&target.prefix], names(&target.prefix)).await?;
         }
     }
     target.namespace = super::namespace::choose(session, &target.prefix, &all).await?;
+
     let mut families = BTreeSet::from_iter(names(&target.prefix));
-    let own = all.iter().filter(|one| tag(&one.tags, OWNER) == Some(&target.prefix));
-    families.extend(own.map(|one| one.service_name().to_owned()));
+    let own = all.iter().filter(|service| is_owned_by(service, &target.prefix));
+    families.extend(own.map(|service| service.service_name().to_owned()));
     target.storage = storage(session, &all, families, &target.prefix).await?;
     target.storage.volumes = volumes(session, compose::search_terms(project, &target.storage)).await?;
-    target.storage.lacks_host_access =
-        match session.client.call(berth_proto::admin::v1::WhoAmIRequest {}).await {
-            Err(failure) if is_unavailable(&failure) => false,
-            caller => caller?.policies.iter().any(|arn| {
-                arn.split_once(":aws:policy/berth/").is_some_and(|(_, preset)| !preset.ends_with("Viewer"))
-            }),
-        };
+    target.storage.lacks_host_access = lacks_host_access(session).await?;
     target.bare_volumes = target.storage.definitions.values().flat_map(compose::bare_volumes).collect();
+
+    // A cluster without hosts is assumed to get hosts that can do everything.
     let is_capable = has_instance(session, Some(format!("attribute:{TASK_NETWORK} exists"))).await?;
     let has_networks = all
         .iter()
-        .any(|one| one.network_configuration.is_some() && tag(&one.tags, OWNER) == Some(&target.prefix));
+        .any(|service| service.network_configuration.is_some() && is_owned_by(service, &target.prefix));
     target.has_task_network = has_networks || is_capable || !has_instance(session, None).await?;
     let knows_cpu_limits = has_instance(session, Some(format!("attribute:{CPU_LIMITS} exists"))).await?;
     target.is_upgraded = knows_cpu_limits || !has_instance(session, None).await?;
+
     for name in compose::host_names(project) {
         if !has_instance(session, Some(format!("ec2InstanceId == {name}"))).await? {
             target.unknown_hosts.insert(name);
@@ -68,9 +69,25 @@ pub async fn read(session: &Session, project: &Project, former_name: &str) -> Re
     if compose::has_secret_variables(project) {
         target.secret_arn_prefix = secret_arn_prefix(session).await?;
     }
-    all.retain(|service| tag(&service.tags, OWNER) == Some(&target.prefix));
+
+    all.retain(|service| is_owned_by(service, &target.prefix));
     target.deployed = all.into_iter().map(|service| (service.service_name().to_owned(), service)).collect();
     Ok(target)
+}
+
+fn is_owned_by(service: &ecs::Service, prefix: &str) -> bool {
+    tag(&service.tags, OWNER) == Some(prefix)
+}
+
+/// Returns whether the caller has one of Berth's preset policies that deny host paths.
+async fn lacks_host_access(session: &Session) -> Result<bool, Failure> {
+    let caller = match session.client.call(berth_proto::admin::v1::WhoAmIRequest {}).await {
+        Err(failure) if is_unavailable(&failure) => return Ok(false),
+        caller => caller?,
+    };
+    Ok(caller.policies.iter().any(|arn| {
+        arn.split_once(":aws:policy/berth/").is_some_and(|(_, preset)| !preset.ends_with("Viewer"))
+    }))
 }
 
 /// A variable refers to a secret by its ARN, which has the partition, region and account of the cluster's.

@@ -23,12 +23,14 @@ pub struct VolumeArgs {
 }
 
 /// Looks up the volumes of the images that a project runs now and is going to run.
-pub(super) async fn of_images(session: &Session, manifest: &Manifest, storage: &Storage) -> Declared {
-    let before = storage.definitions.iter().filter(|(name, _)| storage.running.contains(*name));
-    let containers = before.flat_map(|(_, one)| &one.container_definitions);
-    let containers = containers.chain(manifest.definitions.iter().flat_map(|one| &one.container_definitions));
-    let mut declared = manifest.built_volumes.clone();
-    for name in containers.map(ecs::ContainerDefinition::image).collect::<BTreeSet<_>>() {
+pub(super) async fn of_images(session: &Session, desired: &Manifest, storage: &Storage) -> Declared {
+    let running = storage.definitions.iter().filter(|(name, _)| storage.running.contains(*name));
+    let running = running.flat_map(|(_, definition)| &definition.container_definitions);
+    let wanted = desired.definitions.iter().flat_map(|definition| &definition.container_definitions);
+    let images: BTreeSet<&str> = running.chain(wanted).map(ecs::ContainerDefinition::image).collect();
+
+    let mut declared = desired.built_volumes.clone();
+    for name in images {
         if !declared.contains_key(name)
             && let Some(paths) = image::volumes::declared(session, name).await
         {

@@ -73,14 +73,28 @@ impl Binds {
                 binds.insert(path, bind);
             }
         }
+
+        let mut binds = Self(binds);
+        binds.place_on_hosts(scope);
+        binds.check_overlaps(scope);
+        binds.find_content(scope);
+        binds
+    }
+
+    /// Keeps each new relative path together with a path above or below it whose place on the hosts is fixed. Notes the paths
+    /// that differ from the local ones.
+    fn place_on_hosts(&mut self, scope: &mut Scope<'_>) {
         let fixed: Vec<_> =
-            binds.iter().filter_map(|(path, it)| Some((path.clone(), it.host_path.clone()?))).collect();
-        for (path, bind) in &mut binds {
-            if bind.kind != Kind::Files && bind.host_path.is_none() && relative(scope.project, path).is_some()
-            {
+            self.0.iter().filter_map(|(path, bind)| Some((path.clone(), bind.host_path.clone()?))).collect();
+        for (path, bind) in &mut self.0 {
+            let is_unplaced = bind.kind != Kind::Files && bind.host_path.is_none();
+            if is_unplaced && relative(scope.project, path).is_some() {
                 bind.host_path = fixed.iter().find_map(|(other, there)| beside(path, other, there));
             }
-            if let Some(there) = bind.host_path.as_ref().filter(|there| *there != path) {
+
+            if let Some(there) = &bind.host_path
+                && there != path
+            {
                 let (verb, why) = if there.starts_with(ownership::ROOT) {
                     ("is", "apart from the data of another project")
                 } else {
@@ -89,31 +103,32 @@ impl Binds {
                 scope.note(format!("{} {verb} at {} on its host, {why}", path.display(), there.display()));
             }
         }
-        for (path, bind) in &binds {
+    }
+
+    /// Reports the paths that lie in one another here, but cannot share their files on the hosts.
+    fn check_overlaps(&self, scope: &mut Scope<'_>) {
+        for (path, bind) in &self.0 {
             let overlaps =
                 |other: &Path| other != path && (other.starts_with(path) || path.starts_with(other));
-            for (_, other) in binds
-                .iter()
-                .filter(|(at, it)| bind.is_docker_volume && it.kind != Kind::Files && overlaps(at))
-            {
-                scope.error(format!(
-                    "{} is a Docker volume, so it cannot share files with {}",
-                    bind.shown, other.shown
-                ));
+            for (other_path, other) in &self.0 {
+                if bind.is_docker_volume && other.kind != Kind::Files && overlaps(other_path) {
+                    scope.error(format!(
+                        "{} is a Docker volume, so it cannot share files with {}",
+                        bind.shown, other.shown
+                    ));
+                }
             }
-            for outer in
-                path.ancestors().filter(|outer| binds.get(*outer).is_some_and(|it| it.is_apart_from(bind)))
-            {
-                scope.note(format!(
-                    "{} lies in {}, but their volumes are on different hosts",
-                    path.display(),
-                    outer.display()
-                ));
+
+            for outer in path.ancestors() {
+                if self.0.get(outer).is_some_and(|outer_bind| outer_bind.is_apart_from(bind)) {
+                    scope.note(format!(
+                        "{} lies in {}, but their volumes are on different hosts",
+                        path.display(),
+                        outer.display()
+                    ));
+                }
             }
         }
-        let mut binds = Self(binds);
-        binds.find_content(scope);
-        binds
     }
 
     /// Maps a bind mount to an ECS volume, and the name of its persistent volume if it is one.
@@ -122,6 +137,7 @@ impl Binds {
         if let Some(files) = bind.filter(|bind| bind.kind == Kind::Files) {
             return (ecs::Volume { name: Some(files_name(&files.shown)), ..Default::default() }, None);
         }
+
         let path = bind.and_then(|bind| bind.host_path.as_deref()).unwrap_or_else(|| Path::new(source));
         let persistent = bind.and_then(|bind| bind.name.clone());
         let name = persistent.as_deref().map_or_else(|| name_of(path), docker_name);
@@ -144,18 +160,28 @@ impl Binds {
         target: &str,
         container: &mut ecs::ContainerDefinition,
     ) -> Vec<ecs::Volume> {
-        let (path, mut volumes) = (Path::new(source), Vec::new());
-        let Some(own) = self.0.get(path) else { return volumes };
+        let path = Path::new(source);
+        let target = Path::new(target);
+        let Some(own) = self.0.get(path) else { return Vec::new() };
+
+        let mut volumes = Vec::new();
         for (other, _) in self.0.iter().filter(|(other, bind)| *other != path && !bind.is_apart_from(own)) {
-            let below = other.strip_prefix(path).ok().filter(|_| own.name.is_none());
-            if below.is_none() && (own.kind == Kind::Files || !path.starts_with(other)) {
+            // A volume already has the paths below it.
+            let below = if own.name.is_none() { other.strip_prefix(path).ok() } else { None };
+            let is_above = own.kind != Kind::Files && path.starts_with(other);
+            if below.is_none() && !is_above {
                 continue;
             }
+
             let (volume, Some(name)) = self.volume(&other.to_string_lossy()) else { continue };
             // A folder that is only read is no volume itself. Mounting the volumes in it again changes no file.
-            if let Some(inner) = below.map(|rest| Path::new(target).join(rest)) {
-                let mut taken = container.mount_points.iter().map(|it| Path::new(it.container_path()));
-                if taken.any(|it| inner.starts_with(it) && !Path::new(target).starts_with(it)) {
+            if let Some(rest) = below {
+                let inner = target.join(rest);
+                let is_covered = container.mount_points.iter().any(|mount| {
+                    let taken = Path::new(mount.container_path());
+                    inner.starts_with(taken) && !target.starts_with(taken)
+                });
+                if is_covered {
                     continue;
                 }
                 container.mount_points.push(ecs::MountPoint {
@@ -174,8 +200,12 @@ impl Binds {
 // === impl Bind ===
 
 impl Bind {
+    /// Returns whether the two volumes are known to be on different hosts.
     fn is_apart_from(&self, other: &Self) -> bool {
-        self.instance.as_ref().zip(other.instance.as_ref()).is_some_and(|(own, other)| own != other)
+        match (&self.instance, &other.instance) {
+            (Some(own), Some(other)) => own != other,
+            _ => false,
+        }
     }
 }
 
@@ -200,21 +230,25 @@ fn mounts(services: &Value) -> impl Iterator<Item = (&str, &Value, PathBuf)> {
 /// Finds the persistent volume of a path, or names a new one. `private` is the path as it is shown, if the project writes to
 /// it and must not share it with others.
 fn persistent(scope: &mut Scope<'_>, path: &Path, private: Option<&str>) -> Bind {
-    let (storage, relative) = (&scope.target.storage, relative(scope.project, path));
-    let own = relative
-        .as_ref()
-        .map_or_else(|| name_of(path), |it| format!("{}_{}", scope.project.name, name_of(it)));
-    let by_name = || storage.volumes.get(&own).map(|it| (it.name.as_str(), it.source.as_str()));
-    let by_mount =
-        || deployed(scope, path, relative.as_deref()?, &own).map(|it| (it.name.unwrap_or(&own), it.source));
+    let storage = &scope.target.storage;
+    let relative = relative(scope.project, path);
+    let own = match &relative {
+        Some(relative) => format!("{}_{}", scope.project.name, name_of(relative)),
+        None => name_of(path),
+    };
+
+    // Each search gives the name and the source of an existing volume.
+    let by_name = || storage.volumes.get(&own).map(|volume| (volume.name.as_str(), volume.source.as_str()));
+    let by_mount = || {
+        let mount = deployed(scope, path, relative.as_deref()?, &own)?;
+        Some((mount.name.unwrap_or(&own), mount.source))
+    };
     let by_path = || {
-        storage
-            .volumes
-            .values()
-            .find(|it| Path::new(&it.source) == path)
-            .map(|it| (it.name.as_str(), it.source.as_str()))
+        let volume = storage.volumes.values().find(|volume| Path::new(&volume.source) == path)?;
+        Some((volume.name.as_str(), volume.source.as_str()))
     };
     let found = by_name().or_else(by_mount);
+
     let is_docker_volume = match found {
         Some((_, source)) => !source.starts_with('/'),
         // A folder outside the project may be shared with others.
@@ -228,11 +262,14 @@ fn persistent(scope: &mut Scope<'_>, path: &Path, private: Option<&str>) -> Bind
     if is_docker_volume {
         return Bind { name: Some(own), is_docker_volume, ..Bind::default() };
     }
-    if let Some(there) =
-        private.filter(|_| found.is_none()).and_then(|it| ownership::separate_path(scope, path, it))
+
+    if found.is_none()
+        && let Some(shown) = private
+        && let Some(there) = ownership::separate_path(scope, path, shown)
     {
         return Bind { name: Some(own), host_path: Some(there), ..Bind::default() };
     }
+
     let found = found.or_else(by_path);
     let name = found.map_or(own.as_str(), |(name, _)| name);
     Bind {
@@ -241,22 +278,26 @@ fn persistent(scope: &mut Scope<'_>, path: &Path, private: Option<&str>) -> Bind
         instance: storage
             .volumes
             .get(name)
-            .map(|it| it.container_instance_arn.clone())
+            .map(|volume| volume.container_instance_arn.clone())
             .filter(|arn| !arn.is_empty()),
         ..Bind::default()
     }
 }
 
-/// Finds the deployed mount of the same relative path. Earlier releases recorded only the absolute path, so the mount is
+/// Finds the deployed mount of the same relative path. Earlier versions recorded only the absolute path, so the mount is
 /// recognised by the end of that path and by its place in the container.
 fn deployed<'a>(scope: &Scope<'a>, path: &Path, relative: &Path, own: &str) -> Option<Mounted<'a>> {
-    let (storage, prefix) = (&scope.target.storage, &scope.target.prefix);
+    let storage = &scope.target.storage;
+    let prefix = &scope.target.prefix;
     let end: PathBuf = relative
         .components()
         .filter(|part| matches!(part, Component::Normal(name) if *name != "~"))
         .collect();
+
     let is_match = |service: &str, old: &Mounted<'_>| {
-        let (source, name) = (Path::new(old.source), old.name.unwrap_or_default());
+        let source = Path::new(old.source);
+        // A mount that is no persistent volume has no name, and the empty one matches no volume.
+        let name = old.name.unwrap_or_default();
         let is_other_path = (name != own && name.starts_with(&format!("{}_bind-", scope.project.name)))
             || (source != path && source.starts_with(&scope.project.dir));
         let is_in_use = storage.volumes.contains_key(name) || storage.running.contains(service);
@@ -266,21 +307,24 @@ fn deployed<'a>(scope: &Scope<'a>, path: &Path, relative: &Path, own: &str) -> O
             && !is_other_path
             && !storage.replaced.contains(name)
     };
+
+    // A deployed service that is no longer in the file may be the one that mounts the path, under its former name.
     let is_renamed = |name: &&String| {
-        !entries(scope.services())
-            .map(|(key, _)| key)
-            .chain(scope.project.disabled.iter().map(String::as_str))
-            .any(|key| service_name(prefix, key) == **name)
+        let active = entries(scope.services()).map(|(key, _)| key);
+        let mut keys = active.chain(scope.project.disabled.iter().map(String::as_str));
+        !keys.any(|key| service_name(prefix, key) == **name)
     };
-    mounts(scope.services()).filter(|(.., source)| source == path).find_map(|(key, given, _)| {
+
+    for (key, given, _) in mounts(scope.services()).filter(|(.., source)| source == path) {
         let name = service_name(prefix, key);
-        std::iter::once(&name).chain(storage.definitions.keys().filter(is_renamed)).find_map(|service| {
-            storage
-                .mounts_of(service)
-                .into_iter()
-                .find(|old| given["target"] == old.path && is_match(service, old))
-        })
-    })
+        for service in std::iter::once(&name).chain(storage.definitions.keys().filter(is_renamed)) {
+            let mut earlier = storage.mounts_of(service).into_iter();
+            if let Some(old) = earlier.find(|old| given["target"] == old.path && is_match(service, old)) {
+                return Some(old);
+            }
+        }
+    }
+    None
 }
 
 /// Returns the form of a path that is the same for every caller, or `None` if it is a fixed path of the hosts.
@@ -293,6 +337,7 @@ fn relative(project: &Project, path: &Path) -> Option<PathBuf> {
     if written.is_none() && (!path.starts_with(&project.dir) || project.dir.parent().is_none()) {
         return None;
     }
+
     let (levels, rest) =
         project.dir.ancestors().enumerate().find_map(|(up, dir)| Some((up, path.strip_prefix(dir).ok()?)))?;
     Some(std::iter::repeat_n(Component::ParentDir, levels).chain(rest.components()).collect())
@@ -312,6 +357,7 @@ fn files_name(shown: &str) -> String {
     name_of(Path::new(shown)).replacen("bind", "files", 1)
 }
 
+/// Returns a volume name that shows the path's last part, and differs for each path.
 fn name_of(path: &Path) -> String {
     let path: PathBuf = path.components().collect();
     let last: String = path.file_name().unwrap_or_default().to_string_lossy().chars().take(40).collect();

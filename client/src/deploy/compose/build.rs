@@ -39,7 +39,8 @@ const NO_EFFECT: &[&str] = &["isolation", "provenance", "sbom", "tags"];
 
 /// Returns the image that the service builds, if any.
 pub(super) fn map(scope: &mut Scope<'_>) -> Option<ImageBuild> {
-    let (service, value) = (scope.value, &scope.value["build"]);
+    let service = scope.value;
+    let value = &service["build"];
     let has_image = !service["image"].is_null();
     if value.is_null() {
         return None;
@@ -57,6 +58,7 @@ pub(super) fn map(scope: &mut Scope<'_>) -> Option<ImageBuild> {
         ));
         return None;
     }
+
     scope.check_keys("build.", value, &[&FLAGS.map(|(key, _)| key)[..], &OTHER_KEYS].concat(), NO_EFFECT);
     let mut build = Build {
         context: text(&value["context"]).into(),
@@ -73,6 +75,7 @@ pub(super) fn map(scope: &mut Scope<'_>) -> Option<ImageBuild> {
             Dockerfile::Path(if build.is_remote() { PathBuf::from(path) } else { build.context.join(path) });
     }
     secrets(scope, &mut build);
+
     // As in Compose, other services that name the same `image` also run the image built here.
     let runs_it = |(key, other): &(&str, &Value)| {
         *key == scope.key
@@ -97,12 +100,15 @@ fn architectures(scope: &mut Scope<'_>) -> Vec<Architecture> {
     let mut all = BTreeSet::new();
     for platform in items(&scope.value["build"]["platforms"]).iter().map(text) {
         match Architecture::parse(&platform) {
-            Ok(architecture) => drop(all.insert(architecture)),
+            Ok(architecture) => {
+                all.insert(architecture);
+            }
             Err(_) => scope.note(format!(
                 "`build.platforms: {platform}` has no effect: hosts run linux/amd64 or linux/arm64"
             )),
         }
     }
+
     // If the service sets `platform`, its tasks run only on that platform, so build no other architecture.
     let Ok(own) = Architecture::parse(&text(&scope.value["platform"])) else {
         return all.into_iter().collect();
@@ -114,7 +120,8 @@ fn architectures(scope: &mut Scope<'_>) -> Vec<Architecture> {
 }
 
 fn flags(scope: &mut Scope<'_>) -> Vec<String> {
-    let (value, mut flags) = (&scope.value["build"], Vec::new());
+    let value = &scope.value["build"];
+    let mut flags = Vec::new();
     for (key, flag) in FLAGS {
         let values: Vec<String> = match &value[key] {
             Value::Null => Vec::new(),
@@ -122,19 +129,18 @@ fn flags(scope: &mut Scope<'_>) -> Vec<String> {
             Value::Object(_) => {
                 entries(&value[key]).map(|(name, given)| pair(scope, key, name, given)).collect()
             }
-            one => vec![text(one)],
+            scalar => vec![text(scalar)],
         };
-        flags.extend(values.iter().map(|one| format!("{flag}={one}")));
+        flags.extend(values.iter().map(|value| format!("{flag}={value}")));
     }
+
     if value["privileged"] == true {
         flags.push("--allow=security.insecure".to_owned());
     }
     // Write `extra_hosts` as `HOST:ADDRESS`, because older Docker builders accept only a colon as the separator.
-    flags.extend(
-        items(&value["extra_hosts"])
-            .iter()
-            .map(|host| format!("--add-host={}", text(host).replacen('=', ":", 1))),
-    );
+    for host in items(&value["extra_hosts"]) {
+        flags.push(format!("--add-host={}", text(host).replacen('=', ":", 1)));
+    }
     for (name, limit) in entries(&value["ulimits"]) {
         let side = |side: &str| limit.as_i64().or_else(|| limit[side].as_i64()).unwrap_or(0);
         flags.push(format!("--ulimit={name}={}:{}", side("soft"), side("hard")));
@@ -155,7 +161,8 @@ fn secrets(scope: &mut Scope<'_>, build: &mut Build) {
     for mount in items(&scope.value["build"]["secrets"]) {
         scope.check_keys("build.secrets.", mount, &["source", "target"], &["uid", "gid", "mode"]);
         let key = text(&mount["source"]);
-        let (id, secret) = (mount["target"].as_str().unwrap_or(&key), &scope.project.model["secrets"][&key]);
+        let id = mount["target"].as_str().unwrap_or(&key);
+        let secret = &scope.project.model["secrets"][&key];
         let variable = secret["environment"].as_str().and_then(|name| scope.project.variables.get(name));
         let source = if let Some(path) = secret["file"].as_str() {
             format!("src={path}")

@@ -31,11 +31,14 @@ pub(super) fn map(scope: &mut Scope<'_>) -> Vec<ecs::PlacementConstraint> {
     scope.check_keys("deploy.placement.", given, &["constraints", "max_replicas_per_node"], &["preferences"]);
     let mut constraints = Vec::new();
     for rule in rule_texts(scope.value) {
-        constraints.extend(expression(scope, &rule).map(|expression| ecs::PlacementConstraint {
-            r#type: Some(ecs::PlacementConstraintType::MemberOf.into()),
-            expression: Some(expression),
-        }));
+        if let Some(expression) = expression(scope, &rule) {
+            constraints.push(ecs::PlacementConstraint {
+                r#type: Some(ecs::PlacementConstraintType::MemberOf.into()),
+                expression: Some(expression),
+            });
+        }
     }
+
     match given["max_replicas_per_node"].as_u64() {
         Some(2..) => scope.error("`deploy.placement.max_replicas_per_node` above 1 is not supported"),
         _ if is_global(scope.value) => {}
@@ -67,12 +70,14 @@ fn expression(scope: &mut Scope<'_>, given: &str) -> Option<String> {
     if !rule.names_host() {
         return Some(expression);
     }
+
     let name = service_name(&scope.target.prefix, scope.key);
     let is_unknown = rule.operator == "==" && scope.target.unknown_hosts.contains(&rule.value);
     let no_host = format!("no host of the cluster is named {}, see `berth host list`", rule.value);
     let is_new_rule = scope.target.deployed.get(&name).is_some_and(|known| {
         known.placement_constraints.iter().all(|constraint| constraint.expression() != expression)
     });
+
     // A service that works must not lose its host to a constraint that nothing can satisfy. Version 0.6.0 ignored this one.
     let obstacle = if is_unknown { Some(no_host) } else { volume_elsewhere(scope, &name, rule) };
     match obstacle {
@@ -95,8 +100,9 @@ fn volume_elsewhere(scope: &Scope<'_>, service: &str, rule: &Rule) -> Option<Str
     let volumes = scope.target.storage.volumes.values();
     let mut own = volumes
         .filter(|volume| !volume.host_name.is_empty() && volume.services.iter().any(|user| user == service));
-    let volume = own.find(|volume| (volume.host_name == rule.value) != (rule.operator == "=="))?;
-    let to = if rule.operator == "==" { rule.value.as_str() } else { "HOST" };
+    let is_required = rule.operator == "==";
+    let volume = own.find(|volume| (volume.host_name == rule.value) != is_required)?;
+    let to = if is_required { rule.value.as_str() } else { "HOST" };
     Some(format!(
         "its volume is on {}; move it with `berth volume move {} --to {to}`",
         volume.host_name, volume.name

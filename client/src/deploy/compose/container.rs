@@ -7,7 +7,10 @@ use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
+use super::extension::GROUP_LABEL;
 use super::load::{self, Project, entries, text};
+use crate::deploy::notes::Note;
+use crate::deploy::storage::WRITERS_LABEL;
 
 mod files;
 mod health;
@@ -125,7 +128,7 @@ const DEFINITION_BYTES: usize = 65_536;
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub errors: Vec<String>,
-    pub notes: Vec<String>,
+    pub notes: Vec<Note>,
 }
 
 /// A service's task definition, which has one container.
@@ -155,6 +158,7 @@ pub(crate) fn definition(
     names::map(&mut mapping);
     let secrets = files::map(&mut mapping);
     unmapped(&mut mapping);
+
     let definition = mapping.finish();
     if prost::Message::encoded_len(&definition) > DEFINITION_BYTES {
         report
@@ -165,7 +169,8 @@ pub(crate) fn definition(
 }
 
 fn command(mapping: &mut Mapping<'_>) {
-    let (service, container) = (mapping.service, &mut mapping.container);
+    let service = mapping.service;
+    let container = &mut mapping.container;
     // Compose allows dots in names, and ECS does not.
     container.name = Some(service["container_name"].as_str().unwrap_or(mapping.key).replace('.', "-"));
     container.essential = Some(true);
@@ -180,6 +185,7 @@ fn command(mapping: &mut Mapping<'_>) {
     container.pseudo_terminal = service["tty"].as_bool();
     container.interactive = service["stdin_open"].as_bool();
     mapping.linux.init_process_enabled = service["init"].as_bool();
+
     if !container.name().chars().all(|char| char.is_ascii_alphanumeric() || "_-".contains(char)) {
         mapping.reject("container_name", "may contain only letters, digits, `.`, `_` and `-`");
     }
@@ -193,18 +199,15 @@ fn environment(mapping: &mut Mapping<'_>) {
         if name.is_empty() || name.contains('\0') || text(value).contains('\0') {
             mapping.reject("environment", "has a variable with an empty name or a NUL character");
         } else if !value.is_null() {
-            mapping
-                .container
-                .environment
-                .push(ecs::KeyValuePair { name: Some(name.clone()), value: owned(value) });
+            let variable = ecs::KeyValuePair { name: Some(name.clone()), value: owned(value) };
+            mapping.container.environment.push(variable);
         }
     }
+
     mapping.container.docker_labels = pairs(&mapping.service["labels"]);
-    if mapping.container.docker_labels.keys().any(|label| {
-        label.starts_with("berth.")
-            && ![crate::deploy::storage::WRITERS_LABEL, super::extension::GROUP_LABEL]
-                .contains(&label.as_str())
-    }) {
+    let is_reserved =
+        |label: &String| label.starts_with("berth.") && label != WRITERS_LABEL && label != GROUP_LABEL;
+    if mapping.container.docker_labels.keys().any(is_reserved) {
         mapping.reject("labels", "must not start with `berth.`, which is reserved");
     }
 }
@@ -217,13 +220,13 @@ fn stop_settings(mapping: &mut Mapping<'_>) {
             mapping.note("stop_grace_period", "is raised to the minimum of 1s");
         }
     }
+
     if let Some(signal) = mapping.service["stop_signal"].as_str().map(str::to_ascii_uppercase) {
         let name = signal.strip_prefix("SIG").unwrap_or(&signal);
         let is_real_time = name.starts_with("RTMIN") || name.starts_with("RTMAX");
-        if !is_real_time
-            && !SIGNALS.split(' ').any(|known| known == name)
-            && !matches!(signal.parse(), Ok(1..=64_u8))
-        {
+        let is_named = SIGNALS.split(' ').any(|known| known == name);
+        let is_number = matches!(signal.parse(), Ok(1..=64_u8));
+        if !is_real_time && !is_named && !is_number {
             mapping.reject("stop_signal", "must be a signal such as SIGINT");
         }
         mapping.docker.stop_signal = Some(signal);
@@ -236,6 +239,7 @@ fn logging(mapping: &mut Mapping<'_>) {
         return;
     }
     mapping.allow_only("logging", logging, &["driver", "options"]);
+
     let name = logging["driver"].as_str().unwrap_or("json-file");
     let driver = ecs::LogDriver::from_aws_name(name);
     let required: &[&str] = match driver {
@@ -256,6 +260,7 @@ fn logging(mapping: &mut Mapping<'_>) {
     if !matches!(logging["options"]["mode"].as_str(), None | Some("blocking" | "non-blocking")) {
         mapping.reject("logging.options.mode", "must be blocking or non-blocking");
     }
+
     mapping.container.log_configuration = Some(ecs::LogConfiguration {
         log_driver: driver.map(Into::into),
         options: pairs(&logging["options"]),

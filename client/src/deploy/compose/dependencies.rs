@@ -11,8 +11,8 @@ const COMPLETED: &str = "service_completed_successfully";
 /// start together.
 pub(super) fn order<'a>(scope: &mut Scope<'a>) -> Vec<&'a str> {
     let services = scope.services();
-    let (mut ordered, mut left): (Vec<&str>, Vec<&str>) =
-        (Vec::new(), entries(services).map(|(key, _)| key).collect());
+    let mut ordered = Vec::new();
+    let mut left: Vec<&str> = entries(services).map(|(key, _)| key).collect();
     while !left.is_empty() {
         let is_ready =
             |key: &&str| entries(&services[*key]["depends_on"]).all(|(needed, _)| !left.contains(&needed));
@@ -39,6 +39,7 @@ pub(super) fn of(scope: &mut Scope<'_>) -> Vec<Dependency> {
             }
             continue;
         }
+
         let condition = match text(&given["condition"]).as_str() {
             "" | "service_started" => Condition::Started,
             "service_healthy" => Condition::Healthy,

@@ -22,10 +22,12 @@ pub(super) fn replicas(service: &Value) -> Option<i32> {
 }
 
 pub(super) fn map(scope: &mut Scope<'_>, desired_service: &mut DesiredService) {
-    let (service, request) = (scope.value, &mut desired_service.request);
+    let service = scope.value;
+    let request = &mut desired_service.request;
     let obeyed =
         ["mode", "endpoint_mode", "replicas", "resources", "restart_policy", "placement", "update_config"];
     scope.check_keys("deploy.", &service["deploy"], &obeyed, &["labels", "rollback_config"]);
+
     match text(&service["deploy"]["mode"]).as_str() {
         "" | "replicated" | "replicated-job" => request.desired_count = replicas(service),
         "global" => request.scheduling_strategy = Some(ecs::SchedulingStrategy::Daemon.into()),
@@ -34,25 +36,28 @@ pub(super) fn map(scope: &mut Scope<'_>, desired_service: &mut DesiredService) {
     if replicas(service).is_none() {
         scope.error(format!("the number of replicas must be between 0 and {MAX_REPLICAS}"));
     }
+
     request.health_check_grace_period_seconds = Some(berth_proto::convention::COMPOSE_GRACE_PERIOD_SECONDS);
     request.restart_policy = restart(scope);
     desired_service.is_one_shot = request.restart_policy.is_some()
-        && (is_job(scope.services(), scope.key) || !is_server(scope.services(), scope.key));
+        && (has_to_complete(scope.services(), scope.key) || !is_server(scope.services(), scope.key));
     desired_service.is_migration =
         desired_service.is_one_shot && scope.project.awaited_jobs.contains(scope.key);
-    // The result must not change with the active profiles.
+    // Inactive services count too, so that the task definition does not change with the active profiles.
     desired_service.may_be_called = entries(scope.services()).count() + scope.project.disabled.len() > 1;
     desired_service.keeps_failed_version = service["deploy"]["update_config"]["failure_action"] == "continue";
+
     request.placement_constraints = super::constraints::map(scope);
     request.deployment_configuration = super::update_config::map(scope, desired_service.is_one_shot);
 }
 
-/// Adds a note about services that have no `restart` and may be one-off jobs. Berth restarts them when they exit,
+/// Adds a note about services that have no `restart` and may be meant to run once. Berth restarts them when they exit,
 /// whereas Compose would leave them stopped.
 pub(super) fn note_default_restart(scope: &mut Scope<'_>) {
     let services = scope.services();
-    let unset = entries(services)
-        .filter(|(key, one)| policy(one).is_empty() && !is_server(services, key) && !is_job(services, key));
+    let unset = entries(services).filter(|(key, service)| {
+        policy(service).is_empty() && !is_server(services, key) && !has_to_complete(services, key)
+    });
     let keys: Vec<&str> = unset.map(|(key, _)| key).collect();
     if !keys.is_empty() {
         scope.note(format!(
@@ -62,10 +67,11 @@ pub(super) fn note_default_restart(scope: &mut Scope<'_>) {
     }
 }
 
-fn is_job(services: &Value, key: &str) -> bool {
+fn has_to_complete(services: &Value, key: &str) -> bool {
     must_complete(services, key) || services[key]["deploy"]["mode"] == "replicated-job"
 }
 
+/// Returns whether anything in the file shows that a service keeps running.
 fn is_server(services: &Value, key: &str) -> bool {
     let service = &services[key];
     entries(services).any(|(_, other)| other["depends_on"][key]["condition"] == "service_healthy")
@@ -78,14 +84,19 @@ fn policy(service: &Value) -> String {
     text(service["deploy"]["restart_policy"].get("condition").unwrap_or_else(|| &service["restart"]))
 }
 
+/// Returns `None` for a service that is restarted whenever it exits, as in ECS.
 fn restart(scope: &mut Scope<'_>) -> Option<ecs::ServiceRestartPolicy> {
-    let (given, policy) = (&scope.value["deploy"]["restart_policy"], policy(scope.value));
+    let given = &scope.value["deploy"]["restart_policy"];
+    let policy = policy(scope.value);
     scope.check_keys("deploy.restart_policy.", given, &["condition", "max_attempts"], &["delay", "window"]);
-    let (attempts, is_job) = (text(&given["max_attempts"]), is_job(scope.services(), scope.key));
+
+    let attempts = text(&given["max_attempts"]);
+    let has_to_complete = has_to_complete(scope.services(), scope.key);
+    // `restart` has the limit after a colon, and `deploy.restart_policy` in a key of its own.
     let max_attempts = match policy.split_once(':').unwrap_or((&policy, &attempts)) {
         ("no" | "none" | "false", _) => Some(0),
-        ("", _) if is_job => Some(0),
-        ("always" | "unless-stopped" | "any", _) if is_job => {
+        ("", _) if has_to_complete => Some(0),
+        ("always" | "unless-stopped" | "any", _) if has_to_complete => {
             scope.note("it has to complete, so it is restarted only when it fails");
             None
         }
@@ -104,8 +115,9 @@ fn restart(scope: &mut Scope<'_>) -> Option<ecs::ServiceRestartPolicy> {
             return None;
         }
     };
+
     if is_global(scope.value) {
-        if is_job || max_attempts == Some(0) {
+        if has_to_complete || max_attempts == Some(0) {
             scope.error("a global service that runs once is not supported");
         }
         scope.note("a global service is restarted whenever it exits");

@@ -20,25 +20,31 @@ pub(super) fn map(
     others: &[DesiredService],
 ) {
     let settings = &scope.value["x-berth"];
-    let (served, redirected) = (strings(scope, "domain", "name"), strings(scope, "redirect", "name"));
+    let served = strings(scope, "domain", "name");
+    let redirected = strings(scope, "redirect", "name");
     let validation = &settings["dns_validation"];
     if !validation.is_null() && flag(validation).is_none() {
         scope.error("`x-berth.dns_validation` must be true or false");
     }
-    if settings["domain"].is_null() && !(validation.is_null() && settings["domain_port"].is_null()) {
+    let needs_domain = !validation.is_null() || !settings["domain_port"].is_null();
+    if needs_domain && settings["domain"].is_null() {
         scope.error("`x-berth.domain_port` and `x-berth.dns_validation` need `x-berth.domain`");
     }
+
     if let Some(first) = served.first() {
         wanted.redirects =
             redirected.iter().map(|name| (name.to_lowercase(), first.to_lowercase())).collect();
     }
     let mut names: BTreeSet<String> = served.iter().map(|name| name.to_lowercase()).collect();
-    for name in wanted.redirects.keys().filter(|&name| !names.insert(name.clone())) {
-        scope.error(format!("{name} is in both `x-berth.domain` and `x-berth.redirect`"));
+    for name in wanted.redirects.keys() {
+        if !names.insert(name.clone()) {
+            scope.error(format!("{name} is in both `x-berth.domain` and `x-berth.redirect`"));
+        }
     }
     wanted.domains = names.into_iter().collect();
     wanted.has_dns_validation = flag(validation) == Some(true);
     check_conflicts(scope, wanted, others);
+
     let login = login(scope, wanted);
     if !wanted.domains.is_empty() {
         wanted.guesses_port = settings["domain_port"].is_null() && container.port_mappings.is_empty();
@@ -55,10 +61,10 @@ pub(super) fn map(
 pub(super) fn strings(scope: &mut Scope<'_>, key: &str, what: &str) -> Vec<String> {
     let given = &scope.value["x-berth"][key];
     let given = given.as_array().map_or_else(|| std::slice::from_ref(given), Vec::as_slice);
-    if given.iter().any(|one| !one.is_string() && !one.is_null()) {
+    if given.iter().any(|item| !item.is_string() && !item.is_null()) {
         scope.error(format!("`x-berth.{key}` must be a {what} or a list of {what}s"));
     }
-    given.iter().map(text).filter(|one| !one.is_empty()).collect()
+    given.iter().map(text).filter(|item| !item.is_empty()).collect()
 }
 
 fn login(scope: &mut Scope<'_>, wanted: &DesiredService) -> Option<ecs::GatewayConnectorLogin> {
@@ -83,9 +89,10 @@ fn check_conflicts(scope: &mut Scope<'_>, wanted: &DesiredService, others: &[Des
     {
         scope.error(format!("another service also has the domain {name}"));
     }
-    let blocks = |one: &DesiredService, other: &DesiredService| {
-        !other.domains.is_empty()
-            && one.exposed.iter().chain(&one.host_ports).any(|port| PORTS.contains(&i32::from(port.at)))
+
+    let blocks = |publisher: &DesiredService, served: &DesiredService| {
+        let mut ports = publisher.exposed.iter().chain(&publisher.host_ports);
+        !served.domains.is_empty() && ports.any(|port| PORTS.contains(&i32::from(port.at)))
     };
     if others.iter().chain([wanted]).any(|other| blocks(wanted, other) || blocks(other, wanted)) {
         scope.error(
@@ -99,7 +106,8 @@ pub(super) fn port_name(
     given: &str,
     container: &mut ecs::ContainerDefinition,
 ) -> Result<String, &'static str> {
-    let tcp = container.port_mappings.iter().filter(|it| it.protocol() != ecs::TransportProtocol::Udp);
+    let tcp =
+        container.port_mappings.iter().filter(|mapping| mapping.protocol() != ecs::TransportProtocol::Udp);
     let declared: Vec<i32> = tcp.map(ecs::PortMapping::container_port).collect();
     let port = match (given, declared.as_slice()) {
         ("", []) => DEFAULT_PORT,
@@ -110,6 +118,7 @@ pub(super) fn port_name(
             _ => return Err("`x-berth.domain_port` must be a port from 1 to 65535"),
         },
     };
+
     let name = format!("port-{port}");
     if !declared.contains(&port) {
         let mapping =

@@ -24,7 +24,8 @@ pub(super) fn service(
     container: &mut ecs::ContainerDefinition,
     request: &mut ecs::CreateServiceRequest,
 ) {
-    let (settings, labels) = (&scope.value[KEY], &mut container.docker_labels);
+    let settings = &scope.value[KEY];
+    let labels = &mut container.docker_labels;
     check(
         scope,
         "",
@@ -59,6 +60,7 @@ pub(super) fn service(
             scope.error(format!("`{KEY}.{path}` must be true or false"));
         }
     }
+
     match &settings["group"] {
         Value::Null => {}
         _ if is_global(scope.value) => {
@@ -66,11 +68,14 @@ pub(super) fn service(
         }
         // A second copy of the project, such as a preview, has groups of its own.
         Value::String(name) if !name.is_empty() => {
-            _ = labels.insert(GROUP_LABEL.to_owned(), format!("{}-{name}", scope.project.name))
+            labels.insert(GROUP_LABEL.to_owned(), format!("{}-{name}", scope.project.name));
         }
         _ => scope.error(format!("`{KEY}.group` must be a name")),
     }
-    labels.extend(interval(scope.value).map(|every| (EVERY_LABEL.to_owned(), every)));
+
+    if let Some(every) = interval(scope.value) {
+        labels.insert(EVERY_LABEL.to_owned(), every);
+    }
     if let Some(line) = command(&backup["command"]) {
         labels.insert(COMMAND_LABEL.to_owned(), line);
     } else if !backup["command"].is_null() {
@@ -106,12 +111,15 @@ pub(super) fn volume(
     if intervals.len() > 1 {
         scope.error(format!("the mounts of {source} differ in `{KEY}.backup`"));
     }
+
     let Some(every) = intervals.pop_first().or_else(|| interval(&scope.project.model["volumes"][&source]))
     else {
         return;
     };
     match name {
-        Some(name) => _ = container.docker_labels.insert(format!("{EVERY_LABEL}.{name}"), every),
+        Some(name) => {
+            container.docker_labels.insert(format!("{EVERY_LABEL}.{name}"), every);
+        }
         None => scope.note(format!(
             "`{KEY}.backup` has no effect on {}, which is not a persistent volume",
             text(&mount["target"])
@@ -129,10 +137,11 @@ fn check(scope: &mut Scope<'_>, path: &str, settings: &Value, keys: &[&str], bac
     }
     scope.check_keys(&format!("{path}{KEY}."), settings, keys, &[]);
     scope.check_keys(&format!("{path}{KEY}.backup."), backup, backup_keys, &[]);
+
     // The controllers check the unit and the range.
     let is_interval = |text: &str| {
         text == "off"
-            || (text.starts_with(|it: char| it.is_ascii_digit()) && text.ends_with(char::is_alphabetic))
+            || (text.starts_with(|first: char| first.is_ascii_digit()) && text.ends_with(char::is_alphabetic))
     };
     if !backup["every"].is_null() && !is_interval(&text(&backup["every"])) {
         scope.error(format!("`{path}{KEY}.backup.every` must be an interval such as 15m, 6h or 1d"));
@@ -141,7 +150,10 @@ fn check(scope: &mut Scope<'_>, path: &str, settings: &Value, keys: &[&str], bac
 
 fn interval(owner: &Value) -> Option<String> {
     let backup = &owner[KEY]["backup"];
-    if flag(backup) == Some(false) { Some("off") } else { backup["every"].as_str() }.map(str::to_owned)
+    if flag(backup) == Some(false) {
+        return Some("off".to_owned());
+    }
+    backup["every"].as_str().map(str::to_owned)
 }
 
 fn command(given: &Value) -> Option<String> {

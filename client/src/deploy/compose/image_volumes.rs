@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use berth_proto::ecs::v1 as ecs;
 
 use super::super::manifest::Manifest;
+use super::super::notes::Note;
 use super::super::storage::{PERSISTENT_LABEL_PREFIX, Unkept};
 use super::container::Report;
 use super::dependencies::must_complete;
 use super::deploy::{is_global, replicas};
 use super::load::Project;
 use super::volumes::{anonymous, anonymous_name};
-use super::{Scope, Target, entries, extension, service_name};
+use super::{Scope, Subject, Target, entries, extension, service_name};
 
 /// The label that lists a container's image volumes as JSON. The next apply may be unable to read the image.
 const LABEL: &str = "berth-compose.image-volumes";
@@ -23,23 +24,26 @@ const SCRATCH_PATHS: [&str; 7] = ["/run", "/sys", "/tmp", "/var/cache", "/var/lo
 pub(crate) type Declared = BTreeMap<String, Vec<String>>;
 
 /// Adds the volumes of their images to a project's task definitions.
-pub fn add(project: &Project, target: &Target, declared: &Declared, manifest: &mut Manifest) {
-    let (mut report, mut unread) = (Report::default(), Vec::new());
+pub fn add(project: &Project, target: &Target, declared: &Declared, desired: &mut Manifest) {
+    let mut report = Report::default();
+    let mut unread = Vec::new();
     let services = &project.model["services"];
     for (key, value) in entries(services) {
         if !extension::keeps_image_volumes(value) || is_global(value) || must_complete(services, key) {
             continue;
         }
         let name = service_name(&target.prefix, key);
-        let Some(definition) = manifest.definitions.iter_mut().find(|one| one.family() == name) else {
+        let Some(definition) = desired.definitions.iter_mut().find(|definition| definition.family() == name)
+        else {
             continue;
         };
         let Some(container) = definition.container_definitions.last_mut() else { continue };
-        let mut scope = Scope { project, target, kind: "service", key, value, report: &mut report };
+
+        let mut scope = Scope { project, target, kind: Subject::Service, key, value, report: &mut report };
         let unkept = unkept(&scope, &name, declared);
         let mut paths = unmounted(container, declared.get(container.image()).into_iter().flatten());
         // Mounting a volume there would itself replace the task that has the data.
-        paths.retain(|path| unkept.iter().all(|it| it.path != *path));
+        paths.retain(|path| unkept.iter().all(|volume| volume.path != *path));
         if replicas(value) > Some(1) {
             for path in std::mem::take(&mut paths) {
                 scope.note(format!(
@@ -49,19 +53,21 @@ pub fn add(project: &Project, target: &Target, declared: &Declared, manifest: &m
         }
         paths.extend(unmounted(container, &kept(&scope, &name)));
         definition.volumes.extend(mount(&mut scope, container, &paths));
+
         if !declared.contains_key(container.image()) {
             unread.push(key);
         }
-        manifest.unkept.extend(unkept);
+        desired.unkept.extend(unkept);
     }
-    manifest.notes.extend(report.notes);
+
+    desired.notes.extend(report.notes);
     if !unread.is_empty() {
-        manifest.notes.push(format!(
+        desired.notes.push(Note::general(format!(
             "project {}: the images of {} are not on this machine, so their `VOLUME`s are unknown. Data there is deleted \
              with each task unless `volumes` lists the path; `docker pull` lets apply find them",
             project.name,
             unread.join(", ")
-        ));
+        )));
     }
 }
 
@@ -105,6 +111,7 @@ fn mount(
 /// Returns the image volumes that an earlier apply mounted.
 fn kept(scope: &Scope<'_>, service: &str) -> Vec<String> {
     let label = deployed(scope, service).and_then(|container| container.docker_labels.get(LABEL));
+    // Without the label, no apply has mounted any.
     let mut paths: Vec<String> = label.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
     paths.retain(|path| {
         !scope.target.storage.replaced.contains(&anonymous_name(&scope.project.name, scope.key, path))
@@ -116,14 +123,17 @@ fn kept(scope: &Scope<'_>, service: &str) -> Vec<String> {
 fn unkept(scope: &Scope<'_>, service: &str, declared: &Declared) -> Vec<Unkept> {
     let storage = &scope.target.storage;
     let is_single = storage.running.contains(service) && replicas(scope.value) <= Some(1);
-    let Some(container) = deployed(scope, service).filter(|_| is_single) else { return Vec::new() };
+    if !is_single {
+        return Vec::new();
+    }
+    let Some(container) = deployed(scope, service) else { return Vec::new() };
     let paths = unmounted(container, declared.get(container.image()).into_iter().flatten());
     let unkept = paths.into_iter().map(|path| Unkept {
         service: service.to_owned(),
         name: anonymous_name(&scope.project.name, scope.key, &path),
         path,
     });
-    unkept.filter(|it| !storage.replaced.contains(&it.name)).collect()
+    unkept.filter(|volume| !storage.replaced.contains(&volume.name)).collect()
 }
 
 fn deployed<'a>(scope: &Scope<'a>, service: &str) -> Option<&'a ecs::ContainerDefinition> {
@@ -136,11 +146,15 @@ fn unmounted<'a>(
     paths: impl IntoIterator<Item = &'a String>,
 ) -> BTreeSet<String> {
     let in_memory = container.docker_options.iter().flat_map(|options| options.tmpfs.keys()).map(Path::new);
-    let taken: BTreeSet<&Path> =
-        container.mount_points.iter().map(|it| Path::new(it.container_path())).chain(in_memory).collect();
+    let taken: BTreeSet<&Path> = container
+        .mount_points
+        .iter()
+        .map(|mount| Path::new(mount.container_path()))
+        .chain(in_memory)
+        .collect();
     let paths = paths.into_iter().map(|path| Path::new("/").join(path).components().collect::<PathBuf>());
     let free = paths.filter(|path| {
-        !taken.contains(path.as_path()) && !SCRATCH_PATHS.iter().any(|it| path.starts_with(it))
+        !taken.contains(path.as_path()) && !SCRATCH_PATHS.iter().any(|scratch| path.starts_with(scratch))
     });
     free.map(|path| path.to_string_lossy().into_owned()).collect()
 }

@@ -97,14 +97,15 @@ pub fn is_found(options: &Options) -> bool {
 /// Reads environment files outside a project. What Compose only warns about is an error, because it changes a value.
 pub fn env_file(paths: &[PathBuf]) -> Result<Variables, String> {
     let host = Host { current_dir: PathBuf::new(), environment: local_variables(), read: &read_file };
-    let (mut reader, mut found) = (Reader::new(&host), Variables::new());
+    let mut reader = Reader::new(&host);
+    let mut found = Variables::new();
     for path in paths {
         dotenv::File::required(path).read(&[&host.environment], &mut found, &mut reader)?;
         let shown = path.display();
         if let Some((name, _)) = found.iter().find(|(_, value)| value.contains(char::REPLACEMENT_CHARACTER)) {
             return Err(format!("{shown}: the value of {name} is not valid UTF-8; save the file as UTF-8"));
         }
-        if let Some(problem) = reader.warnings.first().and_then(|warning| warning.split(". ").next()) {
+        if let Some(problem) = &reader.first_problem {
             return Err(format!("{shown}: {problem}. Put a value with a literal `$` in single quotes."));
         }
     }
@@ -128,7 +129,7 @@ pub(crate) fn load_from(options: &Options, host: &Host<'_>) -> Result<Project, V
     }
 }
 
-/// Returns whether `text` is a Compose file, as opposed to a manifest of AWS requests, in which `services` is a list.
+/// Returns whether `text` is a Compose file, as opposed to a manifest file of AWS requests, in which `services` is a list.
 pub fn is_compose(text: &str) -> bool {
     let is_project = |document: &yaml::Document| {
         document.value["services"].is_object() || document.value["include"].is_array()
@@ -180,25 +181,30 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
             assemble::Source::read(path, reader)?
         });
     }
+
     let name = discover::name(options, &sources, &dir, &variables, reader)?;
     variables.insert(discover::PROJECT_NAME.to_owned(), name.normalised.clone());
     let scope = assemble::Scope { dir: &dir, variables: &variables, parents: &[] };
     let mut model = assemble::model(sources, scope, reader)?;
     model["name"] = name.normalised.clone().into();
+
     let mut profiles = discover::profiles(options, &variables);
     for key in &options.services {
         profiles.extend(items(&model["services"][key]["profiles"]).map(|name| text(name).to_owned()));
     }
-    let awaited_jobs = finish::awaited_jobs(&model);
+    // This comes before `select`, so that the services of inactive profiles count too.
+    let migrations = finish::migrations(&model);
     let disabled = finish::select(&mut model, &profiles);
     finish::services(&mut model, &dir, &variables, reader);
     finish::resources(&mut model, reader);
     convert::omit_defaults(&mut model, &schema::PROJECT);
+
     // Skip the consistency check after an error: the invalid value was dropped, which would only cause follow-up
     // errors.
     if reader.errors.is_empty() {
         check::project(&model, &disabled, reader);
     }
+
     let relative_binds = std::mem::take(&mut reader.relative_binds);
     Ok(Project {
         name: name.normalised,
@@ -209,7 +215,7 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
         variables,
         warnings: Vec::new(),
         disabled,
-        awaited_jobs,
+        awaited_jobs: migrations,
         relative_binds,
     })
 }

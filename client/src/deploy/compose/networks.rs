@@ -27,6 +27,7 @@ pub(super) fn network(scope: &mut Scope<'_>) -> Option<Network> {
             scope.error(format!("`driver_opts.{option}` is not supported"));
         }
     }
+
     let network = Network {
         group: group(scope, scope.key),
         is_internal: given["internal"] == true,
@@ -44,6 +45,7 @@ pub(super) fn attach(
     request.service_connect_configuration =
         Some(ecs::ServiceConnectConfiguration { enabled: Some(false), ..Default::default() });
     note_host_gateway(scope);
+
     let mut joined = Vec::new();
     match text(&scope.value["network_mode"]).as_str() {
         "" if super::host_ports::applies(scope) => return ecs::NetworkMode::Bridge,
@@ -52,7 +54,7 @@ pub(super) fn attach(
         "none" => return ecs::NetworkMode::None,
         "bridge" | "default" => {
             let group = format!("compose/{}/{}/bridge", scope.target.cluster, scope.target.prefix);
-            if !networks.iter().any(|one| one.group == group) {
+            if !networks.iter().any(|network| network.group == group) {
                 networks.push(Network { group: group.clone(), is_internal: false, is_external: false });
             }
             joined.push(aliases(scope, group, &[]));
@@ -68,14 +70,16 @@ pub(super) fn attach(
     if joined.len() > NETWORKS_PER_SERVICE {
         scope.error(format!("more than {NETWORKS_PER_SERVICE} networks are not supported"));
     }
+
     if !scope.target.has_task_network {
         let all = &scope.project.model["networks"];
-        if entries(all).count() > 1 || entries(all).any(|(_, one)| one["internal"] == true) {
+        if entries(all).count() > 1 || entries(all).any(|(_, network)| network["internal"] == true) {
             scope.error("separate and internal networks need agents that run as root and have nftables");
         }
         return ecs::NetworkMode::Bridge;
     }
-    let security_groups = joined.iter().map(|one| one.security_group().to_owned()).collect();
+
+    let security_groups = joined.iter().map(|aliases| aliases.security_group().to_owned()).collect();
     let own = ecs::AwsVpcConfiguration {
         subnets: vec!["default".to_owned()],
         security_groups,
@@ -109,37 +113,42 @@ fn group(scope: &Scope<'_>, key: &str) -> String {
 
 /// Returns the service's aliases on one network: the names that Docker would resolve to its containers.
 fn aliases(scope: &mut Scope<'_>, group: String, given: &[serde_json::Value]) -> ecs::NetworkAliases {
-    let (key, service) = (scope.key, scope.value);
+    let key = scope.key;
+    let service = scope.value;
     let mut names: BTreeSet<String> =
         given.iter().chain([&service["container_name"], &service["hostname"]]).map(text).collect();
     names.insert(key.to_owned());
     if service["container_name"].is_null() {
         names.insert(format!("{}-{key}-1", scope.project.name));
     }
+
     let links = || {
         entries(scope.services())
             .flat_map(|(_, other)| items(&other["links"]))
             .filter_map(|link| link.as_str()?.split_once(':'))
     };
     let own: Vec<&str> = links().filter(|(to, _)| *to == key).map(|(_, alias)| alias).collect();
-    let is_ambiguous = |alias: &&&str| {
-        (**alias != key && scope.services().get(**alias).is_some())
-            || links().any(|(to, other)| to != key && other == **alias)
+    let is_ambiguous = |alias: &str| {
+        let names_other_service = alias != key && scope.services().get(alias).is_some();
+        names_other_service || links().any(|(to, other)| to != key && other == alias)
     };
-    if let Some(alias) = own.iter().find(is_ambiguous) {
+    if let Some(alias) = own.iter().find(|alias| is_ambiguous(alias)) {
         scope.error(format!("the link alias {alias} also names another service, which is not supported"));
     }
     names.extend(own.into_iter().map(str::to_owned));
+    // An unset `container_name` or `hostname` has added the empty name.
     names.remove("");
+
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
-            && label.bytes().all(|one| one.is_ascii_alphanumeric() || b"-_".contains(&one))
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let (names, invalid): (Vec<_>, Vec<_>) =
         names.into_iter().partition(|name| name.split('.').all(is_label));
     for name in invalid {
         scope.note(format!("{name:?} is not a valid DNS name and does not resolve"));
     }
+
     let round_robin = (service["deploy"]["endpoint_mode"] == "dnsrr").then_some(true);
     ecs::NetworkAliases { security_group: Some(group), names, round_robin }
 }

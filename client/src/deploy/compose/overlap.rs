@@ -85,12 +85,14 @@ pub(super) fn is_known_by_address(scope: &mut Scope<'_>) -> bool {
         || program_among(service, CLUSTER_MEMBERS).is_some()
         || scope.key.contains("sentinel");
     // A writer of a volume stops first in any case.
-    if is_member && !writes_to_volume(service) {
-        scope.note(format!(
-            "its peers know it by its address, so an update stops the old task first; `{ORDER}` overrides that"
-        ));
+    if !is_member || writes_to_volume(service) {
+        return false;
     }
-    is_member && !writes_to_volume(service)
+
+    scope.note(format!(
+        "its peers know it by its address, so an update stops the old task first; `{ORDER}` overrides that"
+    ));
+    true
 }
 
 /// Returns whether the file declares that two versions may share the service's volumes. Suggests that for a web service.
@@ -102,12 +104,8 @@ pub(super) fn shares_volumes(scope: &mut Scope<'_>, is_one_shot: bool) -> bool {
     let order = &service["deploy"]["update_config"]["order"];
     let database = database(service);
     let recovers = flag(&service["x-berth"]["backup"]["recover"]) == Some(true);
-    if order.is_null()
-        && database.is_none()
-        && !recovers
-        && is_published(service)
-        && writes_to_volume(service)
-    {
+    let could_share = database.is_none() && !recovers;
+    if order.is_null() && could_share && is_published(service) && writes_to_volume(service) {
         scope.note(format!(
             "each update pauses it, because it writes to a volume. If two versions can use that at once, as with uploads but \
              not with SQLite, set `{ORDER}: start-first`"
@@ -116,6 +114,7 @@ pub(super) fn shares_volumes(scope: &mut Scope<'_>, is_one_shot: bool) -> bool {
     if order != "start-first" || recovers {
         return false;
     }
+
     // Files often give all their services one `deploy` section, by a YAML anchor.
     let objection = match database {
         Some(program) => format!("two {program} processes would corrupt their files"),
@@ -149,12 +148,13 @@ fn database(service: &Value) -> Option<&'static str> {
             value.starts_with("sqlite") || value.ends_with(".sqlite") || value.ends_with(".sqlite3")
         })
     };
-    let program = program_among(service, DATABASES).or_else(in_paths);
-    // SQLite locks its file, so it only keeps the suggestion away: an old version may not understand a migrated file.
+    let program =
+        program_among(service, DATABASES).or_else(in_paths).or_else(|| uses_sqlite().then_some("sqlite"))?;
+
+    // SQLite locks its file, so a file may choose `start-first` with it. Berth does not suggest that, because an old
+    // version may not understand a migrated file.
     let is_declared = service["deploy"]["update_config"]["order"] == "start-first";
-    program
-        .or_else(|| uses_sqlite().then_some("sqlite"))
-        .filter(|name| !(is_declared && name.starts_with("sqlite")))
+    if is_declared && program.starts_with("sqlite") { None } else { Some(program) }
 }
 
 /// Returns the program of a list that the service's image is named after, or that its command starts.
@@ -165,6 +165,7 @@ fn program_among(service: &Value, programs: &[&'static str]) -> Option<&'static 
     if name.rsplit(['-', '_']).next().is_some_and(|last| TOOLS.contains(&last)) {
         return None;
     }
+
     let words = command_words(service);
     let started = words.first().and_then(|path| path.rsplit('/').next());
     // Redis is a Sentinel by an option, and usually starts from a script that writes its configuration.

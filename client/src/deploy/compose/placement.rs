@@ -3,18 +3,19 @@
 use berth_proto::ecs::v1 as ecs;
 
 use super::deploy::is_global;
-use super::{Scope, text};
+use super::{Scope, Subject, text};
 use crate::placement::{choice, priority, strategies};
 
 const KEY: &str = "x-berth";
 
 pub(super) fn map(scope: &mut Scope<'_>, request: &mut ecs::CreateServiceRequest) {
     let project = scope.project;
-    let (shared_priority, shared_strategy) = read(&mut scope.of("project", &project.name, &project.model));
+    let (shared_priority, shared_strategy) =
+        read(&mut scope.of(Subject::Project, &project.name, &project.model));
     let (priority, strategy) = read(scope);
     request.priority = priority.or(shared_priority);
     if !is_global(scope.value) {
-        request.placement_strategy = strategy.or(shared_strategy).unwrap_or_default().items;
+        request.placement_strategy = strategy.or(shared_strategy).map_or_else(Vec::new, |list| list.items);
     } else if strategy.is_some_and(|list| !list.items.is_empty()) {
         scope.error(format!("`{KEY}.placement_strategy` does not apply to a global service"));
     }
@@ -23,15 +24,33 @@ pub(super) fn map(scope: &mut Scope<'_>, request: &mut ecs::CreateServiceRequest
 /// Reads the priority and the strategies. An empty value is the same as none, so that a variable can set them for only
 /// some copies of a project.
 fn read(scope: &mut Scope<'_>) -> (Option<i32>, Option<ecs::PlacementStrategyList>) {
-    let settings = &scope.value[KEY];
-    let priority = Some(text(&settings["priority"])).filter(|it| !it.is_empty()).and_then(|given| {
-        priority(&given).inspect_err(|error| scope.error(format!("`{KEY}.priority`: {error}"))).ok()
-    });
-    let given = &settings["placement_strategy"];
+    (read_priority(scope), read_strategies(scope))
+}
+
+fn read_priority(scope: &mut Scope<'_>) -> Option<i32> {
+    let given = text(&scope.value[KEY]["priority"]);
+    if given.is_empty() {
+        return None;
+    }
+    match priority(&given) {
+        Ok(priority) => Some(priority),
+        Err(error) => {
+            scope.error(format!("`{KEY}.priority`: {error}"));
+            None
+        }
+    }
+}
+
+fn read_strategies(scope: &mut Scope<'_>) -> Option<ecs::PlacementStrategyList> {
+    let given = &scope.value[KEY]["placement_strategy"];
     let words = given.as_array().map_or_else(|| vec![text(given)], |list| list.iter().map(text).collect());
-    let choices: Result<Vec<_>, _> = words.iter().filter(|it| !it.is_empty()).map(|it| choice(it)).collect();
-    let strategy = choices
-        .and_then(|choices| strategies(&choices))
-        .inspect_err(|error| scope.error(format!("`{KEY}.placement_strategy`: {error}")));
-    (priority, strategy.unwrap_or_default())
+    let choices: Result<Vec<_>, _> =
+        words.iter().filter(|word| !word.is_empty()).map(|word| choice(word)).collect();
+    match choices.and_then(|choices| strategies(&choices)) {
+        Ok(strategies) => strategies,
+        Err(error) => {
+            scope.error(format!("`{KEY}.placement_strategy`: {error}"));
+            None
+        }
+    }
 }

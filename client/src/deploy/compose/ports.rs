@@ -15,62 +15,86 @@ const MAX_PUBLISHED_PORTS: usize = 250;
 /// The range from which a published port is chosen when the file specifies none. It is below Linux's ephemeral ports.
 const AUTO_PORT_RANGE: std::ops::Range<u16> = 20_000..32_000;
 
-/// Maps a service's `ports` and `expose` to port mappings, ports of load balancers and translated host ports. `others`
-/// are the services converted so far.
-pub(super) fn map(
-    scope: &mut Scope<'_>,
-    mode: ecs::NetworkMode,
-    others: &[DesiredService],
-) -> (Vec<ecs::PortMapping>, Vec<ExposedPort>, Vec<ExposedPort>) {
+/// What the `ports` and `expose` of a service become.
+#[derive(Default)]
+pub(super) struct Ports {
+    pub mappings: Vec<ecs::PortMapping>,
+    /// The ports of load balancers.
+    pub published: Vec<ExposedPort>,
+    /// The ports that the agent of each task's host translates.
+    pub translated: Vec<ExposedPort>,
+}
+
+/// Maps a service's `ports` and `expose`. `others` are the services converted so far.
+pub(super) fn map(scope: &mut Scope<'_>, mode: ecs::NetworkMode, others: &[DesiredService]) -> Ports {
     let given = items(&scope.value["ports"]);
     if matches!(mode, ecs::NetworkMode::Host | ecs::NetworkMode::None) {
         if !given.is_empty() {
             scope.note("`ports` has no effect in this network mode");
         }
-        return Default::default();
+        return Ports::default();
     }
-    let (mut mapped, mut published) = (BTreeSet::new(), Vec::<ExposedPort>::new());
+
+    // The container ports, each with whether it is UDP.
+    let mut mapped = BTreeSet::new();
+    let mut published: Vec<ExposedPort> = Vec::new();
     let others: Vec<&ExposedPort> =
         others.iter().flat_map(|other| other.exposed.iter().chain(&other.host_ports)).collect();
     let mut on_host = BTreeSet::new();
+
     // Stop as soon as there are too many published ports, because each search for a free port scans all the others.
-    for one in given {
+    for entry in given {
         if published.len() > MAX_PUBLISHED_PORTS {
             break;
         }
         scope.check_keys(
             "ports.",
-            one,
+            entry,
             &["target", "published", "protocol", "host_ip", "app_protocol", "name", "mode"],
             &[],
         );
+
         let is_free = |at: u16| !others.iter().copied().chain(&published).any(|other| other.at == at);
-        let parsed = port(scope, one, is_free);
-        let added = parsed.and_then(|port| {
-            if others.iter().copied().any(|other| collides(other, &port)) {
-                return Err(format!("port {} is also published by another service", port.at));
+        let port = match port(scope, entry, is_free) {
+            Ok(port) => port,
+            Err(error) => {
+                scope.error(error);
+                continue;
             }
-            if mode == ecs::NetworkMode::Bridge && !port.host_addresses.is_empty() {
-                return Err(
-                    "a host address in `ports` needs agents that run as root and have nftables".to_owned()
-                );
-            }
-            mapped.insert((port.port, port.transport == Transport::Udp));
-            on_host.extend((one["mode"] == "host").then_some(port.at));
-            merge(&mut published, port)
-        });
-        added.unwrap_or_else(|error| scope.error(error));
+        };
+
+        if others.iter().any(|other| collides(other, &port)) {
+            scope.error(format!("port {} is also published by another service", port.at));
+            continue;
+        }
+        if mode == ecs::NetworkMode::Bridge && !port.host_addresses.is_empty() {
+            scope.error("a host address in `ports` needs agents that run as root and have nftables");
+            continue;
+        }
+
+        mapped.insert((port.port, port.transport == Transport::Udp));
+        if entry["mode"] == "host" {
+            on_host.insert(port.at);
+        }
+        if let Err(error) = merge(&mut published, port) {
+            scope.error(error);
+        }
     }
     if published.len() > MAX_PUBLISHED_PORTS {
         scope.error(format!(
             "more than {MAX_PUBLISHED_PORTS} published ports are not supported: use `network_mode: host`"
         ));
     }
+
     // Map `expose` only in `awsvpc` mode. Every port is reachable from the service's networks anyway, and in bridge
     // mode a mapping would also open it to the outside.
-    for one in items(&scope.value["expose"]).iter().filter(|_| mode == ecs::NetworkMode::Awsvpc).map(text) {
-        let (port, protocol) = one.split_once('/').unwrap_or((&one, "tcp"));
-        mapped.extend(number(port).ok().map(|port| (port, protocol == "udp")));
+    if mode == ecs::NetworkMode::Awsvpc {
+        for entry in items(&scope.value["expose"]).iter().map(text) {
+            let (port, protocol) = entry.split_once('/').unwrap_or((&entry, "tcp"));
+            if let Ok(port) = number(port) {
+                mapped.insert((port, protocol == "udp"));
+            }
+        }
     }
     let mapping = |(port, is_udp): (u16, bool)| ecs::PortMapping {
         container_port: Some(port.into()),
@@ -81,7 +105,7 @@ pub(super) fn map(
     let (translated, published) = published
         .into_iter()
         .partition(|port| on_host.contains(&port.at) && super::host_ports::can_translate(scope, mode, port));
-    (mapped.into_iter().map(mapping).collect(), published, translated)
+    Ports { mappings: mapped.into_iter().map(mapping).collect(), published, translated }
 }
 
 fn number(text: &str) -> Result<u16, String> {
@@ -98,19 +122,19 @@ fn port(scope: &mut Scope<'_>, given: &Value, is_free: impl Fn(u16) -> bool) -> 
         "udp" => Transport::Udp,
         other => return Err(format!("the protocol {other} in `ports` is not supported")),
     };
+
     let published = text(&given["published"]);
     let (first, last) = match published.split_once('-').unwrap_or((&published, &published)) {
         ("" | "0", _) => {
+            // The search starts at a port that depends only on the service, so that each apply finds the same one.
             let sum = checksum(&format!("{}/{}/{port}", scope.target.prefix, scope.key));
-            (
-                AUTO_PORT_RANGE.start
-                    + u16::from_str_radix(&sum[..4], 16).unwrap_or(0)
-                        % (AUTO_PORT_RANGE.end - AUTO_PORT_RANGE.start),
-                u16::MAX,
-            )
+            let hash = u16::from_str_radix(&sum[..4], 16).unwrap_or(0);
+            let offset = hash % (AUTO_PORT_RANGE.end - AUTO_PORT_RANGE.start);
+            (AUTO_PORT_RANGE.start + offset, u16::MAX)
         }
         (first, last) => (number(first)?, number(last)?),
     };
+
     let host = text(&given["host_ip"]);
     let (host_addresses, families) = match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
         _ if host.is_empty() => (Vec::new(), Families::Unspecified),
@@ -124,14 +148,18 @@ fn port(scope: &mut Scope<'_>, given: &Value, is_free: impl Fn(u16) -> bool) -> 
         Ok(address) => (vec![address.to_string()], Families::Both),
         Err(_) => return Err(format!("the host address {host} in `ports` is not an IP address")),
     };
+
     let at = (first..=last).find(|at| is_free(*at)).unwrap_or(first);
     let is_plain = given["app_protocol"] != "http" || transport == Transport::Udp;
     Ok(ExposedPort { port, at, health_path: String::new(), is_plain, transport, host_addresses, families })
 }
 
-fn collides(one: &ExposedPort, other: &ExposedPort) -> bool {
-    let (ours, theirs) = (&one.host_addresses, &other.host_addresses);
-    one.at == other.at && (ours.is_empty() || theirs.is_empty() || ours.iter().any(|it| theirs.contains(it)))
+/// A port without host addresses listens on all of them.
+fn collides(first: &ExposedPort, second: &ExposedPort) -> bool {
+    let shares_address = first.host_addresses.is_empty()
+        || second.host_addresses.is_empty()
+        || first.host_addresses.iter().any(|address| second.host_addresses.contains(address));
+    first.at == second.at && shares_address
 }
 
 /// Adds a published port, merging it with an existing entry for the same port: one listener serves all protocols and
@@ -149,6 +177,7 @@ fn merge(published: &mut Vec<ExposedPort>, new: ExposedPort) -> Result<(), Strin
             new.at
         ));
     }
+
     // One load balancer serves both entries, and must not open IPv6 wider than either asks for.
     known.families = match (known.host_addresses.is_empty(), new.host_addresses.is_empty()) {
         _ if known.transport != new.transport && known.transport != Transport::Both => {
@@ -158,8 +187,10 @@ fn merge(published: &mut Vec<ExposedPort>, new: ExposedPort) -> Result<(), Strin
         (false, true) => new.families,
         _ => known.families.max(new.families),
     };
+
     if known.transport != new.transport {
-        (known.transport, known.is_plain) = (Transport::Both, true);
+        known.transport = Transport::Both;
+        known.is_plain = true;
     } else if known.host_addresses.is_empty() || new.host_addresses.is_empty() {
         known.host_addresses.clear();
     } else {

@@ -22,13 +22,18 @@ pub(super) fn map(
     if routing != DomainRouting::default() && !wanted.domains.is_empty() {
         wanted.routing = Some(DomainRouting { from_file: true, ..routing });
     }
+
+    // Any service may send a path to a port of this one, which then needs a connector.
     let services = scope.services();
     let mut ports = BTreeSet::new();
     for (owner, service) in entries(services).filter(|(_, service)| has_domain(service)) {
         let targets = entries(&service["x-berth"]["paths"])
             .filter_map(|(_, given)| target(services, owner, given).ok());
-        ports.extend(targets.filter(|it| it.service == scope.key && it.port > 0).map(|it| it.port));
+        ports.extend(
+            targets.filter(|target| target.service == scope.key && target.port > 0).map(|target| target.port),
+        );
     }
+
     let connectors = &mut wanted.request.gateway_connectors;
     for name in ports.iter().filter_map(|port| port_name(&port.to_string(), container).ok()) {
         if connectors.iter().all(|known| known.port_name() != name) {
@@ -57,6 +62,7 @@ fn settings(scope: &mut Scope<'_>) -> DomainRouting {
     if matches!(timeout, Some(Err(_))) {
         scope.error("`x-berth.request_timeout` must be a time such as 90s or 5m");
     }
+
     DomainRouting {
         timeout_seconds: timeout.and_then(Result::ok).map_or(0, timeout_seconds),
         paths: paths(scope),
@@ -67,18 +73,18 @@ fn settings(scope: &mut Scope<'_>) -> DomainRouting {
 }
 
 fn paths(scope: &mut Scope<'_>) -> BTreeMap<String, PathTarget> {
-    let (given, mut paths) = (&scope.value["x-berth"]["paths"], BTreeMap::new());
+    let given = &scope.value["x-berth"]["paths"];
     if !given.is_null() && !given.is_object() {
         scope.error("`x-berth.paths` must be a mapping, such as {/api: api}");
     }
     let has_login = scope.value["x-berth"].get("login").is_some_and(|login| flag(login) != Some(false));
+
+    let mut paths = BTreeMap::new();
     for (path, given) in entries(given) {
         match target(scope.services(), scope.key, given) {
             Ok(PathTarget { service, port }) => {
-                if has_login
-                    && service != scope.key
-                    && !items(&scope.services()[&service]["ports"]).is_empty()
-                {
+                let publishes_ports = !items(&scope.services()[&service]["ports"]).is_empty();
+                if has_login && service != scope.key && publishes_ports {
                     scope.error(format!("the published ports of {service} would bypass `x-berth.login`: use `expose` instead of `ports`"));
                 }
                 paths.insert(
@@ -101,8 +107,9 @@ fn target(services: &Value, owner: &str, given: &Value) -> Result<PathTarget, St
     if port > 0 || has_domain(settings) {
         return Ok(PathTarget { service, port });
     }
+
     let declared =
-        items(&settings["expose"]).iter().chain(items(&settings["ports"]).iter().map(|it| &it["target"]));
+        items(&settings["expose"]).iter().chain(items(&settings["ports"]).iter().map(|port| &port["target"]));
     let ports: BTreeSet<u16> =
         declared.filter_map(|port| text(port).trim_end_matches("/tcp").parse().ok()).collect();
     match ports.first() {

@@ -54,6 +54,7 @@ pub(super) fn map(
         |variable: &mut ecs::KeyValuePair| names.contains(variable.name()) && !variable.value().is_empty();
     let hidden: Vec<ecs::KeyValuePair> = container.environment.extract_if(.., is_secret).collect();
     note_readable(scope, container, &hidden);
+
     let mut stored = Vec::new();
     for variable in hidden {
         if variable.value().len() > SECRET_BYTES {
@@ -66,7 +67,9 @@ pub(super) fn map(
         let value_from = Some(format!("{}{name}", scope.target.secret_arn_prefix));
         container.secrets.push(ecs::Secret { name: variable.name, value_from });
         container.docker_labels.insert(NO_EXECUTION_ROLE.0.to_owned(), NO_EXECUTION_ROLE.1.to_owned());
-        stored.extend(variable.value.map(|value| (name, value)));
+        if let Some(value) = variable.value {
+            stored.push((name, value));
+        }
     }
     stored
 }
@@ -81,6 +84,7 @@ fn check_list(scope: &mut Scope<'_>, known: &BTreeSet<&str>, may_be_elsewhere: b
     if !given.is_null() && given.as_array().is_none_or(|names| !names.iter().all(Value::is_string)) {
         return scope.error(format!("`x-berth.{KEY}` must be a list of names, such as [DB_PASSWORD]"));
     }
+
     let names = listed(scope.value);
     let unlisted = || known.iter().copied().filter(|variable| names.iter().all(|name| name != variable));
     for name in names.iter().filter(|name| !known.contains(name.as_str())) {
@@ -110,11 +114,11 @@ fn note_readable(scope: &mut Scope<'_>, container: &ecs::ContainerDefinition, hi
             abridged(&names)
         ));
     }
+
     let settings = ["command", "entrypoint", "healthcheck", "labels", "logging", "x-berth"];
-    for (setting, secret) in
-        settings.into_iter().flat_map(|setting| values().map(move |secret| (setting, secret)))
-    {
-        if contains(&scope.value[setting], secret.value()) {
+    for setting in settings {
+        let given = &scope.value[setting];
+        for secret in values().filter(|secret| contains(given, secret.value())) {
             let name = secret.name();
             scope.note(format!(
                 "`{setting}` contains the value of {name}, and viewers can read it; in a shell command, write $${name}"
@@ -142,9 +146,14 @@ fn looks_like_password(name: &str, value: &str) -> bool {
         (Some(last), _) => PASSWORD_WORDS.contains(&last) || last.ends_with("PASSWORD"),
         (None, _) => false,
     };
-    let authority = value.split_once("://").and_then(|(_, rest)| rest.split('/').next());
-    let login = authority.and_then(|authority| authority.rsplit_once('@')).map(|(login, _)| login);
-    let has_password =
-        login.and_then(|login| login.split_once(':')).is_some_and(|(_, password)| !password.is_empty());
-    (is_named_so && !is_switch_or_path) || has_password
+    (is_named_so && !is_switch_or_path) || url_password(value).is_some_and(|password| !password.is_empty())
+}
+
+/// Returns the password in `SCHEME://USER:PASSWORD@HOST/PATH`.
+fn url_password(url: &str) -> Option<&str> {
+    let (_, rest) = url.split_once("://")?;
+    let authority = rest.split('/').next()?;
+    let (login, _) = authority.rsplit_once('@')?;
+    let (_, password) = login.split_once(':')?;
+    Some(password)
 }

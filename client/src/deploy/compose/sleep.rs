@@ -1,7 +1,6 @@
 //! Maps a service's `x-berth.idle`, and the project's `x-berth.expires`.
 
 use berth_proto::ecs::v1 as ecs;
-use serde_json::Value;
 
 use super::{Scope, entries, text};
 use crate::time::span_ms;
@@ -18,6 +17,7 @@ pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {
         let meant = crate::json::nearest::suggestion(key, PROJECT_KEYS);
         scope.note(format!("`{KEY}.{key}` has no effect at the top level{meant}"));
     }
+
     let expiry = duration(scope, "expires", lifetime)?;
     if let Some(warning) = lifetime_warning(&text(&settings["expires"])) {
         scope.note(warning);
@@ -29,20 +29,29 @@ pub(super) fn expiry(scope: &mut Scope<'_>) -> Option<i32> {
 
 pub(super) fn idle_time(scope: &mut Scope<'_>, request: &mut ecs::CreateServiceRequest) {
     request.idle_seconds = duration(scope, "idle", seconds);
-    let key = scope.key;
-    let needs_it = |(_, other): &(&str, &Value)| other["depends_on"].get(key).is_some();
-    if request.idle_seconds.is_some()
-        && let Some((other, _)) = entries(scope.services()).find(needs_it)
-    {
+    if request.idle_seconds.is_none() {
+        return;
+    }
+
+    let dependent = entries(scope.services()).find(|(_, other)| other["depends_on"].get(scope.key).is_some());
+    if let Some((other, _)) = dependent {
         scope.error(format!("`{KEY}.idle` cannot be used: {other} depends on it, and connections between services do not wake it"));
-    } else if request.idle_seconds.is_some() && entries(scope.services()).count() > 1 {
+    } else if entries(scope.services()).count() > 1 {
         scope.note("only its domains and published ports wake it, not other services that call it by name");
     }
 }
 
 /// Reads a duration. An empty value is the same as `off`, so that a variable can turn the setting on for previews only.
 fn duration(scope: &mut Scope<'_>, name: &str, parse: fn(&str) -> Result<i32, String>) -> Option<i32> {
-    let given = Some(text(&scope.value[KEY][name])).filter(|given| !given.is_empty() && given != "false")?;
-    let parsed = parse(&given).inspect_err(|error| scope.error(format!("`{KEY}.{name}`: {error}")));
-    parsed.ok().filter(|seconds| *seconds > 0)
+    let given = text(&scope.value[KEY][name]);
+    if given.is_empty() || given == "false" {
+        return None;
+    }
+    match parse(&given) {
+        Ok(seconds) => (seconds > 0).then_some(seconds),
+        Err(error) => {
+            scope.error(format!("`{KEY}.{name}`: {error}"));
+            None
+        }
+    }
 }

@@ -9,15 +9,20 @@ pub(super) fn note(scope: &mut Scope<'_>) {
     let labels: Vec<(String, String)> = labels
         .filter_map(|(name, value)| Some((name.strip_prefix("traefik.")?.to_ascii_lowercase(), text(value))))
         .collect();
-    let values =
-        |suffix: &'static str| labels.iter().filter(move |(name, _)| name.ends_with(suffix)).map(|it| &it.1);
+    let values = |suffix: &'static str| {
+        labels.iter().filter(move |(name, _)| name.ends_with(suffix)).map(|(_, value)| value)
+    };
     if labels.is_empty() || values("enable").any(|value| value == "false") {
         return;
     }
-    let rules = || labels.iter().filter(|it| it.0.starts_with("http.routers.") && it.0.ends_with(".rule"));
+
+    let rules =
+        || labels.iter().filter(|(name, _)| name.starts_with("http.routers.") && name.ends_with(".rule"));
     let arguments = |matcher| BTreeSet::from_iter(rules().flat_map(|(_, rule)| arguments(rule, matcher)));
-    let (hosts, paths) = (Vec::from_iter(arguments("Host(")).join(", "), arguments("PathPrefix("));
+    let hosts = Vec::from_iter(arguments("Host(")).join(", ");
+    let paths = arguments("PathPrefix(");
     let port = values(".loadbalancer.server.port").next();
+
     let cure = match paths.iter().find(|path| **path != "/") {
         _ if hosts.is_empty() => {
             "publish its port with `ports`, or give it a domain with `x-berth.domain`".to_owned()

@@ -10,6 +10,7 @@ pub(super) fn map(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<ecs::Deplo
     let given = &scope.value["deploy"]["update_config"];
     let obeyed = ["order", "failure_action", "parallelism", "delay", "monitor", "max_failure_ratio"];
     scope.check_keys("deploy.update_config.", given, &obeyed, &[]);
+
     let maximum_percent = maximum_percent(scope, is_one_shot);
     let is_paced = !is_one_shot && (maximum_percent.is_some() || is_global(scope.value));
     let seconds = |text: &str| i32::try_from(duration(text).ok()?.as_millis().div_ceil(1000)).ok();
@@ -19,28 +20,31 @@ pub(super) fn map(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<ecs::Deplo
         delay_seconds: setting(scope, "delay", seconds),
         monitor_seconds: setting(scope, "monitor", seconds),
     };
+
     let configuration = ecs::DeploymentConfiguration {
         // `parallelism` sets the minimum, because a percentage would be wrong once the service is scaled.
         minimum_healthy_percent: maximum_percent.map(|_| 0),
         maximum_percent,
-        rolling_update: Some(pace).filter(|it| *it != ecs::RollingUpdate::default()),
+        rolling_update: Some(pace).filter(|pace| *pace != ecs::RollingUpdate::default()),
         deployment_circuit_breaker: circuit_breaker(scope),
         shares_volumes: overlap::shares_volumes(scope, is_one_shot).then_some(true),
         ..Default::default()
     };
-    Some(configuration).filter(|it| *it != ecs::DeploymentConfiguration::default())
+    Some(configuration).filter(|configuration| *configuration != ecs::DeploymentConfiguration::default())
 }
 
 /// Returns 100 if tasks always stop first, 200 if they stop first unless a host is spare, and `None` if they never do.
 fn maximum_percent(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<i32> {
-    let (service, order) = (scope.value, &scope.value["deploy"]["update_config"]["order"]);
+    let service = scope.value;
+    let order = &service["deploy"]["update_config"]["order"];
     if order == "stop-first" || is_one_shot {
         return Some(100);
     }
-    if super::host_ports::applies(scope)
+
+    let needs_own_host = super::host_ports::applies(scope)
         || service["network_mode"] == "host"
-        || service["deploy"]["placement"]["max_replicas_per_node"] == 1
-    {
+        || service["deploy"]["placement"]["max_replicas_per_node"] == 1;
+    if needs_own_host {
         return Some(if order == "start-first" && !is_global(service) { 200 } else { 100 });
     }
     if order == "start-first" {
@@ -49,6 +53,7 @@ fn maximum_percent(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<i32> {
     if !is_global(service) && overlap::is_known_by_address(scope) {
         return Some(100);
     }
+
     if service["container_name"].is_null() {
         return None;
     }
@@ -57,8 +62,10 @@ fn maximum_percent(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<i32> {
     if !overlap::is_published(service) {
         return Some(100);
     }
-    if items(&service["volumes"]).iter().all(|mount| mount["type"] != "volume" || mount["read_only"] == true)
-    {
+    let writes_to_volume = items(&service["volumes"])
+        .iter()
+        .any(|mount| mount["type"] == "volume" && mount["read_only"] != true);
+    if !writes_to_volume {
         scope.note(
             "despite `container_name`, old and new containers may overlap in an update, so that clients see no pause; \
              `deploy.update_config.order: stop-first` prevents that",
@@ -70,7 +77,7 @@ fn maximum_percent(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<i32> {
 fn circuit_breaker(scope: &mut Scope<'_>) -> Option<ecs::DeploymentCircuitBreaker> {
     let action = &scope.value["deploy"]["update_config"]["failure_action"];
     let ratio = setting(scope, "max_failure_ratio", |text| {
-        text.parse().ok().filter(|it: &f64| (0.0..=1.0).contains(it))
+        text.parse().ok().filter(|ratio: &f64| (0.0..=1.0).contains(ratio))
     });
     let is_enabled = action == "pause" || action == "rollback" || (action.is_null() && ratio.is_some());
     let tolerated = ratio.map(|ratio| (ratio * f64::from(replicas(scope.value).unwrap_or(1))) as i32);

@@ -25,8 +25,13 @@ struct Mount<'a> {
 
 /// Returns the Compose keys of the volumes whose names lack the project prefix in a deployed task definition.
 pub(crate) fn bare_volumes(definition: &ecs::TaskDefinition) -> Vec<String> {
-    match definition.container_definitions.iter().find_map(|one| one.docker_labels.get(BARE_VOLUMES_LABEL)) {
+    match definition
+        .container_definitions
+        .iter()
+        .find_map(|container| container.docker_labels.get(BARE_VOLUMES_LABEL))
+    {
         Some(keys) => keys.split_whitespace().map(str::to_owned).collect(),
+        // A version that did not set the label gave no volume the prefix.
         None => {
             let named =
                 definition.volumes.iter().filter(|volume| volume.docker_volume_configuration.is_some());
@@ -58,6 +63,9 @@ pub(super) fn mount(
     check_mounts(scope);
     let bare: Vec<&str> = scope.target.bare_volumes.iter().map(String::as_str).collect();
     container.docker_labels.insert(BARE_VOLUMES_LABEL.to_owned(), bare.join(" "));
+
+    // A global service runs on every host, so no volume may tie it to one.
+    let is_global = is_global(scope.value);
     let mut volumes = BTreeMap::new();
     let mut bound = Vec::new();
     for (path, mount) in mounts(scope.services(), scope.key, &mut BTreeSet::new()) {
@@ -71,7 +79,7 @@ pub(super) fn mount(
             Some("volume") => named(scope, &source),
             _ => continue,
         };
-        let persistent = persistent.filter(|_| !is_global(scope.value));
+        let persistent = if is_global { None } else { persistent };
         extension::volume(scope, mount.given, persistent.as_deref(), container);
         if let Some(name) = persistent {
             container.docker_labels.insert(format!("{PERSISTENT_LABEL_PREFIX}{}", volume.name()), name);
@@ -83,9 +91,12 @@ pub(super) fn mount(
         });
         volumes.insert(volume.name.clone(), volume);
     }
-    for (source, path) in bound.iter().filter(|_| !is_global(scope.value)) {
-        for volume in binds.attach_nested(source, path, container) {
-            volumes.entry(volume.name.clone()).or_insert(volume);
+
+    if !is_global {
+        for (source, path) in &bound {
+            for volume in binds.attach_nested(source, path, container) {
+                volumes.entry(volume.name.clone()).or_insert(volume);
+            }
         }
     }
     for archive in volumes.values().filter_map(|volume| binds.archive(volume.name())) {
@@ -116,6 +127,7 @@ fn check_mounts(scope: &mut Scope<'_>) {
             scope.note("`volumes.bind.create_host_path: false` has no effect");
         }
     }
+
     for from in items(&scope.value["volumes_from"]).iter().map(text) {
         if scope.services().get(from.split(':').next().unwrap_or_default()).is_none() {
             scope.error(format!("`volumes_from: {from}` is not supported: name a service of the project"));
@@ -154,6 +166,7 @@ pub(super) fn anonymous_name(project: &str, service: &str, path: &str) -> String
     docker_name(&format!("{project}_{service}_{}", &checksum(path)[..8]))
 }
 
+/// Returns an anonymous volume, and its name as a persistent volume if it is one.
 pub(super) fn anonymous(scope: &mut Scope<'_>, owner: &str, path: &str) -> (ecs::Volume, Option<String>) {
     let name = anonymous_name(&scope.project.name, owner, path);
     if replicas(&scope.services()[owner]) > Some(1) {
@@ -165,19 +178,20 @@ pub(super) fn anonymous(scope: &mut Scope<'_>, owner: &str, path: &str) -> (ecs:
     (shared(name.clone(), &Value::Null), Some(name))
 }
 
+/// Returns a top-level volume, and its name as a persistent volume unless every host can reach its data.
 fn named(scope: &Scope<'_>, key: &str) -> (ecs::Volume, Option<String>) {
     let given = &scope.project.model["volumes"][key];
     let default = format!("{}_{key}", scope.project.name);
     let name = given["name"].as_str().unwrap_or(&default);
     let is_bare = name == default && scope.target.bare_volumes.contains(key);
+
     let options = &given["driver_opts"];
     let is_on_disk = ["", "local"].contains(&text(&given["driver"]).as_str())
         && !["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"].contains(&text(&options["type"]).as_str())
         && !text(&options["o"]).contains("addr=");
-    (
-        shared(if is_bare { key.to_owned() } else { docker_name(name) }, given),
-        is_on_disk.then(|| name.to_owned()),
-    )
+
+    let volume_name = if is_bare { key.to_owned() } else { docker_name(name) };
+    (shared(volume_name, given), is_on_disk.then(|| name.to_owned()))
 }
 
 pub(super) fn shared(name: String, given: &Value) -> ecs::Volume {
@@ -199,5 +213,7 @@ pub(super) fn docker_name(name: &str) -> String {
 }
 
 pub(super) fn plain(name: &str) -> String {
-    name.chars().map(|one| if one.is_ascii_alphanumeric() || one == '_' { one } else { '-' }).collect()
+    name.chars()
+        .map(|letter| if letter.is_ascii_alphanumeric() || letter == '_' { letter } else { '-' })
+        .collect()
 }

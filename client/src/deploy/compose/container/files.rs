@@ -24,7 +24,8 @@ pub(super) fn map(mapping: &mut Mapping<'_>) -> Vec<(String, Vec<u8>)> {
     for (kind, dir) in [("secrets", "/run/secrets"), ("configs", "/")] {
         for mount in items(&mapping.service[kind]) {
             let key = text(&mount["source"]);
-            let (path, source) = (format!("{kind}.{key}"), &mapping.project.model[kind][key]);
+            let path = format!("{kind}.{key}");
+            let source = &mapping.project.model[kind][key];
             mapping.allow_only(&path, mount, &["source", "target", "uid", "gid", "mode"]);
             mapping.allow_only(
                 &path,
@@ -34,6 +35,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) -> Vec<(String, Vec<u8>)> {
             if !source["labels"].is_null() {
                 mapping.no_effect(&format!("{path}.labels"), "they are not stored");
             }
+
             let mut file = file(mapping, &path, dir, mount, source);
             if source["external"] == true {
                 file.secret_ids.push(text(&source["name"]).to_owned());
@@ -43,6 +45,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) -> Vec<(String, Vec<u8>)> {
                     Err(problem) => mapping.reject(&path, &problem),
                 }
             }
+
             // As in Compose, the last mount of a path wins.
             mapping.docker.files.retain(|earlier| earlier.path != file.path);
             mapping.docker.files.push(file);
@@ -60,6 +63,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) -> Vec<(String, Vec<u8>)> {
 
 fn file(mapping: &mut Mapping<'_>, path: &str, dir: &str, mount: &Value, source: &Value) -> ecs::DockerFile {
     let target = Path::new(dir).join(text(mount.get("target").unwrap_or_else(|| &mount["source"])));
+    // A mode that cannot be parsed is rejected like one that is too large.
     let mode = mount["mode"].as_str().map(|mode| i32::from_str_radix(mode, 8).unwrap_or(i32::MAX));
     if mode > Some(0o777) {
         mapping.reject(&format!("{path}.mode"), "must be at most 0777; write it with a leading zero");
@@ -73,7 +77,9 @@ fn file(mapping: &mut Mapping<'_>, path: &str, dir: &str, mount: &Value, source:
         gid: mapping.number_in_range(&format!("{path}.gid"), &mount["gid"], 0..=i32::MAX),
         ..Default::default()
     };
-    if !source["file"].is_null() && mode.or(file.uid).or(file.gid).is_some() {
+
+    let sets_access = mode.is_some() || file.uid.is_some() || file.gid.is_some();
+    if !source["file"].is_null() && sets_access {
         mapping
             .note(path, "gets the given `uid`, `gid` and `mode`, which Docker Compose ignores for a `file`");
     }
@@ -104,10 +110,12 @@ fn parts(file: &mut ecs::DockerFile, family: &str, key: &str, mut bytes: Vec<u8>
         bytes = BASE64_STANDARD.encode(bytes).into_bytes();
         file.base64 = Some(true);
     }
-    let part = |(at, chunk): (usize, &[u8])| {
-        (if at == 0 { name.clone() } else { format!("{name}.{at}") }, chunk.to_vec())
-    };
-    let parts: Vec<_> = bytes.chunks(SECRET_BYTES).enumerate().map(part).collect();
+
+    let mut parts = Vec::new();
+    for (index, chunk) in bytes.chunks(SECRET_BYTES).enumerate() {
+        let part_name = if index == 0 { name.clone() } else { format!("{name}.{index}") };
+        parts.push((part_name, chunk.to_vec()));
+    }
     file.secret_ids = parts.iter().map(|(name, _)| name.clone()).collect();
     parts
 }

@@ -29,6 +29,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
         mapping.container.docker_labels.insert(IMAGE_HEALTH_LABEL.to_owned(), "true".to_owned());
         return;
     }
+
     let command = strings(&check["test"]);
     if command.len() == 1 {
         mapping.reject("healthcheck.test", "has no command");
@@ -44,6 +45,8 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
     if exact.start_interval_ms.is_some() {
         mapping.note("healthcheck.start_interval", "has no effect on hosts with Docker older than 25");
     }
+
+    // `fits` stays true only if the ECS fields hold every value exactly.
     let mut fits = !exact.from_image() && exact.start_interval_ms.is_none();
     let mut nearest = |value: Option<i32>, unit: i32, least: i32, most: i32| {
         let clamped = (value? / unit).clamp(least, most);

@@ -23,6 +23,7 @@ fn namespaces(mapping: &mut Mapping<'_>) {
     if ipc == Some("shareable") {
         mapping.no_effect("ipc: shareable", "other services cannot join the namespace");
     }
+
     mapping.docker.host_uts = mapping.choice("uts", &["host"]).map(|_| true);
     mapping.docker.host_users = mapping.choice("userns_mode", &["host"]).map(|_| true);
     mapping.docker.host_cgroups = mapping.choice("cgroup", &["host", "private"]).map(|mode| mode == "host");
@@ -44,10 +45,8 @@ fn sysctls(mapping: &mut Mapping<'_>) {
         } else if value == "" {
             mapping.reject(&format!("sysctls.{name}"), "needs a value");
         }
-        mapping
-            .container
-            .system_controls
-            .push(ecs::SystemControl { namespace: Some(name.clone()), value: owned(value) });
+        let control = ecs::SystemControl { namespace: Some(name.clone()), value: owned(value) };
+        mapping.container.system_controls.push(control);
     }
 }
 
@@ -55,13 +54,15 @@ fn ulimits(mapping: &mut Mapping<'_>) {
     for (name, limit) in entries(&mapping.service["ulimits"]) {
         let path = format!("ulimits.{name}");
         mapping.allow_only(&path, limit, &["soft", "hard"]);
-        let [soft, hard] = ["soft", "hard"].map(|key| {
-            if limit.is_object() { limit[key].as_i64().unwrap_or(0) } else { limit.as_i64().unwrap_or(0) }
-        });
+        // The loader drops a limit of 0, as `docker compose config` does.
+        let side = |key: &str| if limit.is_object() { limit[key].as_i64() } else { limit.as_i64() };
+        let soft = side("soft").unwrap_or(0);
+        let hard = side("hard").unwrap_or(0);
         let (Ok(soft @ -1..), Ok(hard @ -1..)) = (i32::try_from(soft), i32::try_from(hard)) else {
             mapping.reject(&path, "must be between 0 and 2147483647, or -1 for unlimited");
             continue;
         };
+
         let known = ecs::UlimitName::from_aws_name(name);
         if known.is_none() {
             mapping.reject(&path, "is not a known limit");
@@ -109,17 +110,24 @@ fn tmpfs(mapping: &mut Mapping<'_>) {
         let path = mapping.mount_point("tmpfs", path);
         mapping.docker.tmpfs.insert(path, options.to_owned());
     }
+
     for mount in items(&mapping.service["volumes"]).filter(|mount| mount["type"] == "tmpfs") {
         mapping.allow_only("volumes", mount, &["type", "target", "read_only", "tmpfs"]);
         mapping.allow_only("volumes.tmpfs", &mount["tmpfs"], &["size", "mode"]);
-        let options = [
-            mount["read_only"].as_bool().map(|_| "ro".to_owned()),
-            mount["tmpfs"]["size"].as_str().map(|bytes| format!("size={bytes}")),
-            mapping
-                .number_in_range("volumes.tmpfs.mode", &mount["tmpfs"]["mode"], 0..=0o7777)
-                .map(|mode| format!("mode={mode:o}")),
-        ];
+
+        let mut options = Vec::new();
+        // The loader drops `read_only: false`.
+        if mount["read_only"].is_boolean() {
+            options.push("ro".to_owned());
+        }
+        if let Some(bytes) = mount["tmpfs"]["size"].as_str() {
+            options.push(format!("size={bytes}"));
+        }
+        if let Some(mode) = mapping.number_in_range("volumes.tmpfs.mode", &mount["tmpfs"]["mode"], 0..=0o7777)
+        {
+            options.push(format!("mode={mode:o}"));
+        }
         let path = mapping.mount_point("volumes", text(&mount["target"]));
-        mapping.docker.tmpfs.insert(path, options.into_iter().flatten().collect::<Vec<_>>().join(","));
+        mapping.docker.tmpfs.insert(path, options.join(","));
     }
 }

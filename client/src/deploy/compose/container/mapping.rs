@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::Report;
 use super::load::{Project, entries, items, text};
+use crate::deploy::notes::Note;
 use crate::json::nearest::suggestion;
 
 pub(super) struct Mapping<'a> {
@@ -79,7 +80,7 @@ impl<'a> Mapping<'a> {
     }
 
     pub(super) fn note(&mut self, path: &str, predicate: &str) {
-        self.report.notes.push(format!("service {}: `{path}` {predicate}", self.key));
+        self.report.notes.push(Note::of_service(self.key, format!("`{path}` {predicate}")));
     }
 
     pub(super) fn no_effect(&mut self, path: &str, reason: &str) {

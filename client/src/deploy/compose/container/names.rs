@@ -23,6 +23,7 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
         dns_options: strings(&service["dns_opt"]),
         extra_hosts: items(&service["extra_hosts"]).map(|entry| text(entry).replacen('=', ":", 1)).collect(),
     };
+
     if !names.dns_servers.is_empty() && has_neighbors(mapping) {
         mapping.no_effect(
             "dns",
@@ -36,8 +37,10 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
 /// Returns whether other services may share a network with this service.
 fn has_neighbors(mapping: &Mapping<'_>) -> bool {
     entries(&mapping.service["networks"]).any(|(key, _)| {
-        mapping.project.model["networks"][key]["name"] != format!("{}_{key}", mapping.project.name)
-            || mapping.others().any(|other| other["networks"].get(key).is_some())
+        // Other projects can join a network that has a name of its own.
+        let has_own_name =
+            mapping.project.model["networks"][key]["name"] != format!("{}_{key}", mapping.project.name);
+        has_own_name || mapping.others().any(|other| other["networks"].get(key).is_some())
     })
 }
 
@@ -53,6 +56,7 @@ fn check(mapping: &mut Mapping<'_>) {
             }
         }
     }
+
     let servers = items(&service["dns"]).map(|server| ("dns", text(server)));
     let hosts = items(&service["extra_hosts"])
         .filter_map(|entry| Some(("extra_hosts", text(entry).split_once('=')?.1)));

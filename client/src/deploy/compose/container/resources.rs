@@ -47,32 +47,33 @@ fn cpu(mapping: &mut Mapping<'_>) {
         if cpus.is_some() {
             mapping.reject("cpu_quota", &format!("cannot be combined with `{path}`"));
         }
-        (path, cpus) = ("cpu_quota", Some(f64::from(quota) / f64::from(period)));
+        path = "cpu_quota";
+        cpus = Some(f64::from(quota) / f64::from(period));
     }
+
     let limit = cpus.and_then(|cpus| units(mapping, path, cpus));
     // As in Docker, 0 means no limit.
     let is_limited = limit.is_some_and(|limit| limit > 0);
     if is_limited && limit < Some(MIN_CPU_UNITS) {
         mapping.note(path, "is raised to the minimum of 0.01 CPUs");
     }
-    // The `cpu` of a task would also be reserved.
+    // The limit is a Docker option, because the `cpu` of a task would also be reserved.
     mapping.docker.cpu_limit = limit.map(|limit| if is_limited { limit.max(MIN_CPU_UNITS) } else { 0 });
+
     let path = "deploy.resources.reservations.cpus";
     mapping.container.cpu = mapping.at(path).as_f64().and_then(|cpus| units(mapping, path, cpus));
     if is_limited && mapping.container.cpu > limit {
         mapping.reject(path, "must not exceed the CPU limit");
     }
+
     // CPU shares are relative, so if any other service sets `cpu_shares`, set this service's shares explicitly, falling
     // back to Docker's default.
     let default = mapping.others().any(|other| !other["cpu_shares"].is_null()).then_some(CPU_SHARES);
     mapping.docker.cpu_shares = mapping.integer("cpu_shares", 2..=262_144).or(default);
+
     mapping.docker.cpuset = owned(&mapping.service["cpuset"]);
-    if mapping
-        .docker
-        .cpuset
-        .iter()
-        .flat_map(|set| set.split([',', '-']))
-        .any(|cpu| cpu.parse::<u16>().is_err())
+    if let Some(set) = &mapping.docker.cpuset
+        && set.split([',', '-']).any(|cpu| cpu.parse::<u16>().is_err())
     {
         mapping.reject("cpuset", "must be a list such as 0-3,6");
     }
@@ -95,6 +96,8 @@ fn memory(mapping: &mut Mapping<'_>) {
     }
     mapping.container.memory = limit;
     mapping.container.memory_reservation = reserved.or_else(|| limit.is_none().then_some(DEFAULT_MEMORY_MIB));
+
+    // Docker's `memswap_limit` is memory and swap together, and ECS's `maxSwap` is only the swap.
     match (text(&mapping.service["memswap_limit"]), limit) {
         ("", _) | ("-1", None) => {}
         ("-1", Some(_)) => mapping.docker.unlimited_swap = Some(true),
@@ -103,6 +106,7 @@ fn memory(mapping: &mut Mapping<'_>) {
         }
         (_, None) => mapping.reject("memswap_limit", "needs a memory limit"),
     }
+
     mapping.linux.shared_memory_size = mib(mapping, "shm_size", 1);
     mapping.docker.swappiness = mapping.integer("mem_swappiness", -1..=100).filter(|value| *value >= 0);
     mapping.docker.oom_score_adj = mapping.integer("oom_score_adj", -1_000..=1_000);
@@ -124,15 +128,16 @@ fn gpus(mapping: &mut Mapping<'_>) {
     for path in ["gpus", "deploy.resources.reservations.devices"] {
         for request in items(mapping.at(path)) {
             mapping.allow_only(path, request, &["driver", "count", "capabilities"]);
-            if !matches!(text(&request["driver"]), "" | "nvidia")
-                || items(&request["capabilities"])
-                    .any(|name| !matches!(text(name), "gpu" | "compute" | "utility"))
-            {
+            let is_nvidia = matches!(text(&request["driver"]), "" | "nvidia");
+            let has_known_capabilities = items(&request["capabilities"])
+                .all(|name| matches!(text(name), "gpu" | "compute" | "utility"));
+            if !is_nvidia || !has_known_capabilities {
                 mapping.reject(
                     path,
                     "supports only the driver nvidia with the capabilities gpu, compute and utility",
                 );
             }
+
             let count =
                 mapping.number_in_range(&format!("{path}.count"), &request["count"], -1..=64).unwrap_or(0);
             if count == -1 {
@@ -141,9 +146,12 @@ fn gpus(mapping: &mut Mapping<'_>) {
             total = total.saturating_add(count.abs());
         }
     }
-    mapping.container.resource_requirements.extend((total > 0).then(|| ecs::ResourceRequirement {
-        r#type: Some(ecs::ResourceType::Gpu.into()),
-        value: Some(total.to_string()),
-        ..Default::default()
-    }));
+
+    if total > 0 {
+        mapping.container.resource_requirements.push(ecs::ResourceRequirement {
+            r#type: Some(ecs::ResourceType::Gpu.into()),
+            value: Some(total.to_string()),
+            ..Default::default()
+        });
+    }
 }

@@ -18,10 +18,12 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
     mapping.container.privileged = service["privileged"].as_bool();
     mapping.container.readonly_root_filesystem = service["read_only"].as_bool();
     mapping.docker.group_add = strings(&service["group_add"]);
+
     let mut known = ecs::KernelCapabilities::default();
     (known.add, mapping.docker.cap_add) = capabilities(mapping, "cap_add");
     (known.drop, mapping.docker.cap_drop) = capabilities(mapping, "cap_drop");
     mapping.linux.capabilities = unless_default(known);
+
     for option in items(&service["security_opt"]) {
         security_option(mapping, text(option));
     }

@@ -57,6 +57,7 @@ pub(super) fn model(
             overlay(&mut model, document.value, &document.resets, reader)?;
         }
     }
+
     tree::remove(&mut model, "version");
     // An `environment` entry without a value is looked up in the variables of the file that declares it.
     for (_, service) in entries_mut(&mut model, "services") {
@@ -95,8 +96,9 @@ impl ExtendsResolver<'_, '_> {
             entries(&document.value["services"]).filter(|(_, service)| service["extends"].is_object())
         {
             let service = self.service(document, name, 0);
-            let service = self.reader.record(&format!("services.{name}.extends"), service);
-            extended.extend(service.map(|service| (name.clone(), service)));
+            if let Some(service) = self.reader.record(&format!("services.{name}.extends"), service) {
+                extended.push((name.clone(), service));
+            }
         }
         for (name, service) in extended {
             document.value["services"][name] = service;
@@ -118,6 +120,7 @@ impl ExtendsResolver<'_, '_> {
             return Ok(service);
         }
         check::keys(&extends, &["service", "file"])?;
+
         let file = extends["file"].as_str().map(|path| self.file(Path::new(path))).transpose()?;
         let mut base =
             self.service(file.as_deref().unwrap_or(document), text(&extends["service"]), depth + 1)?;
@@ -133,6 +136,7 @@ impl ExtendsResolver<'_, '_> {
         if let Some(known) = self.files.get(path) {
             return Ok(known.clone());
         }
+
         let mut whole = Document::default();
         for mut document in Source::read(path.to_owned(), self.reader)?.documents {
             prepare(&mut document, Scope { dir: path.parent().unwrap_or(path), ..self.scope }, self.reader);
@@ -159,7 +163,9 @@ fn overlay(
     // Charge only a fraction of the usual cost to the work budget: a merge visits the values of both documents, but
     // copies none.
     reader.budget.spend((tree::cost(base) + tree::cost(&over)) / 8 + resets.len())?;
-    resets.iter().for_each(|path| reset(base, path));
+    for path in resets {
+        reset(base, path);
+    }
     merge(base, over, &PROJECT);
     Ok(())
 }
@@ -175,6 +181,7 @@ fn include(entry: &Value, scope: Scope<'_>, reader: &mut Reader<'_>) -> Result<V
             first.display()
         ));
     }
+
     let dir = entry["project_directory"].as_str().map(Path::new).or_else(|| first.parent()).unwrap_or(first);
     let mut variables = Variables::new();
     if items(&entry["env_file"]).next().is_none() {
@@ -183,10 +190,10 @@ fn include(entry: &Value, scope: Scope<'_>, reader: &mut Reader<'_>) -> Result<V
     for path in items(&entry["env_file"]) {
         dotenv::File::required(Path::new(text(path))).read(&[scope.variables], &mut variables, reader)?;
     }
-    reader
-        .budget
-        .spend(scope.variables.iter().map(|(name, value)| VALUE_COST + name.len() + value.len()).sum())?;
+    let copy_cost = scope.variables.iter().map(|(name, value)| VALUE_COST + name.len() + value.len()).sum();
+    reader.budget.spend(copy_cost)?;
     variables.extend(scope.variables.clone());
+
     let sources = paths.iter().map(|path| Source::read(path.clone(), reader)).collect::<Result<_, _>>()?;
     model(sources, Scope { dir, variables: &variables, ..scope }, reader)
 }

@@ -56,11 +56,12 @@ pub(super) fn project(model: &Value, disabled: &[String], reader: &mut Reader<'_
             }
         }
     }
+
     for kind in ["secrets", "configs"] {
         for (name, file) in entries(&model[kind]) {
-            if ["file", "environment", "content", "external"].iter().filter_map(|key| file.get(key)).count()
-                != 1
-            {
+            let sources =
+                ["file", "environment", "content", "external"].iter().filter_map(|key| file.get(key));
+            if sources.count() != 1 {
                 reader.fail(
                     &format!("{kind}.{name}"),
                     "set exactly one of `file`, `environment`, `content` and `external`",
@@ -73,6 +74,7 @@ pub(super) fn project(model: &Value, disabled: &[String], reader: &mut Reader<'_
             reader.fail(&format!("volumes.{name}"), "an external volume can only have a `name`");
         }
     }
+
     let blocked = blocked(services);
     if !blocked.is_empty() {
         reader.fail(
@@ -89,23 +91,22 @@ fn settings(service: &Value, fail: &mut impl FnMut(&str)) {
     if !service["network_mode"].is_null() && !service["networks"].is_null() {
         fail("`network_mode` and `networks` cannot be combined");
     }
-    if service["healthcheck"]["test"][0]
-        .as_str()
-        .is_some_and(|kind| !["CMD", "CMD-SHELL", "NONE"].contains(&kind))
-    {
+    if !matches!(service["healthcheck"]["test"][0].as_str(), None | Some("CMD" | "CMD-SHELL" | "NONE")) {
         fail("`healthcheck.test` must start with CMD, CMD-SHELL or NONE");
     }
     for (key, pointer) in SYNONYMS {
-        if service.get(key).zip(service.pointer(pointer)).is_some_and(|(one, other)| one != other) {
+        if let Some(short) = service.get(key)
+            && let Some(long) = service.pointer(pointer)
+            && short != long
+        {
             fail(&format!("`{key}` and `{}` differ", pointer[1..].replace('/', ".")));
         }
     }
-    if [&service["scale"], &service["deploy"]["replicas"]]
-        .iter()
-        .any(|count| count.as_i64().is_some_and(i64::is_negative))
-    {
+    let is_negative = |count: &Value| count.as_i64().is_some_and(i64::is_negative);
+    if is_negative(&service["scale"]) || is_negative(&service["deploy"]["replicas"]) {
         fail("the number of replicas must not be negative");
     }
+
     for port in items(&service["ports"]) {
         if !matches!(port["target"].as_u64(), Some(1..=65_535)) {
             fail("the `target` of a port must be between 1 and 65535");
@@ -114,6 +115,7 @@ fn settings(service: &Value, fail: &mut impl FnMut(&str)) {
             fail(&format!("`{address}` in `ports` is not an IP address"));
         }
     }
+
     let mut targets = BTreeSet::new();
     let tmpfs = items(&service["tmpfs"]).filter_map(|mount| text(mount).split(':').next());
     for target in items(&service["volumes"]).map(|mount| text(&mount["target"])).chain(tmpfs) {
@@ -133,11 +135,13 @@ fn blocked(services: &Value) -> Vec<&str> {
             dependents.entry(other).or_default().push(name);
         }
     }
+
     let mut ready: Vec<&str> =
         dependents.keys().copied().filter(|name| !waiting.contains_key(name)).collect();
     while let Some(name) = ready.pop() {
         for dependent in dependents.remove(name).unwrap_or_default() {
-            if *waiting.entry(dependent).and_modify(|count| *count -= 1).or_default() == 0 {
+            let unmet = waiting.entry(dependent).and_modify(|count| *count -= 1).or_default();
+            if *unmet == 0 {
                 waiting.remove(dependent);
                 ready.push(dependent);
             }

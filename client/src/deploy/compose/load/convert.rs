@@ -23,8 +23,16 @@ pub(super) struct Converter<'a, 'h> {
 pub(super) fn omit_defaults(value: &mut Value, shape: &Shape) {
     match (shape, value) {
         (Shape::KeepZero(inner) | Shape::Special(_, inner), value) => omit_defaults(value, inner),
-        (Shape::List(item), Value::Array(list)) => list.iter_mut().for_each(|one| omit_defaults(one, item)),
-        (Shape::Map(item), Value::Object(map)) => map.values_mut().for_each(|one| omit_defaults(one, item)),
+        (Shape::List(item_shape), Value::Array(list)) => {
+            for item in list {
+                omit_defaults(item, item_shape);
+            }
+        }
+        (Shape::Map(item_shape), Value::Object(map)) => {
+            for item in map.values_mut() {
+                omit_defaults(item, item_shape);
+            }
+        }
         (Shape::Ulimit, Value::Object(map)) => map.retain(|_, limit| *limit != 0),
         (Shape::Ulimit, limit) if *limit == 0 => *limit = json!({}),
         (Shape::Record(_), Value::Object(map)) => map.retain(|key, value| {
@@ -53,9 +61,10 @@ fn is_default(value: &Value, shape: &Shape) -> bool {
 // === impl Converter ===
 
 impl Converter<'_, '_> {
+    /// Converts a value. An invalid one is reported, and becomes null.
     pub(super) fn value(&mut self, value: Value, shape: &Shape, path: &str) -> Value {
         let converted = self.convert(value, shape, path);
-        self.reader.record(path, converted).unwrap_or_default()
+        self.reader.record(path, converted).unwrap_or(Value::Null)
     }
 
     fn convert(&mut self, value: Value, shape: &Shape, path: &str) -> Result<Value, String> {
@@ -104,6 +113,7 @@ impl Converter<'_, '_> {
             for key in map.keys().filter(|key| matches!(shape.child(key), Shape::Any)) {
                 self.check_spelling(key, shape, path);
             }
+            // Extensions are dropped, except those that the schema lists.
             map.retain(|key, _| !key.starts_with("x-") || !matches!(shape.child(key), Shape::Any));
         }
         for (key, value) in map.iter_mut().filter(|(key, _)| !is_record || *key != EXTENSION) {
@@ -133,6 +143,7 @@ impl Converter<'_, '_> {
             Value::String(_) => vec![value],
             _ => return Err("expected a list".to_owned()),
         };
+
         let mut list = Vec::new();
         for item in written.into_iter().filter(|item| !item.is_null()) {
             let expanded = if matches!(shape, Shape::Special(Kind::Port, _)) && !item.is_object() {
@@ -191,8 +202,10 @@ impl Converter<'_, '_> {
 
     /// Fills in the defaults and paths that do not depend on other files.
     fn complete(&self, value: &mut Value, kind: Kind) -> Result<(), String> {
-        let resolve =
-            |path: &mut Value| self.reader.absolute(self.dir, text(path)).map(|full| *path = full.into());
+        let resolve = |path: &mut Value| -> Result<(), String> {
+            *path = self.reader.absolute(self.dir, text(path))?.into();
+            Ok(())
+        };
         match kind {
             Kind::Port => {
                 set_default(value, "protocol", "tcp");
@@ -203,15 +216,21 @@ impl Converter<'_, '_> {
             Kind::Build => {
                 let is_local =
                     |context: &Value| context.as_str().is_some_and(|context| !context.contains(':'));
-                value.get_mut("context").filter(|context| is_local(context)).map(resolve).transpose()?;
-                for (_, context) in
-                    tree::entries_mut(value, "additional_contexts").filter(|(_, it)| is_local(it))
+                if let Some(context) = value.get_mut("context")
+                    && is_local(context)
                 {
                     resolve(context)?;
                 }
+                for (_, context) in tree::entries_mut(value, "additional_contexts") {
+                    if is_local(context) {
+                        resolve(context)?;
+                    }
+                }
             }
             Kind::Resource if value["driver"] == "local" && value["driver_opts"]["o"] == "bind" => {
-                value["driver_opts"].get_mut("device").map(resolve).transpose()?;
+                if let Some(device) = value["driver_opts"].get_mut("device") {
+                    resolve(device)?;
+                }
             }
             Kind::Volume => {
                 if text(&value["type"]).is_empty() || text(&value["target"]).is_empty() {
@@ -266,22 +285,25 @@ fn integer(value: &Value) -> Result<i64, String> {
 }
 
 fn float(value: &Value) -> Result<Value, String> {
+    // Compose keeps these numbers with 32 bits, and prints them with that precision.
     let number = string(value).unwrap_or_default().parse::<f32>();
     let number = number.ok().and_then(|number| number.to_string().parse().ok());
     number.map(Value::Number).ok_or_else(|| format!("expected a number, found {value}"))
 }
 
+/// Converts a mapping or a list of `KEY=VALUE` to a mapping of strings. A key without a value gets `missing`.
 fn pairs(value: &Value, missing: &Value) -> Result<Value, String> {
     if !value.is_object() && !value.is_array() {
         return Err("expected a mapping, or a list of KEY=VALUE".to_owned());
     }
+
     let mut map = Map::new();
     for (key, value) in tree::entries(value) {
-        let given = (!value.is_null())
-            .then(|| string(value))
-            .transpose()
-            .map_err(|error| format!("{key}: {error}"))?;
-        map.insert(key.clone(), given.map_or_else(|| missing.clone(), Value::from));
+        let given = match value {
+            Value::Null => missing.clone(),
+            _ => string(value).map_err(|error| format!("{key}: {error}"))?.into(),
+        };
+        map.insert(key.clone(), given);
     }
     for item in items(value).filter(|item| !item.is_null()) {
         let item = string(item)?;
@@ -304,6 +326,7 @@ fn hosts(value: &Value) -> Result<Value, String> {
             .collect::<Result<_, String>>()?,
         _ => strings(value)?,
     };
+
     let mut list = Vec::new();
     for line in lines {
         let (host, addresses) = line

@@ -34,12 +34,9 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Proj
     let absolute =
         |path: &Path| if path == Path::new("-") { path.to_owned() } else { clean(&current.join(path)) };
     let folder_of = |files: &[PathBuf]| {
-        files
-            .iter()
-            .find(|path| path.is_absolute())
-            .and_then(|path| path.parent())
-            .unwrap_or(current)
-            .to_owned()
+        // Only `-`, which is standard input, is not absolute.
+        let first = files.iter().find(|path| path.is_absolute());
+        first.and_then(|path| path.parent()).unwrap_or(current).to_owned()
     };
     let mut variables = reader.host.environment.clone();
     let mut env_files = options.env_files.clone();
@@ -48,6 +45,7 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Proj
     }
     let env_files: Vec<PathBuf> = env_files.iter().map(|path| absolute(path)).collect();
     let mut files: Vec<PathBuf> = options.files.iter().map(|path| absolute(path)).collect();
+
     // `.env` may name the Compose files, and the directory of those files may have a second `.env`.
     let given = options.dir.as_ref().map(|dir| clean(&current.join(dir)));
     let start = given.clone().unwrap_or_else(|| folder_of(&files));
@@ -60,6 +58,7 @@ pub(super) fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Proj
     if files.is_empty() {
         files = search(&start, reader)?;
     }
+
     let dir = given.unwrap_or_else(|| folder_of(&files));
     if dir != start && env_files.is_empty() {
         add_variables(&[], &dir, &mut variables, reader)?;
@@ -87,6 +86,7 @@ pub(super) fn name(
         }
         (None, None) => dir.file_name().unwrap_or_default().to_string_lossy().into_owned(),
     };
+
     let mut name = given.to_lowercase();
     name.retain(|char| char.is_ascii_alphanumeric() || "_-".contains(char));
     match name.trim_start_matches(['_', '-']) {
@@ -147,7 +147,9 @@ fn search(start: &Path, reader: &mut Reader<'_>) -> Result<Vec<PathBuf>, String>
 fn first_of(folder: &Path, names: [&str; 4], reader: &mut Reader<'_>) -> Result<Option<PathBuf>, String> {
     let mut found = Vec::new();
     for name in names {
-        found.extend(reader.read_optional(&folder.join(name))?.map(|_| name));
+        if reader.read_optional(&folder.join(name))?.is_some() {
+            found.push(name);
+        }
     }
     if let [first, _, ..] = found[..] {
         reader.warn(format!("Found {}. Using {first}.", found.join(" and ")));

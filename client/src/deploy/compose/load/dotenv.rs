@@ -38,6 +38,7 @@ impl<'a> File<'a> {
         } else {
             reader.read_optional(self.path)?.unwrap_or_default()
         };
+
         let shown = self.path.display();
         let mut rest = text.trim_start();
         while !rest.is_empty() {
@@ -83,6 +84,7 @@ impl<'a> File<'a> {
         if name.is_empty() || name.contains(char::is_whitespace) {
             return Err("a variable name must not be empty or contain a space".to_owned());
         }
+        // A name without a value takes that of an earlier definition, if there is one.
         Ok(value.or_else(|| lookup(layers, name).map(str::to_owned)).map(|value| (name, value)))
     }
 }
@@ -117,6 +119,7 @@ fn take_value(rest: &mut &str, layers: Layers<'_>, reader: &mut Reader<'_>) -> R
         let value = line.split_once(" #").map_or(line, |(value, _)| value).trim_end();
         return interpolate::text(value, layers, reader);
     };
+
     let mut next = || chars.next().ok_or("the quoted value has no closing quote");
     let mut value = String::new();
     loop {
@@ -135,22 +138,12 @@ fn take_value(rest: &mut &str, layers: Layers<'_>, reader: &mut Reader<'_>) -> R
 
 /// Expands the escapes of a double-quoted value. An unknown escape keeps its backslash.
 fn unescape(value: &str) -> String {
-    const ESCAPES: [(char, &str); 9] = [
-        ('a', "\x07"),
-        ('b', "\x08"),
-        ('f', "\x0c"),
-        ('n', "\n"),
-        ('r', "\r"),
-        ('t', "\t"),
-        ('v', "\x0b"),
-        ('\\', "\\"),
-        ('$', "$$"),
-    ];
-    let (mut output, mut rest) = (String::new(), value);
+    let mut output = String::new();
+    let mut rest = value;
     while let Some((before, after)) = rest.split_once('\\') {
         output.push_str(before);
         let octal = after.get(..4).filter(|digits| digits.starts_with('0'));
-        if let Some((_, meaning)) = ESCAPES.iter().find(|(letter, _)| after.starts_with(*letter)) {
+        if let Some(meaning) = after.chars().next().and_then(escape) {
             output.push_str(meaning);
             rest = &after[1..];
         } else if let Some(code) = octal.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
@@ -163,4 +156,21 @@ fn unescape(value: &str) -> String {
         }
     }
     output + rest
+}
+
+/// Returns what a character means after a backslash.
+fn escape(letter: char) -> Option<&'static str> {
+    match letter {
+        'a' => Some("\x07"),
+        'b' => Some("\x08"),
+        'f' => Some("\x0c"),
+        'n' => Some("\n"),
+        'r' => Some("\r"),
+        't' => Some("\t"),
+        'v' => Some("\x0b"),
+        '\\' => Some("\\"),
+        // The value is interpolated afterwards, which turns this into one `$`.
+        '$' => Some("$$"),
+        _ => None,
+    }
 }

@@ -11,7 +11,7 @@ use super::tree::{self, entries, entries_mut, items, set_default, text};
 use super::{Variables, check, dotenv};
 
 /// Returns the services that another one needs to have completed.
-pub(super) fn awaited_jobs(model: &Value) -> BTreeSet<String> {
+pub(super) fn migrations(model: &Value) -> BTreeSet<String> {
     entries(&model["services"])
         .flat_map(|(_, service)| entries(&service["depends_on"]))
         .filter(|(_, dependency)| dependency["condition"] == "service_completed_successfully")
@@ -26,6 +26,7 @@ pub(super) fn select(model: &mut Value, active: &[String]) -> Vec<String> {
         let mut profiles = items(&service["profiles"]).peekable();
         profiles.peek().is_none() || active.contains("*") || profiles.any(|name| active.contains(text(name)))
     };
+
     let disabled: Vec<String> = entries(&model["services"])
         .filter(|(_, service)| !is_enabled(service))
         .map(|(name, _)| name.clone())
@@ -63,10 +64,11 @@ pub(super) fn resources(model: &mut Value, reader: &mut Reader<'_>) {
                     "networks" if key == "default" => {}
                     // Compose rejects undeclared networks and volumes too, but Berth only warns, for compatibility with
                     // existing projects.
-                    "networks" | "volumes" => reader.warn(format!("{message}. Using default settings.")),
+                    "networks" | "volumes" => reader.warn_with_fallback(message, "Using default settings."),
                     _ => reader.fail("", &message),
                 }
             }
+
             let mut resource = tree::remove(&mut declared, &key);
             let name = if resource["external"] == true {
                 key.clone()
@@ -119,13 +121,14 @@ fn defaults(service: &mut Value) {
         set_default(&mut service["deploy"], "placement", json!({}));
     }
     if let Some(Value::Array(hosts)) = service.get_mut("extra_hosts") {
-        hosts.sort_by(|one, other| text(one).cmp(text(other)));
+        hosts.sort_by(|left, right| text(left).cmp(text(right)));
     }
     if let Some(Value::Array(servers)) = service.get_mut("dns") {
         servers.retain(|server| server != "");
     }
 }
 
+/// Adds the dependencies that links, shared namespaces and `volumes_from` imply, and the defaults of all.
 fn dependencies(service: &mut Value) {
     let first_part = |item: &Value| text(item).split(':').next().unwrap_or_default().to_owned();
     let links = items(&service["links"]).map(first_part);
@@ -138,6 +141,7 @@ fn dependencies(service: &mut Value) {
         .map(|name| (name, true))
         .chain(volumes.map(|item| (first_part(item), false)))
         .collect();
+
     for (name, restart) in implied {
         set_default(&mut service["depends_on"], &name, json!({"restart": restart}));
     }
@@ -160,11 +164,8 @@ fn env_files(service: &mut Value, variables: &Variables, reader: &mut Reader<'_>
             other => return Err(format!("unknown format `{other}`")),
         };
         let path = Path::new(entry["path"].as_str().ok_or("`path` is missing")?);
-        dotenv::File { path, is_required: entry["required"] != false, is_raw }.read(
-            &[variables, &own],
-            &mut found,
-            reader,
-        )?;
+        let file = dotenv::File { path, is_required: entry["required"] != false, is_raw };
+        file.read(&[variables, &own], &mut found, reader)?;
     }
     add_missing(&mut service["environment"], found);
     Ok(())

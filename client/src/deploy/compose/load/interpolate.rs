@@ -20,9 +20,15 @@ pub(super) fn document(value: &mut Value, path: &str, variables: &Variables, rea
             let result = text(template, &[variables], reader);
             *value = reader.record(path, result).into();
         }
-        Value::Array(list) => list.iter_mut().for_each(|item| document(item, path, variables, reader)),
+        Value::Array(list) => {
+            for item in list {
+                document(item, path, variables, reader);
+            }
+        }
         Value::Object(map) => {
-            map.iter_mut().for_each(|(key, item)| document(item, &tree::child(path, key), variables, reader));
+            for (key, item) in map {
+                document(item, &tree::child(path, key), variables, reader);
+            }
         }
         _ => {}
     }
@@ -44,7 +50,9 @@ fn nested(
     if depth > MAX_DEPTH {
         return Err(format!("variables are nested more than {MAX_DEPTH} levels deep"));
     }
-    let (mut output, mut rest) = (String::new(), template);
+
+    let mut output = String::new();
+    let mut rest = template;
     while let Some((before, after)) = rest.split_once('$') {
         let (value, remainder) = if let Some(inner) = after.strip_prefix('{') {
             let end = closing_brace(inner).ok_or(INVALID)?;
@@ -65,14 +73,19 @@ fn nested(
 /// Finds the `}` that ends a `${...}` expression. Braces are counted as Compose counts them: the character after `{` is
 /// skipped, and if they do not balance, the last `}` of the line ends the expression.
 fn closing_brace(inner: &str) -> Option<usize> {
-    let (mut open, mut last, mut is_skipped) = (1_usize, None, false);
+    let mut open = 1_usize;
+    let mut last = None;
+    let mut is_skipped = false;
     for (at, byte) in inner.bytes().take_while(|byte| *byte != b'\n').enumerate() {
         if byte == b'}' {
             last = Some(at);
         }
         match byte {
             _ if is_skipped => is_skipped = false,
-            b'{' => (open, is_skipped) = (open + 1, true),
+            b'{' => {
+                open += 1;
+                is_skipped = true;
+            }
             b'}' if open == 1 => break,
             b'}' => open -= 1,
             _ => {}
@@ -101,10 +114,12 @@ fn expression(
     let value = lookup(layers, name);
     if rule.is_empty() {
         if value.is_none() {
-            reader.warn(format!("The variable {name} is not set. Using an empty string."));
+            reader.warn_with_fallback(format!("The variable {name} is not set"), "Using an empty string.");
         }
         return Ok(value.unwrap_or_default().to_owned());
     }
+
+    // With a colon before the operator, an empty value counts as unset.
     let value = value.filter(|value| !rule.starts_with(':') || !value.is_empty());
     let (operator, argument) = rule.strip_prefix(':').unwrap_or(rule).split_at_checked(1).ok_or(INVALID)?;
     match (operator, value) {

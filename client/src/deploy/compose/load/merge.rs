@@ -10,11 +10,14 @@ use super::tree::{self, text};
 /// Merges `over` into `base`. Mappings are merged key by key, lists are appended, and any other value is replaced.
 pub(super) fn merge(base: &mut Value, over: Value, shape: &Shape) {
     if matches!(shape, Shape::Special(Kind::Logging, _))
-        && base["driver"].as_str().zip(over["driver"].as_str()).is_some_and(|(old, new)| old != new)
+        && let Some(old) = base["driver"].as_str()
+        && let Some(new) = over["driver"].as_str()
+        && old != new
     {
         // The logging driver changes, so discard the old driver's options.
         *base = Value::Null;
     }
+
     match (shape, over) {
         (Shape::Command | Shape::Test, over) => *base = over,
         (_, Value::Null) => {}
@@ -50,7 +53,8 @@ pub(super) fn reset(base: &mut Value, path: &[String]) {
 /// Removes duplicates from a list. A later item replaces an earlier one with the same identity, at the earlier
 /// position.
 fn unique(items: impl Iterator<Item = Value>, shape: &Shape) -> Vec<Value> {
-    let (mut list, mut positions) = (Vec::new(), BTreeMap::new());
+    let mut list = Vec::new();
+    let mut positions = BTreeMap::new();
     for item in items {
         let position = *positions.entry(identity(&item, shape)).or_insert(list.len());
         match list.get_mut(position) {

@@ -16,6 +16,8 @@ pub(super) struct Reader<'a> {
     /// Unknown keys that resemble known ones. They are shown only if loading fails, because otherwise the caller finds them.
     pub(super) typos: Vec<String>,
     unknown_keys: usize,
+    /// The first warning without what was done about it, for a caller that makes it an error.
+    pub(super) first_problem: Option<String>,
     pub(super) relative_binds: BTreeMap<PathBuf, String>,
 }
 
@@ -45,11 +47,13 @@ impl<'a> Reader<'a> {
             warnings: Vec::new(),
             typos: Vec::new(),
             unknown_keys: 0,
+            first_problem: None,
             relative_binds: BTreeMap::new(),
         }
     }
 
     pub(super) fn warn(&mut self, message: String) {
+        self.first_problem.get_or_insert_with(|| message.clone());
         add(&mut self.warnings, message);
     }
 
@@ -69,6 +73,12 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Warns of a problem, and says in a second sentence what is done instead.
+    pub(super) fn warn_with_fallback(&mut self, problem: String, fallback: &str) {
+        add(&mut self.warnings, format!("{problem}. {fallback}"));
+        self.first_problem.get_or_insert(problem);
+    }
+
     pub(super) fn fail(&mut self, path: &str, message: &str) {
         let message = match self.budget.spend(message.len()) {
             Err(exhausted) => exhausted,
@@ -80,14 +90,23 @@ impl<'a> Reader<'a> {
 
     /// Records the error of `result`, if any, so that loading can continue and find further errors.
     pub(super) fn record<T>(&mut self, path: &str, result: Result<T, String>) -> Option<T> {
-        result.map_err(|message| self.fail(path, &message)).ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(message) => {
+                self.fail(path, &message);
+                None
+            }
+        }
     }
 
     /// Reads a text file. Returns `None` if the file does not exist.
     pub(super) fn read_optional(&mut self, path: &Path) -> Result<Option<String>, String> {
         self.budget.spend(FILE_COST)?;
         match (self.host.read)(path) {
-            Ok(bytes) => self.budget.spend(bytes.len()).map(|()| Some(decode(&bytes))),
+            Ok(bytes) => {
+                self.budget.spend(bytes.len())?;
+                Ok(Some(decode(&bytes)))
+            }
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => Ok(None),
             Err(error) => Err(format!("cannot read {}: {error}", path.display())),
         }
@@ -97,7 +116,7 @@ impl<'a> Reader<'a> {
         self.read_optional(path)?.ok_or_else(|| format!("cannot read {}: no such file", path.display()))
     }
 
-    /// Makes a path from a Compose file absolute, relative to `folder`. Expands a leading `~`.
+    /// Makes a path from a Compose file absolute, relative to `dir`. Expands a leading `~`.
     pub(super) fn absolute(&self, dir: &Path, path: &str) -> Result<String, String> {
         let joined = match path.strip_prefix('~') {
             Some(rest) => {

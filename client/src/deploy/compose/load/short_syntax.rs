@@ -12,18 +12,22 @@ pub(super) fn ports(spec: &str, reader: &mut Reader<'_>) -> Result<Vec<Value>, S
     let invalid = |reason: &str| format!("invalid port `{spec}`: {reason}");
     let range = |text| range(text).ok_or_else(|| invalid("expected a number up to 65535, or a range"));
     let mut parts = spec.rsplitn(3, ':');
-    let [target, published, address] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+    let target = parts.next().unwrap_or("");
+    let published = parts.next().unwrap_or("");
+    let address = parts.next().unwrap_or("");
     let (target, protocol) = target.split_once('/').unwrap_or((target, ""));
     let protocol = if protocol.is_empty() { "tcp".to_owned() } else { protocol.to_ascii_lowercase() };
     if !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
         return Err(invalid("the protocol must be tcp, udp or sctp"));
     }
+
     let address = address.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(address);
     let targets = range(target)?;
-    let published = (!published.is_empty()).then(|| range(published)).transpose()?;
+    let published = if published.is_empty() { None } else { Some(range(published)?) };
     if targets.len() > 1 && published.as_ref().is_some_and(|published| published.len() != targets.len()) {
         return Err(invalid("the two ranges differ in length"));
     }
+
     reader.budget.spend(targets.len() * (8 * VALUE_COST + spec.len()))?;
     let entry = |target: u16| {
         let published = published.as_ref().map(|ports| {
@@ -58,6 +62,7 @@ pub(super) fn volume(spec: &str, reader: &mut Reader<'_>) -> Result<Value, Strin
         [source, target, options] if !options.starts_with('/') => (source, target, options),
         _ => return Err(format!("invalid volume `{spec}`: expected SOURCE:TARGET or SOURCE:TARGET:OPTIONS")),
     };
+
     let kind = if source.starts_with(['.', '/', '~']) { "bind" } else { "volume" };
     let mut volume = json!({"type": kind, "source": source, "target": target, kind: {}});
     for option in options.split(',') {

@@ -42,7 +42,10 @@ pub(super) fn parse_with(text: &str, scalars: Scalars, budget: &mut Budget) -> R
     let mut documents = Vec::new();
     for node in &nodes {
         builder.budget.spend(node.size())?;
-        documents.extend(Some(builder.value(node, 0)?).filter(|one| !one.value.is_null()));
+        let document = builder.value(node, 0)?;
+        if !document.value.is_null() {
+            documents.push(document);
+        }
     }
     Ok(documents)
 }
@@ -61,6 +64,7 @@ impl Builder<'_> {
             Content::Sequence(items) => self.sequence(items, depth + 1)?,
             Content::Mapping(entries) => self.mapping(entries, depth + 1)?,
         };
+
         if self.scalars == Scalars::Text {
             if let Some(name) =
                 node.tag().and_then(|tag| tag.strip_prefix('!')).filter(|name| !name.is_empty())
@@ -102,7 +106,9 @@ impl Builder<'_> {
     }
 
     fn mapping(&mut self, entries: &[(Node, Node)], depth: usize) -> Result<Document, String> {
-        let (mut map, mut resets, mut seen) = (Map::new(), Vec::new(), BTreeSet::new());
+        let mut map = Map::new();
+        let mut resets = Vec::new();
+        let mut seen = BTreeSet::new();
         for (key_node, value) in entries {
             let key = self.key(key_node)?;
             if !seen.insert(key.clone()) {
@@ -117,6 +123,7 @@ impl Builder<'_> {
                 core_schema::merge(&mut map, key_node, part.value).map_err(|error| error.to_string())?;
                 continue;
             }
+
             let part = self.value(value, depth)?;
             for mut path in part.resets {
                 self.budget.spend(VALUE_COST + key.len())?;
@@ -161,17 +168,24 @@ fn number(text: &str) -> Option<Number> {
     {
         return None;
     }
+
     let plain = text.replace('_', "").to_ascii_lowercase();
     let unsigned = plain.strip_prefix(['+', '-']).unwrap_or(&plain);
-    let (radix, digits) = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)]
-        .into_iter()
-        .find_map(|(prefix, radix)| {
-            Some((radix, unsigned.strip_prefix(prefix).filter(|rest| !rest.is_empty())?))
-        })
-        .unwrap_or((10, unsigned));
+    let (radix, digits) = match unsigned.as_bytes() {
+        [b'0', b'x', _, ..] => (16, &unsigned[2..]),
+        [b'0', b'o', _, ..] => (8, &unsigned[2..]),
+        [b'0', b'b', _, ..] => (2, &unsigned[2..]),
+        [b'0', _, ..] => (8, &unsigned[1..]),
+        _ => (10, unsigned),
+    };
     let sign = if plain.starts_with('-') { -1 } else { 1 };
-    let magnitude = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'));
-    magnitude
-        .and_then(|magnitude| Number::from_i128(sign * i128::from(magnitude)))
-        .or_else(|| Number::from_f64(plain.parse().ok()?))
+
+    // `from_str_radix` would accept a second sign.
+    if !digits.starts_with('+')
+        && let Ok(magnitude) = u64::from_str_radix(digits, radix)
+        && let Some(integer) = Number::from_i128(sign * i128::from(magnitude))
+    {
+        return Some(integer);
+    }
+    Number::from_f64(plain.parse().ok()?)
 }

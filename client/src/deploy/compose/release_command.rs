@@ -9,8 +9,9 @@ use crate::release::{self, Release};
 pub(super) fn map(scope: &mut Scope<'_>, container: &str, request: &mut ecs::CreateServiceRequest) {
     match parse(&scope.value["x-berth"], container) {
         Ok(None) => {}
-        Ok(Some(release)) => {
-            request.deployment_configuration.get_or_insert_default().lifecycle_hooks.push(release.hook())
+        Ok(Some(command)) => {
+            let configuration = request.deployment_configuration.get_or_insert_default();
+            configuration.lifecycle_hooks.push(command.hook());
         }
         Err(problem) => scope.error(problem),
     }
@@ -18,7 +19,7 @@ pub(super) fn map(scope: &mut Scope<'_>, container: &str, request: &mut ecs::Cre
 
 fn parse(settings: &Value, container: &str) -> Result<Option<Release>, String> {
     let timeout = &settings["release_timeout"];
-    let is_word = |it: &Value| it.is_string() || it.is_number() || it.is_boolean();
+    let is_word = |word: &Value| word.is_string() || word.is_number() || word.is_boolean();
     let command = match &settings["release"] {
         Value::Null if timeout.is_null() => return Ok(None),
         Value::String(line) => {
