@@ -130,8 +130,16 @@ impl Failure {
         is_name.then_some(name)
     }
 
-    pub(crate) fn is_unknown_operation(&self) -> bool {
-        self.is("UnknownOperationException") || self.message.ends_with("Unimplemented")
+    /// Whether the controllers lack the operation.
+    #[doc(hidden)]
+    pub fn is_unknown_operation(&self) -> bool {
+        self.is("UnknownOperationException") || self.is_bare_unimplemented()
+    }
+
+    /// A controller that lacks a whole gRPC service responds with a status code and no exception. A `Failure` has that code
+    /// only in the text that [`from_status`] writes for it.
+    fn is_bare_unimplemented(&self) -> bool {
+        self.message.ends_with("Unimplemented")
     }
 
     /// Sets the hint that is printed below the error message.

@@ -129,7 +129,7 @@ impl Repository {
                 Err(failure) if !failure.is("LayerAlreadyExistsException") => failure,
                 _ => return Ok(()),
             };
-            if self.holds_builds && waits < FULL_RETRIES && failure.message.contains("blob store is full") {
+            if self.holds_builds && waits < FULL_RETRIES && is_store_full(&failure) {
                 waits += 1;
                 tokio::time::sleep(FULL_PAUSE).await;
                 continue;
@@ -229,4 +229,9 @@ async fn has_blob(client: &Client, repository: &str, blob: &Descriptor) -> Resul
 
 fn backoff() -> Backoff {
     Backoff::new(Duration::from_millis(250), Duration::from_secs(5), Entropy::system())
+}
+
+/// A layer that is too large gets the same `LimitExceededException`, so only the message tells the two apart.
+fn is_store_full(failure: &Failure) -> bool {
+    failure.message.contains("blob store is full")
 }

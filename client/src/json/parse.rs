@@ -64,12 +64,14 @@ impl Parser {
     }
 
     fn expected<T>(&mut self, what: &str, found: &Json) -> Option<T> {
-        let remedy = match found {
-            Json::Number(_) | Json::Bool(_) if what == "a string" => ": put it in quotes",
-            Json::String(text) if what != "a string" && text.parse::<f64>().is_ok() => ": remove the quotes",
-            _ => "",
-        };
+        let is_quoted_number = found.as_str().is_some_and(|text| text.parse::<f64>().is_ok());
+        let remedy = if is_quoted_number { ": remove the quotes" } else { "" };
         self.error(format!("expected {what}, not {}{remedy}", describe(found)))
+    }
+
+    fn expected_string<T>(&mut self, found: &Json) -> Option<T> {
+        let remedy = if found.is_number() || found.is_boolean() { ": put it in quotes" } else { "" };
+        self.error(format!("expected a string, not {}{remedy}", describe(found)))
     }
 
     /// Runs `read` with `step` appended to the path that errors report.
@@ -164,7 +166,7 @@ impl Parser {
             },
             Kind::String => match value.as_str() {
                 Some(value) => Some(Value::String(value.to_owned())),
-                None => self.expected("a string", value),
+                None => self.expected_string(value),
             },
             Kind::Double => match value.as_f64() {
                 Some(number) => Some(Value::F64(number)),
@@ -186,7 +188,7 @@ impl Parser {
 
     fn enumeration(&mut self, kind: &prost_reflect::EnumDescriptor, value: &Json) -> Option<Value> {
         let Some(text) = value.as_str() else {
-            return self.expected("a string", value);
+            return self.expected_string(value);
         };
         let named: Vec<(String, i32)> = kind
             .values()

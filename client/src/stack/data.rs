@@ -87,15 +87,18 @@ impl Data {
             }
             let declared = &template["Resources"][logical_id];
             let policy = if outcome == Outcome::Removed { &declared["DeletionPolicy"] } else { &Value::Null };
-            match noun {
+            let is_bucket = resource.resource_type() == "AWS::S3::Bucket";
+            match resource.resource_type() {
                 _ if policy.as_str().is_some_and(|policy| policy.starts_with("Retain")) => {}
-                "stack" => Box::pin(self.add(session, name, &|_| Outcome::Removed)).await?,
-                "bucket" if keys(session, name, "", String::new()).await?.is_empty() => {}
+                "AWS::CloudFormation::Stack" => {
+                    Box::pin(self.add(session, name, &|_| Outcome::Removed)).await?
+                }
+                _ if is_bucket && keys(session, name, "", String::new()).await?.is_empty() => {}
                 _ => {
                     let cause = if outcome == Outcome::Replaced { " (replaced)" } else { "" };
                     self.descriptions.push(format!("the {noun} {name}{cause}"));
                     // A policy that is computed may turn out to be `Retain`.
-                    if noun == "bucket" && declared.is_object() && !policy.is_object() {
+                    if is_bucket && declared.is_object() && !policy.is_object() {
                         self.buckets.push(name.to_owned());
                     }
                 }

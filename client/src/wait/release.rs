@@ -109,7 +109,7 @@ impl Follower<'_> {
                 let services = api::services(&self.session, &[name.to_owned()]).await?.services;
                 let newest =
                     services.first().and_then(|it| it.events.first()).map(ecs::ServiceEvent::message);
-                context.reporter.note(&match newest.filter(|event| event.contains("quota")) {
+                context.reporter.note(&match newest.filter(|event| is_about_quota(event)) {
                     Some(event) => format!("It waits: {event}"),
                     None => format!("It waits for a host with room; see `berth service explain {name}`."),
                 });
@@ -187,4 +187,9 @@ impl Follower<'_> {
         Failure::wait_failed(format!("the release command of {name} failed: {}", run.reason()))
             .hint(format!("no task was replaced; `berth logs {task}` shows the command's output"))
     }
+}
+
+/// As in ECS, a service's event has no field for its cause.
+fn is_about_quota(event: &str) -> bool {
+    event.contains("quota")
 }

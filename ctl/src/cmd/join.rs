@@ -310,7 +310,7 @@ fn with_hint(failure: Failure) -> Failure {
         Exit::Unreachable => {
             failure.hint("check --controllers and --ca-pin; the command can safely be repeated")
         }
-        _ if failure.message.contains("AccessDenied") => {
+        _ if failure.exception().is_some_and(|name| name.starts_with("AccessDenied")) => {
             failure.hint("`berth join-token create` prints a command with a new token")
         }
         _ => failure,

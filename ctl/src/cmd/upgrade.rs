@@ -145,9 +145,7 @@ async fn back_up(context: &Context, version: &str) -> Result<Option<String>, Fai
     let name = format!("{}-{}.backup", version.join("."), now.to_string().replace(['-', ':'], ""));
     let file = match super::backup::save_state(context, &folder.join(name)).await {
         // The version does not tell, because the programs up to 0.3.0 all call themselves 0.1.0.
-        Err(failure)
-            if failure.is("UnknownOperationException") || failure.message.ends_with("Unimplemented") =>
-        {
+        Err(failure) if failure.is_unknown_operation() => {
             context.output.prompt("warning: no backup was saved, because these controllers cannot make one");
             return Ok(None);
         }

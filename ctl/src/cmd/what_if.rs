@@ -65,7 +65,7 @@ async fn ask(session: &Session, ids: &[String], zone: &str) -> Result<WhatIfResp
 async fn send(session: &Session, request: WhatIfRequest) -> Result<WhatIfResponse, Failure> {
     let request = WhatIfRequest { cluster: session.cluster.clone(), ..request };
     session.client.call(request).await.map_err(|failure| {
-        if failure.is("UnknownOperationException") || failure.message.ends_with("Unimplemented") {
+        if failure.is_unknown_operation() {
             return Failure::rejected("the controllers are too old to say what the loss of a host would do")
                 .hint("upgrade them with `berth upgrade`");
         }

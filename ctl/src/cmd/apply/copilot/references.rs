@@ -76,9 +76,11 @@ pub(super) async fn check(
     let mut notes = Vec::new();
     for ((property, value), (starts_tasks, stack)) in &found.references {
         let Some((noun, remedy)) = missing(session, property, value).await else { continue };
-        let may_come_later =
-            matches!(noun, "secret" | "parameter") && (found.creates_secrets || !starts_tasks);
-        let list = if may_come_later || noun == "security group" { &mut notes } else { &mut found.errors };
+        let is_secret_or_parameter =
+            !matches!(property.as_str(), "CertificateArn" | "VpcId" | "SecurityGroups");
+        let may_come_later = is_secret_or_parameter && (found.creates_secrets || !starts_tasks);
+        let list =
+            if may_come_later || property == "SecurityGroups" { &mut notes } else { &mut found.errors };
         list.push(format!("{stack}: the {noun} {value} does not exist here; {remedy}"));
     }
     if found.errors.is_empty() {
