@@ -1,8 +1,8 @@
 //! The one ordered list of claims on free room, which every placement respects (ADR 97).
 //!
 //! Claims are granted in the order of [`Rank`], each from what the earlier ones leave. Among waiting services, priority
-//! comes before rank. A claim may wait for jobs to end,
-//! but never for another service's tasks. A claim that could not be met even without the jobs holds nothing.
+//! comes before rank. A claim may wait for jobs to end, but never for another service's tasks. A claim that could not be
+//! met even without the jobs holds nothing.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,7 @@ pub(crate) fn before<'a>(
 ) -> Vec<Claim<'a>> {
     let mut list =
         List { view, clusters, claims: Vec::new(), granted: BTreeMap::new(), jobs: OnceCell::new() };
-    let is_own = |other: &Service| service.is_some_and(|own| own.key == other.key);
+
     for kept in kept_room::on(view, None) {
         list.push(Claim {
             rank: if kept.standby.is_some() { Rank::Standby } else { Rank::Kept },
@@ -80,6 +80,9 @@ pub(crate) fn before<'a>(
     if !service.is_some_and(Service::is_daemon) {
         list.add_waiting_before(service);
     }
+
+    // A service may use the room of its own claims, except that of a task which is being prepared.
+    let is_own = |other: &Service| service.is_some_and(|own| own.key == other.key);
     list.claims.retain(|claim| claim.rank == Rank::Standby || !claim.service.is_some_and(is_own));
     list.claims
 }
@@ -108,32 +111,46 @@ impl Claim<'_> {
     pub(crate) fn against_jobs(host: InstanceId, room: Requirements) -> Self {
         Self { rank: Rank::Queued, service: None, host, room, firm: Requirements::default(), quota: None }
     }
+
+    /// Returns whether this is the claim of a service in `cluster`.
+    pub(crate) fn belongs_to(&self, cluster: &ClusterName) -> bool {
+        self.service.is_some_and(|service| service.key.cluster == *cluster)
+    }
 }
 
+/// The claims that have been granted so far, in order.
 struct List<'a, 'b> {
     view: &'a State,
     clusters: &'b [&'a ClusterName],
     claims: Vec<Claim<'a>>,
-    /// The sums of `room` and of `firm` on each host.
-    granted: BTreeMap<InstanceId, (Requirements, Requirements)>,
+    granted: BTreeMap<InstanceId, Granted>,
     /// What jobs hold on each host. Computed only when room is short.
     jobs: OnceCell<BTreeMap<InstanceId, Requirements>>,
+}
+
+/// The sums of [`Claim::room`] and of [`Claim::firm`] on one host.
+#[derive(Default)]
+struct Granted {
+    room: Requirements,
+    firm: Requirements,
 }
 
 // === impl List ===
 
 impl<'a> List<'a, '_> {
     fn push(&mut self, claim: Claim<'a>) {
-        let (room, firm) = self.granted.entry(claim.host).or_default();
-        room.add(&claim.room);
-        firm.add(&claim.firm);
+        let granted = self.granted.entry(claim.host).or_default();
+        granted.room.add(&claim.room);
+        granted.firm.add(&claim.firm);
         self.claims.push(claim);
     }
 
     /// Returns the part of a host that a further service cannot use now.
     fn taken(&self, host: &ContainerInstance) -> Requirements {
         let mut taken = host.held.clone();
-        self.granted.get(&host.id).inspect(|(_, firm)| taken.add(firm));
+        if let Some(granted) = self.granted.get(&host.id) {
+            taken.add(&granted.firm);
+        }
         taken
     }
 
@@ -142,25 +159,36 @@ impl<'a> List<'a, '_> {
         let jobs = self.jobs.get_or_init(|| {
             let mut held: BTreeMap<InstanceId, Requirements> = BTreeMap::new();
             let jobs = self.clusters.iter().flat_map(|cluster| self.view.standalone_tasks(cluster));
-            jobs.filter(|job| !job.held.is_empty())
-                .for_each(|job| held.entry(job.instance).or_default().add(&job.held));
+            for job in jobs.filter(|job| !job.held.is_empty()) {
+                held.entry(job.instance).or_default().add(&job.held);
+            }
             held
         });
+
         let mut taken = host.held.clone();
-        jobs.get(&host.id).inspect(|held| taken.subtract(held));
-        self.granted.get(&host.id).inspect(|(room, _)| taken.add(room));
+        if let Some(held) = jobs.get(&host.id) {
+            taken.subtract(held);
+        }
+        if let Some(granted) = self.granted.get(&host.id) {
+            taken.add(&granted.room);
+        }
         taken
     }
 
     /// Returns a cluster's quota and usage once its jobs have ended and its claims are met.
     fn budget_without_jobs(&self, cluster: &ClusterName) -> Budget {
         let mut budget = self.view.budget(cluster);
-        if !budget.quota.is_unlimited() {
-            let jobs = self.view.standalone_tasks(cluster).filter(|job| self.view.is_counted(job));
-            jobs.for_each(|job| budget.used.remove_task(&job.needs));
-            let claims =
-                self.claims.iter().filter(|it| it.service.is_some_and(|it| it.key.cluster == *cluster));
-            claims.filter_map(|claim| claim.quota.as_ref()).for_each(|needs| budget.used.add_task(needs));
+        if budget.quota.is_unlimited() {
+            return budget;
+        }
+
+        for job in self.view.standalone_tasks(cluster).filter(|job| self.view.is_counted(job)) {
+            budget.used.remove_task(&job.needs);
+        }
+        for claim in self.claims.iter().filter(|claim| claim.belongs_to(cluster)) {
+            if let Some(needs) = &claim.quota {
+                budget.used.add_task(needs);
+            }
         }
         budget
     }
@@ -179,8 +207,10 @@ impl<'a> List<'a, '_> {
         } else {
             let later = self.taken_without_jobs(host);
             fits(&room, &host.capacity, &later).ok()?;
-            room.minus(&now.minus(&later))
+            let freed_by_jobs = now.minus(&later);
+            room.minus(&freed_by_jobs)
         };
+
         self.push(Claim { rank, service: Some(service), host: host.id, room, firm, quota: None });
         self.claims.last_mut()
     }
@@ -193,36 +223,46 @@ impl<'a> List<'a, '_> {
         let needs = definition.facts.requirements();
         let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints)
             .with_images(view, Images::of_service(view, daemon));
-        let (mut covered, mut held) = (BTreeSet::new(), BTreeMap::<InstanceId, Requirements>::new());
-        let previous = daemon.records.last_good(primary.id).filter(|_| primary.rollout != Rollout::Completed);
-        let previous = previous.and_then(|revision| view.task_definition(&revision.task_definition));
+        let last_good =
+            if primary.rollout == Rollout::Completed { None } else { daemon.records.last_good(primary.id) };
+        let previous = last_good.and_then(|good| view.task_definition(&good.task_definition));
+
+        // A host is covered by a task that stays. Any other task holds room for its successor, and may still be serving.
+        let mut covered = BTreeSet::new();
         let mut serving = BTreeSet::new();
+        let mut held: BTreeMap<InstanceId, Requirements> = BTreeMap::new();
         for task in view.tasks_of(&daemon.key).filter(|task| !task.is_stopped()) {
             let stays = task.deployment() == Some(primary.id) || primary.trouble.halted;
             if stays && task.shown_desired() == DesiredStatus::Running {
                 covered.insert(task.instance);
             } else {
-                serving.extend(task.is_running().then_some(task.instance));
+                if task.is_running() {
+                    serving.insert(task.instance);
+                }
                 held.entry(task.instance).or_default().add(&task.held);
             }
         }
+
         for host in view.instances_in(&daemon.key.cluster) {
-            if !covered.contains(&host.id) && host.takes_tasks() && conditions.match_instance(view, host) {
-                let room = needs.minus(&held.remove(&host.id).unwrap_or_default());
-                if !serving.contains(&host.id) {
-                    if self.grant(Rank::Tied, daemon, host, room).is_none()
-                        && let Some(previous) = previous
-                    {
-                        // The new version is too large for this host, which must still have room after a rollback.
-                        self.grant(Rank::Tied, daemon, host, previous.facts.requirements());
-                    }
-                } else if !room.is_empty()
-                    && fits(&room, &host.capacity, &self.taken_without_jobs(host)).is_ok()
+            let lacks_daemon =
+                !covered.contains(&host.id) && host.takes_tasks() && conditions.match_instance(view, host);
+            if !lacks_daemon {
+                continue;
+            }
+
+            let room = needs.minus(&held.remove(&host.id).unwrap_or_default());
+            if !serving.contains(&host.id) {
+                if self.grant(Rank::Tied, daemon, host, room).is_none()
+                    && let Some(previous) = previous
                 {
-                    // The deployment of a larger version may never reach this host, so no service waits for it.
-                    let claim = Claim::against_jobs(host.id, room);
-                    self.claims.push(Claim { rank: Rank::Extra, service: Some(daemon), ..claim });
+                    // The new version is too large for this host, which must still have room after a rollback.
+                    self.grant(Rank::Tied, daemon, host, previous.facts.requirements());
                 }
+            } else if !room.is_empty() && fits(&room, &host.capacity, &self.taken_without_jobs(host)).is_ok()
+            {
+                // The deployment of a larger version may never reach this host, so no service waits for it.
+                let claim = Claim::against_jobs(host.id, room);
+                self.claims.push(Claim { rank: Rank::Extra, service: Some(daemon), ..claim });
             }
         }
     }
@@ -233,35 +273,42 @@ impl<'a> List<'a, '_> {
         let view = self.view;
         let needs = |key| view.task_definition(key).map(|definition| definition.facts.requirements());
         for service in view.services_in(cluster).filter(|service| !service.steady && !service.is_daemon()) {
-            let primary = service.primary().filter(|primary| primary.rollout != Rollout::Completed);
-            let Some((new, good)) =
-                primary.and_then(|primary| Some((primary, service.records.last_good(primary.id)?)))
-            else {
+            let Some(primary) = service.primary() else { continue };
+            if primary.rollout == Rollout::Completed || service.desired_count == 0 {
                 continue;
-            };
-            let tasks = || view.tasks_of(&service.key).filter(|task| !task.scheduling.volumes.is_empty());
-            let home =
-                tasks().max_by_key(|task| task.created_at).and_then(|task| view.instance(task.instance));
-            if let Some((host, (good, new))) =
-                home.zip(needs(&good.task_definition).zip(needs(&new.task_definition)))
-                && service.desired_count > 0
-                && !good.minus(&new).is_empty()
-                && !tasks().any(|task| task.is_running())
-            {
-                self.grant(Rank::Tied, service, host, good.minus(&new));
+            }
+            let Some(last_good) = service.records.last_good(primary.id) else { continue };
+            let Some(good_needs) = needs(&last_good.task_definition) else { continue };
+            let Some(new_needs) = needs(&primary.task_definition) else { continue };
+
+            let with_volumes =
+                || view.tasks_of(&service.key).filter(|task| !task.scheduling.volumes.is_empty());
+            let Some(newest) = with_volumes().max_by_key(|task| task.created_at) else { continue };
+            let Some(host) = view.instance(newest.instance) else { continue };
+
+            let room = good_needs.minus(&new_needs);
+            if !room.is_empty() && !with_volumes().any(|task| task.is_running()) {
+                self.grant(Rank::Tied, service, host, room);
             }
         }
     }
 
     /// Claims room on the hosts to which volumes are being moved or restored.
     fn add_moves(&mut self, cluster: &'a ClusterName) {
-        let (view, mut seen) = (self.view, BTreeSet::new());
+        let view = self.view;
+        let mut seen = BTreeSet::new();
         for volume in view.volumes_in(cluster) {
-            let operation = volume.active_operation().filter(|it| it.from != Some(it.to));
-            let Some(host) = operation.and_then(|it| view.instance(it.to)) else { continue };
-            for (service, _) in berth_state::volume::view::mounting_services(view, volume)
-                .filter(|(it, _)| seen.insert(&it.key))
-            {
+            let Some(operation) = volume.active_operation() else { continue };
+            if operation.from == Some(operation.to) {
+                continue;
+            }
+            let Some(host) = view.instance(operation.to) else { continue };
+
+            for (service, _) in berth_state::volume::view::mounting_services(view, volume) {
+                // A service with several volumes claims its room only once.
+                if !seen.insert(&service.key) {
+                    continue;
+                }
                 let Some(definition) = view.task_definition(&service.task_definition) else { continue };
                 for _ in 0..service.desired_count {
                     self.grant(Rank::Tied, service, host, definition.facts.requirements());

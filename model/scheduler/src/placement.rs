@@ -1,8 +1,8 @@
 //! The placer, which chooses the instance for a task.
 //!
 //! Filters select the instances that can run the task, and the strategies rank them in order. Ties go to the least
-//! loaded instance or, without a strategy, to the choice of `packing`, and then are broken by instance id. The result is deterministic, and equals that of a full scan
-//! (which `tests` implements).
+//! loaded instance or, without a strategy, to the choice of `packing`, and then are broken by instance id. The result
+//! is deterministic, and equals that of a full scan (which `tests` implements).
 //!
 //! One placer is built for many tasks of the same kind. It ranks the whole fleet for its first placement, and
 //! afterwards re-ranks only what the last placement changed, so the cost of a placement is logarithmic in the size of
@@ -175,24 +175,25 @@ impl<'a> Placer<'a> {
                 awaits: None,
             })
             .collect();
+
         let service = match request.counted {
             CountScope::Service { key, .. } => view.service(key).map(AsRef::as_ref),
             CountScope::Group(_) => None,
         };
         // An instance may be borrowed from another cluster, whose daemons and claims then apply to it.
-        let mut clusters: Vec<&ClusterName> = candidates.iter().map(|one| &one.instance.cluster).collect();
+        let mut clusters: Vec<&ClusterName> =
+            candidates.iter().map(|candidate| &candidate.instance.cluster).collect();
         clusters.push(request.cluster);
         clusters.sort_unstable();
         clusters.dedup();
         daemons::await_all(request, &clusters, &mut candidates);
+
+        let hosts = candidates.iter().map(|candidate| candidate.instance);
+        let packing = request.rules.strategy.is_empty().then(|| Packing::new(request, hosts));
         let mut placer = Self {
             claims: Vec::new(),
             request: *request,
-            packing: request
-                .rules
-                .strategy
-                .is_empty()
-                .then(|| Packing::new(request, candidates.iter().map(|it| it.instance))),
+            packing,
             strategy: effective_strategies(&request.rules.strategy),
             conditions: Conditions::new(request.facts, &request.rules.constraints)
                 .with_images(view, request.images)
@@ -202,11 +203,15 @@ impl<'a> Placer<'a> {
             ranked: None,
             budget: view.budget(request.cluster),
         };
-        claims::before(view, &clusters, service).into_iter().for_each(|claim| placer.respect(claim));
+
+        for claim in claims::before(view, &clusters, service) {
+            placer.respect(claim);
+        }
         placer.avoid_faults(service);
         if let Some(service) = service {
             placer.avoid_failed_starts(service);
         }
+
         match request.counted {
             CountScope::Service { key, leaving } => {
                 for task in view.tasks_of(key) {
@@ -236,16 +241,14 @@ impl<'a> Placer<'a> {
         let decision = self.decision(&mut ranked);
         let chosen = self.choose(&mut ranked);
         self.ranked = Some(ranked);
-        match (chosen, decision) {
-            (Some(id), Some(decision)) => {
-                let instance = self.find(id).map(|at| self.candidates[at].instance);
-                let zone = instance.map(ContainerInstance::zone).unwrap_or_default().to_owned();
-                let lender =
-                    instance.map(|instance| &instance.cluster).filter(|of| *of != self.request.cluster);
-                Ok((id, Decision { zone, lender: lender.cloned(), ..decision }))
-            }
-            _ => Err(self.rejections(needs)),
-        }
+
+        let (Some(id), Some(decision)) = (chosen, decision) else { return Err(self.rejections(needs)) };
+        // The chosen instance is always a candidate, so the empty zone is never used.
+        let instance = self.find(id).map(|at| self.candidates[at].instance);
+        let zone = instance.map_or("", ContainerInstance::zone).to_owned();
+        let lender =
+            instance.map(|instance| &instance.cluster).filter(|owner| *owner != self.request.cluster);
+        Ok((id, Decision { zone, lender: lender.cloned(), ..decision }))
     }
 
     /// Returns the ranking of instances for tasks with these resource requirements. Reuses the cached ranking if it was
@@ -257,14 +260,18 @@ impl<'a> Placer<'a> {
         }
     }
 
+    /// Places one task on the best candidate, and updates the ranking for the next task.
     fn choose(&mut self, ranked_candidates: &mut RankedCandidates<'a>) -> Option<InstanceId> {
         if self.budget.excess(&ranked_candidates.needs).is_some() {
             return None;
         }
+
         let at = ranked_candidates.ranking.pop()?;
         self.take(at, &ranked_candidates.needs);
         ranked_candidates.ranking.count_more(ranked_candidates.cells[at], 1);
         self.offer(ranked_candidates, at);
+
+        // A placement may tie the task's volumes to the instance, which changes where the next task can go.
         let id = self.candidates[at].instance.id;
         if self.conditions.placed_on(id) {
             *ranked_candidates = self.rank(&ranked_candidates.needs);
@@ -299,6 +306,7 @@ impl<'a> Placer<'a> {
         if !reasons.is_empty() {
             return Err(InstanceRejection { instance: id, reasons });
         }
+
         self.take(at, needs);
         self.conditions.placed_on(id);
         self.ranked = None;
@@ -311,6 +319,7 @@ impl<'a> Placer<'a> {
         self.rejections(needs)
     }
 
+    /// Reserves room for one task on the candidate with index `at`.
     fn take(&mut self, at: usize, needs: &Requirements) {
         self.budget.used.add_task(needs);
         let candidate = &mut self.candidates[at];
@@ -322,6 +331,7 @@ impl<'a> Placer<'a> {
         candidate.group += 1;
     }
 
+    /// Counts an existing task of the service or group on its instance.
     fn count(&mut self, task: &Task, stays: bool) {
         if task.is_stopped() || (task.scheduling.is_standby && !task.is_standing_by()) {
             return;
@@ -359,6 +369,7 @@ impl<'a> Placer<'a> {
             }
             cells.push(cell);
         }
+
         let mut ranked = RankedCandidates::new(needs, ranking, cells);
         for at in 0..self.candidates.len() {
             self.offer(&mut ranked, at);
@@ -399,14 +410,18 @@ impl<'a> Placer<'a> {
                 Strategy::Random => candidate.turn,
             };
         }
+
         let elsewhere = self.request.zone.is_some_and(|zone| zone != instance.zone());
         let (strands_gpus, tie) = match &self.packing {
             Some(packing) => packing.rank(instance, candidate.held(), needs),
             None => (false, load_ppm(&instance.capacity, candidate.held())),
         };
-        let drawbacks =
-            [candidate.placed >= candidate.promised, candidate.has_failed, elsewhere, strands_gpus];
-        Score { class: drawbacks.into_iter().fold(0, |class, it| 2 * class + u64::from(it)), ranks, tie, id }
+
+        // The drawbacks are the bits of the class, so each outweighs all later ones, and any outweighs the strategies.
+        let lacks_promise = candidate.placed >= candidate.promised;
+        let drawbacks = [lacks_promise, candidate.has_failed, elsewhere, strands_gpus];
+        let class = drawbacks.into_iter().fold(0, |class, applies| 2 * class + u64::from(applies));
+        Score { class, ranks, tie, id }
     }
 
     fn reasons(&self, candidate: &Candidate<'a>, needs: &Requirements) -> Vec<Reason> {

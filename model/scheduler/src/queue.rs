@@ -59,35 +59,38 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, ids: &mut Ids) 
     if view.queued_in(cluster).next().is_none() {
         return plan;
     }
-    let mut round = Planner {
+
+    let mut planner = Planner {
         now,
-        kinds: Placers::new(view, cluster, ids.short(), now),
+        placers: Placers::new(view, cluster, ids.short(), now),
         placed: Vec::new(),
         overdue: Vec::new(),
         claimed: BTreeSet::new(),
         overtaken: None,
         claim: None,
     };
-    let mut line = QueueOrder::new(view, cluster);
-    while let Some(task) = line.next() {
-        if round.placed.len() == PLACED_PER_PLAN {
+
+    let mut order = QueueOrder::new(view, cluster);
+    while let Some(task) = order.next() {
+        if planner.placed.len() == PLACED_PER_PLAN {
             plan.wake_at(now);
             break;
         }
-        if round.place(task) {
-            line.count(task);
+        if planner.place(task) {
+            order.count(task);
         } else if let Some(deadline) = deadline(task).filter(|at| *at > now) {
             plan.wake_at(deadline);
         }
     }
-    round.finish(view, &mut plan);
+
+    planner.finish(view, &mut plan);
     plan
 }
 
 /// The state of one planning pass over a queue.
 struct Planner<'a> {
     now: Timestamp,
-    kinds: Placers<'a>,
+    placers: Placers<'a>,
     placed: Vec<Task>,
     /// The tasks that did not fit and whose deadline has passed.
     overdue: Vec<&'a Task>,
@@ -105,15 +108,18 @@ pub fn position(view: &State, task: &Task, now: Timestamp) -> Option<Position> {
     if !task.is_queued() {
         return None;
     }
-    let mut line = QueueOrder::new(view, &task.cluster);
-    let (mut before, mut waiting) = (None, 0);
-    while let Some(next) = line.next() {
+
+    let mut order = QueueOrder::new(view, &task.cluster);
+    let mut before = None;
+    let mut waiting = 0;
+    while let Some(next) = order.next() {
         if next.id == task.id {
             before = Some(waiting);
         }
         waiting += 1;
-        line.count(next);
+        order.count(next);
     }
+
     let reserved_instances =
         claim::reserved_instances(task, now, &mut Placers::new(view, &task.cluster, 0, now)).len();
     Some(Position { before: before?, waiting, reserved_instances })
@@ -138,8 +144,12 @@ fn expiries<'a>(overdue: &[&'a Task], placers: &mut Placers<'a>) -> Vec<Command>
             stop.tasks.push(task.id);
             continue;
         }
-        let (code, tasks) = (StopCode::TaskFailedToStart, vec![task.id]);
-        stops.push(StopTasks { service: None, tasks, code, reason });
+        stops.push(StopTasks {
+            service: None,
+            tasks: vec![task.id],
+            code: StopCode::TaskFailedToStart,
+            reason,
+        });
     }
     stops.into_iter().map(Command::StopTasks).collect()
 }
@@ -149,24 +159,26 @@ fn expiries<'a>(overdue: &[&'a Task], placers: &mut Placers<'a>) -> Vec<Command>
 impl<'a> Planner<'a> {
     /// Tries to place the next task of the queue, and returns whether it was placed.
     fn place(&mut self, task: &'a Task) -> bool {
-        if let Some((instance, decision)) = self.kinds.place(task) {
+        if let Some((instance, decision)) = self.placers.place(task) {
             let mut task = Task { instance, ..task.clone() };
             task.scheduling.decision = Some(decision.into());
             self.placed.push(task);
             self.claim = self.claim.or(self.overtaken);
             return true;
         }
-        if deadline(task).is_some_and(|at| at <= self.now) || self.kinds.is_out_of_hosts(task) {
+
+        if deadline(task).is_some_and(|at| at <= self.now) || self.placers.is_out_of_hosts(task) {
             self.overdue.push(task);
             return false;
         }
-        let kept = claim::reserved_instances(task, self.now, &mut self.kinds);
-        if !kept.is_empty() {
+
+        let reserved = claim::reserved_instances(task, self.now, &mut self.placers);
+        if !reserved.is_empty() {
             self.claimed.insert(priority(task));
-            self.kinds.claim(task, kept);
+            self.placers.claim(task, reserved);
         } else if self.overtaken.is_none()
             && !self.claimed.contains(&priority(task))
-            && claim::is_due(task, self.now, &mut self.kinds)
+            && claim::is_due(task, self.now, &mut self.placers)
         {
             self.overtaken = Some(task.id);
         }
@@ -174,16 +186,18 @@ impl<'a> Planner<'a> {
     }
 
     fn finish(mut self, view: &State, plan: &mut Plan) {
-        if self.kinds.needs_recheck() {
+        if self.placers.needs_recheck() {
             plan.wake_at(self.now.plus(RECHECK));
         }
+
         gpu::assign(view, &mut self.placed);
         let placings: Vec<QueuedPlacement> = self.placed.iter().map(QueuedPlacement::of).collect();
         if !placings.is_empty() {
             plan.notes.push(format!("placed {} queued tasks", placings.len()));
             plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: self.claim }));
         }
-        plan.commands.extend(expiries(&self.overdue, &mut self.kinds));
+
+        plan.commands.extend(expiries(&self.overdue, &mut self.placers));
         if plan.commands.len() > COMMANDS_PER_PLAN {
             plan.commands.truncate(COMMANDS_PER_PLAN);
             plan.wake_at(self.now);

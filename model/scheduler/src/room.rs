@@ -23,6 +23,7 @@ use berth_types::ecs::service::{Deployment, Service};
 use berth_types::ecs::task::{DesiredStatus, Queueing, Scheduling, StopCode, Task};
 
 use crate::handover::{self, Handover};
+use crate::placement::Placer;
 use crate::service::due_stand_in;
 pub(crate) use need::Need;
 pub(crate) use trial::{Step, Trial, with_placer};
@@ -47,6 +48,39 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy
     if policy.level < HEIR_LEVEL {
         return plan;
     }
+
+    follow_promises(&mut plan, view, cluster, now, policy);
+
+    let mut needs: Vec<_> =
+        view.services_in(cluster).flat_map(|service| Need::of_waiting(view, service, now)).collect();
+    if plan.has_no_commands() && !needs.is_empty() {
+        needs.sort_by_cached_key(Need::order);
+        if let Some(beyond) = needs.len().checked_sub(2 * SERVICES_PER_PASS) {
+            // The second half starts at a random place, so that every service is tried in some pass.
+            let skipped = ids.short() as usize % (beyond + 1);
+            needs.drain(SERVICES_PER_PASS..SERVICES_PER_PASS + skipped);
+            needs.truncate(2 * SERVICES_PER_PASS);
+        }
+
+        let mut trial = Trial::new(view, now, ids.number());
+        for need in &mut needs {
+            trial.meet_if_useful(need);
+        }
+
+        // Only room that other tasks must leave is promised, because a service takes free room by itself.
+        for promise in trial.promises {
+            if !kept_room::leaving(&promise.kept).is_empty() {
+                plan.commands.push(Command::MakeRoom(Box::new(promise)));
+            }
+        }
+    }
+
+    plan.commands.truncate(COMMANDS_PER_PLAN);
+    plan
+}
+
+/// Withdraws the promises that are of no use any more, and stops the jobs whose room is due.
+fn follow_promises(plan: &mut Plan, view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy) {
     let available: BTreeSet<_> = kept_room::on(view, None).iter().map(|kept| kept.entry.task).collect();
     for (key, entry) in kept_room::promised(view).filter(|(key, _)| key.cluster == *cluster) {
         let service = view
@@ -58,8 +92,9 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy
             }
             Some((service, Handover::Due(tasks, _))) => {
                 let jobs = tasks.into_iter().filter(|task| task.service().is_none());
-                plan.commands
-                    .extend(jobs.map(|job| requeue(job, &handover::stop_reason(service, entry), now)));
+                for job in jobs {
+                    plan.commands.push(requeue(job, &handover::stop_reason(service, entry), now));
+                }
             }
             Some((_, Handover::Waiting)) => {
                 if heir::holders(view, entry).any(|task| task.service().is_none()) {
@@ -68,23 +103,6 @@ pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy
             }
         }
     }
-    let mut needs: Vec<_> =
-        view.services_in(cluster).flat_map(|it| Need::of_waiting(view, it, now)).collect();
-    if plan.has_no_commands() && !needs.is_empty() {
-        needs.sort_by_cached_key(Need::order);
-        if let Some(beyond) = needs.len().checked_sub(2 * SERVICES_PER_PASS) {
-            let skipped = ids.short() as usize % (beyond + 1);
-            needs.drain(SERVICES_PER_PASS..SERVICES_PER_PASS + skipped);
-            needs.truncate(2 * SERVICES_PER_PASS);
-        }
-        let mut trial = Trial::new(view, now, ids.number());
-        needs.iter_mut().for_each(|need| trial.meet_if_useful(need));
-        // Only room that other tasks must leave is promised, because a service takes free room by itself.
-        let made = trial.promises.into_iter().filter(|it| !kept_room::leaving(&it.kept).is_empty());
-        plan.commands.extend(made.map(|it| Command::MakeRoom(Box::new(it))));
-    }
-    plan.commands.truncate(COMMANDS_PER_PLAN);
-    plan
 }
 
 /// Adds the choice of new hosts to a plan that declares hosts lost.
@@ -96,6 +114,7 @@ pub fn add_recovery(plan: &mut Plan, view: &State, now: Timestamp, policy: &Poli
     if lost.is_empty() || policy.level < HEIR_LEVEL {
         return;
     }
+
     let promises = promises(Trial::new(view, now, ids.number()), &lost);
     if plan.commands.len() + promises.len() > 1 {
         plan.commands = vec![Command::Together(plan.commands.drain(..).chain(promises).collect())];
@@ -108,9 +127,10 @@ pub fn with_drain(command: Command, view: &State, now: Timestamp, level: u32, id
     if level < HEIR_LEVEL || !trial.apply(&command) {
         return command;
     }
+
     let draining = trial.state.instances().filter(|host| host.drain.is_some()).map(|host| host.id);
     let drained = draining
-        .filter(|id| view.instance(*id).is_some_and(|it| it.drain.is_none() && it.connected))
+        .filter(|id| view.instance(*id).is_some_and(|host| host.drain.is_none() && host.connected))
         .collect();
     trial.is_drain = true;
     let promises = promises(trial, &drained);
@@ -119,23 +139,25 @@ pub fn with_drain(command: Command, view: &State, now: Timestamp, level: u32, id
 
 fn promises(trial: Trial, without: &BTreeSet<InstanceId>) -> Vec<Command> {
     let promises = trial.lose(without, PROMISES_PER_LOSS).promises.into_iter().take(PROMISES_PER_LOSS);
-    promises.map(|it| Command::MakeRoom(Box::new(it))).collect()
+    promises.map(|promise| Command::MakeRoom(Box::new(promise))).collect()
 }
 
 /// Returns whether room is being made for a service whose placement has failed, or is about to be.
 pub fn is_coming(view: &State, service: &Service) -> bool {
-    let Some((service, refused)) = view.service(&service.key).zip(service.refused.as_ref()) else {
-        return false;
-    };
-    kept_room::promised_to(view, &service.key).next().is_some()
-        || Need::of_unplaced(view, service, refused.at).into_iter().any(|mut need| {
-            let mut trial = Trial::new(view, refused.at, 0);
-            if !need.is_indivisible() {
-                need.count = 1;
-            }
-            trial.meet_if_useful(&mut need);
-            !trial.promises.is_empty()
-        })
+    let Some(refused) = &service.refused else { return false };
+    let Some(service) = view.service(&service.key) else { return false };
+    if kept_room::promised_to(view, &service.key).next().is_some() {
+        return true;
+    }
+
+    Need::of_unplaced(view, service, refused.at).into_iter().any(|mut need| {
+        let mut trial = Trial::new(view, refused.at, 0);
+        if !need.is_indivisible() {
+            need.count = 1;
+        }
+        trial.meet_if_useful(&mut need);
+        !trial.promises.is_empty()
+    })
 }
 
 /// Returns whether a service will use the room that is promised to it, and still needs others to leave for it.
@@ -145,21 +167,25 @@ fn is_wanted(view: &State, service: &Service, entry: &KeptRoom, now: Timestamp) 
         return true;
     }
     let Some(promise) = &entry.promise else { return false };
+
     // A halted deployment starts no tasks, but an earlier one may stand in for it.
     let starts_nothing = |primary: &Deployment| {
         primary.trouble.halted
-            && standby.map_or_else(
-                || due_stand_in(view, service).is_none(),
-                |task| task.deployment() == Some(primary.id),
-            )
+            && match standby {
+                Some(task) => task.deployment() == Some(primary.id),
+                None => due_stand_in(view, service).is_none(),
+            }
     };
     let is_outdated = now.since(promise.at) >= PROMISE_TIMEOUT
         || !view.instance(entry.host).is_some_and(|host| host.takes_tasks())
         || service
             .primary()
             .is_some_and(|primary| starts_nothing(primary) || primary.created_at > promise.at);
+    if is_outdated {
+        return false;
+    }
+
     match standby {
-        _ if is_outdated => false,
         Some(standby) => !fits_without_stops(view, service, entry, standby),
         None => {
             kept_room::promised_to(view, &service.key).count()
@@ -173,11 +199,12 @@ fn fits_without_stops(view: &State, service: &Service, entry: &KeptRoom, standby
     let mut leaving = kept_room::leaving(entry).iter().filter_map(|id| view.task(*id));
     let is_untouched =
         leaving.all(|task| task.desired == DesiredStatus::Running && heir::is_displaced(view, task));
-    is_untouched
-        && !service.is_daemon()
-        && with_placer(view, service, standby, &BTreeSet::new(), |placer| {
-            placer.place(&standby.needs).is_ok()
-        }) == Some(true)
+    if !is_untouched || service.is_daemon() {
+        return false;
+    }
+
+    let fits = |placer: &mut Placer<'_>| placer.place(&standby.needs).is_ok();
+    with_placer(view, service, standby, &BTreeSet::new(), fits) == Some(true)
 }
 
 /// Stops a job, and puts a copy into the queue. The copy's id follows from the job's, so a repeated command adds no second one.
@@ -190,6 +217,7 @@ fn requeue(job: &Task, reason: &str, now: Timestamp) -> Command {
     };
     let id = Ids::from_seed(job.id.number()).task();
     let copy = Task { id, created_at: now, version: 1, unhealthy_at: None, scheduling, ..job.clone() };
+
     let mut plan = Plan::default();
     plan.stop_standalone([job], StopCode::ServiceSchedulerInitiated, reason);
     plan.commands.push(Command::QueueTasks(QueueTasks { cluster: job.cluster.clone(), tasks: vec![copy] }));

@@ -9,7 +9,7 @@ use berth_state::ecs::view::kept_room;
 use berth_state::state::State;
 use berth_types::core::id::{InstanceId, ServiceKey};
 use berth_types::ecs::container_instance::ContainerInstance;
-use berth_types::ecs::placement::rejection::{InstanceRejection, Reason};
+use berth_types::ecs::placement::rejection::{Distance, InstanceRejection, Reason};
 use berth_types::ecs::priority;
 use berth_types::ecs::resource::{Requirements, fits};
 use berth_types::ecs::service::{Deployment, Service};
@@ -41,28 +41,53 @@ struct Presence {
     reusable: Option<Requirements>,
 }
 
+/// The most CPU and the most memory that any host has free. They may be on different hosts.
+#[derive(Clone, Copy, Default)]
+struct Gap {
+    cpu_units: u32,
+    memory_mib: u32,
+}
+
+/// How well a host suits a waiting task. The fields are compared in order, and the lowest is best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Nearness {
+    /// Whether the task must wait for jobs to end.
+    is_short: bool,
+    /// Whether the task adds to the cluster's usage, because it takes over no room of its service.
+    is_added: bool,
+    distance: Distance,
+    /// The index of the host.
+    at: usize,
+}
+
 // === impl Demand ===
 
 impl<'a> Demand<'a> {
     fn of(view: &'a State, service: &'a Service) -> Option<Self> {
         let unstable = || Some(&service.task_sets.iter().find(|set| !set.stable)?.deployment);
-        let deployment = service.primary().or_else(unstable).filter(|it| !it.trouble.halted)?;
+        let deployment =
+            service.primary().or_else(unstable).filter(|deployment| !deployment.trouble.halted)?;
         let facts = &view.task_definition(&deployment.task_definition)?.facts;
-        let (mut present, mut staying) = (0, 0);
+
+        let mut present = 0;
+        let mut staying = 0;
         for task in view.tasks_of(&service.key).filter(|task| task.shown_desired() == DesiredStatus::Running)
         {
             let Some(host) = view.instance(task.instance).filter(|host| host.connected) else { continue };
             present += u32::from(!task.scheduling.is_standby);
             staying += u32::from(task.deployment() == Some(deployment.id) && host.takes_tasks());
         }
+
         let desired = service.desired_count;
         let (rank, count) = match desired.saturating_sub(present) {
             0 => (Rank::Extra, desired.saturating_sub(staying)),
             missing if is_pinned(view, &service.key.cluster, Some(service), facts) => (Rank::Tied, missing),
             missing => (Rank::Missing, missing),
         };
-        let count = count.min(service.refused.as_ref().map_or(0, |refused| refused.unplaced));
-        let count = count.saturating_sub(kept_room::promised_to(view, &service.key).count() as u32);
+        let unplaced = service.refused.as_ref().map_or(0, |refused| refused.unplaced);
+        let promised = kept_room::promised_to(view, &service.key).count() as u32;
+        let count = count.min(unplaced).saturating_sub(promised);
+
         let present_share = 1000 * u64::from(present.min(desired)) / u64::from(desired.max(1));
         Some(Self { service, deployment, facts, rank, present_share, count })
     }
@@ -70,11 +95,12 @@ impl<'a> Demand<'a> {
     /// Returns whether this demand comes before `other`. A high priority counts only within its own cluster, or a team
     /// could overtake the owner of the hosts that it borrows.
     fn precedes(&self, other: &Self) -> bool {
-        let mut order = other.order();
+        let (mut priority, rank, present_share, key) = other.order();
         if self.service.key.cluster != other.service.key.cluster {
-            order.0 = order.0.max(Reverse(0));
+            // The order is reversed, so this lowers a positive priority to 0.
+            priority = priority.max(Reverse(0));
         }
-        self.order() < order
+        self.order() < (priority, rank, present_share, key)
     }
 
     /// Returns the sort key. At equal priority and rank, a service that is down comes before one that lacks one task of
@@ -87,67 +113,85 @@ impl<'a> Demand<'a> {
 // === impl List ===
 
 impl<'a> List<'a, '_> {
+    /// Adds the claims of the waiting services that come before `service`, or of all of them if it is `None`.
     pub(super) fn add_waiting_before(&mut self, service: Option<&'a Service>) {
         let view = self.view;
         let others = self.clusters.iter().flat_map(|cluster| view.services_in(cluster));
-        let others = others.filter(|it| {
-            it.refused.is_some() && !it.is_daemon() && service.is_none_or(|own| own.key != it.key)
+        let others = others.filter(|other| {
+            other.refused.is_some() && !other.is_daemon() && service.is_none_or(|own| own.key != other.key)
         });
         let mut demands: Vec<_> =
-            others.filter_map(|it| Demand::of(view, it)).filter(|it| it.count > 0).collect();
+            others.filter_map(|other| Demand::of(view, other)).filter(|demand| demand.count > 0).collect();
         if demands.is_empty() {
             return;
         }
+
         let own = service.and_then(|service| Demand::of(view, service));
         demands.retain(|demand| own.as_ref().is_none_or(|own| demand.precedes(own)));
         demands.sort_by_key(Demand::order);
-        let (mut holders, mut largest_gap) = (0, self.largest_gap());
+
+        let mut holders = 0;
+        let mut largest_gap = self.largest_gap();
         for demand in demands {
             if holders < WAITING_SERVICES && self.add_demand(&demand, largest_gap) {
-                (holders, largest_gap) = (holders + 1, self.largest_gap());
+                holders += 1;
+                largest_gap = self.largest_gap();
             }
         }
     }
 
     /// Returns the most CPU and the most memory that any host could give to a further claim.
-    fn largest_gap(&self) -> (u32, u32) {
+    fn largest_gap(&self) -> Gap {
         let hosts = self.clusters.iter().flat_map(|cluster| self.view.instances_in(cluster));
-        hosts.filter(|host| host.takes_tasks()).fold((0, 0), |(cpu, memory), host| {
+        let mut gap = Gap::default();
+        for host in hosts.filter(|host| host.takes_tasks()) {
             let taken = self.taken_without_jobs(host);
-            (
-                cpu.max(host.capacity.cpu_units.saturating_sub(taken.cpu_units)),
-                memory.max(host.capacity.memory_mib.saturating_sub(taken.memory_mib)),
-            )
-        })
+            gap.cpu_units = gap.cpu_units.max(host.capacity.cpu_units.saturating_sub(taken.cpu_units));
+            gap.memory_mib = gap.memory_mib.max(host.capacity.memory_mib.saturating_sub(taken.memory_mib));
+        }
+        gap
     }
 
     /// Claims room on the hosts that are closest to having it. Returns whether there was any.
-    fn add_demand(&mut self, demand: &Demand<'a>, (most_cpu, most_memory): (u32, u32)) -> bool {
-        let (service, needs) = (demand.service, demand.facts.requirements());
+    fn add_demand(&mut self, demand: &Demand<'a>, gap: Gap) -> bool {
+        let service = demand.service;
+        let needs = demand.facts.requirements();
         let mut presences = self.presences(demand);
-        if (needs.cpu_units > most_cpu || needs.memory_mib > most_memory)
-            && presences.values().all(|it| it.reusable.is_none())
-        {
+        let is_too_large = needs.cpu_units > gap.cpu_units || needs.memory_mib > gap.memory_mib;
+        if is_too_large && presences.values().all(|presence| presence.reusable.is_none()) {
             return false;
         }
+
         let is_distinct = Conditions::new(demand.facts, &service.placement.constraints).is_distinct();
         let mut hosts = usable_hosts(self.view, service, demand.deployment);
-        hosts.retain(|host| !is_distinct || presences.get(&host.id).is_none_or(|it| it.tasks == 0));
-        let mut reusable: Vec<_> =
-            hosts.iter().map(|host| presences.remove(&host.id).and_then(|it| it.reusable)).collect();
+        hosts.retain(|host| {
+            !is_distinct || presences.get(&host.id).is_none_or(|presence| presence.tasks == 0)
+        });
+        let mut reusable: Vec<_> = hosts
+            .iter()
+            .map(|host| presences.remove(&host.id).and_then(|presence| presence.reusable))
+            .collect();
+
         let room = |reusable: &Option<Requirements>| {
-            reusable.as_ref().map_or_else(|| needs.clone(), |it| needs.minus(it))
+            reusable.as_ref().map_or_else(|| needs.clone(), |reusable| needs.minus(reusable))
         };
         let entry = |list: &Self, at: usize, reusable: &Option<Requirements>| {
             let lack = list.lack(hosts[at], &room(reusable))?;
-            Some(Reverse((!lack.reasons.is_empty(), reusable.is_none(), lack.distance(), at)))
+            Some(Reverse(Nearness {
+                is_short: !lack.reasons.is_empty(),
+                is_added: reusable.is_none(),
+                distance: lack.distance(),
+                at,
+            }))
         };
         let mut nearest: BinaryHeap<_> =
             (0..hosts.len()).filter_map(|at| entry(self, at, &reusable[at])).collect();
-        let (mut budget, first, mut awaits_jobs) =
-            (self.budget_without_jobs(&service.key.cluster), self.claims.len(), false);
+
+        let mut budget = self.budget_without_jobs(&service.key.cluster);
+        let first = self.claims.len();
+        let mut awaits_jobs = false;
         for _ in 0..demand.count {
-            let Some(Reverse((is_short, is_added, _, at))) = nearest.pop() else { break };
+            let Some(Reverse(Nearness { is_short, is_added, at, .. })) = nearest.pop() else { break };
             if is_added && !budget.admit(&needs) {
                 break;
             }
@@ -155,14 +199,19 @@ impl<'a> List<'a, '_> {
                 claim.quota = is_added.then(|| needs.clone());
             }
             awaits_jobs |= is_short;
-            nearest.extend(entry(self, at, &None).filter(|_| !is_distinct));
+            if !is_distinct && let Some(again) = entry(self, at, &None) {
+                nearest.push(again);
+            }
         }
+
         let chosen: Vec<InstanceId> = self.claims[first..].iter().map(|claim| claim.host).collect();
         // Nobody knows which jobs end first, or whether they end, so new jobs leave the room free on the other hosts too.
-        for Reverse((.., at)) in nearest.into_iter().filter(|_| awaits_jobs) {
-            if !chosen.contains(&hosts[at].id) {
-                let claim = Claim::against_jobs(hosts[at].id, room(&reusable[at]));
-                self.claims.push(Claim { rank: demand.rank, service: Some(service), ..claim });
+        if awaits_jobs {
+            for Reverse(Nearness { at, .. }) in nearest {
+                if !chosen.contains(&hosts[at].id) {
+                    let claim = Claim::against_jobs(hosts[at].id, room(&reusable[at]));
+                    self.claims.push(Claim { rank: demand.rank, service: Some(service), ..claim });
+                }
             }
         }
         !chosen.is_empty()
@@ -182,6 +231,7 @@ impl<'a> List<'a, '_> {
         let service = demand.service;
         let may_stop_first =
             demand.rank == Rank::Extra && bounds(self.view, service, demand.deployment).may_stop_first();
+
         let mut presences: BTreeMap<InstanceId, Presence> = BTreeMap::new();
         for task in
             self.view.tasks_of(&service.key).filter(|task| task.shown_desired() == DesiredStatus::Running)
@@ -193,11 +243,13 @@ impl<'a> List<'a, '_> {
                 presence.tasks += 1;
             }
         }
-        let kept = self.claims.iter().take_while(|claim| claim.rank <= Rank::Kept);
-        for claim in
-            kept.filter(|it| it.rank == Rank::Kept && it.service.is_some_and(|it| std::ptr::eq(it, service)))
-        {
-            presences.entry(claim.host).or_default().reusable = Some(claim.room.clone());
+
+        // Kept room is at the start of the list.
+        for claim in self.claims.iter().take_while(|claim| claim.rank <= Rank::Kept) {
+            let is_own = claim.service.is_some_and(|owner| std::ptr::eq(owner, service));
+            if claim.rank == Rank::Kept && is_own {
+                presences.entry(claim.host).or_default().reusable = Some(claim.room.clone());
+            }
         }
         presences
     }

@@ -29,7 +29,7 @@ impl Rejections {
     pub(crate) fn new(rejected: Vec<InstanceRejection>) -> Self {
         let excess = rejected
             .iter()
-            .flat_map(|one| &one.reasons)
+            .flat_map(|rejection| &rejection.reasons)
             .find_map(|reason| if let Reason::Quota(excess) = reason { Some(*excess) } else { None });
         Self { rejected, excess, ..Self::default() }
     }
@@ -96,10 +96,12 @@ impl Rejections {
         if let Some(excess) = self.excess {
             return excess.event(service);
         }
+
         let mut closest = self.closest().into_iter().flat_map(|closest| &closest.reasons);
         if let Some(reason) = closest.find(|reason| matches!(reason, Reason::Volume(..))) {
             return format!("(service {service}) is waiting for a volume: {}.", reason.detail());
         }
+
         let why = if self.rejected.is_empty() { format!("Reason: {}", self.cause()) } else { self.cause() };
         format!(
             "(service {service}) {EVENT} {why} For more information, see the Troubleshooting section of the Amazon ECS \
@@ -112,6 +114,7 @@ impl Rejections {
         if let Some(excess) = self.excess {
             return format!("The task timed out in the queue: {}.", excess.detail());
         }
+
         let why = match self.closest() {
             None => self.cause(),
             Some(closest) if closest.reasons.is_empty() => {
@@ -121,7 +124,9 @@ impl Rejections {
                 )
             }
             Some(closest) => {
-                let (instance, text, detail) = (closest.instance, closest.event_text(), closest.detail());
+                let instance = closest.instance;
+                let text = closest.event_text();
+                let detail = closest.detail();
                 format!("The closest matching (container-instance {instance}) {text}: {detail}.")
             }
         };
@@ -134,6 +139,7 @@ impl Rejections {
             let reason = excess.resource.failure_code().to_owned();
             return vec![Failure { instance: None, reason, detail: excess.detail() }];
         }
+
         let active = self.rejected.iter().filter(|rejection| rejection.is_active());
         let failures: Vec<Failure> = active.map(InstanceRejection::failure).collect();
         if failures.is_empty() {
@@ -148,10 +154,11 @@ impl Rejections {
     pub fn groups(&self) -> Vec<(String, u32)> {
         let mut counts: BTreeMap<String, u32> = BTreeMap::new();
         for rejection in self.rejected.iter().filter(|rejection| !rejection.reasons.is_empty()) {
-            let mut gists: Vec<String> = rejection.reasons.iter().map(Reason::label).collect();
-            gists.dedup();
-            *counts.entry(gists.join(", ")).or_default() += 1;
+            let mut labels: Vec<String> = rejection.reasons.iter().map(Reason::label).collect();
+            labels.dedup();
+            *counts.entry(labels.join(", ")).or_default() += 1;
         }
+
         let mut groups: Vec<(String, u32)> = counts.into_iter().collect();
         groups.sort_by_key(|(_, instances)| std::cmp::Reverse(*instances));
         groups

@@ -29,12 +29,20 @@ const HOSTS_FOR_PACKED_JOBS: usize = 10;
 const SIZES: usize = 256;
 
 pub(super) struct Packing {
+    /// Whether more than half of the CPU or memory is reserved, or the tasks are jobs that always pack.
     is_short: bool,
-    /// The MiB and CPU units of the cluster's task with the most memory, and of that with the most CPU.
-    largest: [(u32, u32); 2],
+    /// The sizes of the cluster's task with the most memory, and of that with the most CPU. Zero if there is no task.
+    largest: [Size; 2],
     default_mib: usize,
     /// Empty unless the task needs GPUs.
     scarcity: BTreeMap<InstanceId, u64>,
+}
+
+/// The size of a task, or of the room for one.
+#[derive(Clone, Copy, Default)]
+struct Size {
+    memory_mib: u32,
+    cpu_units: u32,
 }
 
 /// Returns the reserved share of a host's CPU or of its memory, whichever is higher, in parts per million.
@@ -54,22 +62,33 @@ impl Packing {
             let with_gpus = hosts.clone().filter(|host| host.connected && host.capacity.gpus() > 0);
             scarcity = scarcity::of_hosts(request.view, &Vec::from_iter(with_gpus));
         }
-        let (mut count, mut spare, mut most) = (0, (0, 0), (0, 0));
+
+        // What is spare counts up to half of each host's capacity.
+        let mut spare_memory = 0;
+        let mut spare_cpu = 0;
+        let mut host_count = 0;
+        let mut largest_host = Size::default();
         for ContainerInstance { capacity, held, .. } in
             hosts.filter(|host| host.connected && host.drain.is_none())
         {
-            count += 1;
-            spare.0 += i64::from(capacity.memory_mib) - 2 * i64::from(held.memory_mib);
-            spare.1 += i64::from(capacity.cpu_units) - 2 * i64::from(held.cpu_units);
-            most = (capacity.memory_mib.max(most.0), capacity.cpu_units.max(most.1));
+            host_count += 1;
+            spare_memory += i64::from(capacity.memory_mib) - 2 * i64::from(held.memory_mib);
+            spare_cpu += i64::from(capacity.cpu_units) - 2 * i64::from(held.cpu_units);
+            largest_host.memory_mib = largest_host.memory_mib.max(capacity.memory_mib);
+            largest_host.cpu_units = largest_host.cpu_units.max(capacity.cpu_units);
         }
+
         let sizes = || {
-            request.view.task_sizes(request.cluster).take(SIZES).filter(|it| it.0 <= most.0 && it.1 <= most.1)
+            let sizes = request.view.task_sizes(request.cluster).take(SIZES);
+            sizes
+                .map(|(memory_mib, cpu_units)| Size { memory_mib, cpu_units })
+                .filter(|size| largest_host.holds(*size))
         };
         let is_job = matches!(request.counted, CountScope::Group(_));
         Self {
-            is_short: spare.0 < 0 || spare.1 < 0 || (is_job && count >= HOSTS_FOR_PACKED_JOBS),
-            largest: [sizes().next(), sizes().max_by_key(|(_, cpu)| *cpu)].map(Option::unwrap_or_default),
+            is_short: spare_memory < 0 || spare_cpu < 0 || (is_job && host_count >= HOSTS_FOR_PACKED_JOBS),
+            largest: [sizes().next(), sizes().max_by_key(|size| size.cpu_units)]
+                .map(Option::unwrap_or_default),
             default_mib: DEFAULT_RESERVATION_MIB * request.facts.containers.len(),
             scarcity,
         }
@@ -84,27 +103,44 @@ impl Packing {
         needs: &Requirements,
     ) -> (bool, u64) {
         let capacity = &host.capacity;
-        let free = (
-            capacity.memory_mib.saturating_sub(held.memory_mib),
-            capacity.cpu_units.saturating_sub(held.cpu_units),
-        );
-        let left = (free.0.saturating_sub(needs.memory_mib), free.1.saturating_sub(needs.cpu_units));
+        let free = Size { memory_mib: capacity.memory_mib, cpu_units: capacity.cpu_units }.minus(held);
+        let left = free.minus(needs);
         let gpus_left = capacity.gpus().saturating_sub(held.gpus.saturating_add(needs.gpus));
-        let holds = |room: (u32, u32), size: &(u32, u32)| room.0 >= size.0 && room.1 >= size.1;
+
         let is_unsized = needs.cpu_units == 0 && needs.memory_mib as usize <= self.default_mib;
-        let is_free = || !self.is_short && self.largest.iter().all(|it| holds(left, it) || !holds(free, it));
+        // Spreading is free if the host can still take each of the largest tasks that it can take now.
+        let is_free =
+            || !self.is_short && self.largest.iter().all(|size| left.holds(*size) || !free.holds(*size));
         if needs.gpus == 0 && gpus_left == 0 && (is_unsized || is_free()) {
             return (false, load_ppm(capacity, held));
         }
-        let (memory, cpu) = (share(left.0, capacity.memory_mib), share(left.1, capacity.cpu_units));
+
+        let memory = share(left.memory_mib, capacity.memory_mib);
+        let cpu = share(left.cpu_units, capacity.cpu_units);
         let gpus = share(gpus_left, capacity.gpus());
         let order = if needs.gpus == 0 && gpus_left > 0 {
+            // A task that needs no GPU goes to a host with free GPUs last.
             2 * TIER + WHOLE + gpus - memory.min(cpu)
         } else {
             let scarcity = self.scarcity.get(&host.id).copied().unwrap_or(0);
             TIER + scarcity * SCARCITY_STEP + memory * memory + cpu * cpu + gpus * gpus
         };
         (2 * memory.min(cpu) < gpus, order)
+    }
+}
+
+// === impl Size ===
+
+impl Size {
+    fn holds(self, other: Self) -> bool {
+        self.memory_mib >= other.memory_mib && self.cpu_units >= other.cpu_units
+    }
+
+    fn minus(self, taken: &Requirements) -> Self {
+        Self {
+            memory_mib: self.memory_mib.saturating_sub(taken.memory_mib),
+            cpu_units: self.cpu_units.saturating_sub(taken.cpu_units),
+        }
     }
 }
 

@@ -18,9 +18,11 @@ const KINDS: usize = 32;
 pub(super) fn of_hosts(view: &State, hosts: &[&ContainerInstance]) -> BTreeMap<InstanceId, u64> {
     let mut demands: BTreeMap<Vec<String>, u64> = BTreeMap::new();
     for task in hosts.iter().filter(|host| host.held.gpus > 0).flat_map(|host| view.tasks_on(host.id)) {
-        let Some(definition) = view.task_definition(&task.definition).filter(|_| task.held.gpus > 0) else {
+        if task.held.gpus == 0 {
             continue;
-        };
+        }
+        let Some(definition) = view.task_definition(&task.definition) else { continue };
+
         let rules = rules_of(task, view);
         let expressions =
             definition.facts.constraints.iter().chain(&rules.constraints).filter_map(|constraint| {
@@ -34,6 +36,7 @@ pub(super) fn of_hosts(view: &State, hosts: &[&ContainerInstance]) -> BTreeMap<I
             *demands.entry(expressions).or_default() += u64::from(task.held.gpus);
         }
     }
+
     let mut demands = Vec::from_iter(demands);
     demands.sort_by_key(|(_, gpus)| std::cmp::Reverse(*gpus));
 

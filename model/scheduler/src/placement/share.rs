@@ -31,9 +31,12 @@ impl<'a> Placer<'a> {
 
     /// Leaves the room of a claim free.
     pub(crate) fn respect(&mut self, claim: Claim<'a>) {
-        if claim.service.is_some_and(|service| service.key.cluster == *self.request.cluster) {
-            claim.quota.iter().for_each(|needs| self.budget.used.add_task(needs));
+        if claim.belongs_to(self.request.cluster)
+            && let Some(needs) = &claim.quota
+        {
+            self.budget.used.add_task(needs);
         }
+
         let Some(at) = self.find(claim.host) else { return };
         let room = match self.request.counted {
             CountScope::Service { .. } => claim.firm.clone(),
@@ -51,7 +54,8 @@ impl<'a> Placer<'a> {
 
     /// Returns roughly how many hosts, claims and tasks it took to build this placer.
     pub(crate) fn work(&self) -> usize {
-        self.claims.len() + self.candidates.iter().map(|it| 1 + it.group as usize).sum::<usize>()
+        self.claims.len()
+            + self.candidates.iter().map(|candidate| 1 + candidate.group as usize).sum::<usize>()
     }
 
     pub(crate) fn exclude(&mut self, hosts: &BTreeSet<InstanceId>) {
@@ -68,12 +72,15 @@ impl<'a> Placer<'a> {
         if self.budget.excess(needs).is_some() {
             return Vec::new();
         }
+
         let mut nearest = Vec::new();
-        for candidate in self.candidates.iter().filter(|it| !it.is_excluded) {
+        for candidate in self.candidates.iter().filter(|candidate| !candidate.is_excluded) {
             let id = candidate.instance.id;
             let mut held = candidate.held().clone();
-            let tasks = self.request.view.tasks_on(id).filter(|task| leaves(task));
-            tasks.for_each(|task| held.subtract(&task.held));
+            for task in self.request.view.tasks_on(id).filter(|task| leaves(task)) {
+                held.subtract(&task.held);
+            }
+
             let now = self.situation(candidate);
             let then = InstanceLoad { reserved: &held, tasks: 0, group: 0, ..now };
             if self.conditions.are_met(&then, needs) {
@@ -82,7 +89,8 @@ impl<'a> Placer<'a> {
                 nearest.push((rejection.distance(), id));
             }
         }
-        nearest.sort_by(|one, other| one.0.cmp(&other.0));
+
+        nearest.sort_by(|(left, _), (right, _)| left.cmp(right));
         nearest.into_iter().map(|(_, id)| id).collect()
     }
 }

@@ -40,17 +40,16 @@ impl Placer<'_> {
             self.candidates[at].held_mut().subtract(&predecessor.held);
             self.candidates[at].group = self.candidates[at].group.saturating_sub(1);
         }
+
         self.ranked = None;
         let result = place(self);
         self.ranked = None;
+
         if let Some((at, placed_before)) = host {
             let candidate = &mut self.candidates[at];
             let is_reused = candidate.placed > placed_before;
-            candidate.held_mut().add(&if is_reused {
-                predecessor.held.minus(needs)
-            } else {
-                predecessor.held.clone()
-            });
+            let returned = if is_reused { predecessor.held.minus(needs) } else { predecessor.held.clone() };
+            candidate.held_mut().add(&returned);
             candidate.group += 1;
         }
         if result.is_err() {

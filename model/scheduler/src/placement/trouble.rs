@@ -26,6 +26,7 @@ impl Placer<'_> {
         if hosts().all(|host| host.health.deterrent(true, key).is_none()) {
             return;
         }
+
         let uses_network = uses_network(self.request.facts, service);
         let has_sound_host = hosts().any(|host| {
             host.takes_tasks()
@@ -41,8 +42,10 @@ impl Placer<'_> {
     /// was last steady. If the task definition is at fault, all hosts soon rank alike again.
     pub(super) fn avoid_failed_starts(&mut self, service: &Service) {
         let Some(primary) = service.primary() else { return };
-        let steady = service.events.iter().rev().find(|it| it.action == Some(ServiceAction::SteadyState));
+        let steady =
+            service.events.iter().rev().find(|event| event.action == Some(ServiceAction::SteadyState));
         let since = steady.map(|event| event.created_at);
+
         let view = self.request.view;
         for task in view.tasks_of(&service.key) {
             if task.observed.stop.as_ref().is_some_and(|stop| stop.code == StopCode::TaskFailedToStart)

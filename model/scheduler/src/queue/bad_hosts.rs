@@ -18,14 +18,15 @@ pub(super) struct BadHosts<'a>(BTreeMap<&'a TaskDefinitionKey, BTreeMap<Instance
 
 impl<'a> BadHosts<'a> {
     pub(super) fn new(view: &'a State, cluster: &'a ClusterName, now: Timestamp) -> Self {
-        let mut all = Self(BTreeMap::new());
+        let mut by_definition: BTreeMap<_, BTreeMap<InstanceId, bool>> = BTreeMap::new();
         for task in view.queued_in(cluster) {
             for failure in &task.scheduling.failed_starts {
                 let is_recent = now.since(failure.at) < PASSED_OVER_FOR;
-                *all.0.entry(&task.definition).or_default().entry(failure.host).or_default() |= is_recent;
+                let hosts = by_definition.entry(&task.definition).or_default();
+                *hosts.entry(failure.host).or_default() |= is_recent;
             }
         }
-        all
+        Self(by_definition)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -35,8 +36,10 @@ impl<'a> BadHosts<'a> {
     /// Returns the hosts that a task passes over. If all hosts fail, the definition is at fault, and the task uses up its
     /// attempts instead of waiting.
     pub(super) fn of(&self, view: &State, task: &Task) -> BTreeSet<InstanceId> {
-        let own: BTreeSet<InstanceId> = task.scheduling.failed_starts.iter().map(|it| it.host).collect();
+        let own: BTreeSet<InstanceId> =
+            task.scheduling.failed_starts.iter().map(|failure| failure.host).collect();
         let Some(hosts) = self.0.get(&task.definition) else { return own };
+
         let bad = hosts.iter().filter(|(_, is_recent)| **is_recent || !own.is_empty());
         let bad: BTreeSet<InstanceId> = bad.map(|(host, _)| *host).collect();
         if untried_hosts(view, task).iter().all(|host| bad.contains(&host.id)) { own } else { bad }

@@ -78,12 +78,13 @@ impl<'a> Placers<'a> {
             return None;
         };
         self.placed.push((&task.needs, instance, &task.group));
-        let own = (&task.definition, &*task.group);
-        for (key, kinds) in &mut self.known {
+
+        for ((definition, group), kinds) in &mut self.known {
+            let is_same_group = *group == &*task.group;
             for other in kinds.iter_mut() {
-                let is_itself = *key == own && other.matches(task);
+                let is_itself = **definition == task.definition && is_same_group && other.matches(task);
                 if !is_itself {
-                    other.placer.record_placement(instance, &task.needs, key.1 == own.1);
+                    other.placer.record_placement(instance, &task.needs, is_same_group);
                 }
             }
         }
@@ -103,7 +104,9 @@ impl<'a> Placers<'a> {
     /// Makes later placements leave room for the task on each of these instances.
     pub(super) fn claim(&mut self, task: &Task, hosts: BTreeSet<InstanceId>) {
         for claim in hosts.into_iter().map(|host| Claim::against_jobs(host, task.needs.clone())) {
-            self.known.values_mut().flatten().for_each(|kind| kind.placer.respect(claim.clone()));
+            for kind in self.known.values_mut().flatten() {
+                kind.placer.respect(claim.clone());
+            }
             self.claims.push(claim);
         }
     }
@@ -113,7 +116,7 @@ impl<'a> Placers<'a> {
     pub(super) fn needs_recheck(&self) -> bool {
         let mut waiting = self.known.values().flatten().filter(|kind| kind.is_rejected);
         waiting.any(|kind| {
-            !self.bad_hosts.is_empty() || kind.placer.claims().iter().any(|it| it.service.is_some())
+            !self.bad_hosts.is_empty() || kind.placer.claims().iter().any(|claim| claim.service.is_some())
         })
     }
 
@@ -130,6 +133,7 @@ impl<'a> Placers<'a> {
         if let Some(failure) = task.scheduling.failed_starts.last() {
             return Some(failure.reason.to_string());
         }
+
         let supply = CapacitySource::of_task(self.view, task);
         let obstacle =
             supply.map(|supply| supply.blocked_reason(self.view, self.cluster)).unwrap_or_default();
@@ -144,6 +148,7 @@ impl<'a> Placers<'a> {
         if let Some(at) = kinds.iter().position(|kind| kind.matches(task)) {
             return kinds.get_mut(at);
         }
+
         let facts = &self.view.task_definition(&task.definition)?.facts;
         let rules = task.scheduling.rules.as_deref().unwrap_or(&NO_RULES);
         let mut placer = Placer::new(&Request {
@@ -157,11 +162,14 @@ impl<'a> Placers<'a> {
             zone: None,
             seed: self.seed,
         });
-        self.claims.iter().for_each(|claim| placer.respect(claim.clone()));
+        for claim in &self.claims {
+            placer.respect(claim.clone());
+        }
         placer.exclude(&self.bad_hosts.of(self.view, task));
         for (needs, instance, group) in &self.placed {
             placer.record_placement(*instance, needs, *group == &*task.group);
         }
+
         let is_fargate = fargate::is_fargate_task(task);
         kinds.push(TaskKind {
             needs: &task.needs,
@@ -180,12 +188,9 @@ impl<'a> Placers<'a> {
 
 impl TaskKind<'_> {
     fn matches(&self, task: &Task) -> bool {
+        let host = |failure: &FailedStart| failure.host;
         self.is_fargate == fargate::is_fargate_task(task)
-            && self.failed_starts.iter().map(|it| it.host).eq(task
-                .scheduling
-                .failed_starts
-                .iter()
-                .map(|it| it.host))
+            && self.failed_starts.iter().map(host).eq(task.scheduling.failed_starts.iter().map(host))
             && self.needs == &task.needs
             && self.rules == task.scheduling.rules.as_deref().unwrap_or(&NO_RULES)
     }

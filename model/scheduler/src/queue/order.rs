@@ -43,34 +43,38 @@ fn fair_share_key(task: &Task) -> FairShareKey<'_> {
 
 impl<'a> QueueOrder<'a> {
     pub(super) fn new(view: &'a State, cluster: &'a ClusterName) -> Self {
-        let mut line =
+        let mut order =
             Self { waiting: BTreeMap::new(), shares: BTreeMap::new(), total: total(view, cluster) };
         let mut parties = BTreeSet::new();
         for task in view.queued_in(cluster).filter(|task| task.deployment().is_none()) {
             parties.insert(fair_share_key(task));
             let class = (Reverse(priority(task)), Reverse(claimed_at(task).is_some()));
-            let of_class = line.waiting.entry(class).or_default();
+            let of_class = order.waiting.entry(class).or_default();
             of_class.entry(fair_share_key(task)).or_default().insert((task.created_at, task.id), &**task);
         }
+
+        // Shares matter only between parties, so a single party saves the pass over the running jobs.
         if parties.len() > 1 {
-            let one_off = view.standalone_tasks(cluster).filter(|task| task.is_placed());
-            for task in one_off.filter(|task| parties.contains(&fair_share_key(task))) {
-                line.add(fair_share_key(task), &task.held);
+            let jobs = view.standalone_tasks(cluster).filter(|task| task.is_placed());
+            for task in jobs.filter(|task| parties.contains(&fair_share_key(task))) {
+                order.add(fair_share_key(task), &task.held);
             }
         }
-        line
+        order
     }
 
     /// Removes and returns the next task in scheduling order.
     pub(super) fn next(&mut self) -> Option<&'a Task> {
         let mut class = self.waiting.first_entry()?;
         let parties = class.get_mut();
+
         let share = |fair_share_key: &FairShareKey<'a>| self.shares.get(fair_share_key).copied().unwrap_or(0);
         let turn = |(fair_share_key, tasks): (&FairShareKey<'a>, &TasksByAge<'a>)| {
             let oldest = tasks.first_key_value().map(|(age, _)| *age);
             (share(fair_share_key), oldest, *fair_share_key)
         };
         let (_, _, fair_share_key) = parties.iter().map(turn).min()?;
+
         let tasks = parties.get_mut(&fair_share_key)?;
         let (_, task) = tasks.pop_first()?;
         if tasks.is_empty() {

@@ -50,8 +50,21 @@ struct Clearing<'a> {
     /// The tasks that leave in any case.
     leaving: Vec<TaskId>,
     holders: Vec<Holder<'a>>,
-    /// Each has the start of its replacement, unless it stops.
-    chosen: Vec<(Holder<'a>, Option<StartTasks>)>,
+    chosen: Vec<Leaver<'a>>,
+}
+
+/// A task that has been chosen to leave.
+struct Leaver<'a> {
+    holder: Holder<'a>,
+    /// The start of its replacement on another host. `None` if the task stops without one.
+    replacement: Option<StartTasks>,
+}
+
+/// The most memory and the most CPU that any host has free. No larger task can move.
+#[derive(Clone, Copy, Default)]
+struct Gap {
+    memory_mib: u32,
+    cpu_units: u32,
 }
 
 /// Returns how much the stop of a task would hurt, given the tasks that stop with it. A service's last tasks come after its spare
@@ -78,32 +91,36 @@ impl Trial {
         let rejections = with_placer(view, &need.service, &need.task, &BTreeSet::new(), |placer| {
             self.work += 2 * placer.work();
             let claims = placer.claims().iter().filter(|claim| claim.rank > Rank::Kept);
-            claims.for_each(|claim| claimed.entry(claim.host).or_default().add(&claim.firm));
+            for claim in claims {
+                claimed.entry(claim.host).or_default().add(&claim.firm);
+            }
             placer.reasons_by_instance(&need.task.needs)
         })?;
-        let mut replicas: BTreeMap<InstanceId, usize> = BTreeMap::new();
-        let own = kept_room::staying_tasks(view, &need.service.key)
-            .filter(|it| it.deployment() == need.task.deployment());
-        let own = own
-            .map(|it| it.instance)
-            .chain(kept_room::promised_to(view, &need.service.key).map(|it| it.host));
-        own.for_each(|host| *replicas.entry(host).or_default() += 1);
+
+        // The hosts that lack nothing but room, first those with the fewest replicas of the service.
+        let replicas = replicas_by_host(view, need);
         let is_room = |reason: &Reason| reason.shortage().is_some() || matches!(reason, Reason::Quota(_));
         let mut short = Vec::from_iter(rejections.iter().filter(|rejection| {
             need.host.is_none_or(|host| host == rejection.instance) && rejection.reasons.iter().all(is_room)
         }));
-        short.sort_by_cached_key(|it| (replicas.get(&it.instance), it.distance()));
+        short.sort_by_cached_key(|rejection| (replicas.get(&rejection.instance), rejection.distance()));
+
         let gap = largest_gap(view, &need.service);
-        let (mut found, mut tries) = (Vec::new(), 0);
-        for host in short.into_iter().filter_map(|it| view.instance(it.instance)) {
+        let mut found = Vec::new();
+        let mut tries = 0;
+        for host in short.into_iter().filter_map(|rejection| view.instance(rejection.instance)) {
             if fits(&need.task.needs, &host.capacity, &Requirements::default()).is_err() {
                 continue;
             }
+
             self.work += HOLDER_WORK * (1 + host.running_count as usize);
             let mut clearing = Clearing::new(view, need, self.claimant(need, host.id), host, gap, self.now);
-            claimed.get(&host.id).inspect(|room| clearing.taken.add(room));
+            if let Some(room) = claimed.get(&host.id) {
+                clearing.taken.add(room);
+            }
             if clearing.is_possible() && !clearing.awaits_claimant() {
                 found.extend(self.choose_leavers(need, clearing));
+                // Undo the moves, so that every host is judged on the same state.
                 self.state = view.clone();
                 tries += 1;
             }
@@ -111,6 +128,7 @@ impl Trial {
                 break;
             }
         }
+
         let best = found.into_iter().min_by_key(|clearing| {
             let stopped = clearing.stopped();
             let worst = stopped.iter().map(|task| harm(view, task, &stopped)).max();
@@ -129,17 +147,21 @@ impl Trial {
         Claimant { is_extra: claimant.is_extra || self.is_drain, ..claimant }
     }
 
-    /// Leaves the replacements of moved tasks in the trial's state.
+    /// Chooses tasks until the host has room: first those that can move, and then those that may stop. Leaves the
+    /// replacements of moved tasks in the trial's state.
     fn choose_leavers<'a>(&mut self, need: &Need, mut clearing: Clearing<'a>) -> Option<Clearing<'a>> {
-        let saves = self.saves_free_room;
-        while let Some(at) =
-            clearing.next(|it| (it.may_move && !(saves && it.may_stop)).then_some(it.priority))
-        {
+        let saves_free_room = self.saves_free_room;
+        let move_order = |holder: &Holder<'_>| {
+            let stops_instead = saves_free_room && holder.may_stop;
+            (holder.may_move && !stops_instead).then_some(holder.priority)
+        };
+        while let Some(at) = clearing.next(move_order) {
             clearing.holders[at].may_move = false;
             if let Some(start) = self.start_move(need, &clearing.holders[at]) {
                 clearing.choose(at, Some(start));
             }
         }
+
         loop {
             let mut stopped = clearing.stopped();
             let order =
@@ -151,24 +173,30 @@ impl Trial {
                 clearing.choose(at, None);
             }
         }
+
         clearing.shortages(&clearing.taken).is_empty().then(|| clearing.without_needless())
     }
 
     fn start_move(&mut self, need: &Need, holder: &Holder<'_>) -> Option<StartTasks> {
-        let (view, old) = (&self.state, holder.task);
-        self.work += 2 * view.service(&old.service()?)?.desired_count as usize;
+        let view = &self.state;
+        let old = holder.task;
         let service = Arc::clone(view.service(&old.service()?)?);
+        self.work += 2 * service.desired_count as usize;
         if mobility::obstacle(view, &service, old, mover(view, need), self.now).is_some() {
             return None;
         }
+
         let definition = view.task_definition(&old.definition)?;
         let mut model = Template::new(&service, service.primary()?, definition, self.now).into_task();
-        (model.scheduling.replaces, model.spec) = (Some(old.id), old.spec.clone());
+        model.scheduling.replaces = Some(old.id);
+        model.spec = old.spec.clone();
+
         let mut excluded = BTreeSet::from([old.instance]);
         // Replicas are put together only for a missing task that is at least as important.
         if need.rank == Rank::Extra || need.priority() < holder.priority {
             excluded.extend(kept_room::staying_tasks(view, &service.key).map(|task| task.instance));
         }
+
         let start = start(&service, self.place(&service, &model, 1, &[old.id].into(), &excluded));
         (!start.tasks.is_empty() && self.apply(&Command::StartTasks(start.clone()))).then_some(start)
     }
@@ -177,16 +205,17 @@ impl Trial {
         let host = clearing.host.id;
         let mut stopped = clearing.stopped();
         let mut leaving = clearing.leaving;
-        leaving.extend(clearing.chosen.iter().map(|(holder, _)| holder.task.id));
+        leaving.extend(clearing.chosen.iter().map(|leaver| leaver.holder.task.id));
+
         let for_quota =
-            quota::free(clearing.view, need, clearing.claimant, (host, &stopped), self.now, &mut self.work)?;
+            quota::free(clearing.view, need, clearing.claimant, host, &stopped, self.now, &mut self.work)?;
         leaving.extend(for_quota.iter().map(|task| task.id));
         stopped.extend(for_quota);
 
         let heir = self.ids.task();
         let mut command = self.promise(need, heir, host, leaving);
         command.kept.room = clearing.wanted;
-        command.moves = clearing.chosen.into_iter().filter_map(|(_, start)| start).collect();
+        command.moves = clearing.chosen.into_iter().filter_map(|leaver| leaver.replacement).collect();
         let running = stopped.into_iter().filter(|task| task.shown_desired() == DesiredStatus::Running);
         Some((command, running.map(|task| task.id).collect()))
     }
@@ -200,39 +229,43 @@ impl<'a> Clearing<'a> {
         need: &Need,
         claimant: Claimant<'a>,
         host: &'a ContainerInstance,
-        gap: (u32, u32),
+        gap: Gap,
         now: Timestamp,
     ) -> Self {
         let kept = kept_room::on(view, Some(host.id));
         let mut leaving: BTreeSet<TaskId> =
-            kept.iter().flat_map(|it| kept_room::leaving(it.entry)).copied().collect();
+            kept.iter().flat_map(|room| kept_room::leaving(room.entry)).copied().collect();
         leaving.retain(|id| view.task(*id).is_some_and(|task| !task.is_stopped()));
+
         let mut holders = Vec::new();
-        for task in
-            view.tasks_on(host.id).filter(|it| it.cluster == need.task.cluster && !it.scheduling.is_standby)
+        for task in view
+            .tasks_on(host.id)
+            .filter(|task| task.cluster == need.task.cluster && !task.scheduling.is_standby)
         {
-            let kept_room = kept.iter().find(|it| it.entry.task == task.id).map(|it| &it.entry.room);
+            let kept_room = kept.iter().find(|room| room.entry.task == task.id).map(|room| &room.entry.room);
             let room = kept_room.unwrap_or(&task.held);
             if room.is_empty() || leaving.contains(&task.id) || has_successor(view, &kept, task) {
                 continue;
             }
             let owner = task.service().and_then(|key| view.service(&key)).map(AsRef::as_ref);
-            if owner.is_some_and(|it| it.is_daemon() || it.key == need.service.key) {
+            if owner.is_some_and(|owner| owner.is_daemon() || owner.key == need.service.key) {
                 continue;
             }
+
             if kept_room.is_none() && is_leaving(view, owner, task, now) {
                 leaving.insert(task.id);
             } else if let Some(priority) = handover::priority_of(view, task) {
                 // A more important task moves only for one that can run nowhere else.
                 let may_move = owner.is_some()
-                    && task.needs.memory_mib <= gap.0
-                    && task.needs.cpu_units <= gap.1
+                    && task.needs.memory_mib <= gap.memory_mib
+                    && task.needs.cpu_units <= gap.cpu_units
                     && (priority <= need.priority() || need.rank == Rank::Tied);
                 let may_stop =
                     priority < need.priority() && handover::may_displace(view, claimant, &[task], now);
                 holders.push(Holder { task, room: room.clone(), priority, may_move, may_stop });
             }
         }
+
         let leaving = Vec::from_iter(leaving);
         Self {
             view,
@@ -252,7 +285,9 @@ impl<'a> Clearing<'a> {
 
     fn is_possible(&self) -> bool {
         let mut taken = self.taken.clone();
-        self.holders.iter().filter(|it| it.may_move || it.may_stop).for_each(|it| taken.subtract(&it.room));
+        for holder in self.holders.iter().filter(|holder| holder.may_move || holder.may_stop) {
+            taken.subtract(&holder.room);
+        }
         self.shortages(&taken).is_empty()
     }
 
@@ -272,17 +307,13 @@ impl<'a> Clearing<'a> {
             .holders
             .iter()
             .enumerate()
-            .filter(|(_, it)| short.iter().any(|lack| amount(*lack, &it.room) > 0));
+            .filter(|(_, holder)| short.iter().any(|lack| amount(*lack, &holder.room) > 0));
         let ranked = useful.filter_map(|(at, holder)| {
-            let (class, size) = (class(holder)?, load_ppm(&self.host.capacity, &holder.room));
-            let left = self.shortages(&self.taken.minus(&holder.room)).len();
-            Some((
-                class,
-                left,
-                if left == 0 { size } else { u64::MAX - size },
-                Reverse(holder.task.created_at),
-                at,
-            ))
+            let class = class(holder)?;
+            let size = load_ppm(&self.host.capacity, &holder.room);
+            let shortages_left = self.shortages(&self.taken.minus(&holder.room)).len();
+            let size_order = if shortages_left == 0 { size } else { u64::MAX - size };
+            Some((class, shortages_left, size_order, Reverse(holder.task.created_at), at))
         });
         ranked.min().map(|(.., at)| at)
     }
@@ -290,18 +321,19 @@ impl<'a> Clearing<'a> {
     fn choose(&mut self, at: usize, replacement: Option<StartTasks>) {
         let holder = self.holders.remove(at);
         self.taken.subtract(&holder.room);
-        self.chosen.push((holder, replacement));
+        self.chosen.push(Leaver { holder, replacement });
     }
 
     fn stopped(&self) -> Vec<&'a Task> {
-        self.chosen.iter().filter(|(_, start)| start.is_none()).map(|(holder, _)| holder.task).collect()
+        let stopped = self.chosen.iter().filter(|leaver| leaver.replacement.is_none());
+        stopped.map(|leaver| leaver.holder.task).collect()
     }
 
     /// Spares the tasks whose room later choices have made unnecessary.
     fn without_needless(mut self) -> Self {
         for at in (0..self.chosen.len()).rev() {
             let mut taken = self.taken.clone();
-            taken.add(&self.chosen[at].0.room);
+            taken.add(&self.chosen[at].holder.room);
             if self.shortages(&taken).is_empty() {
                 self.taken = taken;
                 self.chosen.remove(at);
@@ -309,6 +341,20 @@ impl<'a> Clearing<'a> {
         }
         self
     }
+}
+
+/// Counts the replicas of the need's deployment that each host has, or has promised room for.
+fn replicas_by_host(view: &State, need: &Need) -> BTreeMap<InstanceId, usize> {
+    let mut replicas = BTreeMap::new();
+    for task in kept_room::staying_tasks(view, &need.service.key) {
+        if task.deployment() == need.task.deployment() {
+            *replicas.entry(task.instance).or_default() += 1;
+        }
+    }
+    for entry in kept_room::promised_to(view, &need.service.key) {
+        *replicas.entry(entry.host).or_default() += 1;
+    }
+    replicas
 }
 
 /// Returns on whose behalf tasks move for a need.
@@ -323,29 +369,33 @@ fn mover(view: &State, need: &Need) -> Mover {
 }
 
 fn has_successor(view: &State, kept: &[kept_room::Kept<'_>], task: &Task) -> bool {
-    kept.iter().filter_map(|it| view.task(it.standby?)).any(|it| it.scheduling.predecessor == Some(task.id))
+    let mut standbys = kept.iter().filter_map(|room| view.task(room.standby?));
+    standbys.any(|standby| standby.scheduling.predecessor == Some(task.id))
 }
 
 /// Returns whether a task is about to leave room that its service does not need again.
 fn is_leaving(view: &State, owner: Option<&Service>, task: &Task, now: Timestamp) -> bool {
-    let is_complete =
-        |it: &Service| kept_room::staying_tasks(view, &it.key).count() >= it.desired_count as usize;
-    let since = match &task.stop {
-        Some(stop) => owner.is_none_or(is_complete).then_some(stop.at),
-        None => owner
-            .filter(|it| !it.steady && view.moved_in(&it.key.cluster).next().is_some())
-            .and_then(|it| mobility::replacement(view, task).filter(|_| is_complete(it)))
-            .map(|it| it.created_at),
+    let is_complete = |service: &Service| {
+        kept_room::staying_tasks(view, &service.key).count() >= service.desired_count as usize
+    };
+    let since = match (&task.stop, owner) {
+        (Some(stop), _) if owner.is_none_or(is_complete) => Some(stop.at),
+        (None, Some(owner)) if !owner.steady && view.moved_in(&owner.key.cluster).next().is_some() => {
+            match mobility::replacement(view, task) {
+                Some(replacement) if is_complete(owner) => Some(replacement.created_at),
+                _ => None,
+            }
+        }
+        _ => None,
     };
     since.is_some_and(|at| now.since(at) < PROMISE_TIMEOUT)
 }
 
-/// Returns the most memory and the most CPU that any host has free. No larger task can move.
-fn largest_gap(view: &State, service: &Service) -> (u32, u32) {
-    fargate::hosts_of(view, service).filter(|host| host.takes_tasks()).fold((0, 0), |(memory, cpu), host| {
-        (
-            memory.max(host.capacity.memory_mib.saturating_sub(host.held.memory_mib)),
-            cpu.max(host.capacity.cpu_units.saturating_sub(host.held.cpu_units)),
-        )
-    })
+fn largest_gap(view: &State, service: &Service) -> Gap {
+    let mut gap = Gap::default();
+    for host in fargate::hosts_of(view, service).filter(|host| host.takes_tasks()) {
+        gap.memory_mib = gap.memory_mib.max(host.capacity.memory_mib.saturating_sub(host.held.memory_mib));
+        gap.cpu_units = gap.cpu_units.max(host.capacity.cpu_units.saturating_sub(host.held.cpu_units));
+    }
+    gap
 }

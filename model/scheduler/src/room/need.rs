@@ -38,11 +38,30 @@ pub(crate) struct Need {
     pub(crate) old: Vec<TaskId>,
     /// The service's own room that a new task may take over, by host.
     pub(super) reusable: BTreeMap<InstanceId, Requirements>,
-    /// The need's place in the order, highest first. A high priority gives a cluster that borrows hosts no advantage
-    /// over their owner.
-    pub(super) turn: (i32, bool, i32),
+    pub(super) turn: Turn,
+    /// Whether the service has no task left.
     is_down: bool,
 }
+
+/// A need's place in the order, highest first. The fields are compared in order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Turn {
+    /// At most 0 in a cluster that borrows hosts, so that a high priority gives it no advantage over their owner.
+    capped_priority: i32,
+    owns_hosts: bool,
+    priority: i32,
+}
+
+// === impl Turn ===
+
+impl Turn {
+    fn new(priority: i32, owns_hosts: bool) -> Self {
+        let capped_priority = if owns_hosts { priority } else { priority.min(0) };
+        Self { capped_priority, owns_hosts, priority }
+    }
+}
+
+// === impl Need ===
 
 impl Need {
     /// Returns what a service needs for the tasks that it is missing, `most` at most.
@@ -50,23 +69,23 @@ impl Need {
         let Some(deployment) = deployment(view, service) else { return Vec::new() };
         let present = kept_room::staying_tasks(view, &service.key).count();
         let missing = (bounds(view, service, deployment).desired as usize).saturating_sub(present);
-        Self::of(view, service, (Rank::Missing, missing), most, now)
+        Self::of(view, service, Rank::Missing, missing, most, now)
     }
 
     /// Returns what a service needs for tasks that replace running ones.
     pub(crate) fn of_extra(view: &State, service: &Arc<Service>, most: usize, now: Timestamp) -> Vec<Self> {
         let Some(deployment) = deployment(view, service) else { return Vec::new() };
         let done =
-            kept_room::staying_tasks(view, &service.key).filter(|it| !is_outgoing(view, it, deployment));
+            kept_room::staying_tasks(view, &service.key).filter(|task| !is_outgoing(view, task, deployment));
         let left = (service.desired_count as usize).saturating_sub(done.count());
         // A deployment goes on in the room of the tasks that it has replaced, but a drain frees none.
         let count = if service.deployments.len() > 1 && !is_shifting(service) { left.min(1) } else { left };
-        Self::of(view, service, (Rank::Extra, count.min(most)), most, now)
+        Self::of(view, service, Rank::Extra, count.min(most), most, now)
     }
 
     /// Returns what a service needs for the tasks that its planner could not place.
     pub(super) fn of_unplaced(view: &State, service: &Arc<Service>, now: Timestamp) -> Vec<Self> {
-        let Some(unplaced) = service.refused.as_ref().map(|it| it.unplaced as usize) else {
+        let Some(unplaced) = service.refused.as_ref().map(|refused| refused.unplaced as usize) else {
             return Vec::new();
         };
         if service.is_daemon() {
@@ -83,17 +102,17 @@ impl Need {
     pub(super) fn of_waiting(view: &State, service: &Arc<Service>, now: Timestamp) -> Vec<Self> {
         let is_stuck = || {
             let mut tasks =
-                view.tasks_of(&service.key).filter(|it| !it.is_stopped() && view.is_reachable(it));
-            let failed_at = deployment(view, service).and_then(|it| it.last_crash_at);
+                view.tasks_of(&service.key).filter(|task| !task.is_stopped() && view.is_reachable(task));
+            let failed_at = deployment(view, service).and_then(|deployment| deployment.last_crash_at);
             let is_surging = kept_room::staying_tasks(view, &service.key).count()
                 > service.desired_count as usize
                 && service.settings.shifting.is_none()
                 && service.task_sets.is_empty();
-            !is_surging
-                && tasks.all(|task| task.is_running())
-                && failed_at
-                    .is_none_or(|at| service.deployments.len() == 1 || now.since(at) > super::PROMISE_TIMEOUT)
+            let has_crashed_lately = service.deployments.len() != 1
+                && failed_at.is_some_and(|at| now.since(at) <= super::PROMISE_TIMEOUT);
+            !is_surging && tasks.all(|task| task.is_running()) && !has_crashed_lately
         };
+
         let mut needs = Self::of_unplaced(view, service, now);
         needs.retain(|need| need.rank != Rank::Extra || is_stuck());
         needs
@@ -101,11 +120,13 @@ impl Need {
 
     /// Returns one need for each of the first `most` hosts that have no room for a daemon's current version.
     fn of_daemon(view: &State, service: &Arc<Service>, most: usize, now: Timestamp) -> Vec<Self> {
-        let Some(deployment) = service.primary().filter(|_| service.status == ServiceStatus::Active) else {
+        if service.status != ServiceStatus::Active {
             return Vec::new();
-        };
+        }
+        let Some(deployment) = service.primary() else { return Vec::new() };
         let Some(definition) = view.task_definition(&deployment.task_definition) else { return Vec::new() };
         let task = Template::new(service, deployment, definition, now).into_task();
+
         let mut covered =
             BTreeSet::from_iter(kept_room::promised_to(view, &service.key).map(|entry| entry.host));
         let mut reusable = BTreeMap::new();
@@ -116,9 +137,11 @@ impl Need {
                 reusable.insert(present.instance, present.held.clone());
             }
         }
+
         let mut hosts = suitable_hosts(view, service, deployment);
         hosts.retain(|host| host.takes_tasks() && !covered.contains(&host.id));
         hosts.sort_by_key(|host| reusable.contains_key(&host.id));
+
         let priority = priority::of_service(service);
         let need = |host: &ContainerInstance| Self {
             service: Arc::clone(service),
@@ -128,12 +151,11 @@ impl Need {
             is_halted: deployment.trouble.halted,
             host: Some(host.id),
             old: Vec::new(),
-            reusable: reusable
-                .get_key_value(&host.id)
-                .map(|(id, room)| (*id, room.clone()))
-                .into_iter()
-                .collect(),
-            turn: (priority, true, priority),
+            reusable: match reusable.get(&host.id) {
+                Some(room) => BTreeMap::from([(host.id, room.clone())]),
+                None => BTreeMap::new(),
+            },
+            turn: Turn::new(priority, true),
             is_down: false,
         };
         let lacks_room = |need: &Self| {
@@ -149,40 +171,47 @@ impl Need {
     fn of(
         view: &State,
         service: &Arc<Service>,
-        (rank, count): (Rank, usize),
+        rank: Rank,
+        count: usize,
         most: usize,
         now: Timestamp,
     ) -> Vec<Self> {
-        let known =
-            deployment(view, service).and_then(|it| Some((it, view.task_definition(&it.task_definition)?)));
-        let Some((deployment, definition)) = known.filter(|_| count > 0) else { return Vec::new() };
+        if count == 0 {
+            return Vec::new();
+        }
+        let Some(deployment) = deployment(view, service) else { return Vec::new() };
+        let Some(definition) = view.task_definition(&deployment.task_definition) else { return Vec::new() };
         let template = Template::new(service, deployment, definition, now).into_task();
+
+        // Kept room that is large enough spares a task its need. Smaller room reduces what a task needs on that host.
         let mut own = kept_room::on(view, None);
-        own.retain(|it| {
-            it.service.key == service.key
-                && it.standby.is_none()
-                && view.instance(it.host).is_some_and(|it| it.takes_tasks())
+        own.retain(|kept| {
+            kept.service.key == service.key
+                && kept.standby.is_none()
+                && view.instance(kept.host).is_some_and(|host| host.takes_tasks())
         });
         let (enough, too_small): (Vec<_>, Vec<_>) =
-            own.into_iter().partition(|it| serves(it, &template.needs));
+            own.into_iter().partition(|kept| serves(kept, &template.needs));
         let mut reusable: BTreeMap<_, _> =
-            too_small.iter().map(|it| (it.host, it.entry.room.clone())).collect();
-        let (outgoing, current): (Vec<_>, Vec<_>) =
-            kept_room::staying_tasks(view, &service.key).partition(|it| is_outgoing(view, it, deployment));
+            too_small.iter().map(|kept| (kept.host, kept.entry.room.clone())).collect();
+
+        let (outgoing, current): (Vec<_>, Vec<_>) = kept_room::staying_tasks(view, &service.key)
+            .partition(|task| is_outgoing(view, task, deployment));
         if rank == Rank::Extra && bounds(view, service, deployment).may_stop_first() {
             reusable.extend(outgoing.iter().map(|task| (task.instance, task.held.clone())));
         }
         let is_down = outgoing.is_empty() && current.is_empty();
+
         let mut division = Distribution::new(LaunchSettings::strategy_of(service, deployment.id), current);
         let mut counts: BTreeMap<Option<&str>, usize> = BTreeMap::new();
         for _ in 0..count.saturating_sub(enough.len()).min(most) {
             *counts.entry(division.add()).or_default() += 1;
         }
+
         let is_tied =
             rank == Rank::Missing && is_pinned(view, &service.key.cluster, Some(service), &definition.facts);
-        let (priority, owns_hosts) =
-            (priority::of_service(service), !fargate::uses_other_clusters(view, &service.key.cluster));
-        let turn = (if owns_hosts { priority } else { priority.min(0) }, owns_hosts, priority);
+        let owns_hosts = !fargate::uses_other_clusters(view, &service.key.cluster);
+        let turn = Turn::new(priority::of_service(service), owns_hosts);
         let need = |(provider, count)| {
             let mut task = template.clone();
             launch::assign(view, &mut task, provider);
@@ -239,16 +268,21 @@ impl Need {
 
 /// Returns the deployment whose tasks the service starts. If its newest has failed, that is the last one that worked.
 fn deployment<'a>(view: &State, service: &'a Service) -> Option<&'a Deployment> {
-    let stand_in = due_stand_in(view, service);
-    if stand_in.is_some() {
-        return stand_in.filter(|_| service.status == ServiceStatus::Active);
+    if service.status != ServiceStatus::Active {
+        return None;
     }
-    let set = service.task_sets.iter().find(|set| !set.stable).or_else(|| service.task_sets.first());
-    let deployment = service
-        .primary()
-        .map(|it| effective_deployment(service, it))
-        .or_else(|| set.map(|it| &it.deployment));
-    deployment.filter(|_| service.status == ServiceStatus::Active && !service.is_daemon())
+    if let Some(stand_in) = due_stand_in(view, service) {
+        return Some(stand_in);
+    }
+    if service.is_daemon() {
+        return None;
+    }
+    if let Some(primary) = service.primary() {
+        return Some(effective_deployment(service, primary));
+    }
+
+    let set = service.task_sets.iter().find(|set| !set.stable).or_else(|| service.task_sets.first())?;
+    Some(&set.deployment)
 }
 
 fn is_shifting(service: &Service) -> bool {
@@ -257,5 +291,5 @@ fn is_shifting(service: &Service) -> bool {
 
 fn is_outgoing(view: &State, task: &Task, deployment: &Deployment) -> bool {
     task.deployment() != Some(deployment.id)
-        || !view.instance(task.instance).is_some_and(|it| it.takes_tasks())
+        || !view.instance(task.instance).is_some_and(|host| host.takes_tasks())
 }

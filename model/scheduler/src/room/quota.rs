@@ -20,7 +20,8 @@ pub(super) fn free<'a>(
     view: &'a State,
     need: &'a Need,
     claimant: Claimant<'_>,
-    (host, stopped): (InstanceId, &[&'a Task]),
+    host: InstanceId,
+    stopped: &[&'a Task],
     now: Timestamp,
     work: &mut usize,
 ) -> Option<Vec<&'a Task>> {
@@ -28,13 +29,18 @@ pub(super) fn free<'a>(
     if view.budget(cluster).quota.is_unlimited() {
         return Some(Vec::new());
     }
+
     let (mut budget, promised_away) = budget_after_promises(view, need);
-    let predecessor = kept_room::staying_tasks(view, &need.service.key).find(|task| task.instance == host);
-    let predecessor = predecessor.filter(|_| claimant.is_extra && need.reusable.contains_key(&host));
+    let predecessor = if claimant.is_extra && need.reusable.contains_key(&host) {
+        kept_room::staying_tasks(view, &need.service.key).find(|task| task.instance == host)
+    } else {
+        None
+    };
     for task in stopped.iter().copied().chain(predecessor).filter(|task| view.is_counted(task)) {
         budget.used.remove_task(&task.needs);
     }
-    let is_candidate = |task: &&Task| {
+
+    let is_candidate = |task: &Task| {
         task.shown_desired() == DesiredStatus::Running
             && view.is_counted(task)
             && handover::priority_of(view, task).is_some_and(|priority| priority < need.priority())
@@ -43,10 +49,16 @@ pub(super) fn free<'a>(
     };
     let mut candidates = Vec::new();
     if budget.excess(&need.task.needs).is_some() {
-        candidates
-            .extend(view.tasks_in(cluster).map(AsRef::as_ref).inspect(|_| *work += 1).filter(is_candidate));
+        for task in view.tasks_in(cluster).map(AsRef::as_ref) {
+            *work += 1;
+            if is_candidate(task) {
+                candidates.push(task);
+            }
+        }
+        // The least harmful comes last, where `pop` takes it.
         candidates.sort_by_cached_key(|task| Reverse((harm(view, task, stopped), Reverse(task.created_at))));
     }
+
     let mut chosen = Vec::new();
     while budget.excess(&need.task.needs).is_some() {
         let task = candidates.pop()?;
@@ -55,6 +67,7 @@ pub(super) fn free<'a>(
             chosen.push(task);
         }
     }
+
     // A large task that was chosen late may make the stop of smaller ones unnecessary.
     chosen.retain(|task| {
         let mut with_task = budget;

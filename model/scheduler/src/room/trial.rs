@@ -21,6 +21,7 @@ use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
 
 use super::Need;
+use super::need::Turn;
 use crate::claims::Rank;
 use crate::gpu;
 use crate::placement::{CountScope, Placer, Rejections, Request};
@@ -87,8 +88,9 @@ impl Trial {
 
     /// Returns whether the command had its full effect.
     pub(crate) fn apply(&mut self, command: &Command) -> bool {
-        let (revision, shared) = (self.state.revision() + 1, SharedValues::for_trial(HEIR_LEVEL, self.now));
-        match self.state.apply_in_region(revision, self.now, shared, command).reply {
+        let state_revision = self.state.revision() + 1;
+        let shared = SharedValues::for_trial(HEIR_LEVEL, self.now);
+        match self.state.apply_in_region(state_revision, self.now, shared, command).reply {
             Ok(Outcome::Applied) => true,
             Ok(Outcome::Started { refused }) => refused.is_empty(),
             Ok(Outcome::Unchanged) | Err(_) => false,
@@ -104,13 +106,17 @@ impl Trial {
             }
             for task in self.state.tasks_on(id).filter(|task| task.shown_desired() == DesiredStatus::Running)
             {
-                match task.service().filter(|key| self.state.service(key).is_some_and(|it| !it.is_daemon())) {
+                match task
+                    .service()
+                    .filter(|key| self.state.service(key).is_some_and(|service| !service.is_daemon()))
+                {
                     Some(key) => lost.entry(key).or_default().push(task.id),
                     None => self.steps.push(Step::of(Action::End, task, Some(task.id), None)),
                 }
             }
             self.apply(&Command::SetInstanceConnected { id, connected: false });
         }
+
         let needs = lost.into_iter().flat_map(|(key, old)| self.replacements(&key, old)).collect();
         self.settle(needs, limit)
     }
@@ -122,16 +128,19 @@ impl Trial {
         if gentle.unmet.is_empty() || gentle.steps.iter().all(|step| step.action != Action::Move) {
             return gentle;
         }
-        (self.saves_free_room, self.work) = (true, gentle.work);
+
+        // The moves may have used up free room that an unmet need lacks, so try again with stops in their place.
+        self.saves_free_room = true;
+        self.work = gentle.work;
         self.meet_all(needs, limit);
         gentle.work = self.work;
         if self.damage() < gentle.damage() { self } else { gentle }
     }
 
     /// Returns the turn of each task that has no room, highest first.
-    fn damage(&self) -> Vec<(i32, bool, i32)> {
+    fn damage(&self) -> Vec<Turn> {
         let mut all: Vec<_> =
-            self.unmet.iter().flat_map(|it| std::iter::repeat_n(it.turn, it.count)).collect();
+            self.unmet.iter().flat_map(|need| std::iter::repeat_n(need.turn, need.count)).collect();
         all.sort_unstable_by_key(|turn| Reverse(*turn));
         all
     }
@@ -140,6 +149,7 @@ impl Trial {
         while let Some(turn) = needs.iter().map(|need| need.turn).max() {
             let mut equals: Vec<_> = needs.extract_if(.., |need| need.turn == turn).collect();
             equals.sort_by_cached_key(Need::order);
+
             let first = self.steps.len();
             // Only the tasks of a complete service can move, so a need that is met may help an earlier one.
             for _ in 0..2 {
@@ -155,9 +165,13 @@ impl Trial {
                 }
             }
             self.unmet.append(&mut equals);
+
+            // The services whose tasks were stopped now need room themselves.
             let mut stopped: BTreeMap<ServiceKey, Vec<TaskId>> = BTreeMap::new();
             for step in self.steps[first..].iter().filter(|step| step.action == Action::Stop) {
-                step.service.iter().for_each(|key| stopped.entry(key.clone()).or_default().extend(step.old));
+                if let Some(key) = &step.service {
+                    stopped.entry(key.clone()).or_default().extend(step.old);
+                }
             }
             for (key, mut old) in stopped {
                 old.extend(needs.extract_if(.., |need| need.service.key == key).flat_map(|need| need.old));
@@ -168,9 +182,11 @@ impl Trial {
 
     pub(crate) fn replacements(&self, key: &ServiceKey, mut old: Vec<TaskId>) -> Vec<Need> {
         let Some(service) = self.state.service(key) else { return Vec::new() };
-        let most = old.len() + service.refused.as_ref().map_or(0, |it| it.unplaced as usize);
+        let most = old.len() + service.refused.as_ref().map_or(0, |refused| refused.unplaced as usize);
         let mut needs = Need::of_missing(&self.state, service, most, self.now);
-        needs.iter_mut().for_each(|need| need.old = old.split_off(old.len().saturating_sub(need.count)));
+        for need in &mut needs {
+            need.old = old.split_off(old.len().saturating_sub(need.count));
+        }
         needs
     }
 
@@ -178,7 +194,9 @@ impl Trial {
     pub(super) fn meet_if_useful(&mut self, need: &mut Need) {
         let before = need.is_indivisible().then(|| self.clone());
         self.meet(need);
-        if let Some(before) = before.filter(|_| need.count > 0) {
+        if need.count > 0
+            && let Some(before) = before
+        {
             *self = Self { work: self.work, search_work: self.search_work, ..before };
         }
     }
@@ -192,8 +210,11 @@ impl Trial {
             self.take_free_room(need);
         }
         if need.count > 0 && self.gets_machine(need) {
-            (0..need.count).for_each(|_| self.note(need, Action::NewMachine, None));
+            while need.count > 0 {
+                self.note(need, Action::NewMachine, None);
+            }
         }
+
         while need.count > 0 && self.search_work < SEARCH_BUDGET {
             let before = self.work;
             let found = self.clear_host(need);
@@ -203,11 +224,14 @@ impl Trial {
                 break;
             }
             self.stop(displaced.clone());
+
             let moved = made.moves.iter().flat_map(|start| &start.tasks);
-            let moved = moved.map(|it| Step::of(Action::Move, it, it.scheduling.replaces, Some(it.instance)));
+            let moved =
+                moved.map(|task| Step::of(Action::Move, task, task.scheduling.replaces, Some(task.instance)));
             let stopped = displaced.iter().filter_map(|id| self.state.task(*id));
-            let steps = moved.chain(stopped.map(|it| Step::of(Action::Stop, it, Some(it.id), None)));
+            let steps = moved.chain(stopped.map(|task| Step::of(Action::Stop, task, Some(task.id), None)));
             self.steps.extend(steps.map(|step| Step { needed_by: Some(need.service.key.clone()), ..step }));
+
             self.note(need, Action::Start, Some(made.kept.host));
             need.reusable.remove(&made.kept.host);
             self.promises.push(made);
@@ -224,7 +248,8 @@ impl Trial {
         let outgoing = need.outgoing(&self.state);
         let tasks = self.place(&need.service, &need.task, need.count, &outgoing, &BTreeSet::new());
         let has_kept_room =
-            kept_room::on(&self.state, None).iter().any(|it| it.service.key == need.service.key);
+            kept_room::on(&self.state, None).iter().any(|kept| kept.service.key == need.service.key);
+
         for tasks in tasks.chunks(TASKS_PER_COMMAND) {
             for task in tasks {
                 let promise = self.promise(need, task.id, task.instance, Vec::new());
@@ -239,14 +264,17 @@ impl Trial {
         }
     }
 
+    /// Returns whether a capacity provider would add a host for the need.
     fn gets_machine(&self, need: &Need) -> bool {
-        let (view, cluster) = (&self.state, &need.service.key.cluster);
+        let view = &self.state;
+        let cluster = &need.service.key.cluster;
         need.rank != Rank::Tied
             && view.budget(cluster).excess(&need.task.needs).is_none()
             && CapacitySource::of_task(view, &need.task)
-                .is_some_and(|it| it.blocked_reason(view, cluster).is_empty())
+                .is_some_and(|supply| supply.blocked_reason(view, cluster).is_empty())
     }
 
+    /// Records that one task of the need is provided for.
     fn note(&mut self, need: &mut Need, action: Action, to: Option<InstanceId>) {
         need.count -= 1;
         self.steps.push(Step::of(action, &need.task, need.old.pop(), to));
@@ -259,7 +287,8 @@ impl Trial {
         host: InstanceId,
         leaving: Vec<TaskId>,
     ) -> MakeRoom {
-        let (room, promise) = (need.task.needs.clone(), Some(Promise { at: self.now, leaving }));
+        let room = need.task.needs.clone();
+        let promise = Some(Promise { at: self.now, leaving });
         MakeRoom {
             service: (need.service.key.clone(), need.service.generation),
             kept: KeptRoom { task, host, room, promise },
@@ -284,6 +313,7 @@ impl Trial {
             self.work += PLACEMENT_WORK + placer.work();
             (0..count).map_while(|_| placer.decide(&model.needs).ok()).collect::<Vec<_>>()
         });
+
         let mut tasks = Vec::new();
         for (instance, decision) in places.into_iter().flatten() {
             let task = tasks.push_mut(Task { id: self.ids.task(), instance, ..model.clone() });
