@@ -96,15 +96,16 @@ fn plan_deployments(view: &State, service: &Service, now: Timestamp, policy: &Po
     if service.controller == Controller::External {
         return task_sets::plan(view, service, now, policy, ids);
     }
+
     let Some(target) = service.primary() else { return Plan::default() };
     let primary = effective_deployment(service, target);
-    let mut round = Planner { view, service, primary, target, now, policy, ids, plan: Plan::default() };
+    let mut planner = Planner { view, service, primary, target, now, policy, ids, plan: Plan::default() };
     if service.is_daemon() {
-        round.plan_daemon();
+        planner.plan_daemon();
     } else {
-        round.plan_active();
+        planner.plan_active();
     }
-    round.plan
+    planner.plan
 }
 
 /// Truncates a plan to `COMMANDS_PER_PLAN` commands, and schedules an immediate pass for the rest.
@@ -120,17 +121,20 @@ fn bounded(mut plan: Plan, now: Timestamp) -> Plan {
 /// instances.
 fn plan_draining(view: &State, service: &Service) -> Plan {
     let mut plan = Plan::default();
-    let (mut running, mut is_left) = (Vec::new(), false);
+    let mut running = Vec::new();
+    let mut is_left = false;
     for task in view.tasks_of(&service.key).filter(|task| !task.is_stopped()) {
         if task.desired == DesiredStatus::Running {
             running.push(task.id);
         }
         is_left |= view.awaits_stop(task);
     }
+
     let last = service.primary().or_else(|| service.task_sets.first().map(|set| &set.deployment));
     let reason = last.map_or_else(|| "Scaling activity".to_owned(), |last| events::scaling_reason(last.id));
     push_stops(&mut plan, service, &running, &reason);
     plan.commands.extend(hooks::stop_orphaned_tasks(view, service));
+
     if !is_left && plan.commands.len() < COMMANDS_PER_PLAN {
         plan.commands.push(Command::AdvanceService(AdvanceService { retire: true, ..advance(service) }));
     }
@@ -159,47 +163,54 @@ impl<'a> Planner<'a, '_> {
         // During a traffic shift, the old revision's tasks keep running and are planned separately, by `keep_previous_revision`.
         // So count only the new revision's tasks here.
         let only = self.keeps_old().then_some(self.primary.id);
-        let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, only);
-        let counts = census.counts();
+        let inventory =
+            Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, only);
+        let counts = inventory.counts();
         self.stop_stray_hooks();
-        if self.plan_rollout(&census, &counts)
-            || self.fall_back(&census)
-            || self.stand_in_for_failed_version(&census)
+
+        // Each of these steps ends the pass if it acts. The next pass sees its result in the state.
+        if self.plan_rollout(&inventory, &counts)
+            || self.fall_back(&inventory)
+            || self.stand_in_for_failed_version(&inventory)
         {
             return;
         }
-        let mut progress = self.start_and_stop_tasks(&census);
-        if self.stand_in_for_unplaced_version(&census) {
+
+        let mut progress = self.start_and_stop_tasks(&inventory);
+        if self.stand_in_for_unplaced_version(&inventory) {
             return;
         }
         progress.events.extend(self.respect_group());
-        self.advance(&census, &counts, progress);
+        self.advance(&inventory, &counts, progress);
         self.keep_previous_revision();
-        let protections = census.live.iter();
+
         let unprotected_at =
-            protections.filter_map(|present| self.view.protected_until(present.task.id, self.now)).min();
-        let changes_at = earliest(census.changes_at, unprotected_at);
+            inventory.live.iter().filter_map(|live| self.view.protected_until(live.task.id, self.now)).min();
+        let changes_at = earliest(inventory.changes_at, unprotected_at);
         self.plan.next_wake = earliest(self.plan.next_wake, changes_at);
     }
 
     /// Plans an ACTIVE DAEMON service. Its service deployment advances like any other, but the `daemon` module plans
     /// its tasks.
     fn plan_daemon(&mut self) {
-        let census = Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, None);
-        let counts = census.counts();
+        let inventory =
+            Inventory::collect(self.view, self.service, self.primary, self.now, self.policy, None);
+        let counts = inventory.counts();
         self.stop_stray_hooks();
+
         let is_first = self.primary.id == self.target.id;
         // Other tasks may be unable to start on a host until a managed daemon runs there, so a managed daemon starts
         // its tasks even after its deployment has failed.
         let is_halted = self.primary.trouble.halted && self.service.key.name.daemon().is_none();
-        if self.plan_rollout(&census, &counts)
-            || self.advance_standbys(&census, u32::MAX)
+        if self.plan_rollout(&inventory, &counts)
+            || self.advance_standbys(&inventory, u32::MAX)
             || self.report_daemon_failure()
             || is_halted
             || (self.is_held() && is_first)
         {
             return;
         }
+
         let end = if is_first && self.is_past_hooks() {
             daemon::Completion::Reached(self.success())
         } else {
@@ -213,27 +224,30 @@ impl<'a> Planner<'a, '_> {
 
     /// Adds an `AdvanceService` command that records the deployment's progress and any new service events.
     fn advance(&mut self, inventory: &Inventory<'_>, counts: &Counts, progress: Progress) {
-        let Progress { events: texts, steps, is_waiting } = progress;
+        let Progress { events: new_events, steps, is_waiting } = progress;
         let service = self.service;
         let mut advance = AdvanceService { steps, ..advance(service) };
+
         let is_settled = self.plan.has_no_commands() && inventory.is_converged(service.desired_count);
         let is_final = self.primary.id == self.target.id && self.is_past_hooks();
         let mut is_done = is_settled && is_final && !self.primary.trouble.halted;
         let baking_until = self.baking_until(inventory);
-        if let Some(at) = self.unproven_until(inventory).max(baking_until).filter(|_| is_done) {
+        if is_done && let Some(at) = self.unproven_until(inventory).max(baking_until) {
             self.plan.wake_at(at);
             is_done = false;
         }
         advance.steady = is_done;
+
         let is_over = |deployment: &&Deployment| {
-            deployment.status != DeploymentStatus::Primary
-                && deployment.id != self.primary.id
-                && !self.keeps_old()
-                && (is_done
-                    || stand_in::deployment(service).is_none_or(|earlier| earlier.id != deployment.id))
-                && (is_done || !inventory.deployments.contains(&deployment.id))
+            let is_replaced =
+                deployment.status != DeploymentStatus::Primary && deployment.id != self.primary.id;
+            let stands_in =
+                || stand_in::deployment(service).is_some_and(|earlier| earlier.id == deployment.id);
+            let is_in_use = || stands_in() || inventory.deployments.contains(&deployment.id);
+            is_replaced && !self.keeps_old() && (is_done || !is_in_use())
         };
         advance.ended = service.deployments.iter().filter(is_over).map(|deployment| deployment.id).collect();
+
         let is_early = is_final && baking_until.is_none() && self.succeeds_early(inventory, counts);
         let is_success = is_done || is_early;
         if is_success && self.primary.rollout != Rollout::Completed && !self.primary.trouble.halted {
@@ -248,10 +262,14 @@ impl<'a> Planner<'a, '_> {
         if is_done && !service.steady {
             advance.events.push(events::steady(service));
         }
+
         let is_new = |event: &NewEvent| events::is_new(service, self.primary, self.now, event.message());
-        advance.events.extend(texts.into_iter().filter(is_new));
-        let is_nothing = advance.rollouts.is_empty() && advance.ended.is_empty() && advance.events.is_empty();
-        if !(is_nothing && advance.steps.is_empty()) {
+        advance.events.extend(new_events.into_iter().filter(is_new));
+        let is_nothing = advance.rollouts.is_empty()
+            && advance.ended.is_empty()
+            && advance.events.is_empty()
+            && advance.steps.is_empty();
+        if !is_nothing {
             self.plan.commands.push(Command::AdvanceService(advance));
         }
     }

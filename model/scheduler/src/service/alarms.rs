@@ -42,14 +42,14 @@ impl Planner<'_, '_> {
     /// Checks the alarms of the deployment in progress.
     pub(super) fn alarms(&self) -> Verdict {
         let Some(record) = self.record().filter(|record| record.is_forward()) else { return Verdict::Clear };
-        let was = |alarm: &Alarm| self.view.cloudwatch().state_at(alarm, record.created_at);
-        if let Some(before) = self.watched().find(|alarm| was(alarm) == AlarmState::Alarm) {
+        let state_at_start = |alarm: &Alarm| self.view.cloudwatch().state_at(alarm, record.created_at);
+        if let Some(before) = self.watched().find(|alarm| state_at_start(alarm) == AlarmState::Alarm) {
             return Verdict::Ignored(before.name.clone());
         }
-        let rings = self.watched().find(|alarm| alarm.standing.state == AlarmState::Alarm);
-        if let Some(alarm) = rings {
+        if let Some(alarm) = self.watched().find(|alarm| alarm.standing.state == AlarmState::Alarm) {
             return Verdict::Firing(alarm.name.clone());
         }
+
         let mut names = self.service.settings.alarms.iter().flat_map(|alarms| &alarms.names);
         let missing = names.find(|name| self.view.cloudwatch().alarm(name).is_none());
         missing.cloned().map_or(Verdict::Clear, Verdict::Missing)
@@ -63,9 +63,10 @@ impl Planner<'_, '_> {
         if !is_watched || matches!(self.alarms(), Verdict::Ignored(_)) {
             return None;
         }
+
         let time = self.watched().map(detection_time).max()?;
-        let current = inventory.live.iter().filter(|present| present.disposition == Disposition::Current);
-        let newest = current.map(|present| started_at(present.task)).max()?;
+        let current = inventory.live.iter().filter(|live| live.disposition == Disposition::Current);
+        let newest = current.map(|live| started_at(live.task)).max()?;
         Some(newest.plus(time)).filter(|until| *until > self.now)
     }
 }

@@ -30,11 +30,11 @@ fn wait(crashes: u32, policy: &Policy) -> Option<Duration> {
 /// Returns a jitter of up to an eighth of `wait`, so that services that fail for the same reason do not retry in step.
 /// It is derived from the deployment id and crash count, so it is deterministic.
 fn jitter(deployment: &Deployment, wait: Duration) -> Duration {
-    let mut text = [0; 16];
-    text[..8].copy_from_slice(&deployment.id.number().to_be_bytes());
-    text[8..12].copy_from_slice(&deployment.crashes.to_be_bytes());
-    let eighths = Ids::from_seed(u128::from_be_bytes(text)).short() % 1024;
-    wait.mul_f64(0.125) * u32::try_from(eighths).unwrap_or(0) / 1024
+    let mut seed = [0; 16];
+    seed[..8].copy_from_slice(&deployment.id.number().to_be_bytes());
+    seed[8..12].copy_from_slice(&deployment.crashes.to_be_bytes());
+    let share = Ids::from_seed(u128::from_be_bytes(seed)).short() % 1024;
+    wait.mul_f64(0.125) * u32::try_from(share).unwrap_or(0) / 1024
 }
 
 #[cfg(test)]

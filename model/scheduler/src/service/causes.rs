@@ -58,7 +58,10 @@ pub(super) fn unhealthy_events(view: &State, service: &Service, tasks: &[TaskId]
 
 /// Describes the check of a load balancer or an image that keeps a task of the newest deployment from becoming healthy.
 pub fn failing_check(view: &State, service: &Service) -> Option<String> {
-    let newest = service.primary().filter(|_| !service.steady)?.id;
+    if service.steady {
+        return None;
+    }
+    let newest = service.primary()?.id;
     let mut tasks =
         view.tasks_of(&service.key).filter(|task| task.is_running() && task.deployment() == Some(newest));
     tasks.find_map(|task| match failed_check(view, service, task).and_then(|check| check.detail) {
@@ -79,12 +82,14 @@ fn failed_check(view: &State, service: &Service, task: &Task) -> Option<FailedCh
     if task.observed.health == Health::Unhealthy {
         return None;
     }
+
     let (first, first_group) = service.balancers_of(task).next()?;
     let verdict = target_endpoints(view, service, task).into_iter().find_map(|(arn, address)| {
         let group = view.elb().group(&arn, view.scope())?;
         let error = view.elb().health(&group.name)?.verdict(address, Some(task.id))?.failure.clone()?;
         Some((arn, (address.port(), error)))
     });
+
     let (group, detail) = verdict.unzip();
     let place = if first_group.is_empty() {
         format!("elb {}", first.load_balancer_name())

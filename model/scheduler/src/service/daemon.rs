@@ -1,9 +1,9 @@
 //! Plans DAEMON services, which run one task on every matching instance.
 //!
 //! An instance matches if it is ACTIVE and connected, and satisfies the task definition and the placement constraints.
-//! Free capacity does not matter, because daemons claim theirs (see `claims`). Each
-//! instance is planned independently, except that the minimum healthy percentage over all instances limits how many old
-//! tasks a deployment stops. An instance never runs two tasks: the old one stops once the new one is prepared.
+//! Free capacity does not matter, because daemons claim theirs (see `claims`). Each instance is planned independently,
+//! except that the minimum healthy percentage over all instances limits how many old tasks a deployment stops. An
+//! instance never runs two tasks: the old one stops once the new one is prepared.
 //!
 //! * On a DRAINING instance, the daemon task stays until all other tasks have stopped: it is the first to start and the
 //!   last to stop.
@@ -14,6 +14,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use berth_planners::{Plan, Policy};
 use berth_state::command::Command;
@@ -70,14 +71,15 @@ pub(super) fn plan(
         let notes = vec![format!("task definition {} no longer exists", primary.task_definition)];
         return Plan { notes, ..Plan::default() };
     };
-    let mut round = Planner { view, service, primary, definition, now, policy, plan: Plan::default() };
-    let survey = round.inventory();
-    let mut texts = Vec::new();
-    let is_baking = round.is_baking();
-    let outgoing = round.stop(&survey, is_baking, &mut texts);
-    round.start(&survey, outgoing, ids, &mut texts);
-    round.advance(&survey, if is_baking { Completion::Deferred } else { completion }, texts);
-    round.plan
+
+    let mut planner = Planner { view, service, primary, definition, now, policy, plan: Plan::default() };
+    let inventory = planner.inventory();
+    let mut new_events = Vec::new();
+    let is_baking = planner.is_baking();
+    let outgoing = planner.stop(&inventory, is_baking, &mut new_events);
+    planner.start(&inventory, outgoing, ids, &mut new_events);
+    planner.advance(&inventory, if is_baking { Completion::Deferred } else { completion }, new_events);
+    planner.plan
 }
 
 /// The state of one planning pass over a DAEMON service.
@@ -101,34 +103,36 @@ impl<'a> Planner<'a> {
     /// Starts tasks on the vacant instances, and prepares the replacements of the `outgoing` tasks.
     fn start(
         &mut self,
-        daemon_inventory: &DaemonInventory,
+        inventory: &DaemonInventory,
         outgoing: Vec<&'a Task>,
         ids: &mut Ids,
-        texts: &mut Vec<NewEvent>,
+        new_events: &mut Vec<NewEvent>,
     ) {
-        let mut vacant: Vec<_> = daemon_inventory.vacant.iter().map(|id| (*id, None)).collect();
+        let mut vacant: Vec<_> = inventory.vacant.iter().map(|id| (*id, None)).collect();
         vacant.extend(outgoing.into_iter().map(|old| (old.instance, Some(old))));
         if let Some(at) = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now) {
-            let waiting = vacant.extract_if(.., |(id, _)| daemon_inventory.crashed.contains(id)).count();
+            let waiting = vacant.extract_if(.., |(id, _)| inventory.crashed.contains(id)).count();
             if waiting > 0 {
                 self.plan.wake_at(at);
                 self.plan
                     .notes
                     .push(format!("{waiting} tasks are in backoff after {} crashes", self.primary.crashes));
                 if self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD {
-                    texts.push(events::crash_loop(self.service));
+                    new_events.push(events::crash_loop(self.service));
                 }
             }
         }
+
         let placed = self.place(&vacant, ids);
         self.plan.commands.extend(placement_failure::to_record(self.service, &placed, self.now));
         if let Some(refusals) = &placed.rejections {
             self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
             self.plan.notes.push(refusals.summary());
-            texts.push(
+            new_events.push(
                 ServiceAction::TaskPlacementFailure.with(refusals.event(self.service.key.name.as_str())),
             );
         }
+
         for tasks in placed.tasks.chunks(TASKS_PER_COMMAND) {
             let service = Some((self.service.key.clone(), self.service.generation));
             self.plan.commands.push(Command::StartTasks(StartTasks { service, tasks: tasks.to_vec() }));
@@ -139,6 +143,7 @@ impl<'a> Planner<'a> {
         if vacant.is_empty() {
             return PlacementResult::default();
         }
+
         // No placement rules are needed: the instances already match the constraints, and this planner itself ensures
         // one task per instance.
         let rules = PlacementRules::default();
@@ -155,8 +160,12 @@ impl<'a> Planner<'a> {
             seed: 0,
         });
         let template = Template::new(self.service, self.primary, self.definition, self.now);
-        let (mut placed, mut refused): (_, Vec<InstanceRejection>) = (PlacementResult::default(), Vec::new());
-        let (mut standbys, mut unprepared) = (Vec::new(), Vec::new());
+
+        let mut placed = PlacementResult::default();
+        let mut refused: Vec<InstanceRejection> = Vec::new();
+        let mut standbys = Vec::new();
+        // The old tasks that stop at once, because their hosts cannot prepare a replacement.
+        let mut unprepared = Vec::new();
         for &(id, old) in vacant {
             let result = match old {
                 Some(old) => placer.place_after(old, template.needs()),
@@ -177,22 +186,24 @@ impl<'a> Planner<'a> {
                 }
             }
         }
+
         push_stops(&mut self.plan, self.service, &unprepared, &events::scaling_reason(self.primary.id));
         gpu::assign(self.view, &mut placed.tasks);
         placed.tasks.extend(standbys);
         if self.service.key.name.daemon().is_some() {
             for task in &mut placed.tasks {
-                let provider = self.view.instance(task.instance).and_then(|it| it.attribute(ATTRIBUTE));
+                let provider = self.view.instance(task.instance).and_then(|host| host.attribute(ATTRIBUTE));
                 launch::assign(self.view, task, provider);
             }
         }
+
         placed.unplaced = u32::try_from(refused.len()).unwrap_or(u32::MAX);
         placed.rejections = (!refused.is_empty()).then(|| Rejections::new(refused));
         placed
     }
 
     fn decision(&self, id: InstanceId) -> Decision {
-        let zone = self.view.instance(id).map(|instance| instance.zone()).unwrap_or_default();
+        let zone = self.view.instance(id).map_or("", |instance| instance.zone());
         Decision::predetermined(DecisionMethod::Daemon, zone)
     }
 
@@ -200,16 +211,21 @@ impl<'a> Planner<'a> {
     /// Instances that joined after the deployment began are ignored, because a growing fleet would otherwise prolong
     /// the bake time indefinitely.
     fn is_baking(&mut self) -> bool {
-        let (view, key, primary) = (self.view, &self.service.key, self.primary);
-        let time = view.daemons().settings(key, primary.id).map(Settings::bake_time).unwrap_or_default();
-        let time = pace_of(self.service, primary).map_or(time, |pace| pace.delay.max(pace.monitor));
+        let view = self.view;
+        let key = &self.service.key;
+        let primary = self.primary;
+        let time = match pace_of(self.service, primary) {
+            Some(pace) => pace.delay.max(pace.monitor),
+            None => view.daemons().settings(key, primary.id).map_or(Duration::ZERO, Settings::bake_time),
+        };
         if time.is_zero() || !self.service.records.current().is_some_and(|record| record.is_forward()) {
             return false;
         }
+
         let counts = |task: &&Arc<Task>| {
             task.deployment() == Some(primary.id)
                 && task.is_running()
-                && view.instance(task.instance).is_some_and(|it| it.registered_at <= primary.created_at)
+                && view.instance(task.instance).is_some_and(|host| host.registered_at <= primary.created_at)
         };
         let until = view.tasks_of(key).filter(counts).map(|task| started_at(task).plus(time)).max();
         let Some(until) = until.filter(|until| *until > self.now) else { return false };
@@ -220,73 +236,87 @@ impl<'a> Planner<'a> {
     /// Stops the tasks that are surplus, or whose replacements are prepared. Returns the tasks that are next in turn.
     fn stop(
         &mut self,
-        daemon_inventory: &DaemonInventory,
+        inventory: &DaemonInventory,
         is_baking: bool,
-        texts: &mut Vec<NewEvent>,
+        new_events: &mut Vec<NewEvent>,
     ) -> Vec<&'a Task> {
-        let mut chosen = daemon_inventory.surplus.clone();
-        let mut floor = self.service.bounds.floor(daemon_inventory.matching);
+        let mut floor = self.service.bounds.floor(inventory.matching);
         if self.service.key.name.daemon().is_some() {
-            floor = floor.min(daemon_inventory.matching.saturating_sub(1));
+            floor = floor.min(inventory.matching.saturating_sub(1));
         }
         if let Some(pace) = self.service.settings.rolling_update.filter(|pace| pace.parallelism > 0) {
-            floor = floor.max(daemon_inventory.matching.saturating_sub(pace.parallelism));
+            floor = floor.max(inventory.matching.saturating_sub(pace.parallelism));
         }
-        let mut spare = daemon_inventory.healthy.saturating_sub(floor);
-        let mut is_held = false;
+        let mut spare = inventory.healthy.saturating_sub(floor);
+
         // Old tasks are kept if the quota would leave no room for any replacement.
         let excess = self.view.replacement_excess(&self.service.key, &self.definition.facts.requirements());
-        if let Some(excess) = excess.filter(|_| !daemon_inventory.old.is_empty()) {
+        if !inventory.old.is_empty()
+            && let Some(excess) = excess
+        {
             self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
-            texts
+            new_events
                 .push(ServiceAction::TaskPlacementFailure.with(excess.event(self.service.key.name.as_str())));
         }
+
         let is_paused = is_baking || self.primary.trouble.halted || excess.is_some();
-        let (view, mut outgoing) = (self.view, Vec::new());
-        let old = daemon_inventory.old.iter().filter(|_| !is_paused);
-        let mut old: Vec<_> =
-            old.filter_map(|(id, is_healthy)| Some((&**view.task(*id)?, *is_healthy))).collect();
-        old.sort_by_key(|(task, _)| !daemon_inventory.standbys.contains_key(&task.instance));
+        let view = self.view;
+        let mut old: Vec<(&Task, bool)> = Vec::new();
+        if !is_paused {
+            old.extend(
+                inventory.old.iter().filter_map(|(id, is_healthy)| Some((&**view.task(*id)?, *is_healthy))),
+            );
+        }
+        // The tasks whose replacements are under way come first.
+        old.sort_by_key(|(task, _)| !inventory.standbys.contains_key(&task.instance));
+
+        let mut chosen = inventory.surplus.clone();
+        let mut outgoing = Vec::new();
+        let mut is_held = false;
         for (task, is_healthy) in old {
             if is_healthy && spare == 0 {
                 is_held = true;
                 continue;
             }
             spare -= u32::from(is_healthy);
-            match daemon_inventory.standbys.get(&task.instance) {
+            match inventory.standbys.get(&task.instance) {
                 None if task.is_running() || is_taking_over(task) => outgoing.push(task),
                 None | Some(true) => chosen.push(task.id),
                 Some(false) => {}
             }
         }
+
         let reason = events::scaling_reason(self.primary.id);
         push_stops(&mut self.plan, self.service, &chosen, &reason);
-        push_unhealthy_stops(&mut self.plan, self.view, self.service, &daemon_inventory.unhealthy);
-        let nothing_comes = daemon_inventory.vacant.is_empty()
-            && !daemon_inventory.is_leaving
+        push_unhealthy_stops(&mut self.plan, self.view, self.service, &inventory.unhealthy);
+
+        let nothing_comes = inventory.vacant.is_empty()
+            && !inventory.is_leaving
             && chosen.is_empty()
             && outgoing.is_empty()
-            && daemon_inventory.standbys.is_empty();
-        if is_held && nothing_comes && daemon_inventory.healthy == daemon_inventory.matching {
-            texts.push(events::stuck(self.service).into());
+            && inventory.standbys.is_empty();
+        if is_held && nothing_comes && inventory.healthy == inventory.matching {
+            new_events.push(events::stuck(self.service).into());
         }
         outgoing
     }
 
-    fn advance(&mut self, daemon_inventory: &DaemonInventory, completion: Completion, texts: Vec<NewEvent>) {
+    fn advance(&mut self, inventory: &DaemonInventory, completion: Completion, new_events: Vec<NewEvent>) {
         let service = self.service;
         let is_done = self.plan.has_no_commands()
-            && daemon_inventory.settled == daemon_inventory.matching
-            && daemon_inventory.old.is_empty()
-            && !daemon_inventory.is_leaving;
+            && inventory.settled == inventory.matching
+            && inventory.old.is_empty()
+            && !inventory.is_leaving;
         let is_reached = is_done && matches!(completion, Completion::Reached(_));
         let mut advance = AdvanceService { steady: is_reached, ..super::advance(service) };
+
         let is_over = |deployment: &&Deployment| {
             deployment.status != DeploymentStatus::Primary
                 && deployment.id != self.primary.id
-                && (is_done || !daemon_inventory.deployments.contains(&deployment.id))
+                && (is_done || !inventory.deployments.contains(&deployment.id))
         };
         advance.ended = service.deployments.iter().filter(is_over).map(|deployment| deployment.id).collect();
+
         if is_reached && self.primary.rollout != Rollout::Completed {
             advance.rollouts.push(completed(self.primary.id));
             advance.events.push(events::completed(service, self.primary.id).into());
@@ -294,13 +324,15 @@ impl<'a> Planner<'a> {
         if is_reached && !service.steady {
             advance.events.push(events::steady(service));
         }
-        if let (true, Completion::Reached(Some(step))) = (is_done, completion) {
+        if is_done && let Completion::Reached(Some(step)) = completion {
             advance.steps.push(step);
         }
-        advance.desired_count =
-            Some(daemon_inventory.matching).filter(|count| *count != service.desired_count);
+        if inventory.matching != service.desired_count {
+            advance.desired_count = Some(inventory.matching);
+        }
+
         let is_new = |event: &NewEvent| events::is_new(service, self.primary, self.now, event.message());
-        advance.events.extend(texts.into_iter().filter(is_new));
+        advance.events.extend(new_events.into_iter().filter(is_new));
         let is_nothing = advance.rollouts.is_empty()
             && advance.ended.is_empty()
             && advance.events.is_empty()

@@ -19,6 +19,7 @@ use berth_types::ecs::service::{Deployment, Service};
 use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
 
 use super::health::{Readiness, Verdict};
+use super::inventory::earliest;
 use super::routing::is_wanted;
 use super::{faults, push_stops_with, quarantine};
 use crate::handover::{self, Handover};
@@ -74,13 +75,15 @@ pub(super) fn plan_due(view: &State, service: &Service, now: Timestamp, policy: 
     if service.is_daemon() || !plan.has_no_commands() {
         return plan;
     }
+
     let mut overdue: BTreeMap<String, (StopCode, Vec<TaskId>)> = BTreeMap::new();
     let mut asked = Vec::new();
     for task in view.tasks_of(&service.key).filter(|task| is_wanted(task)) {
         let Some(host) = view.instance(task.instance) else { continue };
         for Deadline { at, code, reason } in deadlines(view, task, host) {
             if at <= now {
-                overdue.entry(reason).or_insert((code, Vec::new())).1.push(task.id);
+                let (_, tasks) = overdue.entry(reason).or_insert((code, Vec::new()));
+                tasks.push(task.id);
                 break;
             }
             plan.wake_at(at);
@@ -90,6 +93,7 @@ pub(super) fn plan_due(view: &State, service: &Service, now: Timestamp, policy: 
     for (reason, (code, tasks)) in overdue {
         push_stops_with(&mut plan, service, &tasks, code, &reason);
     }
+
     for (claimant, entry) in asked {
         plan.wake_at(now.plus(handover::RECHECK));
         // Each stop changes what the service can spare, so the next one is decided in the next pass.
@@ -98,15 +102,10 @@ pub(super) fn plan_due(view: &State, service: &Service, now: Timestamp, policy: 
         }
         let Handover::Due(tasks, permit) = handover::of(view, claimant, entry, now, policy) else { continue };
         let own = tasks.iter().filter(|task| task.service().as_ref() == Some(&service.key));
-        let mut stops = Plan::default();
+        let own: Vec<TaskId> = own.map(|task| task.id).collect();
         let reason = handover::stop_reason(claimant, entry);
-        push_stops_with(
-            &mut stops,
-            service,
-            &Vec::from_iter(own.map(|task| task.id)),
-            Cause::Priority.stop_code(),
-            &reason,
-        );
+        let mut stops = Plan::default();
+        push_stops_with(&mut stops, service, &own, Cause::Priority.stop_code(), &reason);
         plan.commands.push(permit.guard(Command::Together(stops.commands)));
     }
     plan
@@ -208,6 +207,7 @@ impl<'a> Departures<'a> {
         } else {
             return None;
         };
+
         let is_held = cause.respects_protection() && self.view.protected_until(task.id, self.now).is_some();
         (!is_held).then_some(Departure { cause, reason })
     }
@@ -228,8 +228,9 @@ impl<'a> Departures<'a> {
         if is_stuck(host, verdict) {
             return Some(faults::HUNG_RUNTIME_REASON);
         }
+
         let leaves_at = faults::evacuation_time(self.view, self.service, task, self.now);
-        self.next_at = self.next_at.into_iter().chain(leaves_at.filter(|at| *at > self.now)).min();
+        self.next_at = earliest(self.next_at, leaves_at.filter(|at| *at > self.now));
         let reason = if verdict.is_cut_off && host.health.is_cut_off() && !host.are_tasks_withdrawn() {
             faults::NETWORK_REASON
         } else if leaves_at.is_some_and(|at| at <= self.now) {
@@ -237,6 +238,7 @@ impl<'a> Departures<'a> {
         } else {
             return None;
         };
+
         let has_sound_host = || faults::has_sound_host(self.view, self.service, primary);
         self.has_sound_host.get_or_insert_with(has_sound_host).then_some(reason)
     }

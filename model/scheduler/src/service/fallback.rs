@@ -19,12 +19,14 @@ impl Planner<'_, '_> {
     /// Returns to the revision that ran last, if a service that stops first has lost the task which a failed deployment
     /// left running. A revision that has started is never rolled back like this, because it may have migrated the data.
     pub(super) fn fall_back(&mut self, inventory: &Inventory<'_>) -> bool {
-        let (service, target) = (self.service, self.target);
+        let service = self.service;
+        let target = self.target;
         let is_down = inventory.bounds.may_stop_first()
             && inventory.live.is_empty()
             && !inventory.standbys.iter().any(|task| task.is_prepared());
         let runs_once = service.spec.restart_policy.is_some_and(|policy| policy.max_attempts == Some(0));
-        if !is_down || runs_once || self.keeps_old() || self.record().is_some_and(|it| !it.is_forward()) {
+        let is_rolling_back = self.record().is_some_and(|record| !record.is_forward());
+        if !is_down || runs_once || self.keeps_old() || is_rolling_back {
             return false;
         }
         let Some(previous) = self.interrupted_revision() else { return false };
@@ -37,9 +39,10 @@ impl Planner<'_, '_> {
         if target.rollout != Rollout::Failed {
             advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(&failure)));
         }
-        let cause = target.trouble.last_failure.as_ref().map(|it| format!(" Last failure: {}", it.reason));
-        let reason =
-            format!("{}{}", events::rolling_back_reason(&failure, previous), cause.unwrap_or_default());
+        let mut reason = events::rolling_back_reason(&failure, previous);
+        if let Some(last) = &target.trouble.last_failure {
+            reason.push_str(&format!(" Last failure: {}", last.reason));
+        }
         advance.events.push(events::failed(service, target.id, &failure).into());
         advance.events.push(events::rolling_back(service, previous).into());
         advance.steps.push(RolloutStep::RollBack { to: previous, reason });
@@ -50,11 +53,13 @@ impl Planner<'_, '_> {
     /// Marks a DAEMON service's deployment as failed if its tasks cannot start. Returns whether it did.
     pub(super) fn report_daemon_failure(&mut self) -> bool {
         let is_open = self.target.rollout == Rollout::InProgress && self.service.settings.breaker.is_none();
-        let Some(reason) = self.start_failure().filter(|_| is_open && self.service.deployments.len() > 1)
-        else {
+        if !is_open || self.service.deployments.len() <= 1 {
             return false;
-        };
-        let (id, mut advance) = (self.target.id, advance(self.service));
+        }
+        let Some(reason) = self.start_failure() else { return false };
+
+        let id = self.target.id;
+        let mut advance = advance(self.service);
         advance.rollouts.push((id, Rollout::Failed, format!("ECS deployment {id} failed: {reason}")));
         self.plan.commands.push(Command::AdvanceService(advance));
         true
@@ -67,6 +72,7 @@ impl Planner<'_, '_> {
         let may_have_run =
             |task: &Task| task.observed.has_run() || !(task.is_stopped() || task.scheduling.is_standby);
         let last = tasks.filter(|task| may_have_run(task)).max_by_key(|task| task.created_at)?;
+
         // There is no return to a task that was stopped before this deployment, unless for a successor. The user may
         // have stopped the service in order to migrate its data.
         if last.stop.as_ref().is_some_and(|stop| stop.at < self.target.created_at)
@@ -74,30 +80,39 @@ impl Planner<'_, '_> {
         {
             return None;
         }
-        let revision = self.service.records.revisions.get(&last.deployment()?)?;
-        self.view.task_definition(&revision.task_definition)?;
-        (revision.id != self.target.id && self.target.rollout != Rollout::Completed).then_some(revision.id)
+
+        let service_revision = self.service.records.revisions.get(&last.deployment()?)?;
+        self.view.task_definition(&service_revision.task_definition)?;
+        let is_interrupted =
+            service_revision.id != self.target.id && self.target.rollout != Rollout::Completed;
+        is_interrupted.then_some(service_revision.id)
     }
 
     /// Returns whether other services leave too little room for a new task on every host that suits it.
     fn lacks_room_for_good(&self) -> bool {
-        let definition = self.view.task_definition(&self.target.task_definition);
-        let Some(definition) = definition.filter(|_| self.service.refused.is_some()) else { return false };
+        if self.service.refused.is_none() {
+            return false;
+        }
+        let Some(definition) = self.view.task_definition(&self.target.task_definition) else { return false };
+
         let hosts = suitable_hosts(self.view, self.service, self.target);
         let has_room_for = |needs| {
             hosts.iter().any(|host| {
                 let mut held = host.held.clone();
-                let leaving = self
-                    .view
-                    .tasks_on(host.id)
-                    .filter(|it| it.service().is_none_or(|key| key == self.service.key));
-                leaving.for_each(|task| held.subtract(&task.held));
+                for task in self.view.tasks_on(host.id) {
+                    // Jobs end, and the service's own tasks make way.
+                    if task.service().is_none_or(|key| key == self.service.key) {
+                        held.subtract(&task.held);
+                    }
+                }
                 fits(&needs, &host.capacity, &held).is_ok()
             })
         };
+
         let previous = self.interrupted_revision().and_then(|id| self.service.records.revisions.get(&id));
-        let previous = previous.and_then(|revision| self.view.task_definition(&revision.task_definition));
+        let previous = previous
+            .and_then(|service_revision| self.view.task_definition(&service_revision.task_definition));
         !has_room_for(definition.facts.requirements())
-            && previous.is_some_and(|it| has_room_for(it.facts.requirements()))
+            && previous.is_some_and(|previous| has_room_for(previous.facts.requirements()))
     }
 }

@@ -36,9 +36,14 @@ pub(super) fn evacuation_time(
     now: Timestamp,
 ) -> Option<Timestamp> {
     let health = &view.instance(task.instance)?.health;
-    let withdrawn_at = health.withdrawn_at.filter(|_| health.verdict.avoids(&service.key))?;
+    let withdrawn_at = health.withdrawn_at?;
+    if !health.verdict.avoids(&service.key) {
+        return None;
+    }
+
     let is_affected = health.fault(FaultKind::Writes).is_some()
         || uses_network(&view.task_definition(&task.definition)?.facts, Some(service));
+
     // A replacement does not count, or it would call off the move that it belongs to.
     let has_replica = view.tasks_of(&service.key).any(|other| {
         other.created_at < withdrawn_at
@@ -50,6 +55,7 @@ pub(super) fn evacuation_time(
     // A task without data keeps serving while its host's disk stalls, as a rented disk does under a large write.
     let is_cut_off = health.is_cut_off() || health.lacks_peers_of(&service.key);
     let delay = if has_replica || !is_cut_off { EVACUATION_DELAY } else { Duration::ZERO };
+
     // A host whose disk hangs cannot stop a task, so a replacement that waits for the stop would never start.
     let can_move = mobility::obstacle(view, service, task, Mover::Fault, now).is_none()
         && !(health.is_stuck() && overlap_obstacle(view, service, task).is_some());
@@ -68,6 +74,7 @@ pub(super) fn start_obstacle(view: &State, service: &Service, deployment: &Deplo
     if fargate::hosts_of(view, service).all(|host| host.health.faults.is_empty()) {
         return None;
     }
+
     let hosts = suitable_hosts(view, service, deployment);
     let mut first = None;
     for host in hosts {
@@ -76,6 +83,7 @@ pub(super) fn start_obstacle(view: &State, service: &Service, deployment: &Deplo
             .find_map(|kind| host.health.fault(*kind))?;
         first = first.or(Some((host.id, fault)));
     }
+
     let (host, fault) = first?;
     Some(format!(
         "(service {}) keeps its running tasks, because their replacements can only start on impaired hosts. \

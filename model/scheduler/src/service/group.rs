@@ -12,7 +12,9 @@ impl Planner<'_, '_> {
     /// Removes the planned stops that have no permit, and returns an event that says why.
     pub(super) fn respect_group(&mut self) -> Option<NewEvent> {
         service_group::of(self.view, self.service)?;
-        let (mut leaving, mut refusal) = (Vec::new(), None);
+
+        let mut leaving = Vec::new();
+        let mut refusal = None;
         for command in std::mem::take(&mut self.plan.commands) {
             // A Spot interruption cannot wait.
             if let Command::StopTasks(stop) = &command
@@ -30,11 +32,10 @@ impl Planner<'_, '_> {
                 self.plan.commands.push(command);
             }
         }
+
         let reason = refusal?;
         self.plan.wake_at(self.now.plus(disruption::RECHECK));
-        Some(
-            format!("(service {}) is waiting to stop a task, because {reason}.", self.service.key.name)
-                .into(),
-        )
+        let name = &self.service.key.name;
+        Some(format!("(service {name}) is waiting to stop a task, because {reason}.").into())
     }
 }

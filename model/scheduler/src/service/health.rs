@@ -67,6 +67,7 @@ impl<'a> HealthEvaluator<'a> {
     pub(super) fn evaluate(&self, task: &Task, instance: &ContainerInstance) -> Verdict {
         let settles_at = instance.connected_at.plus(self.policy.healthy_after);
         let is_settling = task.created_at < instance.connected_at && self.now < settles_at;
+
         let (mut readiness, mut changes_at) = self.readiness(task);
         let is_cut_off = readiness == Readiness::Unhealthy
             && task.observed.health != Health::Unhealthy
@@ -75,8 +76,10 @@ impl<'a> HealthEvaluator<'a> {
         let is_idle =
             readiness == Readiness::Healthy && self.service.is_balanced() && self.view.is_bypassed(task);
         if is_cut_off || is_idle {
-            (readiness, changes_at) = (Readiness::Warming, Some(self.now.plus(BLAME_RECHECK)));
+            readiness = Readiness::Warming;
+            changes_at = Some(self.now.plus(BLAME_RECHECK));
         }
+
         if is_settling {
             let readiness = match readiness {
                 Readiness::Healthy => Readiness::Warming,
@@ -94,7 +97,8 @@ impl<'a> HealthEvaluator<'a> {
         task: &Task,
         instance: &ContainerInstance,
     ) -> Option<RangeInclusive<Timestamp>> {
-        let (returned_at, timeout) = (instance.connected_at, self.policy.instance_lost_after);
+        let returned_at = instance.connected_at;
+        let timeout = self.policy.instance_lost_after;
         let is_recent = self.now < returned_at.plus(self.policy.healthy_after + timeout);
         let from = returned_at.minus(timeout).max(task.created_at.plus(Duration::from_millis(1)));
         (task.created_at < returned_at && is_recent).then_some(from..=returned_at)
@@ -109,7 +113,8 @@ impl<'a> HealthEvaluator<'a> {
                 || host.health.network_recovered_at.is_some_and(|at| self.now < at.plus(NETWORK_RECOVERY))
         };
         let is_widespread = || {
-            let (mut suspect, mut all) = (0_usize, 0_usize);
+            let mut suspect = 0_usize;
+            let mut all = 0_usize;
             for host in self.view.instances_in(&instance.cluster).filter(|host| host.connected) {
                 suspect += usize::from(is_suspect(host));
                 all += 1;
@@ -148,5 +153,5 @@ impl<'a> HealthEvaluator<'a> {
 /// Returns when the task became RUNNING, but no earlier than its creation, because the reporting host's clock may be
 /// behind.
 pub(super) fn started_at(task: &Task) -> Timestamp {
-    task.observed.started_at.max(Some(task.created_at)).unwrap_or_default()
+    task.observed.started_at.map_or(task.created_at, |at| at.max(task.created_at))
 }

@@ -50,10 +50,16 @@ pub(super) fn stop_orphaned_tasks(view: &State, service: &Service) -> Option<Com
     let group = group(service);
     let tasks: Vec<TaskId> =
         view.tasks_in_group(&key.cluster, &group).filter(is_stray).map(|task| task.id).collect();
-    let (code, reason) =
-        (StopCode::ServiceSchedulerInitiated, "No service deployment is waiting for this task");
-    let stop = StopTasks { service: None, tasks, code, reason: reason.to_owned() };
-    (!stop.tasks.is_empty()).then_some(Command::StopTasks(stop))
+    if tasks.is_empty() {
+        return None;
+    }
+
+    Some(Command::StopTasks(StopTasks {
+        service: None,
+        tasks,
+        code: StopCode::ServiceSchedulerInitiated,
+        reason: "No service deployment is waiting for this task".to_owned(),
+    }))
 }
 
 fn open_tasks(record: &ServiceDeployment) -> BTreeSet<TaskId> {
@@ -80,13 +86,14 @@ impl Planner<'_, '_> {
                 return reconciled;
             }
         }
+
         // A rollback records its release command as skipped before the deployment has been given its share.
         let is_current = |run: &HookRun| stage == Stage::PreScaleUp || run.share == record.shift.share;
         let hooks = &self.service.settings.hooks;
         for (at, hook) in (0..).zip(hooks).filter(|(_, hook)| hook.stages.contains(&stage)) {
             let run = record.hooks_at(stage).find(|run| run.hook == at && is_current(run));
             let Some(run) = run else {
-                return self.begin(at, hook, (stage, record.shift.share));
+                return self.begin(at, hook, stage, record.shift.share);
             };
             match (run.status, run.on_timeout) {
                 (HookStatus::Succeeded, _) | (HookStatus::TimedOut, HookAction::Continue) => {}
@@ -101,7 +108,7 @@ impl Planner<'_, '_> {
         Gate::Open
     }
 
-    fn begin(&mut self, at: u32, hook: &Hook, (stage, share): (Stage, u32)) -> Gate {
+    fn begin(&mut self, at: u32, hook: &Hook, stage: Stage, share: u32) -> Gate {
         let run = HookRun {
             id: self.ids.hook(),
             hook: at,
@@ -142,11 +149,11 @@ impl Planner<'_, '_> {
         if !task.is_stopped() {
             return Gate::Closed;
         }
-        let definition = self.view.task_definition(&task.definition);
-        let outcome = definition.map_or_else(
-            || Err("its task definition no longer exists".to_owned()),
-            |definition| outcome(task, &definition.facts),
-        );
+
+        let outcome = match self.view.task_definition(&task.definition) {
+            Some(definition) => outcome(task, &definition.facts),
+            None => Err("its task definition no longer exists".to_owned()),
+        };
         let (status, reason) = match outcome {
             Ok(()) => (HookStatus::Succeeded, String::new()),
             Err(reason) => (HookStatus::Failed, format!("task {id}: {reason}")),
@@ -165,12 +172,19 @@ impl Planner<'_, '_> {
             return Gate::Failed(format!("The task definition {key} of a lifecycle hook no longer exists."));
         };
         if let HookTarget::Task { overrides, .. } = &hook.target
-            && let Some(name) = release_container(overrides.as_deref())
-            && !definition.facts.containers.iter().any(|it| it.name == name && it.essential)
+            && let Some(name) = release_command_container(overrides.as_deref())
+            && !definition
+                .facts
+                .containers
+                .iter()
+                .any(|container| container.name == name && container.essential)
         {
             return Gate::Failed(format!("{key} has no essential container {name} for the release command."));
         }
-        let (view, cluster, group) = (self.view, &self.service.key.cluster, group(self.service));
+
+        let view = self.view;
+        let cluster = &self.service.key.cluster;
+        let group = group(self.service);
         let launching = LaunchSettings::of(view, self.service, self.target.id);
         let pool = capacity_provider::pool(Distribution::new(launching.strategy, []).add());
         let rules = launching.rules(pool);
@@ -190,32 +204,37 @@ impl Planner<'_, '_> {
             zone: None,
             seed: self.ids.short(),
         });
+
         let mut task = Task { id, ..self.hook_task(hook, &definition, self.target, &group) };
         launch::assign(view, &mut task, pool);
+        let can_queue = || {
+            let may_get_room = CapacitySource::of(view, cluster, launching.is_fargate, pool).is_some()
+                || view.queued_in(cluster).next().is_some();
+            may_get_room && view.queued_in(cluster).count() < QUEUED_TASKS
+        };
         match placer.decide(&definition.facts.one_off_requirements()) {
             Ok((instance, decision)) => {
-                (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
+                task.instance = instance;
+                task.scheduling.decision = Some(Arc::new(decision));
             }
             // Queue the task without a deadline, because the hook's own timeout ends the wait. It claims room at
             // once, or a backlog of jobs would hold the deployment up.
-            Err(refusals)
-                if refusals.quota().is_none()
-                    && (CapacitySource::of(view, cluster, launching.is_fargate, pool).is_some()
-                        || view.queued_in(cluster).next().is_some())
-                    && view.queued_in(cluster).count() < QUEUED_TASKS =>
-            {
+            Err(refusals) if refusals.quota().is_none() && can_queue() => {
                 task.scheduling.queue =
                     Some(Queueing { priority: i32::MAX, deadline: None, claimed_at: Some(self.now) });
             }
             Err(refusals) => {
                 self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
                 self.plan.notes.push(format!("the task of a hook cannot be placed: {}", refusals.summary()));
-                if refusals.quota().is_some_and(|excess| self.announce_quota(excess)) {
+                if let Some(excess) = refusals.quota()
+                    && self.announce_quota(excess)
+                {
                     return Gate::Progressing;
                 }
                 return Gate::Closed;
             }
         }
+
         task.scheduling.rules = (*rules != PlacementRules::default()).then(|| Arc::new((*rules).clone()));
         self.plan.commands.push(Command::StartTasks(StartTasks { service: None, tasks: vec![task] }));
         Gate::Progressing
@@ -254,9 +273,10 @@ fn failure(run: &HookRun, stage: Stage) -> String {
 }
 
 /// Returns the container in which a hook runs the service's release command, if it does.
-fn release_container(overrides: Option<&berth_proto::ecs::v1::TaskOverride>) -> Option<&str> {
+fn release_command_container(overrides: Option<&berth_proto::ecs::v1::TaskOverride>) -> Option<&str> {
     let mut all = overrides?.container_overrides.iter();
-    all.find(|it| it.environment.iter().any(|pair| pair.name() == "BERTH_RELEASE")).map(|it| it.name())
+    all.find(|container| container.environment.iter().any(|pair| pair.name() == "BERTH_RELEASE"))
+        .map(|container| container.name())
 }
 
 /// Returns the result of a lifecycle hook's stopped task: `Ok` if its essential containers exited with 0, and otherwise
@@ -264,9 +284,10 @@ fn release_container(overrides: Option<&berth_proto::ecs::v1::TaskOverride>) -> 
 fn outcome(task: &Task, facts: &Facts) -> Result<(), String> {
     let essential = |name: &str| facts.containers.iter().any(|known| known.name == name && known.essential);
     // Only the container of a release command counts, because its sidecars are killed when it exits.
-    let release = release_container(task.overrides.as_deref());
-    let counts = |name: &str| essential(name) && release.is_none_or(|it| it == name);
+    let release_command = release_command_container(task.overrides.as_deref());
+    let counts = |name: &str| essential(name) && release_command.is_none_or(|container| container == name);
     let seen = task.observed.containers.iter().filter(|seen| counts(&seen.name));
+
     let mut failed = seen.clone().filter(|seen| seen.exit_code != Some(0));
     let ended = task.stop_reason().map(|stop| stop.code) == Some(StopCode::EssentialContainerExited);
     match failed.next() {

@@ -91,25 +91,28 @@ impl<'a> Inventory<'a> {
         policy: &Policy,
         only: Option<DeploymentId>,
     ) -> Self {
-        let mut census = Self { bounds: bounds(view, service, primary), ..Self::default() };
-        let examination = HealthEvaluator::new(view, service, now, policy);
+        let mut inventory = Self { bounds: bounds(view, service, primary), ..Self::default() };
+        let health_evaluator = HealthEvaluator::new(view, service, now, policy);
         let mut departures = Departures::new(view, service, now);
-        let counts = |task: &&std::sync::Arc<Task>| only.is_none_or(|id| task.deployment() == Some(id));
-        for task in view.tasks_of(&service.key).filter(counts) {
+        let is_included = |task: &&std::sync::Arc<Task>| only.is_none_or(|id| task.deployment() == Some(id));
+        for task in view.tasks_of(&service.key).filter(is_included) {
             if task.is_stopped() {
                 let was_surplus = task.stop.as_ref().is_some_and(|stop| {
                     stop.code == StopCode::ServiceSchedulerInitiated && now.since(stop.at) < FLAP_WINDOW
                 });
-                census.last_surplus_at = census.last_surplus_at.max(was_surplus.then_some(task.created_at));
-                census.crashed += u32::from(is_crash_of_last_round(view, task, primary));
+                if was_surplus {
+                    inventory.last_surplus_at = inventory.last_surplus_at.max(Some(task.created_at));
+                }
+                inventory.crashed += u32::from(is_crash_of_last_round(view, task, primary));
             } else {
-                census.add(view, service, primary, task, &examination, &mut departures);
+                inventory.add(view, service, primary, task, &health_evaluator, &mut departures);
             }
         }
-        census.changes_at = earliest(census.changes_at, departures.next_at);
-        census.await_proof(view, service, primary, now, policy);
-        census.pace(service, primary, now);
-        census
+
+        inventory.changes_at = earliest(inventory.changes_at, departures.next_at);
+        inventory.await_proof(view, service, primary, now, policy);
+        inventory.pace(service, primary, now);
+        inventory
     }
 
     /// Keeps the healthy tasks of the earlier version until a task of the version on trial has run long enough. The new
@@ -135,17 +138,18 @@ impl<'a> Inventory<'a> {
         if !self.live.iter().any(|live| is_healthy(live, Disposition::Old)) {
             return;
         }
+
         // A server may open its port long after its start, and only then load what it lacks a setting for.
-        let since = |task: &Task| {
-            let opened_at =
-                task.first_served_at.filter(|_| readiness::has_only_open_port(view, service, task));
-            opened_at.unwrap_or_else(|| started_at(task))
+        let since = |task: &Task| match task.first_served_at {
+            Some(opened_at) if readiness::has_only_open_port(view, service, task) => opened_at,
+            Some(_) | None => started_at(task),
         };
         let new = self.live.iter().filter(|live| is_healthy(live, Disposition::Current));
         let Some(until) = new.map(|live| since(live.task).plus(time)).min().filter(|until| *until > now)
         else {
             return;
         };
+
         for live in self.live.iter_mut().filter(|live| is_healthy(live, Disposition::Current)) {
             live.readiness = Readiness::Warming;
         }
@@ -157,7 +161,7 @@ impl<'a> Inventory<'a> {
         let Some(pace) = pace_of(service, primary) else { return };
         let is_last_batch = self.current().count() >= self.bounds.desired as usize;
         let time = if is_last_batch { pace.monitor } else { pace.monitor.max(pace.delay) };
-        for live in self.live.iter_mut().filter(|it| it.disposition == Disposition::Current) {
+        for live in self.live.iter_mut().filter(|live| live.disposition == Disposition::Current) {
             let until = started_at(live.task).plus(time);
             if live.readiness == Readiness::Healthy && until > now {
                 live.readiness = Readiness::Warming;
@@ -179,9 +183,12 @@ impl<'a> Inventory<'a> {
         self.deployments.insert(deployment);
         if task.scheduling.is_standby {
             // A standby task that is failing stays in the list until it is STOPPED, which is when its backoff begins.
-            self.standbys.extend((task.desired == DesiredStatus::Running).then_some(task));
+            if task.desired == DesiredStatus::Running {
+                self.standbys.push(task);
+            }
             return;
         }
+
         self.is_any_stopping |= task.shown_desired() == DesiredStatus::Stopped && view.awaits_stop(task);
         let instance = view.instance(task.instance).filter(|instance| instance.connected);
         if task.desired == DesiredStatus::Stopped {
@@ -207,6 +214,7 @@ impl<'a> Inventory<'a> {
             });
             return;
         }
+
         // A task on a lost instance counts as absent, and is left alone because its status is unknown.
         let Some(instance) = instance else { return };
         let verdict = health_evaluator.evaluate(task, instance);
@@ -216,6 +224,7 @@ impl<'a> Inventory<'a> {
             self.brief_loss.get_or_insert(period);
         }
         self.is_any_cut_off |= verdict.is_cut_off;
+
         let departure = departures.of(primary, task, instance, &verdict);
         let disposition = match (departure.as_ref().map(|departure| departure.cause), verdict.readiness) {
             _ if deployment != primary.id => Disposition::Old,
@@ -228,14 +237,16 @@ impl<'a> Inventory<'a> {
         if task.observed.last_status == TaskStatus::Running {
             self.stable_at = self.stable_at.max(Some(started_at(task).plus(STABLE_RUN)));
         }
+
         // A writer that is restarting is kept like a task that is taking over, because no other task serves in its
         // place.
         let stands_in = || stand_in::deployment(service).is_some_and(|earlier| earlier.id == deployment);
         let is_awaited =
             is_taking_over(task) || (task.is_pending() && (self.bounds.is_exclusive || stands_in()));
         let is_kept = disposition != Disposition::Current && !is_stuck(instance, &verdict) && is_awaited;
-        let (readiness, is_settling) =
-            (if is_kept { Readiness::Warming } else { verdict.readiness }, verdict.is_settling);
+        let readiness = if is_kept { Readiness::Warming } else { verdict.readiness };
+        let is_settling = verdict.is_settling;
+
         let replaced = task.scheduling.replaces.and_then(|id| view.task(id)).filter(|old| old.is_running());
         let is_called_off =
             replaced.is_some_and(|old| view.protected_until(old.id, health_evaluator.now).is_some());
@@ -253,18 +264,19 @@ impl<'a> Inventory<'a> {
             leaving: self.leaving,
             ..Counts::default()
         };
-        for present in &self.live {
-            let occupies = u32::from(occupies(present.task));
+
+        for live in &self.live {
+            let occupies = u32::from(occupies(live.task));
             counts.occupied += occupies;
-            let is_healthy = present.readiness == Readiness::Healthy;
-            match present.disposition {
+            let is_healthy = live.readiness == Readiness::Healthy;
+            match live.disposition {
                 Disposition::Current => {
                     counts.current += 1;
-                    counts.current_settled += u32::from(!present.is_settling);
+                    counts.current_settled += u32::from(!live.is_settling);
                     counts.current_healthy += u32::from(is_healthy);
                 }
                 Disposition::Unhealthy => counts.unhealthy += 1,
-                Disposition::Old | Disposition::Draining if present.readiness == Readiness::Pending => {
+                Disposition::Old | Disposition::Draining if live.readiness == Readiness::Pending => {
                     counts.leaving += occupies;
                 }
                 Disposition::Old if is_healthy => counts.old_healthy += 1,
@@ -279,42 +291,39 @@ impl<'a> Inventory<'a> {
     /// Returns whether the service has exactly `desired` tasks, all healthy and of the primary deployment, and none
     /// left to stop.
     pub(super) fn is_converged(&self, desired: u32) -> bool {
-        let well = |live_task: &LiveTask<'_>| {
-            live_task.disposition == Disposition::Current
-                && live_task.readiness == Readiness::Healthy
-                && !live_task.is_settling
+        let is_settled_and_healthy = |live: &LiveTask<'_>| {
+            live.disposition == Disposition::Current
+                && live.readiness == Readiness::Healthy
+                && !live.is_settling
         };
         self.orphans.is_empty()
             && self.standbys.is_empty()
             && self.leaving == 0
             && u32::try_from(self.live.len()) == Ok(desired)
-            && self.live.iter().all(well)
+            && self.live.iter().all(is_settled_and_healthy)
     }
 
     /// Returns whether no task is starting, stopping or unhealthy, so that waiting would not unblock a deployment.
     pub(super) fn is_idle(&self) -> bool {
         self.leaving == 0
             && self.standbys.is_empty()
-            && self.live.iter().all(|present| present.readiness == Readiness::Healthy)
+            && self.live.iter().all(|live| live.readiness == Readiness::Healthy)
     }
 
     /// Returns the tasks of the primary deployment that do not need to be replaced.
     pub(super) fn current(&self) -> impl Iterator<Item = &'a Task> {
-        self.live
-            .iter()
-            .filter(|present| present.disposition == Disposition::Current)
-            .map(|present| present.task)
+        self.live.iter().filter(|live| live.disposition == Disposition::Current).map(|live| live.task)
     }
 
     /// Returns the tasks that are queued for an instance.
     pub(super) fn waiting(&self) -> impl Iterator<Item = &'a Task> {
-        self.live.iter().map(|present| present.task).filter(|task| task.is_queued())
+        self.live.iter().map(|live| live.task).filter(|task| task.is_queued())
     }
 
     /// Returns the tasks that will be stopped, which the spread strategies ignore when placing their replacements.
     pub(super) fn not_staying(&self) -> BTreeSet<TaskId> {
-        let going = self.live.iter().filter(|present| present.disposition != Disposition::Current);
-        going.map(|present| present.task.id).chain(self.orphans.iter().copied()).collect()
+        let going = self.live.iter().filter(|live| live.disposition != Disposition::Current);
+        going.map(|live| live.task.id).chain(self.orphans.iter().copied()).collect()
     }
 }
 
@@ -328,7 +337,7 @@ impl LiveTask<'_> {
     /// Returns the task's category, which determines how early scale-in stops it.
     pub(super) fn condition(&self, inventory: &Inventory<'_>) -> TaskCondition {
         let is_substitute =
-            inventory.brief_loss.as_ref().is_some_and(|it| it.contains(&self.task.created_at));
+            inventory.brief_loss.as_ref().is_some_and(|period| period.contains(&self.task.created_at));
         let was_replaced_before = inventory.returned.contains(&self.task.id)
             && inventory.last_surplus_at > Some(self.task.created_at);
         match self.readiness {
@@ -354,10 +363,8 @@ impl LiveTask<'_> {
 /// Returns the service's `rollingUpdate` while `primary` replaces an earlier revision. A rollback is not slowed down.
 pub(super) fn pace_of(service: &Service, primary: &Deployment) -> Option<RollingUpdate> {
     let record = service.records.current()?;
-    service
-        .settings
-        .rolling_update
-        .filter(|_| record.is_forward() && record.target == primary.id && !record.sources.is_empty())
+    let replaces_earlier = record.is_forward() && record.target == primary.id && !record.sources.is_empty();
+    if replaces_earlier { service.settings.rolling_update } else { None }
 }
 
 /// Returns whether a task is starting in the place of one that has stopped for it. A newer deployment treats such a task
@@ -393,9 +400,9 @@ fn is_failure_of_last_round(task: &Task, primary: &Deployment) -> bool {
         && task.unhealthy_at >= primary.last_crash_at
 }
 
-pub(super) fn earliest(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        (one, other) => one.or(other),
+pub(super) fn earliest(left: Option<Timestamp>, right: Option<Timestamp>) -> Option<Timestamp> {
+    match (left, right) {
+        (Some(left), Some(right)) => Some(left.min(right)),
+        (left, right) => left.or(right),
     }
 }

@@ -84,10 +84,12 @@ impl Assessment<'_> {
         else {
             return self.close("It has no task set.");
         };
+
         failures::update(&mut self.next, deployment, &self.tasks);
         let abandoned = deployment.trouble.abandoned_count.map(|count| (deployment.id, count));
-        let has_given_up =
-            std::mem::replace(&mut self.next.abandoned, abandoned) != abandoned && abandoned.is_some();
+        let has_given_up = abandoned.is_some() && abandoned != self.next.abandoned;
+        self.next.abandoned = abandoned;
+
         if !wants_tasks(self.tasks.view, service) {
             return self.without_tasks(deployment, has_given_up);
         }
@@ -104,12 +106,15 @@ impl Assessment<'_> {
         let failed_at = deployment.trouble.last_failure.as_ref().map_or(now, |failure| failure.at);
         // After an upgrade, the failure may be an old one, and the service may have run and been stopped since.
         if has_given_up && view.tasks_of(&service.key).all(|task| task.created_at <= failed_at) {
-            (self.next.unhealthy_since, self.next.healthy_since) = (None, None);
+            self.next.unhealthy_since = None;
+            self.next.healthy_since = None;
             let reason = format!("Its restart policy gave up.{}", self.tasks.last_failure(deployment));
             return self.down(OutageCause::RestartsExhausted, failed_at, &reason);
         }
-        let is_untouched =
-            |it: &Outage| it.cause == OutageCause::RestartsExhausted && it.generation == service.generation;
+
+        let is_untouched = |outage: &Outage| {
+            outage.cause == OutageCause::RestartsExhausted && outage.generation == service.generation
+        };
         if self.next.outage.as_ref().is_some_and(is_untouched) {
             return;
         }
@@ -125,7 +130,7 @@ impl Assessment<'_> {
         let service = self.tasks.service;
         if let Some(outage) = &mut self.next.outage
             && service.task_sets.is_empty()
-            && service.deployments.iter().all(|it| it.trouble.last_failure.is_none())
+            && service.deployments.iter().all(|deployment| deployment.trouble.last_failure.is_none())
             && let Some(start) = outage.reason.find(LAST_FAILURE)
         {
             outage.reason.truncate(start);
@@ -143,6 +148,7 @@ impl Assessment<'_> {
                 &format!("Its tasks keep failing.{}", self.tasks.last_failure(deployment)),
             );
         }
+
         // Most starts are quick, and so need no timer in the log.
         let is_lacking =
             !is_healthy && (self.next.unhealthy_since.is_some() || !self.tasks.has_just_started());
@@ -152,10 +158,10 @@ impl Assessment<'_> {
                 self.down(OutageCause::NoHealthyTask, since, &format!("It has no healthy task.{why}"));
             }
         }
+
         let is_recovering = self.next.outage.is_some() && is_healthy && !is_repeating;
-        if timer(&mut self.next.healthy_since, is_recovering, now)
-            .is_some_and(|at| now.since(at) >= RECOVERED_AFTER)
-        {
+        let healthy_since = timer(&mut self.next.healthy_since, is_recovering, now);
+        if healthy_since.is_some_and(|at| now.since(at) >= RECOVERED_AFTER) {
             self.recover();
         }
     }
@@ -167,6 +173,7 @@ impl Assessment<'_> {
         let crashed_at =
             deployment.last_crash_at.filter(|at| is_looping && now.since(*at) < CRASH_LOOP_WINDOW);
         self.next.is_degraded &= crashed_at.is_some();
+
         let is_beside_healthy =
             |at: Timestamp| self.tasks.has_healthy(|started_at| at.since(started_at) >= STABLE_RUN);
         let problem = if has_given_up {
@@ -220,7 +227,7 @@ impl Assessment<'_> {
         if self.next.outage.is_some() {
             self.report(ServiceAction::OutageClosed, "no longer counts as down", reason);
         }
-        let (failure_seen_at, abandoned) = (self.next.failure_seen_at, self.next.abandoned);
+        let Availability { failure_seen_at, abandoned, .. } = self.next;
         self.next = Availability { failure_seen_at, abandoned, ..Availability::default() };
     }
 

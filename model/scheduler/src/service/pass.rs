@@ -69,7 +69,7 @@ impl<'a> Planner<'a, '_> {
 
         // Old tasks also stay while the new ones wait for a machine.
         let for_now = if shortfall.is_growing { OldTasks::Stay } else { old_tasks };
-        self.stop_replaced_tasks(inventory, (gate, for_now), starts, &mut shortfall, &mut progress.events);
+        self.stop_replaced_tasks(inventory, gate, for_now, starts, &mut shortfall, &mut progress.events);
 
         if shortfall.is_known {
             self.record_shortfall(&mut shortfall);
@@ -96,12 +96,16 @@ impl<'a> Planner<'a, '_> {
         let mut old = inventory.live.iter().filter(|live| live.disposition == Disposition::Old);
         let mut obstacles = Vec::new();
         if self.service.desired_count > 0 && old.any(|live| live.readiness == Readiness::Healthy) {
-            obstacles.extend(self.quota_obstacle().map(|excess| self.await_quota(excess)));
-            obstacles
-                .extend(faults::start_obstacle(self.view, self.service, self.primary).map(NewEvent::from));
+            if let Some(excess) = self.quota_obstacle() {
+                obstacles.push(self.await_quota(excess));
+            }
+            if let Some(text) = faults::start_obstacle(self.view, self.service, self.primary) {
+                obstacles.push(text.into());
+            }
         }
         let old_tasks = if obstacles.is_empty() { OldTasks::MayMakeWay } else { OldTasks::Stay };
         events.extend(obstacles);
+
         if inventory.is_any_cut_off {
             events.push(faults::cut_off(self.service).into());
         }
@@ -113,8 +117,9 @@ impl<'a> Planner<'a, '_> {
         let not_before = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now);
         // The backoff applies only to replacements of failed tasks, not to tasks started because of a lost host or a
         // higher desired count.
-        let next_attempt_at = not_before.filter(|_| inventory.crashed > 0);
+        let next_attempt_at = if inventory.crashed > 0 { not_before } else { None };
         let is_looping = self.primary.crashes >= backoff::CRASH_LOOP_THRESHOLD;
+
         let mut waiting = 0;
         if let Some(at) = next_attempt_at {
             waiting = count.min(inventory.crashed);
@@ -124,11 +129,14 @@ impl<'a> Planner<'a, '_> {
             self.plan
                 .notes
                 .push(format!("{waiting} tasks are in backoff after {} crashes", self.primary.crashes));
-            progress.events.extend(is_looping.then(|| events::crash_loop(self.service)));
+            if is_looping {
+                progress.events.push(events::crash_loop(self.service));
+            }
         }
+
         if next_attempt_at != self.primary.trouble.next_attempt_at {
             progress.steps.push(RolloutStep::RetryAt(self.primary.id, next_attempt_at));
-            if let Some(at) = next_attempt_at.filter(|_| is_looping) {
+            if is_looping && let Some(at) = next_attempt_at {
                 progress.events.push(events::next_attempt(self.service, self.primary, at, self.now).into());
             }
         }
@@ -162,7 +170,8 @@ impl<'a> Planner<'a, '_> {
     fn stop_replaced_tasks(
         &mut self,
         inventory: &Inventory<'a>,
-        (gate, old_tasks): (Gate, OldTasks),
+        gate: Gate,
+        old_tasks: OldTasks,
         starts: Starts,
         shortfall: &mut Shortfall,
         events: &mut Vec<NewEvent>,
@@ -172,6 +181,7 @@ impl<'a> Planner<'a, '_> {
         if has_stopped || old_tasks == OldTasks::Stay || gate == Gate::AwaitsExit {
             return;
         }
+
         let queued = if gate.may_place(inventory) { 0 } else { inventory.waiting().count() as u32 };
         self.stop_first(inventory, Starts { blocked: blocked + queued, ..starts }, shortfall, events);
     }

@@ -69,17 +69,21 @@ impl<'a> Planner<'a, '_> {
             let most = if self.service.settings.at_most_one { 1 } else { u32::MAX };
             let desired = usize::try_from(self.service.desired_count.min(most)).unwrap_or(usize::MAX);
             let surplus = inventory.current().count().saturating_sub(desired).min(kept.len());
+
             // Stop the newest queued tasks first, preserving the proportions of the capacity provider strategy.
             kept.sort_by_key(|task| task.created_at);
             let mut by_provider: BTreeMap<Option<&str>, Vec<&Task>> = BTreeMap::new();
-            kept.into_iter().for_each(|task| by_provider.entry(task.provider()).or_default().push(task));
+            for task in kept {
+                by_provider.entry(task.provider()).or_default().push(task);
+            }
             let mut division = Distribution::new(self.launching().strategy, inventory.current());
             for _ in 0..surplus {
-                let provider =
-                    division.remove(|name| by_provider.get(&Some(name)).is_some_and(|it| !it.is_empty()));
+                let provider = division
+                    .remove(|name| by_provider.get(&Some(name)).is_some_and(|tasks| !tasks.is_empty()));
                 dismissed.extend(by_provider.get_mut(&provider).and_then(Vec::pop));
             }
         }
+
         let ids: Vec<TaskId> = dismissed.iter().map(|task| task.id).collect();
         push_stops(&mut self.plan, self.service, &ids, &events::scaling_reason(self.primary.id));
         !ids.is_empty()
@@ -91,38 +95,61 @@ impl<'a> Planner<'a, '_> {
         inventory: &Inventory<'a>,
         definition: &TaskDefinition,
         count: u32,
-        texts: &mut Vec<NewEvent>,
+        new_events: &mut Vec<NewEvent>,
     ) -> Shortfall {
-        let (launching, leaving) = (self.launching(), inventory.not_staying());
+        let launching = self.launching();
+        let leaving = inventory.not_staying();
         let needs = definition.facts.requirements();
-        let (mut placed, mut shortfall) = (Vec::new(), Shortfall::default());
+        let mut placed = Vec::new();
+        let mut shortfall = Shortfall::default();
         let mut heirs = Heirs::new(self.view, self.service, self.policy);
         let mut standbys = Vec::new();
         for (pool, mut demand) in self.demands(inventory, definition, count) {
             let rules = launching.rules(pool);
             let mut placer = self.placer(&launching, &rules, &definition.facts, &leaving);
+
+            let mut places = Vec::new();
             let mut refusals = None;
-            let mut decide = || placer.decide(&needs).map_err(|refused| refusals = Some(refused)).ok();
-            let wanted = demand.waiting.len() + demand.new.len();
-            let places: Vec<_> = std::iter::from_fn(&mut decide).take(wanted).collect();
-            let old = places.len().min(demand.waiting.len());
-            let tasks = demand.waiting.drain(..old).cloned().chain(demand.new.drain(..places.len() - old));
-            placed.extend(tasks.zip(places).map(|(mut task, (instance, decision))| {
-                (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
-                task
-            }));
-            if refusals.is_some() {
-                standbys.extend(self.prepare_heirs(&mut heirs, &mut demand));
+            while refusals.is_none() && places.len() < demand.waiting.len() + demand.new.len() {
+                match placer.decide(&needs) {
+                    Ok(place) => places.push(place),
+                    Err(refused) => refusals = Some(refused),
+                }
             }
-            if let Some(refusals) = refusals.filter(|_| !(demand.waiting.is_empty() && demand.new.is_empty()))
-            {
-                self.leave_unplaced((pool, demand), refusals, &definition.facts, &mut shortfall, texts);
+
+            // The tasks that are queued already get their places first.
+            let from_queue = places.len().min(demand.waiting.len());
+            let tasks = demand
+                .waiting
+                .drain(..from_queue)
+                .cloned()
+                .chain(demand.new.drain(..places.len() - from_queue));
+            for (mut task, (instance, decision)) in tasks.zip(places) {
+                task.instance = instance;
+                task.scheduling.decision = Some(Arc::new(decision));
+                placed.push(task);
+            }
+
+            if let Some(refusals) = refusals {
+                standbys.extend(self.prepare_heirs(&mut heirs, &mut demand));
+                if !demand.waiting.is_empty() || !demand.new.is_empty() {
+                    self.leave_unplaced(
+                        pool,
+                        demand,
+                        refusals,
+                        &definition.facts,
+                        &mut shortfall,
+                        new_events,
+                    );
+                }
             }
         }
-        texts.extend(placed.first().and_then(|task| self.missing_security_groups(task)));
-        texts.extend(
-            placed.first().and_then(|task| super::causes::blocked_event(self.view, self.service, task)),
-        );
+
+        if let Some(task) = placed.first() {
+            new_events.extend(self.missing_security_groups(task));
+            new_events.extend(super::causes::blocked_event(self.view, self.service, task));
+        }
+
         gpu::assign(self.view, &mut placed);
         let (waited, new): (Vec<Task>, Vec<Task>) =
             placed.into_iter().partition(|task| task.scheduling.queue.is_some());
@@ -132,6 +159,7 @@ impl<'a> Planner<'a, '_> {
         }
         self.push_starts(new);
         self.push_starts(standbys);
+
         shortfall.is_known = true;
         shortfall
     }
@@ -161,13 +189,15 @@ impl<'a> Planner<'a, '_> {
         };
         let named = task.network.as_ref()?.security_groups.iter().map(String::as_str);
         let missing = named.filter(is_missing).collect::<Vec<_>>().join(", ");
+        if missing.is_empty() {
+            return None;
+        }
+
         let name = &self.service.key.name;
-        (!missing.is_empty()).then(|| {
-            format!(
-                "(service {name}) names security groups that do not exist and restrict nothing: {missing}."
-            )
-            .into()
-        })
+        let text = format!(
+            "(service {name}) names security groups that do not exist and restrict nothing: {missing}."
+        );
+        Some(text.into())
     }
 
     /// Groups the service's queued tasks and `count` new tasks by capacity provider.
@@ -180,7 +210,10 @@ impl<'a> Planner<'a, '_> {
         let mut demands: BTreeMap<Option<&'a str>, Demand<'a>> = BTreeMap::new();
         let mut waiting: Vec<&'a Task> = inventory.current().filter(|task| task.is_queued()).collect();
         waiting.sort_by_key(|task| task.created_at);
-        waiting.into_iter().for_each(|task| demands.entry(task.pool()).or_default().waiting.push(task));
+        for task in waiting {
+            demands.entry(task.pool()).or_default().waiting.push(task);
+        }
+
         let counted = inventory.current().chain(inventory.standbys.iter().copied());
         let mut division = Distribution::new(self.launching().strategy, counted);
         // Tasks of the same capacity provider are cloned from one template, so that they share the template's heap
@@ -203,46 +236,58 @@ impl<'a> Planner<'a, '_> {
     /// service event with the reason.
     pub(super) fn leave_unplaced(
         &mut self,
-        (pool, demand): (Option<&str>, Demand<'a>),
+        pool: Option<&str>,
+        demand: Demand<'a>,
         rejections: Rejections,
         facts: &Facts,
         shortfall: &mut Shortfall,
-        texts: &mut Vec<NewEvent>,
+        new_events: &mut Vec<NewEvent>,
     ) {
-        let (view, service, cluster) = (self.view, self.service, &self.service.key.cluster);
+        let view = self.view;
+        let service = self.service;
+        let cluster = &service.key.cluster;
         let launching = self.launching();
         let is_within_quota = rejections.quota().is_none();
-        let supply = CapacitySource::of(view, cluster, launching.is_fargate, pool);
-        let supply = supply.filter(|_| is_within_quota && !is_pinned(view, cluster, Some(service), facts));
+
+        // More instances do not help a task that exceeds the quota, or that is tied to a host.
+        let may_wait = is_within_quota && !is_pinned(view, cluster, Some(service), facts);
+        let supply =
+            if may_wait { CapacitySource::of(view, cluster, launching.is_fargate, pool) } else { None };
+
         let unplaced = demand.waiting.len() + demand.new.len();
         shortfall.unplaced += u32::try_from(unplaced).unwrap_or(u32::MAX);
         let obstacle = supply.map(|supply| supply.blocked_reason(view, cluster)).unwrap_or_default();
-        self.expire(&demand.waiting, &format!("{}{obstacle}", rejections.timeout_reason()), texts);
+        self.expire(&demand.waiting, &format!("{}{obstacle}", rejections.timeout_reason()), new_events);
+
         if let Some(supply) = supply {
             let room = QUEUED_TASKS.saturating_sub(view.queued_in(cluster).count() + shortfall.queued);
             let mut new = demand.new;
             new.truncate(room);
+
             // A task beyond the quota would wait until it timed out, and then count as a failed start.
             let mut budget = rejections.budget();
-            demand.waiting.iter().for_each(|task| budget.used.add_task(&task.needs));
+            for task in &demand.waiting {
+                budget.used.add_task(&task.needs);
+            }
             new.retain(|task| budget.admit(&task.needs));
-            new.iter_mut()
-                .for_each(|task| task.scheduling.queue = Some(capacity_provider::queueing(self.now)));
+
+            for task in &mut new {
+                task.scheduling.queue = Some(capacity_provider::queueing(self.now));
+            }
             shortfall.queued += new.len();
             shortfall.is_growing |= supply.can_grow(view, cluster);
             self.push_starts(new);
-            texts.push(
-                events::waiting(service, &supply.name(), &format!("{}{obstacle}", rejections.cause())).into(),
-            );
+            let why = format!("{}{obstacle}", rejections.cause());
+            new_events.push(events::waiting(service, &supply.name(), &why).into());
         } else {
-            let hint = strategy_hint(view, cluster)
-                .filter(|_| is_within_quota && pool.is_none() && !launching.is_fargate);
-            let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
-            texts.push(
-                ServiceAction::TaskPlacementFailure
-                    .with(format!("{}{hint}", rejections.event(service.key.name.as_str()))),
-            );
+            let mut text = rejections.event(service.key.name.as_str());
+            let could_use_provider = is_within_quota && pool.is_none() && !launching.is_fargate;
+            if could_use_provider && let Some(hint) = strategy_hint(view, cluster) {
+                text.push_str(&format!(" {hint}"));
+            }
+            new_events.push(ServiceAction::TaskPlacementFailure.with(text));
         }
+
         self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
         self.plan.notes.push(rejections.summary());
         shortfall.rejections.get_or_insert(rejections);
@@ -283,7 +328,7 @@ impl<'a> Planner<'a, '_> {
     }
 
     /// Stops the waiting tasks whose deadline has passed. Each counts as a task that failed to start.
-    fn expire(&mut self, waiting: &[&Task], reason: &str, texts: &mut Vec<NewEvent>) {
+    fn expire(&mut self, waiting: &[&Task], reason: &str, new_events: &mut Vec<NewEvent>) {
         let mut overdue = Vec::new();
         for task in waiting {
             match task.scheduling.queue.and_then(|queue| queue.deadline) {
@@ -292,17 +337,17 @@ impl<'a> Planner<'a, '_> {
                 None => {}
             }
         }
+
         for tasks in overdue.chunks(TASKS_PER_COMMAND) {
-            let (code, reason) = (StopCode::TaskFailedToStart, reason.to_owned());
             self.plan.commands.push(Command::StopTasks(StopTasks {
                 service: None,
                 tasks: tasks.to_vec(),
-                code,
-                reason,
+                code: StopCode::TaskFailedToStart,
+                reason: reason.to_owned(),
             }));
         }
         if !overdue.is_empty() {
-            texts.push(events::timed_out(self.service));
+            new_events.push(events::timed_out(self.service));
         }
     }
 

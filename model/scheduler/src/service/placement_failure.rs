@@ -23,8 +23,10 @@ pub(super) fn to_record(
         (Some(known), Some(refused)) => known.eq_ignoring_time(refused),
         (Some(_), None) | (None, Some(_)) => false,
     };
-    (!is_known).then(|| {
-        let (key, generation) = (service.key.clone(), service.generation);
-        Command::RecordRefusal(Box::new(RecordPlacementFailure { key, generation, refused }))
-    })
+    if is_known {
+        return None;
+    }
+
+    let record = RecordPlacementFailure { key: service.key.clone(), generation: service.generation, refused };
+    Some(Command::RecordRefusal(Box::new(record)))
 }

@@ -48,12 +48,14 @@ pub(super) fn plan_service(view: &State, service: &Service, now: Timestamp, poli
     if records.is_empty() {
         return plan;
     }
+
     let tasks = view.tasks_of(&service.key).filter(|task| is_wanted(task));
     let open = tasks
         .filter_map(|task| Some((task, records.get(&task.id).filter(|record| record.status.is_open())?)));
     // A task that is being replaced goes first. Otherwise its replacement could be killed in its favour.
     let first = open.min_by_key(|(_, record)| (record.status != Status::Replacing, record.updated_at));
     let Some((task, record)) = first else { return plan };
+
     let is_recent = |other: &&Record| {
         other.cluster == record.cluster
             && other.group == record.group
@@ -66,14 +68,21 @@ pub(super) fn plan_service(view: &State, service: &Service, now: Timestamp, poli
     plan
 }
 
-/// Plans the release of stopped tasks whose records are too old or too many.
+/// Plans the removal of the records of stopped tasks, if they are too old or too many.
 pub fn expire(view: &State, now: Timestamp) -> Plan {
     let is_over = |id: TaskId| view.task(id).is_none_or(|task| task.is_stopped());
-    let mut ended: Vec<_> =
-        view.quarantine.records.iter().filter(|(id, it)| !it.status.is_open() && is_over(**id)).collect();
+    let mut ended: Vec<_> = view
+        .quarantine
+        .records
+        .iter()
+        .filter(|(id, record)| !record.status.is_open() && is_over(**id))
+        .collect();
     // Declined records keep no containers, so they go first.
     ended.sort_by_key(|(_, record)| (record.status == Status::Declined, Reverse(record.updated_at)));
-    let (mut by_group, mut kept, mut released) = (BTreeMap::new(), 0, Vec::new());
+
+    let mut by_group = BTreeMap::new();
+    let mut kept = 0;
+    let mut expired = Vec::new();
     for (id, record) in ended {
         let in_group = by_group.entry((&record.cluster, &record.group)).or_insert(0);
         // The hourly limit counts these records, so other groups must not push them out.
@@ -86,14 +95,16 @@ pub fn expire(view: &State, now: Timestamp) -> Plan {
             *in_group += 1;
             kept += 1;
         } else {
-            released.push(*id);
+            expired.push(*id);
         }
     }
-    let first = released.chunks(TASKS_PER_COMMAND).take(1);
-    Plan {
-        commands: first.map(|ids| Command::Quarantine(Step::Release(ids.to_vec()))).collect(),
-        ..Plan::default()
+
+    let mut plan = Plan::default();
+    expired.truncate(TASKS_PER_COMMAND);
+    if !expired.is_empty() {
+        plan.commands.push(Command::Quarantine(Step::Release(expired)));
     }
+    plan
 }
 
 /// A task with a finding that its service still wants.
@@ -110,7 +121,8 @@ struct Case<'a> {
 impl Case<'_> {
     /// `recent` is the number of the service's tasks that were quarantined within the last hour.
     fn decide(&self, record: &Record, recent: usize) -> Option<Step> {
-        let (service, task) = (self.service, self.task.id);
+        let service = self.service;
+        let task = self.task.id;
         let decline = |reason: String| Some(Step::Decline { task, reason });
         if service.is_daemon() {
             return decline("It is a daemon's only task on its host.".to_owned());
@@ -120,29 +132,25 @@ impl Case<'_> {
                 "{recent} tasks of the service were quarantined within an hour, so replacing them does not help."
             ));
         }
+
         if let Some(survivors) = self.survivors(&[Readiness::Healthy]) {
             return Some(Step::Kill { task, survivors });
         }
         if self.now.since(record.updated_at) >= PATIENCE {
-            let cause = service
-                .refused
-                .as_ref()
-                .map(|it| format!(" No host can take a task ({}).", PlacementFailure::text(&it.groups)));
+            let cause = service.refused.as_ref().map(|refused| {
+                format!(" No host can take a task ({}).", PlacementFailure::text(&refused.groups))
+            });
             let minutes = PATIENCE.as_secs() / 60;
             return decline(format!(
                 "The service needs it, and no replacement was healthy within {minutes} minutes.{}",
                 cause.unwrap_or_default()
             ));
         }
+
+        let are_enough_starting =
+            || self.survivors(&[Readiness::Healthy, Readiness::Warming, Readiness::Pending]).is_some();
         match overlap_obstacle(self.view, service, self.task) {
-            // Enough tasks are starting.
-            Some(_)
-                if self
-                    .survivors(&[Readiness::Healthy, Readiness::Warming, Readiness::Pending])
-                    .is_some() =>
-            {
-                None
-            }
+            Some(_) if are_enough_starting() => None,
             Some(obstacle) => decline(format!(
                 "The service needs it, and a replacement cannot start beside it: {obstacle}."
             )),

@@ -26,7 +26,8 @@ impl Planner<'_, '_> {
 
     /// Returns the reason for failing a deployment that the quota has kept from starting any task.
     pub(super) fn quota_failure(&self, inventory: &Inventory<'_>) -> Option<String> {
-        let (view, key) = (self.view, &self.service.key);
+        let view = self.view;
+        let key = &self.service.key;
         if self.now.since(self.target.created_at) < QUOTA_TIMEOUT
             || self.service.desired_count == 0
             || self.is_held()
@@ -35,10 +36,11 @@ impl Planner<'_, '_> {
         }
         let needs = view.task_definition(&self.target.task_definition)?.facts.requirements();
         let excess = view.budget(&key.cluster).excess(&needs)?;
+
         let has_started = inventory
             .live
             .iter()
-            .any(|it| it.task.is_placed() && it.task.deployment() == Some(self.target.id));
+            .any(|live| live.task.is_placed() && live.task.deployment() == Some(self.target.id));
         // After a long hook, the deployment must first get its chance to stop old tasks.
         let was_refused = self.service.refused.is_some() || self.quota_obstacle().is_some();
         let makes_room = view.tasks_of(key).any(|task| {

@@ -2,6 +2,7 @@
 //!
 //! This runs before any task is started or stopped, so that a failed deployment starts no more tasks.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_state::command::Command;
@@ -10,12 +11,14 @@ use berth_state::ecs::view::fargate;
 use berth_state::ecs::view::launch::{LaunchSettings, is_in_pool};
 use berth_types::core::id::{DeploymentId, TaskId};
 use berth_types::ecs::command::{AdvanceService, RolloutStep};
+use berth_types::ecs::container_instance::ContainerInstance;
 use berth_types::ecs::image_health;
 use berth_types::ecs::resource::{Requirements, fits};
 use berth_types::ecs::service::rollout::{
     Rollback, ServiceDeployment, ServiceDeploymentStatus, ServiceRevision, Stage, StopKind,
 };
 use berth_types::ecs::service::{Deployment, Rollout, STABLE_RUN, Service};
+use berth_types::ecs::task::Task;
 use berth_types::ecs::task_definition::Facts;
 
 use super::alarms::Verdict;
@@ -43,8 +46,10 @@ pub(crate) fn effective_deployment<'a>(service: &'a Service, primary: &'a Deploy
             && record.stage == Stage::PreScaleUp
             && begins_with_hooks(service, record)
     });
-    let before = service.deployments.iter().find(|deployment| deployment.id != primary.id);
-    before.filter(|_| is_held).unwrap_or(primary)
+    if !is_held {
+        return primary;
+    }
+    service.deployments.iter().find(|deployment| deployment.id != primary.id).unwrap_or(primary)
 }
 
 /// Returns whether lifecycle hooks must run before the target deployment starts any task.
@@ -95,6 +100,7 @@ impl Planner<'_, '_> {
             self.plan.commands.push(Command::AdvanceService(advance));
             return true;
         }
+
         if self.plan_trial(inventory) {
             return true;
         }
@@ -105,6 +111,7 @@ impl Planner<'_, '_> {
         if let Some(back) = &record.rollback {
             return self.plan_rollback(back, inventory);
         }
+
         if self.shifting().is_some()
             && record.stage == Stage::CleanUp
             && record.stop_requested != Some(StopKind::RollBack)
@@ -122,6 +129,7 @@ impl Planner<'_, '_> {
             }
             None => {}
         }
+
         let warning = match self.alarms() {
             Verdict::Firing(alarm) => {
                 let goes_back = self.service.settings.alarms.as_ref().is_some_and(|alarms| alarms.rollback);
@@ -136,6 +144,12 @@ impl Planner<'_, '_> {
             self.plan.commands.push(Command::AdvanceService(advance));
             return true;
         }
+
+        self.check_breaker(&record, inventory) || self.plan_stage(&record, counts)
+    }
+
+    /// Fails the deployment if its circuit breaker trips, or resets the breaker's count. Returns whether it did either.
+    fn check_breaker(&mut self, record: &ServiceDeployment, inventory: &Inventory<'_>) -> bool {
         if let Some(breaker) = self.own_breaker() {
             let threshold = breaker.threshold.of(self.service.desired_count);
             if record.failures >= threshold || (record.failures > 0 && self.fits_nowhere(inventory)) {
@@ -145,11 +159,12 @@ impl Planner<'_, '_> {
             if inventory.current().any(|task| image_health::has_failed(self.service, task)) {
                 return self.trip_breaker(&FailureReason::ImageHealthCheck, breaker);
             }
-            if breaker.reset_on_healthy_task && record.failures > 0 && has_recovered(inventory, &record, self)
+            if breaker.reset_on_healthy_task && record.failures > 0 && has_recovered(inventory, record, self)
             {
                 return self.push_steps(vec![RolloutStep::ForgetFailures]);
             }
         }
+
         if let Some(breaker) = self.service.settings.breaker {
             if self.fits_nowhere(inventory) {
                 return self.trip_breaker(&FailureReason::NoSuitableInstance, breaker);
@@ -158,7 +173,7 @@ impl Planner<'_, '_> {
                 return self.fail_deployment(&reason, breaker.rollback);
             }
         }
-        self.plan_stage(&record, counts)
+        false
     }
 
     /// Marks a rollback as failed if it cannot succeed, or if its task failures reach the circuit breaker's threshold.
@@ -234,7 +249,7 @@ impl Planner<'_, '_> {
     /// applies only if the service has early success criteria.
     pub(super) fn succeeds_early(&self, inventory: &Inventory<'_>, counts: &Counts) -> bool {
         let Some(early) = self.service.settings.early_success else { return false };
-        let is_cleaned_up = || inventory.live.iter().all(|present| present.disposition != Disposition::Old);
+        let is_cleaned_up = || inventory.live.iter().all(|live| live.disposition != Disposition::Old);
         counts.current_healthy >= early.needed(counts.desired)
             && counts.current_healthy > 0
             && self.is_past_hooks()
@@ -288,37 +303,35 @@ impl Planner<'_, '_> {
         reason: &FailureReason,
         goes_back: bool,
     ) -> bool {
-        let (service, target) = (self.service, self.target);
+        let service = self.service;
+        let target = self.target;
         advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(reason)));
         advance.events.push(events::failed(service, target.id, reason).into());
-        let first = self.record().and_then(|record| record.first_failure.clone());
-        advance
-            .events
-            .extend(first.map(|failure| events::first_failure(service, target.id, &failure).into()));
-        let said = self.record().and_then(|record| record.first_failure.as_ref());
-        let said =
-            said.map_or_else(|| reason.to_string(), |failure| format!("{reason} First: {}", failure.reason));
-        match self.rollback_target().filter(|_| goes_back).cloned() {
-            Some(good) => {
-                let text = events::rolling_back_reason(reason, good.id);
-                advance.events.push(events::rolling_back(service, good.id).into());
-                advance.steps.push(RolloutStep::Say(said));
-                advance.steps.push(RolloutStep::RollBack { to: good.id, reason: text });
-                self.restore_traffic(good.id, advance);
-                return true;
-            }
-            None => {
-                let requested =
-                    self.record().is_some_and(|record| record.stop_requested == Some(StopKind::RollBack));
-                let status = if (goes_back && self.earlier_revision().is_some()) || requested {
-                    ServiceDeploymentStatus::RollbackFailed
-                } else {
-                    ServiceDeploymentStatus::Stopped
-                };
-                advance.steps.push(RolloutStep::Halt(target.id));
-                advance.steps.push(RolloutStep::End { status, reason: said });
-            }
+
+        let mut status_reason = reason.to_string();
+        if let Some(failure) = self.record().and_then(|record| record.first_failure.as_ref()) {
+            advance.events.push(events::first_failure(service, target.id, failure).into());
+            status_reason = format!("{reason} First: {}", failure.reason);
         }
+
+        if goes_back && let Some(good) = self.rollback_target() {
+            let to = good.id;
+            advance.events.push(events::rolling_back(service, to).into());
+            advance.steps.push(RolloutStep::Say(status_reason));
+            advance.steps.push(RolloutStep::RollBack { to, reason: events::rolling_back_reason(reason, to) });
+            self.restore_traffic(to, advance);
+            return true;
+        }
+
+        let is_requested =
+            self.record().is_some_and(|record| record.stop_requested == Some(StopKind::RollBack));
+        let status = if (goes_back && self.earlier_revision().is_some()) || is_requested {
+            ServiceDeploymentStatus::RollbackFailed
+        } else {
+            ServiceDeploymentStatus::Stopped
+        };
+        advance.steps.push(RolloutStep::Halt(target.id));
+        advance.steps.push(RolloutStep::End { status, reason: status_reason });
         self.plan.commands.push(Command::AdvanceService(advance));
         true
     }
@@ -329,7 +342,7 @@ impl Planner<'_, '_> {
     fn fits_nowhere(&self, inventory: &Inventory<'_>) -> bool {
         let is_due = self.now.since(self.target.created_at) >= PLACEMENT_TIMEOUT;
         let is_missing = self.service.desired_count > 0
-            && !inventory.live.iter().any(|present| present.task.deployment() == Some(self.target.id));
+            && !inventory.live.iter().any(|live| live.task.deployment() == Some(self.target.id));
         if !is_due || !is_missing || self.is_held() {
             return false;
         }
@@ -339,20 +352,25 @@ impl Planner<'_, '_> {
 
     fn is_too_large(&self, facts: &Facts) -> bool {
         let needs = facts.requirements();
-        let (view, cluster) = (self.view, &self.service.key.cluster);
+        let view = self.view;
+        let cluster = &self.service.key.cluster;
         let launching = LaunchSettings::of(view, self.service, self.target.id);
-        let (pools, is_fargate) = (launching.pools(), launching.is_fargate);
+        let pools = launching.pools();
+        let is_fargate = launching.is_fargate;
+
         // Do not give up yet: the capacity provider may still add an instance that is large enough for the task.
         if pools.iter().any(|pool| CapacitySource::of(view, cluster, is_fargate, *pool).is_some()) {
             return false;
         }
+
         let instances = fargate::hosts(view, cluster, is_fargate).filter(|instance| instance.takes_tasks());
-        let mut instances = instances.filter(|it| pools.iter().any(|pool| is_in_pool(it, *pool))).peekable();
-        let could = |instance: &std::sync::Arc<berth_types::ecs::container_instance::ContainerInstance>| {
+        let mut instances =
+            instances.filter(|instance| pools.iter().any(|pool| is_in_pool(instance, *pool))).peekable();
+        let could_run = |instance: &Arc<ContainerInstance>| {
             facts.required_attributes.iter().all(|name| instance.has_attribute(name))
                 && fits(&needs, &instance.capacity, &Requirements::default()).is_ok()
         };
-        instances.peek().is_some() && !instances.any(could)
+        instances.peek().is_some() && !instances.any(could_run)
     }
 
     /// Returns a change of rollout state for an unfinished deployment without a circuit breaker: to FAILED if it cannot
@@ -365,10 +383,11 @@ impl Planner<'_, '_> {
     ) -> Option<(DeploymentId, Rollout, String)> {
         let deployment = self.target;
         let has_failed_trial =
-            self.service.verdict().is_some_and(|it| it.diagnosis.deployment == deployment.id);
+            self.service.verdict().is_some_and(|verdict| verdict.diagnosis.deployment == deployment.id);
         if deployment.trouble.halted || has_failed_trial || self.service.settings.breaker.is_some() {
             return None;
         }
+
         let reason = self.failure_reason(inventory);
         match (deployment.rollout, reason) {
             (Rollout::InProgress, Some(reason)) => {
@@ -399,6 +418,8 @@ impl Planner<'_, '_> {
     /// Returns the last failure of the deployment's tasks, if they lack something that another attempt will not bring.
     pub(super) fn start_failure(&self) -> Option<String> {
         let failure = self.target.trouble.last_failure.as_ref()?;
+
+        // A stored failure has only the agent's text, in which these are ECS's names for the errors.
         let is_final =
             ["CannotPull", "CannotCreateContainerError"].iter().any(|name| failure.reason.starts_with(name))
                 || failure
@@ -412,25 +433,25 @@ impl Planner<'_, '_> {
 
 /// Returns the tasks that fail their health checks and have not yet been counted as failures.
 fn newly_unhealthy(inventory: &Inventory<'_>) -> Vec<TaskId> {
-    let unhealthy = inventory.live.iter().filter(|present| {
-        present.disposition == Disposition::Unhealthy
-            && present.readiness == Readiness::Unhealthy
-            && present.task.unhealthy_at.is_none()
+    let unhealthy = inventory.live.iter().filter(|live| {
+        live.disposition == Disposition::Unhealthy
+            && live.readiness == Readiness::Unhealthy
+            && live.task.unhealthy_at.is_none()
     });
-    unhealthy.map(|present| present.task.id).collect()
+    unhealthy.map(|live| live.task.id).collect()
 }
 
 /// Returns whether a task that started after the last failure has become healthy. In a crash loop, the task must also
 /// have run for `STABLE_RUN`.
 fn has_recovered(inventory: &Inventory<'_>, record: &ServiceDeployment, planner: &Planner<'_, '_>) -> bool {
     let in_loop = planner.target.crashes >= 2;
-    let is_proof = |task: &berth_types::ecs::task::Task| {
+    let is_proof = |task: &Task| {
         record.failed_at.is_none_or(|at| task.created_at >= at)
             && (!in_loop || planner.now.since(started_at(task)) >= STABLE_RUN)
     };
-    inventory.live.iter().any(|present| {
-        present.disposition == Disposition::Current
-            && present.readiness == Readiness::Healthy
-            && is_proof(present.task)
+    inventory.live.iter().any(|live| {
+        live.disposition == Disposition::Current
+            && live.readiness == Readiness::Healthy
+            && is_proof(live.task)
     })
 }

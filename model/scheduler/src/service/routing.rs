@@ -47,17 +47,24 @@ impl Planner<'_, '_> {
         if self.keeps_old() || service.records.deployments.is_empty() {
             return false;
         }
+
         let mut current = service.spec.load_balancers.clone();
         if service.settings.shifting.is_some() {
             service.restore_pairs(&mut current);
         }
-        let revisions = service.deployments.iter().filter_map(|one| service.records.revisions.get(&one.id));
+        let revisions =
+            service.deployments.iter().filter_map(|deployment| service.records.revisions.get(&deployment.id));
         // Skipped revisions count too: the deployment that named a pair may have been replaced before any of its tasks
         // ran.
-        let oldest = service.deployments.iter().skip(1).map(|one| one.created_at).min();
-        let skipped =
-            service.records.revisions.values().filter(|it| oldest.is_some_and(|at| it.created_at > at));
-        let deployed = revisions.chain(skipped).flat_map(|revision| &revision.spec.load_balancers);
+        let oldest = service.deployments.iter().skip(1).map(|deployment| deployment.created_at).min();
+        let skipped = service
+            .records
+            .revisions
+            .values()
+            .filter(|service_revision| oldest.is_some_and(|at| service_revision.created_at > at));
+        let deployed =
+            revisions.chain(skipped).flat_map(|service_revision| &service_revision.spec.load_balancers);
+
         for pair in current.iter().chain(deployed).filter_map(pair) {
             let Some(to) = self.destination(&pair, inventory) else { continue };
             let mut weights = Weights::new(self.view);
@@ -65,7 +72,9 @@ impl Planner<'_, '_> {
             if moved == 0 || (self.record().is_none() && self.is_shared(&pair)) {
                 continue;
             }
-            let (name, group) = (&service.key.name, pair.groups[to]);
+
+            let name = &service.key.name;
+            let group = pair.groups[to];
             let event = format!(
                 "(service {name}) moved {moved} listener rules to (target-group {group}), which has its tasks."
             );
@@ -79,21 +88,16 @@ impl Planner<'_, '_> {
     }
 
     /// Returns the index of the target group that should receive all traffic now, or `None` if neither should.
-    fn destination(
-        &self,
-        target_group_pair: &TargetGroupPair<'_>,
-        inventory: &Inventory<'_>,
-    ) -> Option<usize> {
+    fn destination(&self, pair: &TargetGroupPair<'_>, inventory: &Inventory<'_>) -> Option<usize> {
         if self.primary.trouble.halted {
-            return self.occupied(target_group_pair);
+            return self.occupied(pair);
         }
-        let revision = self.service.records.revisions.get(&self.primary.id)?;
-        let own =
-            only(target_group_pair.groups.map(|group| revision.balancers().any(|(_, own)| own == group)))?;
-        let present = |at: usize| {
-            inventory.live.iter().filter(move |one| self.is_in(one.task, target_group_pair.groups[at]))
-        };
-        let healthy = |at| present(at).filter(|one| one.readiness == Readiness::Healthy).count();
+
+        let service_revision = self.service.records.revisions.get(&self.primary.id)?;
+        let own = only(pair.groups.map(|group| service_revision.balancers().any(|(_, own)| own == group)))?;
+        let present =
+            |at: usize| inventory.live.iter().filter(move |live| self.is_in(live.task, pair.groups[at]));
+        let healthy = |at| present(at).filter(|live| live.readiness == Readiness::Healthy).count();
         // In a rolling deployment from one target group to the other, traffic moves once the new group has at least
         // half of the healthy tasks.
         (present(1 - own).next().is_none() || healthy(own) >= healthy(1 - own).max(1)).then_some(own)
@@ -101,12 +105,13 @@ impl Planner<'_, '_> {
 
     /// If exactly one target group of the pair has targets, and they are all tasks of this service, returns that
     /// group's index.
-    pub(super) fn only_occupied(&self, target_group_pair: &TargetGroupPair<'_>) -> Option<usize> {
-        self.occupied(target_group_pair).filter(|_| !self.is_shared(target_group_pair))
+    pub(super) fn only_occupied(&self, pair: &TargetGroupPair<'_>) -> Option<usize> {
+        let occupied = self.occupied(pair)?;
+        (!self.is_shared(pair)).then_some(occupied)
     }
 
-    fn occupied(&self, target_group_pair: &TargetGroupPair<'_>) -> Option<usize> {
-        only(target_group_pair.groups.map(|group| {
+    fn occupied(&self, pair: &TargetGroupPair<'_>) -> Option<usize> {
+        only(pair.groups.map(|group| {
             let mut tasks = self.view.tasks_of(&self.service.key);
             tasks.any(|task| is_wanted(task) && self.view.is_reachable(task) && self.is_in(task, group))
         }))
@@ -120,46 +125,41 @@ impl Planner<'_, '_> {
     /// changed.
     pub(super) fn route_all(
         &self,
-        target_group_pair: &TargetGroupPair<'_>,
+        pair: &TargetGroupPair<'_>,
         to: usize,
         weights: &mut Weights<'_>,
     ) -> usize {
         let share = [0, ALL][to];
-        let mut rules = weight::rules_to(self.view, target_group_pair.groups);
+        let mut rules = weight::rules_to(self.view, pair.groups);
         rules.retain(|(_, found)| *found != share);
-        let rules = self.movable(target_group_pair, rules);
+        let rules = self.movable(pair, rules);
         for (arn, _) in &rules {
-            weights.set(arn, target_group_pair.groups, share);
+            weights.set(arn, pair.groups, share);
         }
         rules.len()
     }
 
     /// Returns the ARNs of the listener rules whose weights a deployment of the service shifts, each with the second
     /// target group's share of the traffic.
-    pub(super) fn rules(&self, target_group_pair: &TargetGroupPair<'_>) -> Vec<(String, u32)> {
-        self.movable(target_group_pair, weight::rules_to(self.view, target_group_pair.groups))
+    pub(super) fn rules(&self, pair: &TargetGroupPair<'_>) -> Vec<(String, u32)> {
+        self.movable(pair, weight::rules_to(self.view, pair.groups))
     }
 
-    fn movable(
-        &self,
-        target_group_pair: &TargetGroupPair<'_>,
-        mut rules: Vec<(String, u32)>,
-    ) -> Vec<(String, u32)> {
-        if !rules.is_empty() && self.is_shared(target_group_pair) {
-            let named = || target_group_pair.test.into_iter().chain([target_group_pair.production]);
+    fn movable(&self, pair: &TargetGroupPair<'_>, mut rules: Vec<(String, u32)>) -> Vec<(String, u32)> {
+        if !rules.is_empty() && self.is_shared(pair) {
+            let named = || pair.test.into_iter().chain([pair.production]);
             rules.retain(|(arn, _)| named().any(|named| weight::is_same_rule(self.view, named, arn)));
         }
         rules
     }
 
     /// Returns whether either target group has manually registered targets, or is used by another service.
-    fn is_shared(&self, target_group_pair: &TargetGroupPair<'_>) -> bool {
-        let mut groups =
-            target_group_pair.groups.iter().filter_map(|arn| self.view.elb().group(arn, self.view.scope()));
+    fn is_shared(&self, pair: &TargetGroupPair<'_>) -> bool {
+        let mut groups = pair.groups.iter().filter_map(|arn| self.view.elb().group(arn, self.view.scope()));
         let shares = |other: &Service| {
             other.key != self.service.key
                 && other.status == ServiceStatus::Active
-                && other.target_groups().any(|group| target_group_pair.groups.contains(&group))
+                && other.target_groups().any(|group| pair.groups.contains(&group))
         };
         groups.any(|group| !group.targets.is_empty()) || self.view.services().any(|other| shares(other))
     }

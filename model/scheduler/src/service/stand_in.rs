@@ -66,6 +66,7 @@ impl Planner<'_, '_> {
         if self.keeps_old() || inventory.bounds.is_exclusive || self.touched_volume().is_some() {
             return false;
         }
+
         let counts = inventory.counts();
         let is_earlier = |live: &&LiveTask<'_>| live.task.deployment() == Some(earlier.id);
         let present = u32::try_from(inventory.live.iter().filter(is_earlier).count()).unwrap_or(u32::MAX);
@@ -81,11 +82,13 @@ impl Planner<'_, '_> {
         if count == 0 {
             return false;
         }
+
         let wanted = Service { desired_count: present + count, ..self.service.clone() };
-        let plan = plan_retained_deployment((self.view, &wanted), earlier, self.now, self.policy, self.ids);
+        let plan = plan_retained_deployment(self.view, &wanted, earlier, self.now, self.policy, self.ids);
         if let Some(at) = plan.next_wake {
             self.plan.wake_at(at);
         }
+
         let before = self.plan.commands.len();
         for command in plan.commands {
             let Command::StartTasks(mut start) = command else { continue };

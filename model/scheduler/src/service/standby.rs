@@ -39,7 +39,8 @@ pub(super) fn is_ready(view: &State, standby: &Task) -> bool {
 }
 
 pub(super) fn stand_by(mut task: Task, predecessor: &Task) -> Task {
-    (task.scheduling.predecessor, task.scheduling.is_standby) = (Some(predecessor.id), true);
+    task.scheduling.predecessor = Some(predecessor.id);
+    task.scheduling.is_standby = true;
     task
 }
 
@@ -48,7 +49,9 @@ pub(super) fn remaining_starts(view: &State, inventory: &Inventory<'_>, starts: 
     if inventory.standbys.is_empty() {
         return starts;
     }
-    let (counts, all) = (inventory.counts(), inventory.standbys.len() as u32);
+
+    let counts = inventory.counts();
+    let all = inventory.standbys.len() as u32;
     let due = inventory.standbys.iter().filter(|task| is_due(view, task)).count() as u32;
     let uncovered = counts.desired.saturating_sub(counts.current + all);
     let now = starts.now.saturating_sub(due).min(uncovered);
@@ -103,6 +106,7 @@ impl<'a> Heirs<'a> {
             task.scheduling.queue = None;
             task.scheduling.predecessor = predecessor.map(|old| old.id);
             task.scheduling.is_standby = true;
+
             let leaving = Vec::from_iter(heir::holders(view, entry).chain(predecessor));
             obstacles(view, &task, &leaving).is_empty().then_some((at, task))
         })?;
@@ -119,27 +123,35 @@ impl<'a> Planner<'a, '_> {
         if inventory.standbys.is_empty() {
             return false;
         }
+
         let view = self.view;
         let current: BTreeSet<TaskId> = inventory.current().map(|task| task.id).collect();
         let desired = if self.service.is_daemon() { usize::MAX } else { inventory.bounds.desired as usize };
         let mut wanted = desired.saturating_sub(current.len());
-        let (mut started, mut dismissed, mut standbys) = (Vec::new(), Vec::new(), inventory.standbys.clone());
+
+        let mut standbys = inventory.standbys.clone();
         standbys.retain(|task| task.is_standing_by() || !view.is_reachable(task));
         standbys.sort_by_key(|task| !is_due(view, task));
         let mut present = inventory.live.len() + standbys.iter().filter(|task| is_due(view, task)).count();
         let lacks_room = self.service.refused.is_some() && !self.service.is_daemon();
         let stand_in = stand_in::deployment(self.service).map(|earlier| earlier.id);
+
+        let mut started = Vec::new();
+        let mut dismissed = Vec::new();
         for task in standbys {
+            let has_slot = started.len() < slots as usize;
             let mut predecessor = predecessor(view, task);
             // A task that fits beside its predecessor must not sit on the room while the service lacks a task.
             if lacks_room
                 && present < desired
-                && started.len() < slots as usize
+                && has_slot
                 && !is_due(view, task)
                 && obstacles(view, task, &[]).is_empty()
             {
-                (predecessor, present) = (None, present + 1);
+                predecessor = None;
+                present += 1;
             }
+
             let holders = heir::awaited_by(view, task);
             let obstacles =
                 obstacles(view, task, &Vec::from_iter(holders.iter().copied().chain(predecessor)));
@@ -151,20 +163,19 @@ impl<'a> Planner<'a, '_> {
             // Once its predecessor is stopping, a prepared task is the quickest way back, whatever was deployed since.
             let is_needed = wanted > 0
                 && (is_deployed || (is_ready(view, task) && is_due(view, task)))
-                && predecessor.is_none_or(|it| !current.contains(&it.id));
-            let has_slot = started.len() < slots as usize;
-            if !is_needed
-                || !obstacles.iter().all(is_passing)
-                || (predecessor.is_none() && !has_slot && !inventory.is_any_stopping)
-            {
+                && predecessor.is_none_or(|old| !current.contains(&old.id));
+            let would_get_no_slot = predecessor.is_none() && !has_slot && !inventory.is_any_stopping;
+            if !is_needed || !obstacles.iter().all(is_passing) || would_get_no_slot {
                 dismissed.push(task.id);
                 continue;
             }
+
             wanted -= 1;
             if predecessor.is_none() && holders.is_empty() && obstacles.is_empty() && has_slot {
                 started.push(task.clone());
             }
         }
+
         push_stops(&mut self.plan, self.service, &dismissed, &events::scaling_reason(self.primary.id));
         gpu::assign(view, &mut started);
         for tasks in started.chunks(TASKS_PER_COMMAND) {

@@ -46,8 +46,9 @@ impl Template {
     ) -> Self {
         let needs = definition.facts.requirements();
         let (kind, name) = berth_types::core::arn::kind_and_name(&service.key);
-        let revision = service.records.revisions.get(&deployment.id);
-        let images = revision.map(|revision| &revision.images).filter(|images| !images.is_empty());
+        let service_revision = service.records.revisions.get(&deployment.id);
+        let images = service_revision.map(|stored| &stored.images).filter(|images| !images.is_empty());
+
         let task = Task {
             id: berth_types::core::id::TaskId::new(0),
             cluster: service.key.cluster.clone(),
@@ -96,10 +97,12 @@ impl Template {
 /// Gives new tasks the ids under which room on their hosts was promised to them, and which stop reasons have named.
 pub(super) fn name_as_promised(view: &State, service: &ServiceKey, tasks: &mut [Task]) {
     let mut promises: Vec<_> =
-        kept_room::promised_to(view, service).filter(|it| view.task(it.task).is_none()).collect();
+        kept_room::promised_to(view, service).filter(|entry| view.task(entry.task).is_none()).collect();
+    // Room that is free already is used first.
     promises.sort_by_key(|entry| {
         kept_room::leaving(entry).iter().filter_map(|id| view.task(*id)).any(|task| !task.is_stopped())
     });
+
     for task in tasks {
         // An heir that stands by has its id already.
         let own = promises.iter().position(|entry| entry.task == task.id);
@@ -137,8 +140,8 @@ fn tag(tag: &pb::Tag) -> Tag {
 /// Returns the subnets and security groups of a deployment's tasks, from its service revision if there is one, and
 /// otherwise from the service.
 fn membership(service: &Service, deployment: &Deployment) -> Option<AwsvpcConfig> {
-    let revision = service.records.revisions.get(&deployment.id);
-    let spec = revision.map_or(&service.spec, |revision| &revision.spec);
+    let service_revision = service.records.revisions.get(&deployment.id);
+    let spec = service_revision.map_or(&service.spec, |stored| &stored.spec);
     AwsvpcConfig::of(spec.network_configuration.as_ref())
 }
 

@@ -21,27 +21,30 @@ impl<'a> Planner<'a, '_> {
         if self.keeps_old_tasks() {
             stops.old_healthy = stops.old_healthy.min(blocked);
         }
+
         let mut chosen = inventory.orphans.clone();
-        let idle = |live_task: &&LiveTask<'_>| {
-            live_task.disposition != Disposition::Current && live_task.readiness == Readiness::Pending
+        let idle = |live: &&LiveTask<'_>| {
+            live.disposition != Disposition::Current && live.readiness == Readiness::Pending
         };
-        chosen.extend(inventory.live.iter().filter(idle).map(|live_task| live_task.task.id));
+        chosen.extend(inventory.live.iter().filter(idle).map(|live| live.task.id));
+
         let mut choose = |disposition: Disposition, count: u32, fits: fn(Readiness) -> bool| {
-            let fits = |live_task: &&LiveTask<'_>| {
-                live_task.disposition == disposition
-                    && fits(live_task.readiness)
-                    && (disposition != Disposition::Current || live_task.is_settled())
+            let fits = |live: &&LiveTask<'_>| {
+                live.disposition == disposition
+                    && fits(live.readiness)
+                    && (disposition != Disposition::Current || live.is_settled())
             };
             self.choose(inventory, count, fits, &mut chosen);
         };
-        let is_shaky = |fitness| matches!(fitness, Readiness::Unhealthy | Readiness::Warming);
+        let is_shaky = |readiness| matches!(readiness, Readiness::Unhealthy | Readiness::Warming);
         choose(Disposition::Old, stops.old_not_healthy, is_shaky);
-        choose(Disposition::Old, stops.old_healthy, |fitness| fitness == Readiness::Healthy);
+        choose(Disposition::Old, stops.old_healthy, |readiness| readiness == Readiness::Healthy);
         choose(Disposition::Draining, stops.draining_not_healthy, is_shaky);
-        choose(Disposition::Draining, stops.draining_healthy, |fitness| fitness == Readiness::Healthy);
-        choose(Disposition::Current, stops.current_not_healthy, |fitness| fitness != Readiness::Healthy);
-        choose(Disposition::Current, stops.current_healthy, |fitness| fitness == Readiness::Healthy);
+        choose(Disposition::Draining, stops.draining_healthy, |readiness| readiness == Readiness::Healthy);
+        choose(Disposition::Current, stops.current_not_healthy, |readiness| readiness != Readiness::Healthy);
+        choose(Disposition::Current, stops.current_healthy, |readiness| readiness == Readiness::Healthy);
         choose(Disposition::Unhealthy, stops.unhealthy, |_| true);
+
         let has_stopped = !chosen.is_empty();
         self.stop(inventory, chosen);
         has_stopped
@@ -59,6 +62,7 @@ impl<'a> Planner<'a, '_> {
                 .filter(|live| chosen.contains(&live.task.id))
                 .map(|live| (live.task.id, live)),
         );
+
         for id in chosen.iter().copied() {
             let live = live.get(&id);
             if live.is_some_and(|live| live.disposition == Disposition::Unhealthy) {
@@ -69,8 +73,10 @@ impl<'a> Planner<'a, '_> {
             let code = departure
                 .map_or(StopCode::ServiceSchedulerInitiated, |departure| departure.cause.stop_code());
             let reason = departure.and_then(|departure| departure.reason.as_deref()).unwrap_or(&scaling);
-            by_reason.entry(reason).or_insert((code, Vec::new())).1.push(id);
+            let (_, tasks) = by_reason.entry(reason).or_insert((code, Vec::new()));
+            tasks.push(id);
         }
+
         for (reason, (code, tasks)) in by_reason {
             push_stops_with(&mut self.plan, self.service, &tasks, code, reason);
         }
@@ -88,33 +94,38 @@ impl<'a> Planner<'a, '_> {
         if count == 0 {
             return;
         }
-        let (view, seed, launching) = (self.view, self.ids.short(), self.launching());
+
+        let view = self.view;
+        let seed = self.ids.short();
+        let launching = self.launching();
         let strategy = &self.service.placement.strategy;
         let order = |provider: Option<&str>| {
-            let is_its =
-                |live_task: &&LiveTask<'a>| provider.is_none() || live_task.task.provider() == provider;
-            let counted = inventory.live.iter().filter(is_its).map(|live_task| live_task.task);
-            let candidates = inventory.live.iter().filter(is_its).filter(&fits);
-            let candidates = candidates.filter(|live_task| !self.is_protected(live_task));
+            let is_of_provider =
+                |live: &&LiveTask<'a>| provider.is_none() || live.task.provider() == provider;
+            let counted = inventory.live.iter().filter(is_of_provider).map(|live| live.task);
+            let candidates = inventory.live.iter().filter(is_of_provider).filter(&fits);
+            let candidates = candidates.filter(|live| !self.is_protected(live));
             Order::new(
                 view,
                 strategy,
                 seed,
                 counted,
-                candidates.map(|live_task| (live_task.task, live_task.condition(inventory))),
+                candidates.map(|live| (live.task, live.condition(inventory))),
             )
         };
+
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let is_divided = launching.strategy.len() > 1
             && inventory
                 .live
                 .iter()
                 .filter(&fits)
-                .all(|it| it.disposition == Disposition::Current && it.task.provider().is_some());
+                .all(|live| live.disposition == Disposition::Current && live.task.provider().is_some());
         if !is_divided {
             chosen.extend(order(None).take(count).map(|task| task.id));
             return;
         }
+
         // Scale-in preserves the proportions of the capacity provider strategy.
         let names = launching.strategy.iter().map(|item| item.capacity_provider());
         let mut orders: BTreeMap<&str, _> = names.map(|name| (name, order(Some(name)).peekable())).collect();
@@ -124,15 +135,20 @@ impl<'a> Planner<'a, '_> {
             inventory.current().filter(|task| !gone.contains(&task.id)),
         );
         for _ in 0..count {
-            let provider = division.remove(|name| orders.get_mut(name).is_some_and(|it| it.peek().is_some()));
-            chosen.extend(provider.and_then(|name| orders.get_mut(name)?.next()).map(|task| task.id));
+            let provider =
+                division.remove(|name| orders.get_mut(name).is_some_and(|order| order.peek().is_some()));
+            if let Some(name) = provider
+                && let Some(task) = orders.get_mut(name).and_then(Iterator::next)
+            {
+                chosen.push(task.id);
+            }
         }
     }
 
     /// Returns whether the task has scale-in protection, which keeps scale-in and deployments from stopping it. A task
     /// that fails its health check is not protected, and `departure` has already decided for one that is to leave.
-    pub(super) fn is_protected(&self, live_task: &LiveTask<'_>) -> bool {
-        let may_be = matches!(live_task.disposition, Disposition::Current | Disposition::Old);
-        may_be && self.view.protected_until(live_task.task.id, self.now).is_some()
+    pub(super) fn is_protected(&self, live: &LiveTask<'_>) -> bool {
+        let may_be = matches!(live.disposition, Disposition::Current | Disposition::Old);
+        may_be && self.view.protected_until(live.task.id, self.now).is_some()
     }
 }

@@ -34,14 +34,11 @@ struct Allowance {
 impl Allowance {
     /// Returns what is left once the task has stopped, or `None` if the task must not stop.
     fn after(self, task: &LiveTask<'_>) -> Option<Self> {
-        let (healthy, serving) = match task.readiness {
-            Readiness::Healthy => (1, 1),
-            Readiness::Warming => (0, task.task.is_running().into()),
-            Readiness::Pending | Readiness::Unhealthy => (0, 0),
-        };
+        let is_healthy = task.readiness == Readiness::Healthy;
+        let is_serving = is_healthy || (task.readiness == Readiness::Warming && task.task.is_running());
         Some(Self {
-            healthy: self.healthy.checked_sub(healthy)?,
-            serving: self.serving.checked_sub(serving)?,
+            healthy: self.healthy.checked_sub(is_healthy.into())?,
+            serving: self.serving.checked_sub(is_serving.into())?,
         })
     }
 }
@@ -54,11 +51,12 @@ impl<'a> Planner<'a, '_> {
         inventory: &Inventory<'a>,
         starts: Starts,
         shortfall: &mut Shortfall,
-        texts: &mut Vec<NewEvent>,
+        new_events: &mut Vec<NewEvent>,
     ) {
         if starts.blocked == 0 && shortfall.unplaced == 0 && inventory.standbys.is_empty() {
             return;
         }
+
         let counts = inventory.counts();
         let is_starting =
             inventory.current().filter(|task| task.is_placed()).count() as u32 > counts.current_healthy;
@@ -71,11 +69,9 @@ impl<'a> Planner<'a, '_> {
 
         let outgoing = self.outgoing(inventory);
         let healthy = counts.current_healthy + counts.old_healthy + counts.draining_healthy;
-        let serving = healthy
-            + outgoing
-                .iter()
-                .filter(|old| old.readiness == Readiness::Warming && old.task.is_running())
-                .count() as u32;
+        let warming =
+            outgoing.iter().filter(|old| old.readiness == Readiness::Warming && old.task.is_running());
+        let serving = healthy + warming.count() as u32;
         let is_old_starting = outgoing.iter().any(|old| old.task.is_pending());
         // Old tasks that never become healthy must not block their own fix.
         let is_deadlocked = !is_moving && !is_old_starting && counts.occupied >= counts.max_running;
@@ -83,15 +79,19 @@ impl<'a> Planner<'a, '_> {
             healthy: healthy.saturating_sub(counts.min_healthy),
             serving: serving.saturating_sub(counts.min_healthy).max(is_deadlocked.into()),
         };
+
         let successors: BTreeMap<Option<TaskId>, &Task> =
             inventory.standbys.iter().map(|task| (task.scheduling.predecessor, *task)).collect();
-        let (mut stops, mut unprepared) = (Vec::new(), Vec::new());
+        let mut stops = Vec::new();
+        let mut unprepared = Vec::new();
         for old in outgoing {
             match (successors.get(&Some(old.task.id)), allowance.after(old)) {
                 (None, _) => unprepared.push(old),
                 (Some(successor), Some(rest)) => {
                     allowance = rest;
-                    stops.extend(is_ready(self.view, successor).then_some(old.task.id));
+                    if is_ready(self.view, successor) {
+                        stops.push(old.task.id);
+                    }
                 }
                 // The old task has become healthy since, and so will only stop for a task that runs beside it.
                 (Some(successor), None) if counts.min_healthy >= counts.desired && !is_moving => {
@@ -100,6 +100,7 @@ impl<'a> Planner<'a, '_> {
                 (Some(_), None) => {}
             }
         }
+
         unprepared.retain(|old| allowance.after(old).is_some());
         let is_backing_off =
             inventory.crashed > 0 && backoff::not_before(self.primary, self.policy) > Some(self.now);
@@ -109,9 +110,10 @@ impl<'a> Planner<'a, '_> {
             stops.extend(self.prepare(
                 inventory,
                 blocked + unplaced,
-                (unprepared, allowance),
+                unprepared,
+                allowance,
                 shortfall,
-                texts,
+                new_events,
             ));
         }
         self.stop(inventory, stops);
@@ -125,7 +127,7 @@ impl<'a> Planner<'a, '_> {
             live.disposition != Disposition::Current && live.readiness != Readiness::Pending && !starts_first
         };
         let by_id: BTreeMap<TaskId, _> =
-            inventory.live.iter().filter(is_outgoing).map(|it| (it.task.id, it)).collect();
+            inventory.live.iter().filter(is_outgoing).map(|live| (live.task.id, live)).collect();
         let mut order = Vec::new();
         self.choose(inventory, by_id.len() as u32, is_outgoing, &mut order);
         order.iter().filter_map(|id| by_id.get(id).copied()).collect()
@@ -136,17 +138,22 @@ impl<'a> Planner<'a, '_> {
         &mut self,
         inventory: &Inventory<'a>,
         count: u32,
-        (mut old, mut allowance): (Vec<&LiveTask<'a>>, Allowance),
+        mut old: Vec<&LiveTask<'a>>,
+        mut allowance: Allowance,
         shortfall: &mut Shortfall,
-        texts: &mut Vec<NewEvent>,
+        new_events: &mut Vec<NewEvent>,
     ) -> Vec<TaskId> {
         let Some(definition) = self.view.task_definition(&self.primary.task_definition) else {
             return Vec::new();
         };
-        let (launching, leaving, needs) =
-            (self.launching(), inventory.not_staying(), definition.facts.requirements());
-        let (mut standbys, mut stops, was_refused) = (Vec::new(), Vec::new(), shortfall.unplaced > 0);
+        let launching = self.launching();
+        let leaving = inventory.not_staying();
+        let needs = definition.facts.requirements();
+        let was_refused = shortfall.unplaced > 0;
+        let mut standbys = Vec::new();
+        let mut stops = Vec::new();
         let mut heirs = Heirs::new(self.view, self.service, self.policy);
+
         old.truncate(ATTEMPTS_PER_PLAN);
         shortfall.is_known = true;
         let count = count.min(old.len() as u32).saturating_sub(inventory.waiting().count() as u32);
@@ -156,11 +163,18 @@ impl<'a> Planner<'a, '_> {
                 task.scheduling.queue = None;
                 demand.new.push(task);
             }
+
             let rules = launching.rules(pool);
             let mut placer = self.placer(&launching, &rules, &definition.facts, &leaving);
-            let (mut refusals, wanted) = (None, demand.new.len());
+            let wanted = demand.new.len();
+            let mut refusals = None;
+            // The old tasks that get no replacement here stay in the list, for the next capacity provider.
             old.retain(|old| {
-                let Some(rest) = allowance.after(old).filter(|_| !demand.new.is_empty()) else { return true };
+                if demand.new.is_empty() {
+                    return true;
+                }
+                let Some(rest) = allowance.after(old) else { return true };
+
                 let (instance, decision) = match placer.decide_after(old.task, &needs) {
                     Ok(place) => place,
                     Err(refused) => {
@@ -177,23 +191,32 @@ impl<'a> Planner<'a, '_> {
                         return false;
                     }
                 };
+
                 allowance = rest;
-                match demand.new.pop().filter(|_| can_prepare(self.view, self.policy, instance)) {
-                    Some(mut task) => {
-                        (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
+                match demand.new.pop() {
+                    Some(mut task) if can_prepare(self.view, self.policy, instance) => {
+                        task.instance = instance;
+                        task.scheduling.decision = Some(Arc::new(decision));
                         standbys.push(stand_by(task, old.task));
                         // The standby task takes the place of one that was queued for a new instance.
                         stops.extend(demand.waiting.pop().map(|queued| queued.id));
                     }
-                    None => stops.push(old.task.id),
+                    Some(_) | None => stops.push(old.task.id),
                 }
                 false
             });
-            if let Some(refusals) = refusals.filter(|_| demand.new.len() == wanted && !was_refused) {
-                demand.new.truncate(demand.waiting.is_empty().into());
-                self.leave_unplaced((pool, demand), refusals, &definition.facts, shortfall, texts);
+
+            let has_prepared_none = demand.new.len() == wanted;
+            if has_prepared_none
+                && !was_refused
+                && let Some(refusals) = refusals
+            {
+                // Only one task counts as unplaced, unless some are queued already.
+                demand.new.truncate(usize::from(demand.waiting.is_empty()));
+                self.leave_unplaced(pool, demand, refusals, &definition.facts, shortfall, new_events);
             }
         }
+
         self.push_starts(standbys);
         stops
     }

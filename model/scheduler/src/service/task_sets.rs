@@ -17,11 +17,12 @@ use super::{Plan, Planner, Policy, events, push_stops};
 /// Plans the next changes to all task sets of an ACTIVE service.
 pub(super) fn plan(view: &State, service: &Service, now: Timestamp, policy: &Policy, ids: &mut Ids) -> Plan {
     let mut all = Plan::default();
-    let (mut stable, mut gone) = (Vec::new(), Vec::new());
+    let mut stable = Vec::new();
+    let mut gone = Vec::new();
     for set in &service.task_sets {
         let alone = service_for_task_set(service, set);
         let Some(primary) = alone.deployments.first() else { continue };
-        let mut round = Planner {
+        let mut planner = Planner {
             view,
             service: &alone,
             primary,
@@ -31,8 +32,9 @@ pub(super) fn plan(view: &State, service: &Service, now: Timestamp, policy: &Pol
             ids,
             plan: Plan::default(),
         };
-        let is_stable = round.plan_task_set();
-        let plan = round.plan;
+        let is_stable = planner.plan_task_set();
+        let plan = planner.plan;
+
         if set.status == TaskSetStatus::Draining && !has_tasks(view, service, set.id()) {
             gone.push(set.id());
         } else if is_stable != set.stable {
@@ -44,10 +46,12 @@ pub(super) fn plan(view: &State, service: &Service, now: Timestamp, policy: &Pol
             all.wake_at(at);
         }
     }
+
     let orphans = orphans(view, service);
     if let Some(first) = orphans.first().and_then(|id| view.task(*id)).and_then(|task| task.deployment()) {
         push_stops(&mut all, service, &orphans, &events::scaling_reason(first));
     }
+
     if !(stable.is_empty() && gone.is_empty()) {
         all.commands.push(Command::ChangeTaskSets(Box::new(ChangeTaskSets {
             key: service.key.clone(),
@@ -103,7 +107,7 @@ fn orphans(view: &State, service: &Service) -> Vec<TaskId> {
 impl Planner<'_, '_> {
     /// Plans a service that has a single deployment or task set, and returns whether it is stable.
     pub(super) fn plan_task_set(&mut self) -> bool {
-        let census = Inventory::collect(
+        let inventory = Inventory::collect(
             self.view,
             self.service,
             self.primary,
@@ -111,18 +115,19 @@ impl Planner<'_, '_> {
             self.policy,
             Some(self.primary.id),
         );
-        if self.plan_rollout(&census, &census.counts()) {
+        if self.plan_rollout(&inventory, &inventory.counts()) {
             return false;
         }
-        let Progress { events: texts, steps, .. } = self.start_and_stop_tasks(&census);
+
+        let Progress { events: new_events, steps, .. } = self.start_and_stop_tasks(&inventory);
         let is_new = |event: &NewEvent| events::is_new(self.service, self.primary, self.now, event.message());
-        let events: Vec<NewEvent> = texts.into_iter().filter(is_new).collect();
-        let is_stable = self.plan.has_no_commands() && census.is_converged(self.service.desired_count);
+        let events: Vec<NewEvent> = new_events.into_iter().filter(is_new).collect();
+        let is_stable = self.plan.has_no_commands() && inventory.is_converged(self.service.desired_count);
         if !(events.is_empty() && steps.is_empty()) {
             let advance = AdvanceService { events, steps, ..super::advance(self.service) };
             self.plan.commands.push(Command::AdvanceService(advance));
         }
-        if let Some(at) = census.changes_at {
+        if let Some(at) = inventory.changes_at {
             self.plan.wake_at(at);
         }
         is_stable

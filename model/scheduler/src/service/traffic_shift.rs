@@ -44,14 +44,16 @@ enum Traffic {
 
 /// Plans the tasks of the previous deployment, which keeps serving at the desired count while the new one is prepared.
 pub(super) fn plan_retained_deployment(
-    (view, service): (&State, &Service),
+    view: &State,
+    service: &Service,
     deployment: &Deployment,
     now: Timestamp,
     policy: &Policy,
     ids: &mut Ids,
 ) -> Plan {
     let primary = Deployment { status: DeploymentStatus::Primary, ..deployment.clone() };
-    let spec = service.records.revisions.get(&deployment.id).map(|revision| revision.spec.clone());
+    let spec =
+        service.records.revisions.get(&deployment.id).map(|service_revision| service_revision.spec.clone());
     let alone = Service {
         placement: launch::reverted_rules(service, service.launch_spec(deployment.id)).into_owned(),
         task_definition: primary.task_definition.clone(),
@@ -63,10 +65,19 @@ pub(super) fn plan_retained_deployment(
         settings: DeploymentSettings::default(),
         ..service.clone()
     };
-    let (primary, plan) = (&primary, Plan::default());
-    let mut round = Planner { view, service: &alone, primary, target: primary, now, policy, ids, plan };
-    round.plan_task_set();
-    round.plan
+
+    let mut planner = Planner {
+        view,
+        service: &alone,
+        primary: &primary,
+        target: &primary,
+        now,
+        policy,
+        ids,
+        plan: Plan::default(),
+    };
+    planner.plan_task_set();
+    planner.plan
 }
 
 // === impl Planner ===
@@ -83,27 +94,29 @@ impl Planner<'_, '_> {
         self.shifting().is_some() && self.record().is_some_and(|record| record.stage < Stage::CleanUp)
     }
 
-    fn revision(&self, id: DeploymentId) -> Option<&ServiceRevision> {
+    fn service_revision(&self, id: DeploymentId) -> Option<&ServiceRevision> {
         self.service.records.revisions.get(&id).map(AsRef::as_ref)
     }
 
     /// Returns the revision that served the traffic when the current traffic-shifting deployment began.
     pub(super) fn previous_revision(&self) -> Option<&ServiceRevision> {
         self.shifting()?;
-        self.revision(self.record()?.shift.before?)
+        self.service_revision(self.record()?.shift.before?)
     }
 
     /// Keeps the previous revision at the desired count during a traffic shift.
     pub(super) fn keep_previous_revision(&mut self) {
+        if !self.keeps_old() {
+            return;
+        }
         let before = self.record().and_then(|record| record.shift.before);
-        let before = before.and_then(|id| self.service.deployment(id));
-        let Some(before) = before.filter(|_| self.keeps_old()) else { return };
-        let plan =
-            plan_retained_deployment((self.view, self.service), before, self.now, self.policy, self.ids);
+        let Some(before) = before.and_then(|id| self.service.deployment(id)) else { return };
+
+        let plan = plan_retained_deployment(self.view, self.service, before, self.now, self.policy, self.ids);
         // Drop the previous deployment's placement failures. The service stores only one such record, so the previous
         // and the new deployment would keep overwriting each other's.
-        let of_it = |command: &Command| !matches!(command, Command::RecordRefusal(_));
-        self.plan.commands.extend(plan.commands.into_iter().filter(of_it));
+        let is_kept = |command: &Command| !matches!(command, Command::RecordRefusal(_));
+        self.plan.commands.extend(plan.commands.into_iter().filter(is_kept));
         self.plan.notes.extend(plan.notes);
         if let Some(at) = plan.next_wake {
             self.plan.wake_at(at);
@@ -113,16 +126,20 @@ impl Planner<'_, '_> {
     /// Assigns target groups to a new revision before any of its tasks start. Returns true if the planning pass must
     /// end here.
     pub(super) fn assign_groups(&mut self) -> bool {
-        let Some(revision) = self.revision(self.target.id) else { return false };
-        let balancers = &revision.spec.load_balancers;
-        let has_pairs = balancers.iter().any(|one| one.advanced_configuration.is_some());
+        let Some(service_revision) = self.service_revision(self.target.id) else { return false };
+        let balancers = &service_revision.spec.load_balancers;
+        let has_pairs = balancers.iter().any(|balancer| balancer.advanced_configuration.is_some());
         let has_begun = self.record().is_some_and(|record| record.shift.since.is_some());
-        if (!revision.groups.is_empty() || !has_pairs) && (has_begun || self.shifting().is_none()) {
+        let lacks_groups = service_revision.groups.is_empty() && has_pairs;
+        let is_shift_due = !has_begun && self.shifting().is_some();
+        if !lacks_groups && !is_shift_due {
             return false;
         }
+
         let balancers = balancers.clone();
-        let is_shifting = self.shifting().is_some();
-        let (mut groups, mut in_use, mut weights) = (Vec::new(), Vec::new(), Weights::new(self.view));
+        let mut groups = Vec::new();
+        let mut in_use = Vec::new();
+        let mut weights = Weights::new(self.view);
         for balancer in &balancers {
             let Some(pair) = pair(balancer) else {
                 groups.push(String::new());
@@ -144,19 +161,24 @@ impl Planner<'_, '_> {
                     }
                 },
             };
+
             in_use.push(pair.groups[busy]);
             groups.push(pair.groups[busy].to_owned());
             weights.set(pair.production, pair.groups, if busy == 1 { ALL } else { 0 });
             self.route_all(&pair, busy, &mut weights);
         }
-        let before = self.busy_deployment(&in_use).filter(|_| is_shifting);
+
+        let before = if self.shifting().is_some() { self.busy_deployment(&in_use) } else { None };
         if before.is_some() {
             // From each pair of primary and alternate target groups, the new revision takes the one that is not in use.
             for (group, balancer) in groups.iter_mut().zip(&balancers) {
-                let free = pair(balancer).and_then(|pair| pair.groups.into_iter().find(|one| one != group));
-                free.into_iter().for_each(|free| free.clone_into(group));
+                let Some(pair) = pair(balancer) else { continue };
+                if let Some(free) = pair.groups.into_iter().find(|other| other != group) {
+                    free.clone_into(group);
+                }
             }
         }
+
         let step = RolloutStep::Assign { deployment: self.target.id, groups, before };
         self.push_with_weights(weights, AdvanceService { steps: vec![step], ..advance(self.service) });
         true
@@ -168,7 +190,8 @@ impl Planner<'_, '_> {
     fn interrupted(&self, groups: [&str; 2], share: u32) -> Option<usize> {
         let last = self.service.records.deployments.iter().rev().nth(1)?;
         last.shift.before?;
-        let (_, own) = self.revision(last.target)?.balancers().find(|(_, own)| groups.contains(own))?;
+        let (_, own) =
+            self.service_revision(last.target)?.balancers().find(|(_, own)| groups.contains(own))?;
         let left = if own == groups[1] { last.shift.share } else { ALL - last.shift.share };
         (left == share).then(|| usize::from(own == groups[0]))
     }
@@ -182,8 +205,10 @@ impl Planner<'_, '_> {
                 && tasks.any(|task| task.deployment() == Some(deployment.id) && is_wanted(task))
         };
         let is_there = |deployment: &Deployment| {
-            let revision = self.revision(deployment.id);
-            revision.is_some_and(|one| one.balancers().any(|(_, group)| groups.contains(&group)))
+            let service_revision = self.service_revision(deployment.id);
+            service_revision.is_some_and(|service_revision| {
+                service_revision.balancers().any(|(_, group)| groups.contains(&group))
+            })
         };
         // Deployments are stored newest first, and `max_by_key` returns the last maximum, so reversing makes the newest
         // win a tie.
@@ -195,9 +220,9 @@ impl Planner<'_, '_> {
     /// Returns the healthy tasks of `deployment`.
     fn healthy(&self, deployment: &Deployment) -> Vec<TaskId> {
         let only = Some(deployment.id);
-        let census = Inventory::collect(self.view, self.service, deployment, self.now, self.policy, only);
-        let healthy = census.live.iter().filter(|present| present.readiness == Readiness::Healthy);
-        healthy.map(|present| present.task.id).collect()
+        let inventory = Inventory::collect(self.view, self.service, deployment, self.now, self.policy, only);
+        let healthy = inventory.live.iter().filter(|live| live.readiness == Readiness::Healthy);
+        healthy.map(|live| live.task.id).collect()
     }
 
     /// Advances a traffic-shifting deployment by one step. Returns true if the planning pass must end here.
@@ -248,13 +273,16 @@ impl Planner<'_, '_> {
         if others.is_empty() {
             return None;
         }
+
         let known = |id: Option<DeploymentId>| id.and_then(|id| self.service.deployment(id));
         let serving = known(record.shift.before).map_or(0, |before| self.healthy(before).len());
-        let left = self.service.deployments.iter().filter(|one| !staying.contains(&Some(one.id)));
-        let mut needed: Vec<TaskId> = left.flat_map(|one| self.healthy(one)).collect();
+        let left =
+            self.service.deployments.iter().filter(|deployment| !staying.contains(&Some(deployment.id)));
+        let mut needed: Vec<TaskId> = left.flat_map(|deployment| self.healthy(deployment)).collect();
         let is_late = record.shift.since.is_some_and(|since| self.now.since(since) >= LEFTOVER_TASK_TIMEOUT);
         let desired = usize::try_from(self.service.desired_count).unwrap_or(usize::MAX);
         needed.truncate(if is_late { 0 } else { desired.saturating_sub(serving) });
+
         let wanted = others.iter().filter(|task| is_wanted(task) && !needed.contains(&task.id));
         let wanted: Vec<TaskId> = wanted.map(|task| task.id).collect();
         let reason = events::scaling_reason(self.target.id);
@@ -321,6 +349,7 @@ impl Planner<'_, '_> {
         if !self.has_enough_healthy(counts) {
             return false;
         }
+
         let share = shift_strategy.steps.next(record.shift.share);
         let mut weights = Weights::new(self.view);
         self.set_traffic_share(record.target, share, Traffic::Production, &mut weights);
@@ -332,8 +361,8 @@ impl Planner<'_, '_> {
     /// Returns the ARNs of a revision's production listener rules. Each comes with its pair of target groups: first the
     /// one that this revision does not use, then the one that it does.
     fn pairs(&self, id: DeploymentId) -> Vec<(String, [String; 2])> {
-        let Some(revision) = self.revision(id) else { return Vec::new() };
-        let pairs = revision.balancers().filter_map(|(balancer, own)| {
+        let Some(service_revision) = self.service_revision(id) else { return Vec::new() };
+        let pairs = service_revision.balancers().filter_map(|(balancer, own)| {
             let pair = pair(balancer)?;
             let other = pair.groups.into_iter().find(|group| *group != own)?;
             Some((pair.production.to_owned(), [other.to_owned(), own.to_owned()]))
@@ -343,9 +372,9 @@ impl Planner<'_, '_> {
 
     /// Sets the production or test listener rules to send `share` of their traffic to the target groups of revision
     /// `id`.
-    fn set_traffic_share(&self, id: DeploymentId, share: u32, of: Traffic, weights: &mut Weights<'_>) {
-        let Some(revision) = self.revision(id) else { return };
-        for (balancer, own) in revision.balancers() {
+    fn set_traffic_share(&self, id: DeploymentId, share: u32, traffic: Traffic, weights: &mut Weights<'_>) {
+        let Some(service_revision) = self.service_revision(id) else { return };
+        for (balancer, own) in service_revision.balancers() {
             let Some(pair) = pair(balancer) else { continue };
             // Keep the target groups in their original order, so that clients that compare the order see no change.
             let of_second = |share| if pair.groups[1] == own { share } else { ALL - share };
@@ -353,7 +382,7 @@ impl Planner<'_, '_> {
                 let is_test = pair.test.is_some_and(|test| weight::is_same_rule(self.view, test, &arn));
                 // Only ever increase the revision's share, so that a listener rule that an operator already pointed at
                 // the new revision is left alone.
-                if is_test == matches!(of, Traffic::Test) && of_second(found) < share {
+                if is_test == matches!(traffic, Traffic::Test) && of_second(found) < share {
                     weights.set(&arn, pair.groups, of_second(share));
                 }
             }
@@ -366,10 +395,11 @@ impl Planner<'_, '_> {
         let is_running = self.keeps_old() && self.previous_revision().is_some_and(|before| before.id == to);
         // Take the pairs of primary and alternate target groups from the new revision, because the previous revision
         // may have had only one target group.
-        let failed = self.revision(self.target.id).filter(|_| is_running);
-        for (balancer, own) in failed.into_iter().flat_map(ServiceRevision::balancers) {
-            let Some(pair) = pair(balancer) else { continue };
-            self.route_all(&pair, usize::from(pair.groups[0] == own), &mut weights);
+        if is_running && let Some(failed) = self.service_revision(self.target.id) {
+            for (balancer, own) in failed.balancers() {
+                let Some(pair) = pair(balancer) else { continue };
+                self.route_all(&pair, usize::from(pair.groups[0] == own), &mut weights);
+            }
         }
         self.push_with_weights(weights, advance);
     }

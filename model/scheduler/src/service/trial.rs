@@ -38,6 +38,7 @@ impl Planner<'_, '_> {
             return self.is_due(verdict.at.plus(VERDICT_NOTICE))
                 && self.push_trial_step(trial, TrialStep::End);
         }
+
         let is_deploying = self.record().is_some_and(|record| record.is_forward());
         let baking_since = self.service.baking_since();
         if trial.deployment != self.target.id || !(is_deploying || baking_since.is_some()) {
@@ -49,23 +50,32 @@ impl Planner<'_, '_> {
         if last.is_some_and(|record| record.shift.strategy.is_some() && record.stage == Stage::CleanUp) {
             return self.push_trial_step(trial, TrialStep::End);
         }
+
         let suspect = self.suspect(inventory);
         let suspected = suspect.as_ref().map(|(found, _)| &found.cause);
         if suspected != trial.suspicion.as_ref().map(|(cause, _)| cause) {
             return self.push_trial_step(trial, TrialStep::Suspect(suspected.cloned()));
         }
-        let certain = suspect
-            .zip(trial.suspicion.as_ref())
-            .and_then(|((found, patience), (_, since))| self.is_due(since.plus(patience)).then_some(found));
+        let mut certain = None;
+        if let Some((found, patience)) = suspect
+            && let Some((_, since)) = &trial.suspicion
+            && self.is_due(since.plus(patience))
+        {
+            certain = Some(found);
+        }
         if let Some(found) =
             self.server_errors(trial, inventory).or(certain).or_else(|| self.crashes(trial, inventory))
         {
             return self.fail_trial(trial, found, inventory);
         }
-        let Some(since) = baking_since.filter(|_| trial.suspicion.is_none()) else { return false };
+
+        if trial.suspicion.is_some() {
+            return false;
+        }
+        let Some(since) = baking_since else { return false };
         // One crash proves nothing, so the version is watched for as long again.
         let crashed_at =
-            trial.crashes.filter(|_| !trial.was_predecessor_crashing).map(|crashes| crashes.last_at);
+            if trial.was_predecessor_crashing { None } else { trial.crashes.map(|crashes| crashes.last_at) };
         let bake_time = self.service.records.bake_policy.unwrap_or_default().bake_time;
         self.is_due(crashed_at.unwrap_or(since).plus(bake_time))
             && self.push_trial_step(trial, TrialStep::End)
@@ -74,7 +84,7 @@ impl Planner<'_, '_> {
     /// Returns the circuit breaker that the user has set. That of an Express service is a default, which a trial replaces.
     pub(super) fn own_breaker(&self) -> Option<CircuitBreaker> {
         let is_replaced = self.service.records.trial.is_some() && self.is_express();
-        self.service.settings.breaker.filter(|_| !is_replaced)
+        if is_replaced { None } else { self.service.settings.breaker }
     }
 
     fn is_express(&self) -> bool {
@@ -84,11 +94,11 @@ impl Planner<'_, '_> {
     /// Fails the deployment for its circuit breaker, with a verdict if it is on trial.
     pub(super) fn trip_breaker(&mut self, reason: &FailureReason, breaker: CircuitBreaker) -> bool {
         let trial = self.service.open_trial();
-        let Some((trial, found)) =
-            trial.and_then(|trial| Some((trial, diagnosis::of_primary(self.view, self.service)?)))
-        else {
+        let found = if trial.is_some() { diagnosis::of_primary(self.view, self.service) } else { None };
+        let (Some(trial), Some(found)) = (trial, found) else {
             return self.end_deployment(advance(self.service), reason, breaker.rollback);
         };
+
         let outcome = match self.rollback_target() {
             _ if !breaker.rollback => Outcome::KeptBySetting,
             Some(good) => Outcome::RolledBack(good.task_definition.clone()),
@@ -124,6 +134,7 @@ impl Planner<'_, '_> {
         if inventory.is_any_cut_off || inventory.current().any(is_ready) {
             return None;
         }
+
         let found = diagnosis::of_waiting_tasks(self.view, self.service, self.target)?;
         // If the earlier version fails its checks too, the cause is probably something that both depend on.
         let mut earlier =
@@ -152,6 +163,7 @@ impl Planner<'_, '_> {
         if is_excused {
             return None;
         }
+
         let found = diagnosis::of_last_failure(self.view, self.service, self.target)?;
         let attempts = self.service.spec.restart_policy.and_then(|policy| policy.max_attempts);
         let count = trial.crashes.map_or(0, |crashes| crashes.count);
@@ -160,12 +172,14 @@ impl Planner<'_, '_> {
         if has_given_up || (!is_baking && self.start_failure().is_some()) {
             return Some(found);
         }
+
         let is_down = trial.predecessor.is_some() && !has_serving_predecessor(inventory);
         patience::are_crashes_proof(trial.crashes?, &found.cause, is_down, self.now).then_some(found)
     }
 
     fn fail_trial(&mut self, trial: &Trial, found: Diagnosis, inventory: &Inventory<'_>) -> bool {
-        let (service, target) = (self.service, self.target);
+        let service = self.service;
+        let target = self.target;
         let outcome = self.outcome(inventory);
         let goes_back = matches!(outcome, Outcome::RolledBack(_));
         let is_only_version = outcome == Outcome::KeptAsOnlyVersion;
@@ -176,6 +190,7 @@ impl Planner<'_, '_> {
                 FailureReason::Other(format!("The new version has failed: {}.", found.summary()))
             }
         };
+
         let mut advance = self.with_verdict(trial, Verdict { diagnosis: found, outcome, at: self.now });
         if goes_back {
             advance.steps.push(RolloutStep::Trial(trial.deployment, Box::new(TrialStep::Reopen)));
@@ -187,6 +202,7 @@ impl Planner<'_, '_> {
         if !is_baking && self.own_breaker().is_some() {
             return self.end_deployment(advance, &reason, false);
         }
+
         // The version stays, so its tasks are still replaced. What it lacks may yet arrive, and a first version
         // then completes its deployment, so that the next one has a version to return to.
         if !is_baking && !is_only_version {
@@ -215,9 +231,9 @@ impl Planner<'_, '_> {
         let is_asked = self.own_breaker().is_some_and(|breaker| breaker.rollback);
         // An earlier version that still runs on the volume beside the new one has shown that it can.
         let is_safe = is_asked || inventory.live.iter().any(|live| live.task.deployment() == Some(good.id));
-        match self.touched_volume().filter(|_| !is_safe) {
-            Some(volume) => Outcome::KeptForVolume(volume),
-            None => Outcome::RolledBack(good.task_definition.clone()),
+        match self.touched_volume() {
+            Some(volume) if !is_safe => Outcome::KeptForVolume(volume),
+            Some(_) | None => Outcome::RolledBack(good.task_definition.clone()),
         }
     }
 

@@ -55,14 +55,17 @@ struct InstanceTasks<'a> {
 
 impl<'a> Planner<'a> {
     pub(super) fn inventory(&mut self) -> DaemonInventory {
-        let mut survey = DaemonInventory::default();
-        let mut by_instance = self.tasks(&mut survey);
-        let (facts, constraints) = (&self.definition.facts, &self.service.placement.constraints);
+        let mut inventory = DaemonInventory::default();
+        let mut by_instance = self.tasks(&mut inventory);
+
+        let facts = &self.definition.facts;
+        let constraints = &self.service.placement.constraints;
         let any_image = Conditions::new(facts, constraints);
         let own_images = Conditions::new(facts, constraints).with_images(self.view, self.images());
         let can_run = self.view.instances_in(&self.service.key.cluster).any(|instance| {
             instance.status == InstanceStatus::Active && own_images.match_instance(self.view, instance)
         });
+
         for instance in self.view.instances_in(&self.service.key.cluster) {
             let here = by_instance.remove(&instance.id).unwrap_or_default();
             // A tag that moves to another architecture must not stop a task that runs. Images that suit no instance
@@ -77,50 +80,52 @@ impl<'a> Planner<'a> {
                 // recovers.
                 InstanceStatus::Active if is_impaired => {
                     let running = u32::from(here.wanted().any(Task::is_running));
-                    survey.matching += running;
-                    survey.healthy += running;
-                    survey.settled += running;
+                    inventory.matching += running;
+                    inventory.healthy += running;
+                    inventory.settled += running;
                 }
                 InstanceStatus::Active if conditions.match_instance(self.view, instance) => {
-                    survey.matching += 1;
-                    survey.add(instance.id, &here);
+                    inventory.matching += 1;
+                    inventory.add(instance.id, &here);
                 }
-                InstanceStatus::Active => survey.surplus.extend(here.wanted().map(|task| task.id)),
-                InstanceStatus::Draining => self.classify_draining(instance, &here, &mut survey),
+                InstanceStatus::Active => inventory.surplus.extend(here.wanted().map(|task| task.id)),
+                InstanceStatus::Draining => self.classify_draining(instance, &here, &mut inventory),
                 InstanceStatus::Inactive => {}
             }
         }
-        survey
+        inventory
     }
 
-    /// Groups the service's unstopped tasks by instance, and records their deployments and recent crashes in `survey`.
-    fn tasks(&mut self, daemon_inventory: &mut DaemonInventory) -> BTreeMap<InstanceId, InstanceTasks<'a>> {
-        let examination = HealthEvaluator::new(self.view, self.service, self.now, self.policy);
+    /// Groups the service's unstopped tasks by instance, and records their deployments and recent crashes in `inventory`.
+    fn tasks(&mut self, inventory: &mut DaemonInventory) -> BTreeMap<InstanceId, InstanceTasks<'a>> {
+        let health_evaluator = HealthEvaluator::new(self.view, self.service, self.now, self.policy);
         let view = self.view;
         let mut by_instance: BTreeMap<InstanceId, InstanceTasks<'a>> = BTreeMap::new();
         for task in view.tasks_of(&self.service.key) {
             if task.is_stopped() {
                 if is_crash_of_last_round(view, task, self.primary) {
-                    daemon_inventory.crashed.insert(task.instance);
+                    inventory.crashed.insert(task.instance);
                 }
                 continue;
             }
             let Some(instance) = view.instance(task.instance) else { continue };
-            daemon_inventory.deployments.extend(task.deployment());
+            inventory.deployments.extend(task.deployment());
             let here = by_instance.entry(task.instance).or_default();
+
             if task.scheduling.is_standby {
                 if task.desired == DesiredStatus::Running {
                     here.is_occupied = true;
-                    daemon_inventory.standbys.insert(task.instance, is_ready(view, task));
+                    inventory.standbys.insert(task.instance, is_ready(view, task));
                 }
                 continue;
             }
             if task.desired == DesiredStatus::Stopped {
                 here.is_occupied |= task.observed.last_status <= TaskStatus::Running;
-                daemon_inventory.is_leaving |= view.awaits_stop(task);
+                inventory.is_leaving |= view.awaits_stop(task);
                 continue;
             }
-            let verdict = examination.evaluate(task, instance);
+
+            let verdict = health_evaluator.evaluate(task, instance);
             if let Some(at) = verdict.changes_at {
                 self.plan.wake_at(at);
             }
@@ -137,7 +142,7 @@ impl<'a> Planner<'a> {
         &self,
         instance: &ContainerInstance,
         instance_tasks: &InstanceTasks<'_>,
-        daemon_inventory: &mut DaemonInventory,
+        inventory: &mut DaemonInventory,
     ) {
         let is_daemon = |task: &Task| {
             let service = task.service().and_then(|key| self.view.service(&key));
@@ -145,9 +150,9 @@ impl<'a> Planner<'a> {
         };
         let mut others = self.view.tasks_on(instance.id).filter(|task| !task.is_stopped());
         if others.any(|task| !is_daemon(task)) {
-            daemon_inventory.is_leaving |= instance_tasks.wanted().next().is_some();
+            inventory.is_leaving |= instance_tasks.wanted().next().is_some();
         } else {
-            daemon_inventory.surplus.extend(instance_tasks.wanted().map(|task| task.id));
+            inventory.surplus.extend(instance_tasks.wanted().map(|task| task.id));
         }
     }
 }
@@ -157,16 +162,17 @@ impl<'a> Planner<'a> {
 impl DaemonInventory {
     /// Decides which action an eligible instance and its daemon tasks need, and records them under that action.
     fn add(&mut self, id: InstanceId, instance_tasks: &InstanceTasks<'_>) {
-        let is_healthy = |(_, fitness): &&(&Task, Readiness)| *fitness == Readiness::Healthy;
+        let is_healthy = |(_, readiness): &&(&Task, Readiness)| *readiness == Readiness::Healthy;
         let healthy = instance_tasks.current.iter().chain(&instance_tasks.old).find(is_healthy);
         self.healthy += u32::from(healthy.is_some());
+
         // Keep the oldest task, since it has the longest record of working.
         let keeper = instance_tasks.current.iter().min_by_key(|(task, _)| (task.created_at, task.id));
         match keeper {
-            Some((keeper, fitness)) => {
+            Some((keeper, readiness)) => {
                 let others = instance_tasks.wanted().filter(|task| task.id != keeper.id);
                 self.surplus.extend(others.map(|task| task.id));
-                match fitness {
+                match readiness {
                     Readiness::Unhealthy => self.unhealthy.push(keeper.id),
                     Readiness::Healthy => self.settled += u32::from(instance_tasks.wanted().count() == 1),
                     Readiness::Pending | Readiness::Warming => {}
@@ -177,7 +183,7 @@ impl DaemonInventory {
                 let old = instance_tasks
                     .old
                     .iter()
-                    .map(|(task, fitness)| (task.id, *fitness == Readiness::Healthy));
+                    .map(|(task, readiness)| (task.id, *readiness == Readiness::Healthy));
                 self.old.extend(old);
             }
         }

@@ -25,6 +25,7 @@ pub(super) fn update(availability: &mut Availability, deployment: &Deployment, t
     if availability.outage.is_none() {
         failures.retain(|failure| failure.deployment == deployment.id);
     }
+
     if let Some(failure) = &deployment.trouble.last_failure
         && availability.failure_seen_at.replace(failure.at) != Some(failure.at)
         && let Some(task) = tasks.view.task(failure.task)
@@ -39,6 +40,7 @@ pub(super) fn update(availability: &mut Availability, deployment: &Deployment, t
             failures.remove(0);
         }
     }
+
     let Some(last) = failures.last() else { return };
     let longest = if last.deployment == deployment.id { LONGEST_RUN } else { LONGEST_RUN_OF_FIX };
     let needed = convincing_run(failures).clamp(STABLE_RUN, longest);
@@ -59,7 +61,8 @@ fn convincing_run(failures: &[CountedFailure]) -> Duration {
         return LONGEST_RUN;
     }
     // The first task may have run for months before the trouble began.
-    let mut runs: Vec<Duration> = failures.iter().skip(1).map(|it| it.at.since(it.started_at)).collect();
+    let mut runs: Vec<Duration> =
+        failures.iter().skip(1).map(|failure| failure.at.since(failure.started_at)).collect();
     runs.sort_unstable();
     runs[(runs.len() - 1) / 2].saturating_mul(3)
 }

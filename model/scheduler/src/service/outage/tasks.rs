@@ -110,7 +110,7 @@ impl Tasks<'_> {
         names.find(|name| {
             self.view
                 .volume(&self.service.key.cluster, name)
-                .is_some_and(|it| it.active_operation().is_some())
+                .is_some_and(|volume| volume.active_operation().is_some())
         })
     }
 

@@ -31,6 +31,7 @@ pub(super) fn of(view: &State, service: &Service, found: &Diagnosis, is_shared: 
     let is_unhealthy =
         [Some(task.observed.health), task.observed.image_health].contains(&Some(Health::Unhealthy));
     let is_first = service.open_trial().is_some_and(|trial| trial.predecessor.is_none());
+
     let patience = match &found.cause {
         // A database listens on loopback while it sets up an empty volume.
         Cause::LoopbackAddress { .. } if is_first && !task.scheduling.volumes.is_empty() => SLOW_START,
@@ -56,6 +57,7 @@ pub(super) fn of(view: &State, service: &Service, found: &Diagnosis, is_shared: 
         | Cause::FailedToStart { .. }
         | Cause::ServerErrors { .. } => return None,
     };
+
     let at_least = match service.baking_since() {
         Some(_) => RELAPSE,
         None if readiness::has_default_grace_period(service) => Duration::ZERO,
