@@ -82,7 +82,10 @@ pub fn progress(view: &State, instance: &ContainerInstance, now: Timestamp) -> P
 }
 
 pub(crate) fn deadline(instance: &ContainerInstance) -> Option<Timestamp> {
-    instance.drain.as_ref().filter(|_| instance.status == InstanceStatus::Draining)?.deadline
+    if instance.status != InstanceStatus::Draining {
+        return None;
+    }
+    instance.drain.as_ref()?.deadline
 }
 
 pub(crate) fn stop_reason(instance: &ContainerInstance) -> String {
@@ -111,9 +114,10 @@ fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestam
             attachment.claim.name
         );
     }
+
     // A deployment cannot replace an old task that has scale-in protection, even on a draining instance.
     let is_replaced = service.primary().is_some_and(|primary| task.deployment() != Some(primary.id));
-    if let Some(until) = view.protected_until(task.id, now).filter(|_| is_replaced) {
+    if is_replaced && let Some(until) = view.protected_until(task.id, now) {
         let seconds = until.since(now).as_secs();
         return format!(
             "it is protected from scale-in for another {seconds} s, so its deployment cannot stop it"
@@ -130,13 +134,15 @@ fn service_blocker_reason(view: &State, service: &Service) -> String {
     if let Some(refused) = &service.refused {
         return format!("its replacement cannot be placed: {}", PlacementFailure::text(&refused.groups));
     }
+
     let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
     let coming = tasks.filter(|task| task.is_pending() && view.is_reachable(task)).count();
-    let bounds = service.bounds;
-    let (floor, ceiling) = (bounds.floor(service.desired_count), bounds.ceiling(service.desired_count));
     if coming > 0 {
         return format!("{coming} tasks of its service are starting");
     }
+
+    let floor = service.bounds.floor(service.desired_count);
+    let ceiling = service.bounds.ceiling(service.desired_count);
     if floor >= service.desired_count && ceiling <= service.desired_count {
         return format!(
             "its service must have at least {floor} healthy tasks and at most {ceiling} tasks: change its \

@@ -31,14 +31,17 @@ pub(crate) fn bounds(view: &State, service: &Service, deployment: &Deployment) -
     let is_exclusive = (writes && !service.settings.shares_volumes) || service.settings.at_most_one;
     // Auto scaling may have raised the desired count of an `atMostOne` service.
     let desired = service.desired_count.min(if service.settings.at_most_one { 1 } else { u32::MAX });
-    let batch = service.settings.rolling_update.map(|it| it.parallelism).filter(|count| *count > 0);
-    let (mut floor, mut ceiling) = (service.bounds.floor(desired), service.bounds.ceiling(desired));
+    let batch = service.settings.rolling_update.map(|pace| pace.parallelism).filter(|count| *count > 0);
+
+    let mut floor = service.bounds.floor(desired);
+    let mut ceiling = service.bounds.ceiling(desired);
     if is_exclusive {
-        (floor, ceiling) = (floor.min(desired.saturating_sub(batch.unwrap_or(1))), desired);
+        floor = floor.min(desired.saturating_sub(batch.unwrap_or(1)));
+        ceiling = desired;
     }
     if let Some(batch) = batch {
-        (floor, ceiling) =
-            (floor.max(desired.saturating_sub(batch)), ceiling.min(desired.saturating_add(batch)));
+        floor = floor.max(desired.saturating_sub(batch));
+        ceiling = ceiling.min(desired.saturating_add(batch));
     }
     Bounds { desired, floor, ceiling, is_exclusive }
 }
@@ -50,12 +53,15 @@ pub(crate) fn suitable_hosts<'a>(
     deployment: &Deployment,
 ) -> Vec<&'a ContainerInstance> {
     let Some(definition) = view.task_definition(&deployment.task_definition) else { return Vec::new() };
-    let (facts, cluster) = (&definition.facts, &service.key.cluster);
+    let facts = &definition.facts;
+    let cluster = &service.key.cluster;
     let launching = LaunchSettings::of(view, service, deployment.id);
-    let (pools, rules) = (launching.pools(), launching.rules(None));
+    let pools = launching.pools();
+    let rules = launching.rules(None);
     let conditions = Conditions::new(facts, &rules.constraints)
         .with_images(view, Images::of_deployment(view, service, deployment))
         .in_state(view, cluster, Some(service), facts);
+
     let mut suitable: Vec<&ContainerInstance> = Vec::new();
     for host in fargate::hosts(view, cluster, launching.is_fargate) {
         if host.status == InstanceStatus::Active
@@ -76,7 +82,7 @@ pub(crate) fn usable_hosts<'a>(
     deployment: &Deployment,
 ) -> Vec<&'a ContainerInstance> {
     let definition = view.task_definition(&deployment.task_definition);
-    let uses_network = definition.is_some_and(|it| uses_network(&it.facts, Some(service)));
+    let uses_network = definition.is_some_and(|definition| uses_network(&definition.facts, Some(service)));
     let hosts = suitable_hosts(view, service, deployment).into_iter().filter(|host| host.takes_tasks());
     let (sound, faulty): (Vec<_>, Vec<_>) =
         hosts.partition(|host| host.health.deterrent(uses_network, Some(&service.key)).is_none());
@@ -86,7 +92,7 @@ pub(crate) fn usable_hosts<'a>(
 /// Returns whether a host can prepare a task. During an upgrade, the old task stops as soon as the new one has room.
 pub(crate) fn can_prepare(view: &State, policy: &Policy, host: InstanceId) -> bool {
     policy.level >= room::LEVEL
-        && view.instance(host).is_some_and(|it| it.attributes.has(room::STANDBY_CAPABILITY))
+        && view.instance(host).is_some_and(|instance| instance.attributes.has(room::STANDBY_CAPABILITY))
 }
 
 /// Returns whether a host can prepare a task for which it has no room yet. If not, tasks give way without that proof.

@@ -92,18 +92,22 @@ fn of_service(view: &State, service: &Service, now: Timestamp) -> Result<Explana
     let gone = || ApiError::client("TaskDefinition not found.");
     let facts = &view.task_definition(&primary.task_definition).ok_or_else(gone)?.facts;
     let launching = LaunchSettings::of(view, service, primary.id);
+
     let tasks =
         view.tasks_of(&service.key).map(AsRef::as_ref).filter(|task| task.is_running() || task.is_pending());
     let tasks: Vec<&Task> = tasks.filter(|task| task.deployment() == Some(primary.id)).collect();
     let queued: Vec<&Task> = tasks.iter().copied().filter(|task| task.is_queued()).collect();
     let next = || pool(Distribution::new(launching.strategy, tasks.iter().copied()).add());
     let pool = queued.first().map_or_else(next, |task| task.pool());
-    let rules = (launching.is_fargate, &*launching.rules(pool));
-    let mut response = for_service(view, service, rules, (facts, &facts.requirements()), None);
+
+    let rules = launching.rules(pool);
+    let mut response =
+        for_service(view, service, launching.is_fargate, &rules, facts, &facts.requirements(), None);
     if service.refused.is_some() && response.chosen.is_none() {
         let hosts = Vec::from_iter(holders::closest(&response.instance_results).map(|host| host.instance));
         response.holders.push_str(&priorities::describe(view, service, &hosts, now));
     }
+
     let TaskCounts { running, pending, lost } = task_count::of_service(view, service).into_values().sum();
     let mut summary =
         format!("{running} of {} tasks are running and {pending} are pending. ", service.desired_count);
@@ -117,15 +121,17 @@ fn of_service(view: &State, service: &Service, now: Timestamp) -> Result<Explana
         ));
     }
     if let Some(at) = primary.trouble.next_attempt_at.filter(|at| *at > now) {
-        let (failures, seconds) = (primary.crashes, at.since(now).as_secs());
+        let failures = primary.crashes;
+        let seconds = at.since(now).as_secs();
         summary.push_str(&format!(
             "Its tasks failed {failures} times in a row, and its backoff ends in {seconds} s. "
         ));
     }
+
     summary.push_str(&match (&service.refused, service.is_daemon(), response.chosen) {
         _ if !queued.is_empty() => {
-            let (count, supply) =
-                (queued.len(), queued.first().map(|task| describe_capacity(view, task)).unwrap_or_default());
+            let count = queued.len();
+            let supply = describe_capacity(view, queued[0]);
             format!("{count} of them are waiting for an instance: {}.{supply}", response.text())
         }
         (Some(refused), _, _) => {
@@ -135,8 +141,9 @@ fn of_service(view: &State, service: &Service, now: Timestamp) -> Result<Explana
             } else {
                 PlacementFailure::text(&refused.groups)
             };
-            let hint = strategy_hint(view, &service.key.cluster).filter(|_| !is_over_quota);
-            let hint = hint.filter(|_| pool.is_none() && !launching.is_fargate && !service.is_daemon());
+            let could_use_provider =
+                !is_over_quota && pool.is_none() && !launching.is_fargate && !service.is_daemon();
+            let hint = if could_use_provider { strategy_hint(view, &service.key.cluster) } else { None };
             format!("{} could not be placed: {why}.{}", refused.unplaced, spaced(hint))
         }
         (None, true, _) => "It runs one task on every instance that matches.".to_owned(),
@@ -166,12 +173,13 @@ fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, Api
             ..response.explanation(&task.cluster, describe_placement(view, task), None)
         });
     };
+
     let facts = &definition.facts;
     let service = task.service().and_then(|key| view.service(&key));
     let response = match (&task.owner, service) {
         (Owner::Service { .. }, Some(service)) => {
-            let rules = (fargate::is_fargate_task(task), &*rules_of(task, view));
-            for_service(view, service, rules, (facts, &task.needs), Some(task.id))
+            let is_fargate = fargate::is_fargate_task(task);
+            for_service(view, service, is_fargate, &rules_of(task, view), facts, &task.needs, Some(task.id))
         }
         _ => {
             let none = PlacementRules::default();
@@ -189,6 +197,7 @@ fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, Api
             try_placement(&request, &task.needs)
         }
     };
+
     let position = queue::position(view, task, now);
     let summary = if task.is_queued() {
         describe_queued(view, task, position, &response, now)
@@ -213,6 +222,7 @@ fn describe_queued(
     });
     let status = task.observed.last_status.as_str();
     let mut text = format!("The task is {status} and is waiting for capacity{}. ", place.unwrap_or_default());
+
     for failure in &task.scheduling.failed_starts {
         text.push_str(&format!("It failed to start on {} ({}). ", failure.host, failure.reason));
     }
@@ -222,6 +232,7 @@ fn describe_queued(
         None => format!("No instance can run it now: {}.", response.text()),
     });
     text.push_str(&describe_capacity(view, task));
+
     if let Some(position) = position.filter(|position| position.reserved_instances > 0) {
         text.push_str(&format!(
             " Other tasks have overtaken it: {} instances are reserved for it.",
@@ -272,6 +283,7 @@ fn location(view: &State, task: &Task) -> String {
         true => format!("The task was placed on {}{zone} and is {}", task.instance, status.as_str()),
         false => format!("The task was never placed and is {}", status.as_str()),
     };
+
     let waits = match status {
         TaskStatus::Stopped => task.stop_reason().map(|stop| stop.reason.to_string()),
         _ if !is_connected => Some("the instance's agent is not connected".to_owned()),
@@ -321,8 +333,10 @@ struct TrialPlacement {
 fn for_service(
     view: &State,
     service: &Service,
-    (is_fargate, rules): (bool, &PlacementRules),
-    (facts, needs): (&Facts, &Requirements),
+    is_fargate: bool,
+    rules: &PlacementRules,
+    facts: &Facts,
+    needs: &Requirements,
     leaving: Option<TaskId>,
 ) -> TrialPlacement {
     let leaving: BTreeSet<TaskId> = leaving.into_iter().collect();

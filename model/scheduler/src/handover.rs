@@ -54,6 +54,7 @@ pub(crate) enum Handover<'a> {
     Due(Vec<&'a Task>, Permit),
 }
 
+/// Returns how far the room that `entry` promises to `service` is from being free.
 pub(crate) fn of<'a>(
     view: &'a State,
     service: &Service,
@@ -62,14 +63,19 @@ pub(crate) fn of<'a>(
     policy: &Policy,
 ) -> Handover<'a> {
     let claimant = Claimant::new(view, service, entry.host, 0);
-    let (mut own, mut displaced) = (Vec::new(), Vec::new());
+
+    // The tasks that leave for this promise, and those of them that get no replacement first.
+    let mut own = Vec::new();
+    let mut displaced = Vec::new();
     let mut awaits_others = false;
     for task in heir::holders(view, entry).filter(|task| task.shown_desired() == DesiredStatus::Running) {
         let is_moving = mobility::replacement(view, task).is_some();
         match heir::of(view, task) {
             Some((_, promised)) if promised.task == entry.task => {
                 own.push(task);
-                displaced.extend((!is_moving).then_some(task));
+                if !is_moving {
+                    displaced.push(task);
+                }
             }
             None if !is_moving => return Handover::Void,
             Some(_) | None => awaits_others = true,
@@ -78,15 +84,17 @@ pub(crate) fn of<'a>(
     if !may_displace(view, claimant, &displaced, now) {
         return Handover::Void;
     }
+
     // A move may still fail, and a task that had stopped by then would have stopped in vain.
     let is_overdue = entry.promise.as_ref().is_some_and(|promise| now.since(promise.at) >= MOVE_PATIENCE);
-    let awaits_move = own.len() > displaced.len()
-        && !(is_overdue && !claimant.is_extra && may_displace(view, claimant, &own, now));
+    let ends_patience = || is_overdue && !claimant.is_extra && may_displace(view, claimant, &own, now);
+    let awaits_move = own.len() > displaced.len() && !ends_patience();
     let is_prepared = !can_prepare_heir(view, policy, entry.host)
         || view.task(entry.task).is_some_and(|task| task.is_prepared());
     if own.is_empty() || awaits_others || awaits_move || !is_prepared {
         return Handover::Waiting;
     }
+
     let ids = Vec::from_iter(own.iter().map(|task| task.id));
     permit(view, Subject::Tasks(&ids), now).map_or(Handover::Waiting, |permit| Handover::Due(own, permit))
 }
@@ -121,6 +129,7 @@ pub(crate) fn objection(
             by_service.entry(key).or_default().push(task);
         }
     }
+
     by_service.iter().find_map(|(key, tasks)| {
         let Some(owner) = view.service(key) else { return Some(Objection::NotBelow) };
         if project(owner).is_some() && project(owner) == project(claimant.service) {
@@ -137,7 +146,8 @@ pub(crate) fn priority_of(view: &State, task: &Task) -> Option<i32> {
         Some(key) => {
             view.service(&key).filter(|owner| !owner.is_daemon()).map(|owner| priority::of_service(owner))
         }
-        None => task.scheduling.queue.and_then(|_| priority::of_job(task)),
+        None if task.scheduling.queue.is_some() => priority::of_job(task),
+        None => None,
     }
 }
 
@@ -173,6 +183,8 @@ impl<'a> Claimant<'a> {
         if service.is_daemon() {
             return Self { service, is_extra: present.any(|task| task.instance == host) };
         }
+
+        // Tasks beyond the minimum of auto scaling are extra ones.
         let unscaled =
             view.autoscaling.targets.get(&service.key).map_or(u32::MAX, |target| target.bounds.min.max(1));
         Self { service, is_extra: present.count() + coming >= service.desired_count.min(unscaled) as usize }

@@ -39,13 +39,10 @@ pub struct Prefetch {
 /// fleet, hosts that already run the service are preferred. While a volume moves, only its new host prefetches.
 pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     if let Some(operation) = volume_move(view, service) {
-        return Some(images(
-            view,
-            service,
-            view.task_definition(&service.task_definition)?,
-            vec![operation.to],
-        ));
+        let definition = view.task_definition(&service.task_definition)?;
+        return Some(images(view, service, definition, vec![operation.to]));
     }
+
     let primary = service.primary().filter(|primary| primary.rollout == Rollout::InProgress)?;
     let is_placed =
         |task: &&Arc<Task>| task.deployment() == Some(primary.id) && task.is_placed() && !task.is_stopped();
@@ -57,6 +54,7 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     if most == 0 {
         return None;
     }
+
     let definition = view.task_definition(&primary.task_definition)?;
     let conditions = Conditions::new(&definition.facts, &service.placement.constraints)
         .with_images(view, Images::of_service(view, service));
@@ -69,6 +67,7 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
                 && conditions.match_instance(view, instance)
         })
     };
+
     let running = view.tasks_of(&service.key).map(|task| task.instance);
     let everywhere = fargate::hosts_of(view, service).map(|instance| instance.id);
     let mut seen = placed;
@@ -80,7 +79,9 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
 /// Returns the operation that is taking one of the service's volumes to another host.
 pub fn volume_move<'a>(view: &'a State, service: &Service) -> Option<&'a volume::Operation> {
     berth_state::volume::view::claims_of(view, service).iter().find_map(|claim| {
-        view.volume(&service.key.cluster, &claim.name)?.active_operation().filter(|it| it.from != Some(it.to))
+        view.volume(&service.key.cluster, &claim.name)?
+            .active_operation()
+            .filter(|operation| operation.from != Some(operation.to))
     })
 }
 

@@ -123,7 +123,8 @@ impl<'a> Ranking<'a> {
     pub(super) fn cell(&mut self, value: impl Fn(&str) -> Option<&'a str>) -> CellId {
         let mut at = 0;
         for level in 0..self.levels.len() {
-            let group = self.group(level, value(self.levels[level].1));
+            let (_, attribute) = self.levels[level];
+            let group = self.group(level, value(attribute));
             at = match self.branches[at].children.get(&group) {
                 Some(child) => *child,
                 None => self.add_child(at, group),
@@ -165,8 +166,8 @@ impl<'a> Ranking<'a> {
         while at != 0 {
             let group = self.branches[at].group;
             self.groups[group].tasks = change(self.groups[group].tasks);
-            for standing in 0..self.groups[group].branches.len() {
-                self.mark_dirty(self.groups[group].branches[standing]);
+            for index in 0..self.groups[group].branches.len() {
+                self.mark_dirty(self.groups[group].branches[index]);
             }
             at = self.branches[at].parent;
         }
@@ -230,6 +231,7 @@ impl<'a> Ranking<'a> {
         if before == score {
             return;
         }
+
         let parent = self.branches[at].parent;
         let order = &mut self.branches[parent].order;
         let best = order.first().copied();
@@ -249,9 +251,11 @@ impl<'a> Ranking<'a> {
     fn score(&self, at: usize) -> Option<Score> {
         let branch = &self.branches[at];
         let mut score = if branch.depth < self.levels.len() {
-            branch.order.first()?.0
+            let (score, _) = branch.order.first()?;
+            *score
         } else {
-            branch.members.peek()?.0.0
+            let Reverse((score, _)) = branch.members.peek()?;
+            *score
         };
         let (place, _) = self.levels[branch.depth - 1];
         score.ranks[place] = self.prefer.rank(self.groups[branch.group].tasks);

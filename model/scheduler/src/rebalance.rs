@@ -85,7 +85,8 @@ pub struct Proposal {
 pub fn plan(view: &State, cluster: &ClusterName, now: Timestamp, policy: &Policy, ids: &mut Ids) -> Plan {
     let proposal = propose(view, cluster, Scope::Automatic, now, policy);
     let mut plan = Plan { commands: commands(view, &proposal.moves, now, ids), ..Plan::default() };
-    plan.notes.extend(proposal.moves.iter().map(|one| format!("{} moves: {}", one.task, one.reason)));
+    plan.notes
+        .extend(proposal.moves.iter().map(|planned| format!("{} moves: {}", planned.task, planned.reason)));
     plan.next_wake = proposal.next_check;
     plan
 }
@@ -100,7 +101,8 @@ pub fn propose(
 ) -> Proposal {
     let mut proposal = Proposal::default();
     let mut budget = policy.rebalance_moves.saturating_sub(moves_in_progress(view, cluster));
-    let (mut hosts, mut uneven) = (Hosts::default(), Vec::new());
+    let mut hosts = Hosts::default();
+    let mut uneven = Vec::new();
     let avoided =
         &if scope == Scope::Automatic { flapping_hosts(view, cluster, now) } else { BTreeSet::new() };
     for service in view.services_in(cluster).filter(|service| service.status == ServiceStatus::Active) {
@@ -112,34 +114,36 @@ pub fn propose(
         if !is_asked {
             continue;
         }
-        let examined = Rebalancer { view, service, now, policy, avoided, mover: scope.mover() };
-        match examined.imbalances(scope, &mut hosts) {
-            Ok(pools) => uneven.push((examined, pools)),
+        let rebalancer = Rebalancer { view, service, now, policy, avoided, mover: scope.mover() };
+        match rebalancer.imbalances(scope, &mut hosts) {
+            Ok(pools) => uneven.push((rebalancer, pools)),
             Err(Skipped { reason, until }) => {
                 proposal.next_check = earliest(proposal.next_check, until);
                 proposal.skipped.push((service.key.clone(), reason));
             }
         }
     }
+
     if scope == Scope::Automatic && uneven.len() > SERVICES_PER_TURN {
         let turn = usize::try_from(now.unix_ms() / TURN_MS).unwrap_or(0) % uneven.len();
         let first = turn * SERVICES_PER_TURN % uneven.len();
         uneven.rotate_left(first);
         uneven.truncate(SERVICES_PER_TURN);
     }
-    for (examined, pools) in uneven {
-        match examined.moves(pools, budget) {
+    for (rebalancer, pools) in uneven {
+        match rebalancer.moves(pools, budget) {
             Ok(moves) => {
                 budget -= u32::try_from(moves.len()).unwrap_or(budget).min(budget);
                 proposal.moves.extend(moves);
             }
-            Err(reason) => proposal.skipped.push((examined.service.key.clone(), reason.to_owned())),
+            Err(reason) => proposal.skipped.push((rebalancer.service.key.clone(), reason.to_owned())),
         }
     }
+
     // A task that is moving counts on two hosts, so their loads are compared only between moves.
     if budget == policy.rebalance_moves && !matches!(scope, Scope::Requested(Some(_))) {
         proposal.moves = load::moves(view, cluster, scope, now, policy);
-        proposal.skipped.retain(|(key, _)| proposal.moves.iter().all(|it| it.service != *key));
+        proposal.skipped.retain(|(key, _)| proposal.moves.iter().all(|planned| planned.service != *key));
     }
     proposal.skipped.sort();
     proposal
@@ -148,19 +152,20 @@ pub fn propose(
 /// Returns the commands that start the replacement tasks for `moves`.
 pub fn commands(view: &State, moves: &[Move], now: Timestamp, ids: &mut Ids) -> Vec<Command> {
     let mut by_service: BTreeMap<&ServiceKey, Vec<&Move>> = BTreeMap::new();
-    for one in moves {
-        by_service.entry(&one.service).or_default().push(one);
+    for planned in moves {
+        by_service.entry(&planned.service).or_default().push(planned);
     }
+
     let mut commands = Vec::new();
     for (key, moves) in by_service {
         let Some(service) = view.service(key) else { continue };
         let Some((primary, definition)) = running(view, service) else { continue };
         let template = Template::new(service, primary, definition, now);
-        let task = |one: &&Move| {
-            let mut task = template.task(ids, one.to, one.decision.clone());
-            task.scheduling.replaces = Some(one.task);
+        let task = |planned: &&Move| {
+            let mut task = template.task(ids, planned.to, planned.decision.clone());
+            task.scheduling.replaces = Some(planned.task);
             // The replacement keeps the capacity provider of the task that it replaces.
-            task.spec = view.task(one.task).map_or(task.spec, |replaced| replaced.spec.clone());
+            task.spec = view.task(planned.task).map_or(task.spec, |replaced| replaced.spec.clone());
             task
         };
         let mut tasks: Vec<Task> = moves.iter().map(task).collect();
@@ -173,12 +178,12 @@ pub fn commands(view: &State, moves: &[Move], now: Timestamp, ids: &mut Ids) -> 
 
 /// Counts the moves in progress in a cluster: those where neither the old task nor its replacement has stopped.
 fn moves_in_progress(view: &State, cluster: &ClusterName) -> u32 {
-    let is_on = |successor: &&TaskId| {
+    let is_in_progress = |successor: &&TaskId| {
         let successor = view.task(**successor).filter(|task| !task.is_stopped());
         let replaced = successor.and_then(|task| task.scheduling.replaces);
         replaced.and_then(|id| view.task(id)).is_some_and(|task| !task.is_stopped())
     };
-    u32::try_from(view.moved_in(cluster).filter(is_on).count()).unwrap_or(u32::MAX)
+    u32::try_from(view.moved_in(cluster).filter(is_in_progress).count()).unwrap_or(u32::MAX)
 }
 
 fn running<'a>(view: &'a State, service: &'a Service) -> Option<(&'a Deployment, &'a TaskDefinition)> {
@@ -186,10 +191,10 @@ fn running<'a>(view: &'a State, service: &'a Service) -> Option<(&'a Deployment,
     view.task_definition(&primary.task_definition).map(|definition| (primary, &**definition))
 }
 
-fn earliest(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        (one, other) => one.or(other),
+fn earliest(left: Option<Timestamp>, right: Option<Timestamp>) -> Option<Timestamp> {
+    match (left, right) {
+        (Some(left), Some(right)) => Some(left.min(right)),
+        (left, right) => left.or(right),
     }
 }
 
@@ -244,10 +249,11 @@ impl<'a> Rebalancer<'a> {
         if !service.steady || service.deployments.len() != 1 || tasks.len() != self.desired_count() {
             return held("it is not in a steady state");
         }
+
         let launching = LaunchSettings::of(self.view, service, primary.id);
         let of_pool = |pool| {
             let tasks: Vec<&'a Task> = tasks.iter().copied().filter(|task| task.pool() == pool).collect();
-            let spread = Spread::measure(self.view, service, (&mut *hosts, pool), &tasks);
+            let spread = Spread::measure(self.view, service, hosts, pool, &tasks);
             (!spread.is_even()).then(|| Imbalance {
                 definition,
                 rules: launching.rules(pool).into_owned(),
@@ -259,8 +265,12 @@ impl<'a> Rebalancer<'a> {
         if uneven.is_empty() {
             return held("its tasks are spread evenly");
         }
+
+        // A service is skipped only if none of its tasks can move.
         let mut obstacles = tasks.iter().map(|task| self.obstacle(task));
-        if let Some(first) = obstacles.next().flatten().filter(|_| obstacles.all(|other| other.is_some())) {
+        if let Some(Some(first)) = obstacles.next()
+            && obstacles.all(|other| other.is_some())
+        {
             return held(&format!("it {}", first.text()));
         }
         if scope == Scope::Automatic
@@ -281,10 +291,11 @@ impl<'a> Rebalancer<'a> {
         if budget == 0 {
             return Err("the cluster has reached its limit of concurrent task moves");
         }
+
         let most = usize::try_from(share.min(room).min(budget)).unwrap_or(usize::MAX);
         let mut moves = Vec::new();
         for Imbalance { definition, rules, tasks, spread } in uneven {
-            moves.extend(self.choose((definition, &rules), &tasks, spread, most - moves.len()));
+            moves.extend(self.choose(definition, &rules, &tasks, spread, most - moves.len()));
         }
         if moves.is_empty() { Err("no possible move would improve the spread") } else { Ok(moves) }
     }
@@ -315,35 +326,32 @@ impl<'a> Rebalancer<'a> {
     /// Chooses up to `count` moves. Each choice assumes that the earlier moves have completed.
     fn choose(
         &self,
-        (definition, rules): (&'a TaskDefinition, &PlacementRules),
+        definition: &'a TaskDefinition,
+        rules: &PlacementRules,
         tasks: &[&'a Task],
         mut spread: Spread<'a>,
         count: usize,
     ) -> Vec<Move> {
         let needs = definition.facts.requirements();
-        let (mut moves, mut leaving): (Vec<Move>, BTreeSet<TaskId>) = (Vec::new(), BTreeSet::new());
+        let mut moves: Vec<Move> = Vec::new();
+        let mut leaving: BTreeSet<TaskId> = BTreeSet::new();
         while moves.len() < count {
-            let found = self.candidates(tasks, &leaving).into_iter().find_map(|task| {
+            let mut found = None;
+            for task in self.candidates(tasks, &leaving) {
                 leaving.insert(task.id);
-                let to = self.place((definition, rules), &needs, &moves, &leaving);
-                let gain = to.and_then(|(to, decision)| {
-                    spread.gain(task.instance, to).map(|reason| (task, to, decision, reason))
-                });
-                if gain.is_none() {
-                    leaving.remove(&task.id);
+                if let Some((to, decision)) = self.place(definition, rules, &needs, &moves, &leaving)
+                    && let Some(reason) = spread.gain(task.instance, to)
+                {
+                    let service = self.service.key.clone();
+                    found = Some(Move { service, task: task.id, from: task.instance, to, reason, decision });
+                    break;
                 }
-                gain
-            });
-            let Some((task, to, decision, reason)) = found else { break };
-            spread.shift(task.instance, to);
-            moves.push(Move {
-                service: self.service.key.clone(),
-                task: task.id,
-                from: task.instance,
-                to,
-                reason,
-                decision,
-            });
+                leaving.remove(&task.id);
+            }
+
+            let Some(next) = found else { break };
+            spread.shift(next.from, next.to);
+            moves.push(next);
         }
         moves
     }
@@ -355,6 +363,7 @@ impl<'a> Rebalancer<'a> {
         staying.retain(|task| !leaving.contains(&task.id));
         let all = Vec::from_iter(staying.iter().map(|task| (*task, TaskCondition::Healthy)));
         let order = Order::new(self.view, &self.service.placement.strategy, 0, staying, all);
+
         let mut seen: BTreeSet<InstanceId> = BTreeSet::new();
         let movable = order.filter(|task| {
             !seen.contains(&task.instance) && self.obstacle(task).is_none() && seen.insert(task.instance)
@@ -365,7 +374,8 @@ impl<'a> Rebalancer<'a> {
     /// Chooses the instance for the next replacement task, counting the replacements of the earlier `moves` as placed.
     fn place(
         &self,
-        (definition, rules): (&TaskDefinition, &PlacementRules),
+        definition: &TaskDefinition,
+        rules: &PlacementRules,
         needs: &berth_types::ecs::resource::Requirements,
         moves: &[Move],
         leaving: &BTreeSet<TaskId>,

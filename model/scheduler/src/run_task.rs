@@ -53,6 +53,7 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
     let count = task_count(request)?;
     let template = run_task_params(request, cluster).template(&cluster.name, view, admission)?;
     let cluster = &cluster.name;
+
     let token = token::IdempotencyKey::of(request, cluster, view, &admission.installation)?;
     if let Some(call) = token {
         let started = call.started_tasks(view, cluster)?;
@@ -69,6 +70,7 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
         let id = |place| token.map_or_else(|| admission.ids.task(), |call| call.id(place));
         return Ok(queue::start(&template, queueing, (0..count).map(id), view));
     }
+
     let mut division = template.division();
     let mut by_pool: BTreeMap<Option<&str>, Vec<Option<&str>>> = BTreeMap::new();
     for provider in (0..count).map(|_| division.add()) {
@@ -83,6 +85,7 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
     {
         return Err(ApiError::invalid("No Container Instances were found in your cluster."));
     }
+
     let seed = admission.ids.short();
     let mut start = PlacementResult::default();
     for (pool, providers) in by_pool {
@@ -103,9 +106,11 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
                     break;
                 }
             };
+
             let id = token.map_or_else(|| admission.ids.task(), |call| call.id(start.tasks.len()));
             let mut task = Task { instance, ..template.unplaced(id, provider, view) };
-            (task.scheduling.decision, task.scheduling.queue) = (decision, queue);
+            task.scheduling.decision = decision;
+            task.scheduling.queue = queue;
             start.tasks.push(task);
         }
     }
@@ -136,6 +141,7 @@ pub fn start(
     check_names("Container instances", &request.container_instances, TASKS_PER_RUN)?;
     let template = start_task_params(request, cluster).template(&cluster.name, view, admission)?;
     let cluster = &cluster.name;
+
     let placing = request_of(&template, &template.rules, view, 0);
     let mut placer = Placer::new(&placing);
     let mut start = PlacementResult::default();
@@ -143,7 +149,7 @@ pub fn start(
         let instance = name::instance(reference, cluster, view)?;
         match placer.place_on(instance, &template.needs) {
             Ok(()) => {
-                let zone = view.instance(instance).map(|instance| instance.zone()).unwrap_or_default();
+                let zone = view.instance(instance).map_or("", |instance| instance.zone());
                 let decision = Decision::predetermined(DecisionMethod::Named, zone);
                 start.tasks.push(template.task(admission.ids.task(), instance, Some(decision)));
             }

@@ -53,8 +53,10 @@ struct Host<'a> {
     cell: CellId,
     /// The number of tasks on this instance that placement strategies count, minus those already chosen to stop.
     counted: u32,
-    /// The CPU units and MiB of memory held by the tasks that the iterator has already returned.
-    freed: (u64, u64),
+    /// The CPU units held by the tasks that the iterator has already returned.
+    freed_cpu_units: u64,
+    /// The memory held by those tasks.
+    freed_memory_mib: u64,
     /// The tasks on this instance that may be stopped, in reverse stop order. Stopping some of them does not change the
     /// order of the rest.
     tasks: Vec<(Score, &'a Task)>,
@@ -75,6 +77,7 @@ impl<'a> Order<'a> {
         let strategy = effective_strategies(strategy);
         let ranking = Ranking::new(strategy, Prefer::Most);
         let mut order = Self { strategy, seed, hosts: Vec::new(), ranking };
+
         let mut by_instance: BTreeMap<InstanceId, usize> = BTreeMap::new();
         let mut host_of = |order: &mut Self, task: &Task| {
             *by_instance.entry(task.instance).or_insert_with(|| order.add_host(view, task.instance))
@@ -84,11 +87,12 @@ impl<'a> Order<'a> {
             order.hosts[at].counted += 1;
             order.ranking.count_more(order.hosts[at].cell, 1);
         }
-        for (task, standing) in candidates {
+        for (task, condition) in candidates {
             let at = host_of(&mut order, task);
-            let score = order.score_on_host(task, standing);
+            let score = order.score_on_host(task, condition);
             order.hosts[at].tasks.push((score, task));
         }
+
         for at in 0..order.hosts.len() {
             order.hosts[at].tasks.sort_unstable_by_key(|(score, _)| Reverse(*score));
             order.offer(at);
@@ -99,7 +103,14 @@ impl<'a> Order<'a> {
     fn add_host(&mut self, view: &'a State, id: InstanceId) -> usize {
         let instance = view.instance(id).map(|instance| &**instance);
         let cell = self.ranking.cell(|name| instance.and_then(|instance| instance.attribute(name)));
-        self.hosts.push(Host { instance, cell, counted: 0, freed: (0, 0), tasks: Vec::new() });
+        self.hosts.push(Host {
+            instance,
+            cell,
+            counted: 0,
+            freed_cpu_units: 0,
+            freed_memory_mib: 0,
+            tasks: Vec::new(),
+        });
         self.hosts.len() - 1
     }
 
@@ -148,8 +159,8 @@ impl<'a> Iterator for Order<'a> {
         let host = &mut self.hosts[at];
         let (_, task) = host.tasks.pop()?;
         host.counted = host.counted.saturating_sub(1);
-        host.freed.0 += u64::from(task.held.cpu_units);
-        host.freed.1 += u64::from(task.held.memory_mib);
+        host.freed_cpu_units += u64::from(task.held.cpu_units);
+        host.freed_memory_mib += u64::from(task.held.memory_mib);
         self.ranking.count_less(self.hosts[at].cell);
         self.offer(at);
         Some(task)
@@ -182,8 +193,10 @@ impl Host<'_> {
         const ZERO: u64 = 1 << 40;
         let Some(instance) = self.instance else { return 0 };
         let (offered, taken, freed) = match field {
-            PackField::Cpu => (instance.capacity.cpu_units, instance.held.cpu_units, self.freed.0),
-            PackField::Memory => (instance.capacity.memory_mib, instance.held.memory_mib, self.freed.1),
+            PackField::Cpu => (instance.capacity.cpu_units, instance.held.cpu_units, self.freed_cpu_units),
+            PackField::Memory => {
+                (instance.capacity.memory_mib, instance.held.memory_mib, self.freed_memory_mib)
+            }
         };
         ZERO + u64::from(offered) + freed + held(task, field) - u64::from(taken)
     }

@@ -33,14 +33,14 @@ pub type Usage = BTreeMap<TaskId, u32>;
 /// How many services or hosts a summary names.
 const NAMED: usize = 3;
 
+/// Says what would happen to the services of a cluster if hosts were lost or drained, or deployments were completed.
 pub fn answer(
     view: &State,
     cluster: &ClusterName,
-    question: &Question,
+    asked: &Question,
     usage: &Usage,
     now: Timestamp,
 ) -> pb::WhatIfResponse {
-    let asked = question;
     let with_silent = add_silent_hosts(view, asked);
     let question = with_silent.as_ref().unwrap_or(asked);
     let standstill = Standstill::of(view, question);
@@ -49,6 +49,7 @@ pub fn answer(
         Some(standstill) => standstill.play(start, question),
         None => later::add_stops(run(start, cluster, question)),
     };
+
     let forecast = Forecast { view, cluster, trial: &trial, standstill };
     let mut shortfalls = forecast.shortfalls();
     let mut steps = Vec::from_iter(&trial.steps);
@@ -58,8 +59,9 @@ pub fn answer(
         steps.retain(|step| forecast.obstacle_of(step).is_none());
     }
     let overloads = forecast.overloads(usage);
+
     let mut without = Vec::from_iter(asked.hosts().into_iter().flatten().map(|id| forecast.host(*id)));
-    without.sort_by(|one, other| one.host_name.cmp(&other.host_name));
+    without.sort_by(|left, right| left.host_name.cmp(&right.host_name));
     let subject = match without.as_slice() {
         [] => "With these deployments".to_owned(),
         [host] => format!("Without {}", host.host_name),
@@ -79,6 +81,7 @@ pub fn answer(
         (None, Some(consequence)) => format!("{subject}, {consequence}."),
         (None, None) => format!("{subject}, every service gets all its tasks{condition}."),
     };
+
     pb::WhatIfResponse {
         survives,
         summary,
@@ -118,20 +121,30 @@ fn diagnose(trial: &Trial, need: &Need) -> (Cause, String) {
     if let Some(excess) = rejections.quota() {
         return (Cause::Quota, excess.detail());
     }
-    let is_up =
-        |it: &&InstanceRejection| trial.state.instance(it.instance).is_some_and(|it| it.takes_tasks());
+
+    let is_up = |rejection: &&InstanceRejection| {
+        trial.state.instance(rejection.instance).is_some_and(|host| host.takes_tasks())
+    };
     let rejections = Rejections::new(rejections.iter().filter(is_up).cloned().collect());
     // A fixed port allows one task on a host of any size, like a constraint.
     let is_room = |reason: &Reason| {
         matches!(reason, Reason::Full(_))
-            || reason.shortage().is_some_and(|it| !matches!(it, Shortage::TcpPort(_) | Shortage::UdpPort(_)))
+            || reason
+                .shortage()
+                .is_some_and(|shortage| !matches!(shortage, Shortage::TcpPort(_) | Shortage::UdpPort(_)))
     };
-    let closest =
-        rejections.iter().filter(|it| it.reasons.iter().all(is_room)).min_by_key(|it| it.distance());
-    let volume = rejections.iter().flat_map(|it| &it.reasons).find(|it| matches!(it, Reason::Volume(..)));
+    let closest = rejections
+        .iter()
+        .filter(|rejection| rejection.reasons.iter().all(is_room))
+        .min_by_key(|rejection| rejection.distance());
+    let volume = rejections
+        .iter()
+        .flat_map(|rejection| &rejection.reasons)
+        .find(|reason| matches!(reason, Reason::Volume(..)));
     let is_own_stop =
-        |it: &&Step| it.action == Action::Stop && it.service.as_ref() == Some(&need.service.key);
+        |step: &&Step| step.action == Action::Stop && step.service.as_ref() == Some(&need.service.key);
     let heir = trial.steps.iter().find(is_own_stop).and_then(|step| step.needed_by.as_ref());
+
     match (heir, closest, volume) {
         (Some(heir), ..) => {
             (Cause::Priority, format!("it is stopped for {}, which has a higher priority", heir.name))
@@ -152,22 +165,31 @@ fn diagnose(trial: &Trial, need: &Need) -> (Cause, String) {
 
 fn consequence(shortfalls: &[pb::Shortfall], overloads: &[pb::Overload], down: &str) -> Option<String> {
     let services = |is_down: bool| {
-        let matching = shortfalls.iter().filter(move |it| (it.missing_count >= it.desired_count) == is_down);
-        list(matching.map(|it| it.service.as_str()))
+        let matching = shortfalls
+            .iter()
+            .filter(move |shortfall| (shortfall.missing_count >= shortfall.desired_count) == is_down);
+        list(matching.map(|shortfall| shortfall.service.as_str()))
     };
-    let hosts = list(overloads.iter().flat_map(|it| &it.host).map(|host| host.host_name.as_str()));
-    let parts = [(services(true), down), (services(false), "lack tasks"), (hosts, "run out of memory")];
-    let parts: Vec<_> = parts
-        .iter()
-        .filter(|(names, _)| !names.is_empty())
-        .map(|(names, verb)| format!("{names} would {verb}"))
-        .collect();
+    let hosts =
+        list(overloads.iter().flat_map(|overload| &overload.host).map(|host| host.host_name.as_str()));
+
+    let mut parts = Vec::new();
+    for (names, verb) in
+        [(services(true), down), (services(false), "lack tasks"), (hosts, "run out of memory")]
+    {
+        if !names.is_empty() {
+            parts.push(format!("{names} would {verb}"));
+        }
+    }
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
 fn list<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
     let mut named: Vec<String> = names.by_ref().take(NAMED).map(str::to_owned).collect();
-    named.extend(Some(names.count()).filter(|rest| *rest > 0).map(|rest| format!("{rest} more")));
+    let rest = names.count();
+    if rest > 0 {
+        named.push(format!("{rest} more"));
+    }
     match named.split_last() {
         Some((last, first)) if !first.is_empty() => format!("{} and {last}", first.join(", ")),
         Some(_) | None => named.concat(),
@@ -203,7 +225,7 @@ impl Forecast<'_> {
                 detail: if service.key.cluster == *self.cluster { detail } else { String::new() },
             }
         };
-        unmet.chunk_by(|one, next| one.service.key == next.service.key).map(shortfall).collect()
+        unmet.chunk_by(|need, next| need.service.key == next.service.key).map(shortfall).collect()
     }
 
     /// Expects each new task to use as much as the task that it replaces.
@@ -215,16 +237,18 @@ impl Forecast<'_> {
         gone.extend(kept_room::promised(&self.trial.state).flat_map(|(_, entry)| kept_room::leaving(entry)));
         let mut arriving: BTreeMap<InstanceId, u64> = BTreeMap::new();
         for step in &self.trial.steps {
-            step.to
-                .inspect(|host| *arriving.entry(*host).or_default() += used(step.old, step.needs.memory_mib));
+            if let Some(host) = step.to {
+                *arriving.entry(host).or_default() += used(step.old, step.needs.memory_mib);
+            }
         }
+
         let overload = |(id, arriving)| {
             let before = self.view.tasks_on(id).filter_map(|task| self.trial.state.task(task.id));
             let staying = before.filter(|task| !task.is_stopped() && !gone.contains(&task.id));
             let total: u64 =
                 staying.map(|task| used(Some(task.id), task.held.memory_mib)).chain([arriving]).sum();
-            let (used_mib, memory_mib) =
-                (total.try_into().unwrap_or(u32::MAX), self.view.instance(id)?.capacity.memory_mib);
+            let used_mib = total.try_into().unwrap_or(u32::MAX);
+            let memory_mib = self.view.instance(id)?.capacity.memory_mib;
             (used_mib > memory_mib).then(|| pb::Overload { host: Some(self.host(id)), used_mib, memory_mib })
         };
         arriving.into_iter().filter_map(overload).collect()
@@ -246,16 +270,18 @@ impl Forecast<'_> {
     }
 
     fn service(&self, key: Option<&ServiceKey>) -> String {
-        key.map_or(
-            "",
-            |key| if key.cluster == *self.cluster { key.name.as_str() } else { "(another cluster)" },
-        )
-        .to_owned()
+        match key {
+            Some(key) if key.cluster == *self.cluster => key.name.as_str().to_owned(),
+            Some(_) => "(another cluster)".to_owned(),
+            None => String::new(),
+        }
     }
 
     fn host(&self, id: InstanceId) -> pb::ForecastHost {
-        let own =
-            self.view.instance(id).filter(|it| it.cluster == *self.cluster && !it.host_name().is_empty());
+        let own = self
+            .view
+            .instance(id)
+            .filter(|host| host.cluster == *self.cluster && !host.host_name().is_empty());
         pb::ForecastHost {
             container_instance_arn: self.view.instance_arn(id, self.cluster),
             host_name: own.map_or_else(|| id.to_string(), |host| host.host_name().to_owned()),

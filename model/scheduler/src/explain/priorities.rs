@@ -22,24 +22,20 @@ pub(super) fn describe(view: &State, service: &Service, hosts: &[InstanceId], no
         .filter_map(|task| {
             let owner = view.service(&task.service()?).filter(|owner| !owner.is_daemon())?;
             let order = (priority::of_service(owner), &owner.key.name);
-            Some((order, sentence(view, service, (owner, task), now)?))
+            Some((order, sentence(view, service, owner, task, now)?))
         })
         .collect();
     sentences.into_values().take(SERVICES).collect()
 }
 
-fn sentence(
-    view: &State,
-    service: &Service,
-    (owner, task): (&Service, &Task),
-    now: Timestamp,
-) -> Option<String> {
+fn sentence(view: &State, service: &Service, owner: &Service, task: &Task, now: Timestamp) -> Option<String> {
     let name = &owner.key.name;
     let own = priority::of_service(service);
     let other = priority::of_service(owner);
     if other > own {
         return Some(format!(" Service {name} has a higher priority ({other}, against {own})."));
     }
+
     let rule = match objection(view, Claimant::new(view, service, task.instance, 0), &[task], now)? {
         Objection::NotBelow => return None,
         Objection::Irreplaceable(obstacle) => obstacle.text(),

@@ -57,6 +57,7 @@ pub(super) fn moves(
     if is_automatic && (!all().any(is_rebooted) || all().any(is_busy)) {
         return Vec::new();
     }
+
     let flapping = flapping_hosts(view, cluster, now);
     let host = |instance| Host {
         instance,
@@ -67,34 +68,39 @@ pub(super) fn moves(
             && instance.capacity.gpus() <= instance.held.gpus
             && (!is_automatic || (is_rebooted(instance) && !flapping.contains(&instance.id))),
     };
-    let mut hosts: Vec<Host<'_>> = all().filter(|it| it.takes_tasks()).map(host).collect();
-    let (mut moves, mut tried) = (Vec::<Move>::new(), BTreeSet::new());
+    let mut hosts: Vec<Host<'_>> = all().filter(|instance| instance.takes_tasks()).map(host).collect();
+
+    let mut moves: Vec<Move> = Vec::new();
+    let mut tried = BTreeSet::new();
     while moves.len() < policy.rebalance_moves as usize {
         hosts.sort_by_key(|host| Reverse(host.load()));
         let mut tasks = hosts.iter().take(CANDIDATES).flat_map(|from| {
             let mut tasks: Vec<_> = view
                 .tasks_on(from.instance.id)
-                .filter(|it| it.is_running() && it.cluster == *cluster)
+                .filter(|task| task.is_running() && task.cluster == *cluster)
                 .collect();
             tasks.sort_by_key(|task| Reverse(load_ppm(&from.instance.capacity, &task.held)));
             tasks.into_iter().map(move |task| (from, task))
         });
         let next = tasks.find_map(|(from, task)| {
-            let service = view
-                .service(&task.service()?)
-                .filter(|it| it.steady && (it.is_rebalanced() || !is_automatic))?;
-            let is_free = moves.iter().all(|it| it.service != service.key) && tried.len() < PLACEMENTS;
-            let destinations =
-                if is_free { destinations(view, service, task, from, &hosts) } else { Vec::new() };
+            let service = view.service(&task.service()?)?;
+            let is_eligible = service.steady && (service.is_rebalanced() || !is_automatic);
+            let has_move = moves.iter().any(|planned| planned.service == service.key);
+            if !is_eligible || has_move || tried.len() >= PLACEMENTS {
+                return None;
+            }
+
+            let destinations = destinations(view, service, task, from, &hosts);
             if destinations.is_empty()
                 || mobility::obstacle(view, service, task, scope.mover(), now).is_some()
                 || !tried.insert(task.id)
             {
                 return None;
             }
-            Some((place(view, service, task, (from, &destinations), &moves)?, task))
+            Some((place(view, service, task, from, &destinations, &moves)?, task))
         });
         let Some((next, task)) = next else { break };
+
         for host in &mut hosts {
             if host.instance.id == next.from {
                 host.held.subtract(&task.held);
@@ -123,17 +129,23 @@ fn destinations<'h, 'a>(
     };
     let mut destinations: Vec<_> =
         hosts.iter().rev().take_while(|to| to.load() <= relieved).filter(is_gain).collect();
+
     for strategy in effective_strategies(&service.placement.strategy) {
-        let (Strategy::Spread(field), false) = (strategy, destinations.is_empty()) else { return Vec::new() };
+        // Only a service whose strategies all spread is moved.
+        let Strategy::Spread(field) = strategy else { return Vec::new() };
+        if destinations.is_empty() {
+            break;
+        }
+
         let place = |host: &ContainerInstance| match field {
             SpreadField::Instance => (Some(host.id), None),
             SpreadField::Attribute(name) => (None, host.attribute(name).map(str::to_owned)),
         };
-        let others = view.tasks_of(&service.key).filter(|it| it.is_running() && it.id != task.id);
+        let others = view.tasks_of(&service.key).filter(|other| other.is_running() && other.id != task.id);
         let mut counts = BTreeMap::new();
-        others
-            .filter_map(|it| view.instance(it.instance))
-            .for_each(|it| *counts.entry(place(it)).or_insert(0) += 1);
+        for host in others.filter_map(|other| view.instance(other.instance)) {
+            *counts.entry(place(host)).or_insert(0) += 1;
+        }
         destinations.retain(|to| counts.get(&place(to.instance)) <= counts.get(&place(from.instance)));
     }
     destinations
@@ -143,21 +155,30 @@ fn place(
     view: &State,
     service: &Service,
     task: &Task,
-    (from, destinations): (&Host<'_>, &[&Host<'_>]),
+    from: &Host<'_>,
+    destinations: &[&Host<'_>],
     earlier: &[Move],
 ) -> Option<Move> {
     with_placer(view, service, task, &[task.id].into(), |placer| {
         for other in earlier {
             placer.record_placement(other.to, &view.task(other.task)?.needs, false);
         }
+
+        // Of the hosts that fit, all but the emptiest destination are excluded, so that the placer records its choice.
         let rejections = placer.reasons_by_instance(&task.needs);
-        let mut fitting: BTreeSet<_> =
-            rejections.iter().filter(|it| it.reasons.is_empty()).map(|it| it.instance).collect();
+        let mut fitting: BTreeSet<_> = rejections
+            .iter()
+            .filter(|rejection| rejection.reasons.is_empty())
+            .map(|rejection| rejection.instance)
+            .collect();
         let to = destinations.iter().find(|to| fitting.remove(&to.instance.id))?;
         placer.exclude(&fitting);
         let (_, decision) = placer.decide(&task.needs).ok()?;
-        let [(source, full), (destination, empty)] =
-            [from, *to].map(|it| (it.instance.host_name(), it.load() / 10_000));
+
+        let source = from.instance.host_name();
+        let destination = to.instance.host_name();
+        let full = from.load() / 10_000;
+        let empty = to.load() / 10_000;
         Some(Move {
             service: service.key.clone(),
             task: task.id,

@@ -58,7 +58,10 @@ impl<'a> Hosts<'a> {
     /// Returns the latest connection time among the instances that can take the service's tasks.
     pub(super) fn last_joined(&mut self, view: &'a State, service: &'a Service) -> Option<Timestamp> {
         *self.last_joined.entry(fargate::is_fargate_service(&service.spec)).or_insert_with(|| {
-            fargate::hosts_of(view, service).filter(|one| one.takes_tasks()).map(|one| one.connected_at).max()
+            fargate::hosts_of(view, service)
+                .filter(|host| host.takes_tasks())
+                .map(|host| host.connected_at)
+                .max()
         })
     }
 
@@ -78,7 +81,10 @@ impl<'a> Hosts<'a> {
         let choice = (fargate::is_fargate_service(&service.spec), pool.map(str::to_owned), attribute);
         self.spread_keys.entry(choice).or_insert_with(|| {
             let instances = fargate::hosts_of(view, service).filter(|instance| instance.takes_tasks());
-            instances.filter(|one| is_in_pool(one, pool)).map(|instance| level.key_of(instance)).collect()
+            instances
+                .filter(|instance| is_in_pool(instance, pool))
+                .map(|instance| level.key_of(instance))
+                .collect()
         })
     }
 }
@@ -91,7 +97,8 @@ impl<'a> Spread<'a> {
     pub(super) fn measure(
         view: &'a State,
         service: &'a Service,
-        (hosts, pool): (&mut Hosts<'a>, Option<&str>),
+        hosts: &mut Hosts<'a>,
+        pool: Option<&str>,
         tasks: &[&'a Task],
     ) -> Self {
         let fields =
@@ -102,10 +109,9 @@ impl<'a> Spread<'a> {
         let mut levels: Vec<Level<'a>> =
             fields.map(|field| Level { field, counts: BTreeMap::new(), has_empty: false }).collect();
         for level in &mut levels {
-            tasks
-                .iter()
-                .filter_map(|task| view.instance(task.instance))
-                .for_each(|instance| level.add(instance));
+            for instance in tasks.iter().filter_map(|task| view.instance(task.instance)) {
+                level.add(instance);
+            }
             let places = hosts.spread_keys(view, service, pool, level);
             level.has_empty = places.iter().any(|place| !level.counts.contains_key(place));
         }
@@ -116,7 +122,7 @@ impl<'a> Spread<'a> {
     pub(super) fn is_even(&self) -> bool {
         self.levels.iter().all(|level| {
             let most = level.counts.values().max().copied().unwrap_or(0);
-            let least = level.counts.values().min().copied().filter(|_| !level.has_empty).unwrap_or(0);
+            let least = if level.has_empty { 0 } else { level.counts.values().min().copied().unwrap_or(0) };
             most - least < MIN_IMBALANCE
         })
     }
@@ -125,11 +131,14 @@ impl<'a> Spread<'a> {
     /// not improve the spread.
     pub(super) fn gain(&self, from: InstanceId, to: InstanceId) -> Option<String> {
         for level in &self.levels {
-            let (here, there) = (level.key_by_id(self.view, from)?, level.key_by_id(self.view, to)?);
+            let here = level.key_by_id(self.view, from)?;
+            let there = level.key_by_id(self.view, to)?;
             if here == there {
                 continue;
             }
-            let (most, least) = (level.count(here), level.count(there));
+
+            let most = level.count(here);
+            let least = level.count(there);
             if most >= least + MIN_IMBALANCE {
                 return Some(level.text(here, there));
             }
@@ -145,8 +154,8 @@ impl<'a> Spread<'a> {
     /// Updates the counts for a task that moves from one instance to another.
     pub(super) fn shift(&mut self, from: InstanceId, to: InstanceId) {
         for level in &mut self.levels {
-            let places = level.key_by_id(self.view, from).zip(level.key_by_id(self.view, to));
-            let Some((here, there)) = places else { continue };
+            let Some(here) = level.key_by_id(self.view, from) else { continue };
+            let Some(there) = level.key_by_id(self.view, to) else { continue };
             if let Some(count) = level.counts.get_mut(&here) {
                 *count = count.saturating_sub(1);
             }

@@ -29,11 +29,13 @@ pub(super) fn parse(
     let Some(options) = request else { return Ok(None) };
     let priority = options.priority.unwrap_or(0);
     if !PRIORITIES.contains(&priority) {
-        let (least, most) = (PRIORITIES.start(), PRIORITIES.end());
+        let least = PRIORITIES.start();
+        let most = PRIORITIES.end();
         return Err(ApiError::invalid(format!(
             "queue.priority must be between {least} and {most}, is {priority}."
         )));
     }
+
     let deadline = match options.timeout_seconds {
         None => None,
         Some(seconds) if (1..=MAX_TIMEOUT_S).contains(&seconds) => {

@@ -28,7 +28,11 @@ pub(super) fn smallest_host(
     question: &Question,
     trial: &Trial,
 ) -> Option<HostSize> {
-    let first = trial.unmet.iter().find(|need| lacks_room(trial, need)).filter(|_| trial.work < BUDGET)?;
+    if trial.work >= BUDGET {
+        return None;
+    }
+    let first = trial.unmet.iter().find(|need| lacks_room(trial, need))?;
+
     // The new host gets the attributes of one that suits the first of the tasks.
     let conditions = Conditions::new(
         &view.task_definition(&first.task.definition)?.facts,
@@ -36,7 +40,8 @@ pub(super) fn smallest_host(
     );
     let previous = first.old.first().and_then(|id| view.instance(view.task(*id)?.instance));
     let model =
-        previous.or_else(|| view.instances_in(cluster).find(|it| conditions.match_instance(view, it)))?;
+        previous.or_else(|| view.instances_in(cluster).find(|host| conditions.match_instance(view, host)))?;
+
     let mut work = 0;
     let mut cures = |size: [u32; 3]| {
         if work > BUDGET {
@@ -48,14 +53,28 @@ pub(super) fn smallest_host(
         work += trial.work;
         !trial.unmet.iter().any(|need| lacks_room(&trial, need))
     };
+
     // A host that could take every task in question is the upper bound.
     let mut all = Requirements::default();
-    trial.steps.iter().for_each(|step| all.add(&step.needs));
-    trial.unmet.iter().for_each(|need| (0..need.count).for_each(|_| all.add(&need.task.needs)));
-    let daemons = view.daemons_in(cluster).filter_map(|it| view.task_definition(&it.task_definition));
-    daemons.for_each(|it| all.add(&it.facts.requirements()));
-    let mut size = Some([all.gpus, all.memory_mib.div_ceil(STEP), all.cpu_units.div_ceil(STEP)])
-        .filter(|it| cures(*it))?;
+    for step in &trial.steps {
+        all.add(&step.needs);
+    }
+    for need in &trial.unmet {
+        for _ in 0..need.count {
+            all.add(&need.task.needs);
+        }
+    }
+    for definition in
+        view.daemons_in(cluster).filter_map(|daemon| view.task_definition(&daemon.task_definition))
+    {
+        all.add(&definition.facts.requirements());
+    }
+    let mut size = [all.gpus, all.memory_mib.div_ceil(STEP), all.cpu_units.div_ceil(STEP)];
+    if !cures(size) {
+        return None;
+    }
+
+    // A binary search for each resource in turn.
     for resource in 0..size.len() {
         let mut least = 0;
         while least < size[resource] {
@@ -96,18 +115,20 @@ fn add_host(trial: &mut Trial, model: &ContainerInstance, size: HostSize) {
         identity: Box::default(),
         ..model.clone()
     };
-    (host.capacity.cpu_units, host.capacity.memory_mib) = (size.cpu_units, size.memory_mib);
+    host.capacity.cpu_units = size.cpu_units;
+    host.capacity.memory_mib = size.memory_mib;
     host.capacity.gpu_ids = (0..size.gpus.min(MOST_GPUS)).map(|number| number.to_string()).collect();
     trial.apply(&Command::RegisterInstance(Box::new(host)));
+
+    // The daemons take their part of the new host first.
     let view = trial.state.clone();
     for daemon in view.daemons_in(&model.cluster) {
-        let Some((primary, definition)) = daemon.primary().zip(view.task_definition(&daemon.task_definition))
-        else {
-            continue;
-        };
+        let Some(primary) = daemon.primary() else { continue };
+        let Some(definition) = view.task_definition(&daemon.task_definition) else { continue };
         let decision = Decision::predetermined(DecisionMethod::Daemon, model.zone());
         let task = Template::new(daemon, primary, definition, trial.now).task(&mut trial.ids, id, decision);
-        let (task_id, service) = (task.id, Some((daemon.key.clone(), daemon.generation)));
+        let task_id = task.id;
+        let service = Some((daemon.key.clone(), daemon.generation));
         trial.apply(&Command::StartTasks(StartTasks { service, tasks: vec![task] }));
         deployments::report(trial, task_id, TaskStatus::Running);
     }

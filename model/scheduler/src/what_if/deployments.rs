@@ -16,11 +16,12 @@ use crate::room::{Need, Trial};
 
 pub(super) fn complete(mut trial: Trial, cluster: &ClusterName, keys: &BTreeSet<ServiceKey>) -> Trial {
     let view = trial.state.clone();
-    for deleted in view.services_in(cluster).filter(|it| it.status == ServiceStatus::Draining) {
+    for deleted in view.services_in(cluster).filter(|service| service.status == ServiceStatus::Draining) {
         end(&mut trial, &deleted.key, kept_room::staying_tasks(&view, &deleted.key).map(|task| task.id));
     }
+
     let mut needs = Vec::new();
-    for service in keys.iter().filter_map(|key| view.service(key)).filter(|it| !it.is_daemon()) {
+    for service in keys.iter().filter_map(|key| view.service(key)).filter(|service| !service.is_daemon()) {
         let Some(primary) = service.primary() else { continue };
         let (current, old): (Vec<_>, Vec<_>) = kept_room::staying_tasks(&view, &service.key)
             .partition(|task| task.deployment() == Some(primary.id));
@@ -30,6 +31,7 @@ pub(super) fn complete(mut trial: Trial, cluster: &ClusterName, keys: &BTreeSet<
         if starts_first && !start_first_task(&mut trial, service) {
             continue;
         }
+
         let surplus = current.into_iter().skip(service.desired_count as usize);
         let mut old: Vec<_> = old.into_iter().chain(surplus).map(|task| task.id).collect();
         end(&mut trial, &service.key, old.iter().copied());
@@ -45,12 +47,12 @@ pub(super) fn complete(mut trial: Trial, cluster: &ClusterName, keys: &BTreeSet<
 fn start_first_task(trial: &mut Trial, service: &Arc<Service>) -> bool {
     let Some(mut need) = Need::of_extra(&trial.state, service, 1, trial.now).pop() else { return true };
     // Room is promised only to a service that lacks a task, or has been refused one.
-    let (key, refused) = (service.key.clone(), Some(Rejections::default().recorded(trial.now, 1)));
     trial.apply(&Command::RecordRefusal(Box::new(RecordPlacementFailure {
-        key,
+        key: service.key.clone(),
         generation: service.generation,
-        refused,
+        refused: Some(Rejections::default().recorded(trial.now, 1)),
     })));
+
     trial.meet(&mut need);
     if need.count == 0 {
         return true;

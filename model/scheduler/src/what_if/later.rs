@@ -22,6 +22,7 @@ pub(super) fn add_stops(mut first: Trial) -> Trial {
         if trial.unmet.is_empty() || !complete_steps(&mut trial) {
             break;
         }
+
         let waiting = BTreeSet::from_iter(trial.unmet.drain(..).map(|need| need.service.key.clone()));
         let services = waiting.iter().filter_map(|key| trial.state.service(key));
         let needs = services
@@ -47,6 +48,7 @@ fn complete_steps(trial: &mut Trial) -> bool {
         trial.stop(vec![id]);
         report(trial, id, TaskStatus::Stopped);
     }
+
     for (key, entry) in promises {
         let Some(service) = before.service(key) else { continue };
         let Some(model) = Need::model(&before, service, trial.now) else { continue };
@@ -56,6 +58,7 @@ fn complete_steps(trial: &mut Trial) -> bool {
             tasks: vec![task],
         }));
     }
+
     let hosts = BTreeSet::from_iter(trial.steps.iter().filter_map(|step| step.to));
     let starting = hosts.iter().flat_map(|host| trial.state.tasks_on(*host)).filter(|task| task.is_pending());
     for id in Vec::from_iter(starting.map(|task| task.id)) {

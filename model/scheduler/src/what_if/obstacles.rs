@@ -18,6 +18,7 @@ impl<'a> Forecast<'a> {
             let (.., count) = failing.entry(&service.key).or_insert((service, obstacle, 0));
             *count += 1;
         }
+
         for (key, (service, obstacle, count)) in failing {
             let name = self.service(Some(key));
             let is_visible = key.cluster == *self.cluster;

@@ -37,20 +37,25 @@ pub fn indispensable_hosts(
             }
         }
     }
+
     let seed = now.unix_ms().unsigned_abs();
     hosts.sort_by_cached_key(|(is_new, _, host)| (*is_new, pseudo_random(seed, host.id.number(), 0)));
-    let (mut found, mut counts, mut work) = (BTreeMap::new(), BTreeMap::new(), 0);
+
+    let mut found = BTreeMap::new();
+    let mut counts = BTreeMap::new();
+    let mut work = 0;
     for (is_new, view, host) in hosts {
         let count = counts.entry((view.region(), &host.cluster)).or_insert(0);
         if *count == HOSTS_PER_CLUSTER || (work > BUDGET && (is_new || *count > 0)) {
             continue;
         }
+
         let mut trial = Trial::new(view, now, view.revision().into()).lose(&[host.id].into(), usize::MAX);
         // A service that waits for room even now has a condition of its own.
         trial.unmet.retain(|need| need.priority() >= 0 && need.service.refused.is_none());
         let forecast = Forecast { view, cluster: &host.cluster, trial: &trial, standstill: None };
         let mut shortfalls = forecast.shortfalls();
-        shortfalls.retain(|it| matches!(it.cause(), Cause::Room | Cause::Priority));
+        shortfalls.retain(|shortfall| matches!(shortfall.cause(), Cause::Room | Cause::Priority));
         work += trial.work + trial.steps.len();
         if let Some(text) = consequence(&shortfalls, &forecast.overloads(usage), "stay down for lack of room")
         {

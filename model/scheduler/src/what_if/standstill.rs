@@ -40,8 +40,8 @@ impl Standstill {
             let ended = Vec::from_iter(fenced.filter(|task| !hosts.contains(&task.instance)).cloned());
             trial.stop(ended.iter().map(|task| task.id).collect());
             for task in &ended {
-                let needs =
-                    task.service().map(|key| trial.replacements(&key, vec![task.id])).unwrap_or_default();
+                let Some(key) = task.service() else { continue };
+                let needs = trial.replacements(&key, vec![task.id]);
                 trial.unmet.extend(needs);
             }
         }
