@@ -47,7 +47,7 @@ impl Context<'_> {
         self.changed(Change::Instance { id, cluster, offers_more });
     }
 
-    /// Records that the instance's manifest, the set of tasks that its agent should run, changed in this revision.
+    /// Records that the instance's manifest, the set of tasks that its agent should run, changed in this log entry.
     pub(crate) fn manifest_changed(&mut self, id: InstanceId) {
         if let Some(instance) = self.state.instances.get_mut(&id) {
             let instance = std::sync::Arc::make_mut(instance);

@@ -17,8 +17,9 @@ const SUPPLY_LEVEL: u32 = 30;
 /// is back.
 pub(crate) fn end_in(context: &mut Context<'_>, cluster: &ClusterName) {
     if context.shared.level >= LEVEL {
-        let services = context.state.services_in(cluster).filter(|it| backing_off(it).next().is_some());
-        let keys = services.map(|it| it.key.clone()).collect();
+        let services =
+            context.state.services_in(cluster).filter(|service| backing_off(service).next().is_some());
+        let keys = services.map(|service| service.key.clone()).collect();
         end(context, keys);
     }
 }
@@ -29,17 +30,22 @@ pub(crate) fn end_if_supplied(context: &mut Context<'_>, command: &Command) {
     if let Command::Together(commands) = command
         && context.shared.level >= TRANSACTION_LEVEL
     {
-        commands.iter().for_each(|command| end_if_supplied(context, command));
+        for command in commands {
+            end_if_supplied(context, command);
+        }
     }
-    let Some((error, name)) = supplied(command).filter(|_| context.shared.level >= SUPPLY_LEVEL) else {
+    if context.shared.level < SUPPLY_LEVEL {
         return;
-    };
-    let lacks_it = |deployment: &Deployment| {
+    }
+    let Some((error, name)) = supplied(command) else { return };
+
+    // A stored failure has only the agent's text, so that is searched for ECS's name of the error.
+    let lacks_supplied = |deployment: &Deployment| {
         let failure = deployment.trouble.last_failure.as_ref();
-        failure.is_some_and(|it| it.reason.contains(error) && it.reason.contains(name))
+        failure.is_some_and(|failure| failure.reason.contains(error) && failure.reason.contains(name))
     };
-    let services = context.state.services().filter(|it| backing_off(it).any(lacks_it));
-    let keys = services.map(|it| it.key.clone()).collect();
+    let services = context.state.services().filter(|service| backing_off(service).any(lacks_supplied));
+    let keys = services.map(|service| service.key.clone()).collect();
     end(context, keys);
 }
 
@@ -65,9 +71,12 @@ fn backing_off(service: &Service) -> impl Iterator<Item = &Deployment> {
 
 fn end(context: &mut Context<'_>, keys: Vec<ServiceKey>) {
     for key in keys {
-        for deployment in context.service_mut(&key).into_iter().flat_map(deployments) {
-            (deployment.crashes, deployment.last_crash_at, deployment.trouble.next_attempt_at) =
-                (0, None, None);
+        if let Ok(service) = context.service_mut(&key) {
+            for deployment in deployments(service) {
+                deployment.crashes = 0;
+                deployment.last_crash_at = None;
+                deployment.trouble.next_attempt_at = None;
+            }
         }
         context.changed(Change::Service(key));
     }
@@ -78,7 +87,8 @@ pub(crate) fn forget_failures(context: &mut Context<'_>, key: &ServiceKey) {
     let Ok(service) = context.service_mut(key) else { return };
     service.availability.failures.clear();
     for deployment in deployments(service) {
-        (deployment.failed_tasks, deployment.trouble.last_failure) = (0, None);
+        deployment.failed_tasks = 0;
+        deployment.trouble.last_failure = None;
     }
 }
 

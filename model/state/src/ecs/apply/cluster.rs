@@ -22,6 +22,7 @@ pub(crate) fn bootstrap(context: &mut Context<'_, Installation>, bootstrap: &Boo
         );
         return Err(ApiError::client(message).into());
     }
+
     context.state.cluster_id.clone_from(&bootstrap.cluster_id);
     context.state.scope = bootstrap.scope.clone();
     context.state.initial_addressing = bootstrap.initial_addressing;
@@ -53,6 +54,7 @@ pub(crate) fn update_quota(context: &mut Context<'_>, update: &UpdateQuota) -> R
     if quota == before {
         return UNCHANGED;
     }
+
     let message = if quota.is_unlimited() {
         context.state.quotas.remove(name);
         format!("the quota of cluster {name} was removed")
@@ -73,9 +75,13 @@ pub(crate) fn delete(context: &mut Context<'_>, name: &ClusterName) -> Reply {
     cluster.status = ClusterStatus::Inactive;
     context.ended(EndedResource::Cluster(name.clone()));
     super::gateway::detach_cluster(context, name);
+
     // The next cluster of this name may belong to another team, which must not get the secrets in these releases.
-    let ended =
-        context.state.projects.iter().filter(|(key, it)| key.cluster == *name && it.open().next().is_none());
+    let ended = context
+        .state
+        .projects
+        .iter()
+        .filter(|(key, project)| key.cluster == *name && project.open().next().is_none());
     for key in Vec::from_iter(ended.map(|(key, _)| key.clone())) {
         context.state.projects.remove(&key);
     }

@@ -28,6 +28,7 @@ pub(crate) fn register(context: &mut Context<'_>, offer: &ContainerInstance) -> 
     if offer.status == InstanceStatus::Inactive {
         return Err(Rejection::Malformed(format!("{} registers as INACTIVE", offer.id)));
     }
+
     let outcome = match context.state.instance(offer.id).cloned() {
         None => add(context, offer),
         Some(known) => reregister(context, &known, offer),
@@ -72,6 +73,7 @@ fn reregister(context: &mut Context<'_>, known: &ContainerInstance, offer: &Cont
         let message = format!("Container instance {} belongs to cluster {}.", known.id, known.cluster);
         return Err(ApiError::invalid(message).into());
     }
+
     let mut renewed = known.clone();
     renewed.capacity = offer.capacity.clone();
     renewed.attributes = offer.attributes.clone();
@@ -84,6 +86,7 @@ fn reregister(context: &mut Context<'_>, known: &ContainerInstance, offer: &Cont
     if renewed == *known {
         return UNCHANGED;
     }
+
     if !known.has_agent() {
         renewed.connected_at = context.now;
         announce(context, &renewed, "is back", true);
@@ -112,7 +115,8 @@ pub(crate) fn set_status(context: &mut Context<'_>, set: &SetInstanceStatus) -> 
             return Err(gone("container instance", id));
         }
     }
-    let mut any = false;
+
+    let mut reply = UNCHANGED;
     for id in &set.ids {
         let tasks = context.state.tasks_on(*id).filter(|task| !task.is_stopped()).count();
         let now = context.now;
@@ -121,7 +125,8 @@ pub(crate) fn set_status(context: &mut Context<'_>, set: &SetInstanceStatus) -> 
         if instance.status == set.status && instance.drain == drain {
             continue;
         }
-        any = true;
+
+        reply = APPLIED;
         instance.status = set.status;
         instance.drain = drain;
         instance.version += 1;
@@ -131,7 +136,7 @@ pub(crate) fn set_status(context: &mut Context<'_>, set: &SetInstanceStatus) -> 
         context.wake_services_on(*id);
         context.wake_daemons(&instance.cluster);
     }
-    if any { APPLIED } else { UNCHANGED }
+    reply
 }
 
 /// Returns the instance's drain state after the command. The latest request's options win, but the original start time
@@ -159,12 +164,14 @@ pub(crate) fn deregister(context: &mut Context<'_>, id: InstanceId, force: bool)
         let message = "Found running tasks on the instance. Stop them, drain the instance, or use force.";
         return Err(ApiError::new(Exception::InvalidParameter, message).into());
     }
+
     context.wake_services_on(id);
     let reason = Arc::from("Container instance deregistration forced by user");
     let stop = Stop { code: StopCode::TerminationNotice, reason, at: context.now };
     for task in tasks {
         task::force_stopped(context, task, &stop);
     }
+
     let now = context.now;
     let instance = find(context, id)?;
     instance.status = InstanceStatus::Inactive;
@@ -173,6 +180,7 @@ pub(crate) fn deregister(context: &mut Context<'_>, id: InstanceId, force: bool)
     instance.agent_ended_at = None;
     instance.version += 1;
     let instance = instance.clone();
+
     context.manifest_changed(id);
     context.ended(EndedResource::Instance(id));
     announce(context, &instance, "was deregistered", false);
@@ -183,16 +191,18 @@ pub(crate) fn deregister(context: &mut Context<'_>, id: InstanceId, force: bool)
 pub(crate) fn set_connected(context: &mut Context<'_>, id: InstanceId, connected: bool) -> Reply {
     let now = context.now;
     let instance = find(context, id)?;
-    let is_so = instance.connected == connected && instance.agent_ended_at.is_none();
-    if is_so || instance.status == InstanceStatus::Inactive {
+    let is_unchanged = instance.connected == connected && instance.agent_ended_at.is_none();
+    if is_unchanged || instance.status == InstanceStatus::Inactive {
         return UNCHANGED;
     }
+
     instance.connected_at = now;
     instance.agent_ended_at = None;
     instance.health.is_silent = false;
     instance.version += 1;
     let instance = ContainerInstance { connected, ..instance.clone() };
     context.state.put_instance(instance.clone());
+
     announce(context, &instance, if connected { "is back" } else { "is lost" }, connected);
     if connected {
         backoff::end_in(context, &instance.cluster);
@@ -253,7 +263,7 @@ pub(crate) fn set_health(context: &mut Context<'_>, id: InstanceId, checks: Chec
 }
 
 pub(crate) fn set_faults(context: &mut Context<'_>, id: InstanceId, faults: &[Fault]) -> Reply {
-    if !faults.is_sorted_by(|one, next| one.kind < next.kind)
+    if !faults.is_sorted_by(|fault, next| fault.kind < next.kind)
         || faults.iter().any(|fault| fault.message.len() > FAULT_MESSAGE_BYTES)
     {
         return Err(Rejection::Malformed(format!("the faults of {id} are repeated, unsorted or too long")));
@@ -263,6 +273,7 @@ pub(crate) fn set_faults(context: &mut Context<'_>, id: InstanceId, faults: &[Fa
     if instance.health.faults == faults {
         return UNCHANGED;
     }
+
     let is_reworded = instance.health.has_kinds_of(faults);
     let was_cut_off = instance.health.is_cut_off();
     instance.health.faults = faults.to_vec();
@@ -270,6 +281,7 @@ pub(crate) fn set_faults(context: &mut Context<'_>, id: InstanceId, faults: &[Fa
         instance.health.network_recovered_at = Some(now);
     }
     instance.version += 1;
+
     if is_reworded {
         let cluster = instance.cluster.clone();
         context.instance_changed(id, cluster, false);
@@ -296,11 +308,14 @@ pub(crate) fn set_failed_checks(context: &mut Context<'_>, id: InstanceId, check
 }
 
 pub(crate) fn set_verdicts(context: &mut Context<'_>, verdicts: &[(InstanceId, Verdict)]) -> Reply {
-    let (now, mut reply) = (context.now, UNCHANGED);
+    let now = context.now;
+    let mut reply = UNCHANGED;
     for (id, verdict) in verdicts {
-        let Some(instance) = find(context, *id).ok().filter(|it| it.health.verdict != *verdict) else {
+        let Ok(instance) = find(context, *id) else { continue };
+        if instance.health.verdict == *verdict {
             continue;
-        };
+        }
+
         let was_cut_off = instance.health.is_cut_off();
         let before = std::mem::replace(&mut instance.health.verdict, verdict.clone());
         if was_cut_off && !instance.health.is_cut_off() {
@@ -309,7 +324,10 @@ pub(crate) fn set_verdicts(context: &mut Context<'_>, verdicts: &[(InstanceId, V
         let withdrawn_at = instance.health.withdrawn_at.unwrap_or(now);
         instance.health.withdrawn_at = verdict.avoids_any().then_some(withdrawn_at);
         instance.version += 1;
-        if before.faults.iter().map(|it| it.kind).eq(verdict.faults.iter().map(|it| it.kind)) {
+
+        let kind = |fault: &Fault| fault.kind;
+        let has_same_kinds = before.faults.iter().map(kind).eq(verdict.faults.iter().map(kind));
+        if has_same_kinds {
             let cluster = instance.cluster.clone();
             context.instance_changed(*id, cluster, false);
             context.wake_services_on(*id);
@@ -349,6 +367,7 @@ pub(crate) fn put_attributes(context: &mut Context<'_>, puts: &[(InstanceId, Att
             return Err(ApiError::new(Exception::AttributeLimitExceeded, message).into());
         }
     }
+
     for (id, attributes) in after {
         find(context, id)?.custom_attributes = attributes;
         attributes_changed(context, id)?;

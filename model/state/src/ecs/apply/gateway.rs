@@ -76,17 +76,18 @@ pub(super) fn detach_cluster(context: &mut Context<'_>, cluster: &ClusterName) {
 
 /// Removes a service's ECS gateway routes that none of its deployments uses, along with the listener rules, target
 /// groups and certificates created for them.
-pub(super) fn release_unused_routes(context: &mut Context<'_>, key: &ServiceKey) {
+pub(super) fn remove_unused_routes(context: &mut Context<'_>, key: &ServiceKey) {
     let state = &*context.state;
     let mut routes = state.gateways.routes_of(key).peekable();
     if routes.peek().is_none() {
         return;
     }
+
     let used = state.service(key).map(|service| groups(service)).unwrap_or_default();
-    let over: Vec<Route> =
+    let unused: Vec<Route> =
         routes.filter(|route| !used.contains(route.balancer.target_group_arn())).cloned().collect();
-    for route in &over {
-        release(context, key, route);
+    for route in &unused {
+        remove_route(context, key, route);
     }
 }
 
@@ -95,14 +96,16 @@ fn groups(service: &Service) -> BTreeSet<&str> {
     if service.status == ServiceStatus::Inactive {
         return BTreeSet::new();
     }
-    let revisions = service.deployments.iter().filter_map(|one| service.records.revisions.get(&one.id));
-    let balancers = revisions.flat_map(|revision| &revision.spec.load_balancers);
-    balancers.chain(&service.spec.load_balancers).map(|one| one.target_group_arn()).collect()
+    let revisions =
+        service.deployments.iter().filter_map(|deployment| service.records.revisions.get(&deployment.id));
+    let balancers = revisions.flat_map(|service_revision| &service_revision.spec.load_balancers);
+    balancers.chain(&service.spec.load_balancers).map(|balancer| balancer.target_group_arn()).collect()
 }
 
-fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
+fn remove_route(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
     let state = &mut *context.state;
     state.gateways.routes.remove(&(key.clone(), route.key()));
+
     let is_used = state.gateways.routes().any(|(_, other)| other.gateway == route.gateway);
     let balancer = state.gateways.gateway(&route.gateway).and_then(|gateway| gateway.balancer.clone());
     let balancer = balancer.and_then(|arn| state.elb.balancer(&arn, &state.scope)).cloned();
@@ -115,6 +118,7 @@ fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
             state.elb.release_login_key();
         }
     }
+
     for arn in route.groups() {
         // Delete the target group only if it is unused, because a user may have attached it elsewhere.
         if state.elb.balancers_using(arn).next().is_none()
@@ -129,6 +133,7 @@ fn release(context: &mut Context<'_>, key: &ServiceKey, route: &Route) {
     {
         state.certificates.remove(&id);
     }
+
     let tables = &mut context.state.gateways;
     let is_left = tables
         .routes()
@@ -151,8 +156,8 @@ fn without_route(balancer: &LoadBalancer, route: &Route, state: &crate::state::S
     let mut next = LoadBalancer { generation: balancer.generation + 1, ..balancer.clone() };
     for listener in &mut next.listeners {
         let before = listener.clone();
-        let is_its = |id| route.rules().contains(&balancer.rule_arn(&before, id, &state.scope).as_str());
-        listener.rules.retain(|_, rule| !is_its(rule.id));
+        let is_of_route = |id| route.rules().contains(&balancer.rule_arn(&before, id, &state.scope).as_str());
+        listener.rules.retain(|_, rule| !is_of_route(rule.id));
         if let Some(certificate) = &route.certificate {
             drop_certificate(listener, certificate);
         }

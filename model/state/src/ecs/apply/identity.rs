@@ -8,12 +8,18 @@ use crate::apply::{APPLIED, Context, gone};
 use crate::command::Reply;
 
 pub(crate) fn apply(context: &mut Context<'_>, Command { host: id, identity, rollback }: &Command) -> Reply {
-    let host = context.state.instances.get_mut(id).filter(|it| it.identity.version + 1 == identity.version);
+    let host =
+        context.state.instances.get_mut(id).filter(|host| host.identity.version + 1 == identity.version);
     let host = host.map(Arc::make_mut).ok_or_else(|| gone("identity of container instance", id))?;
     let before = std::mem::replace(&mut *host.identity, identity.clone());
-    let (name, cluster) = (host.host_name().to_owned(), host.cluster.clone());
+    let name = host.host_name().to_owned();
+    let cluster = host.cluster.clone();
+
     let mut notices = Vec::new();
-    if let Some((from, to)) = before.address.zip(identity.address).filter(|(from, to)| from != to) {
+    if let Some(from) = before.address
+        && let Some(to) = identity.address
+        && from != to
+    {
         notices.push(format!("host {name} has changed its address from {from} to {to}"));
     }
     if let Some(rollback) = rollback {

@@ -19,6 +19,7 @@ pub(crate) fn purge(context: &mut Context<'_>, forget: &Forget) -> Reply {
         }
         purge_ended(context, EndedResource::Task(*id), context.state.task(*id).is_none());
     }
+
     for key in &forget.services {
         if context.state.service(key).is_some_and(|service| service.status == ServiceStatus::Inactive) {
             context.state.remove_service(key);
@@ -27,14 +28,18 @@ pub(crate) fn purge(context: &mut Context<'_>, forget: &Forget) -> Reply {
         }
         purge_ended(context, EndedResource::Service(key.clone()), context.state.service(key).is_none());
     }
+
     for id in &forget.instances {
-        let over = context.state.instance(*id).filter(|instance| instance.status == InstanceStatus::Inactive);
-        if let Some(instance) = over.cloned().filter(|_| context.state.tasks_on(*id).next().is_none()) {
+        if let Some(instance) = context.state.instance(*id).cloned()
+            && instance.status == InstanceStatus::Inactive
+            && context.state.tasks_on(*id).next().is_none()
+        {
             context.state.remove_instance(*id);
             context.instance_changed(*id, instance.cluster.clone(), false);
         }
         purge_ended(context, EndedResource::Instance(*id), context.state.instance(*id).is_none());
     }
+
     purge_definitions(context, forget);
     for name in &forget.clusters {
         if context.state.cluster(name).is_some_and(|cluster| cluster.status == ClusterStatus::Inactive) {

@@ -21,7 +21,8 @@ use crate::state::State;
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     let state = &*context.state;
     let is_open = |id: &TaskId| state.quarantine.status(*id).is_some_and(Status::is_open);
-    let runs = |id: &TaskId| state.task(*id).is_some_and(|it| it.is_running() && state.is_reachable(it));
+    let runs =
+        |id: &TaskId| state.task(*id).is_some_and(|task| task.is_running() && state.is_reachable(task));
     match command {
         Command::SetSeverity(severity) => set_severity(context, *severity),
         Command::Replace(id) if is_open(id) => set_status(context, *id, Status::Replacing, ""),
@@ -29,10 +30,15 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             set_status(context, *task, Status::Declined, reason)
         }
         Command::Kill { task: id, survivors } if is_open(id) && survivors.iter().all(runs) => {
-            let (reason, code) = (begin(context, *id), StopCode::ServiceSchedulerInitiated);
+            let reason = begin(context, *id);
+            let code = StopCode::ServiceSchedulerInitiated;
             task::stop(context, &StopTasks { service: None, tasks: vec![*id], code, reason })?;
         }
-        Command::Release(ids) => ids.iter().for_each(|id| release(context, *id)),
+        Command::Release(ids) => {
+            for id in ids {
+                remove_record(context, *id);
+            }
+        }
         Command::Replace(_) | Command::Decline { .. } | Command::Kill { .. } => return UNCHANGED,
     }
     APPLIED
@@ -60,12 +66,12 @@ fn set_severity(context: &mut Context<'_>, severity: Option<u8>) {
     if severity.is_none() {
         let records = context.state.quarantine.records.clone();
         for (id, _) in records.iter().filter(|(_, record)| record.status.is_open()) {
-            release(context, *id);
+            remove_record(context, *id);
         }
     }
 }
 
-fn release(context: &mut Context<'_>, id: TaskId) {
+fn remove_record(context: &mut Context<'_>, id: TaskId) {
     if is_stopping(context.state, id) {
         return;
     }
@@ -80,8 +86,11 @@ fn release(context: &mut Context<'_>, id: TaskId) {
 fn set_status(context: &mut Context<'_>, id: TaskId, status: Status, reason: &str) {
     let Some(record) = context.state.quarantine.records.get_mut(&id) else { return };
     let changes_plans = record.status == Status::Replacing || status != Status::Declined;
-    (record.status, record.reason, record.updated_at) = (status, reason.to_owned(), context.now);
+    record.status = status;
+    record.reason = reason.to_owned();
+    record.updated_at = context.now;
     let record = record.clone();
+
     if changes_plans {
         replan(context, id);
     }
@@ -116,13 +125,18 @@ fn announce(context: &mut Context<'_>, id: TaskId, record: &Record) {
         }
         None => context.record_event(cluster, None, "task", id.to_string(), format!("task {id} {text}")),
     }
+
     // A release in which every task has the finding must not flood a chat.
-    let is_alike = |it: &&Record| {
-        it.is_recent(record.status, context.now) && it.group == *group && it.cluster == *cluster
+    let is_alike = |other: &&Record| {
+        other.is_recent(record.status, context.now) && other.group == *group && other.cluster == *cluster
     };
     let is_flood =
         context.state.quarantine.records.values().filter(is_alike).nth(QUARANTINES_PER_HOUR).is_some();
-    let Some(name) = name.filter(|_| !is_flood) else { return };
+    if is_flood {
+        return;
+    }
+    let Some(name) = name else { return };
+
     let reason = format!("Task {id} ({group}) in cluster {cluster} {text}");
     let resources = vec![context.state.scope().task(cluster, id)];
     context.state.events.emit(Kind::Notice, context.revision, context.now, || EventPayload::Notice {
@@ -147,7 +161,11 @@ impl State {
     ) {
         let tables = &self.quarantine;
         let is_due = tables.severity.is_some_and(|lowest| severity >= lowest) && tables.status(id).is_none();
-        let Some(task) = self.task(id).filter(|_| is_due) else { return };
+        if !is_due {
+            return;
+        }
+        let Some(task) = self.task(id) else { return };
+
         let record = Record {
             cluster: task.cluster.clone(),
             group: task.group.to_string(),

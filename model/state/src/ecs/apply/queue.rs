@@ -39,6 +39,7 @@ pub(crate) fn queue(context: &mut Context<'_>, queue: &QueueTasks) -> Reply {
     {
         return Err(gone("task definition", &task.definition));
     }
+
     let mut ids = BTreeSet::new();
     let is_new = |task: &&Task| context.state.task(task.id).is_none() && ids.insert(task.id);
     let new: Vec<&Task> = queue.tasks.iter().filter(is_new).collect();
@@ -46,7 +47,9 @@ pub(crate) fn queue(context: &mut Context<'_>, queue: &QueueTasks) -> Reply {
     if new.is_empty() {
         return UNCHANGED;
     }
-    new.into_iter().for_each(|task| enqueue(context, task));
+    for task in new {
+        enqueue(context, task);
+    }
     APPLIED
 }
 
@@ -54,6 +57,7 @@ pub(crate) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
     if place.placings.len() > TASKS_PER_COMMAND {
         return Err(Rejection::Malformed(format!("{} tasks in one command", place.placings.len())));
     }
+
     let mut refused = Vec::new();
     for placing in &place.placings {
         let Some(task) = placed(context, placing) else { continue };
@@ -70,6 +74,7 @@ pub(crate) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
         let shortages = reasons.iter().filter_map(Reason::shortage).collect();
         refused.push(RejectedTask { task: task.id, instance: task.instance, shortages, reasons });
     }
+
     claim(context, place.claim);
     Ok(Outcome::Started { refused })
 }
@@ -83,6 +88,7 @@ fn end_standby(context: &mut Context<'_>, mut task: Task) {
     if let Some(key) = task.service() {
         service::record_event(context, &key, &tasks_event(key.name.as_str(), "started", "", &[task.id]));
     }
+
     let last_status = task.observed.last_status.max(TaskStatus::Pending);
     if let Some(host) = context.state.instances.get_mut(&task.instance) {
         update_task_counts(Arc::make_mut(host), TaskStatus::Pending, last_status);
@@ -107,11 +113,13 @@ pub(super) fn retry(context: &mut Context<'_>, known: &Task, observed: &Observed
         && !known.observed.has_run()
         && !observed.has_run()
         && untried_hosts(context.state, known).iter().any(|host| host.id != known.instance);
+
     if may_retry && observed.last_status == TaskStatus::Stopped {
         let message = format!("task {} failed to start on {}: {}", known.id, known.instance, stop.reason);
         context.record_event(&known.cluster, None, "task", known.id.to_string(), message);
         leave_host(context, known);
         context.state.remove_task(known.id);
+
         let mut task = Task { version: known.version + 1, ..known.clone() };
         task.scheduling.interface = None;
         let failure = FailedStart { host: known.instance, reason: Arc::clone(&stop.reason), at: context.now };
@@ -151,10 +159,12 @@ fn claim(context: &mut Context<'_>, claim: Option<TaskId>) {
 /// Returns a copy of a queued or standby task with its placement applied, or `None` if the task waits no longer.
 fn placed(context: &Context<'_>, queued_placement: &QueuedPlacement) -> Option<Task> {
     let known = context.state.task(queued_placement.task).filter(|task| {
-        let is_untried = task.scheduling.failed_starts.iter().all(|it| it.host != queued_placement.instance);
+        let is_untried =
+            task.scheduling.failed_starts.iter().all(|failure| failure.host != queued_placement.instance);
         (task.is_queued() && is_untried)
             || (task.is_standing_by() && task.instance == queued_placement.instance)
     })?;
+
     let mut task = (**known).clone();
     task.instance = queued_placement.instance;
     task.scheduling.gpu_ids.clone_from(&queued_placement.gpu_ids);

@@ -24,27 +24,35 @@ pub(crate) fn report(context: &mut Context<'_>, instance: InstanceId, reports: &
     if context.state.instance(instance).is_none() {
         return Err(gone("container instance", instance));
     }
-    let (mut any, mut moved) = (false, InstanceEffect::default());
+
+    let mut is_applied = false;
+    let mut effect = InstanceEffect::default();
     for report in reports {
-        any |= observe(context, instance, report, &mut moved);
+        is_applied |= observe(context, instance, report, &mut effect);
     }
-    if let Some(known) = context.state.instance(instance).filter(|_| moved.any).cloned() {
-        context.instance_changed(instance, known.cluster.clone(), moved.offers_more);
+
+    if effect.has_changed
+        && let Some(known) = context.state.instance(instance).cloned()
+    {
+        context.instance_changed(instance, known.cluster.clone(), effect.offers_more);
         if known.placement_status() == InstanceStatus::Draining {
             // Daemon tasks stop last on a draining instance, so their services need to plan again.
             context.wake_daemons(&known.cluster);
         }
     }
-    if any { Ok(Outcome::Applied) } else { UNCHANGED }
+    if is_applied { Ok(Outcome::Applied) } else { UNCHANGED }
 }
 
 /// The combined effect of a batch of task reports on their instance.
 #[derive(Default)]
 struct InstanceEffect {
-    any: bool,
+    /// Whether a task's status has changed, or it has freed resources.
+    has_changed: bool,
+    /// Whether a task that could not be placed may fit now.
     offers_more: bool,
 }
 
+/// Applies one task's report. Returns false if the report is dropped.
 fn observe(
     context: &mut Context<'_>,
     instance: InstanceId,
@@ -56,29 +64,24 @@ fn observe(
     if known.instance != instance || known.is_stopped() || !newer {
         return false;
     }
+
     let mut task = (*known).clone();
     task.observed = merged(&known, &report.observed, context.now);
-    task.observed.image_health.take_if(|_| context.shared.level < image_health::LEVEL);
-    if context.shared.level < berth_types::ecs::diagnosis::LEVEL {
-        task.observed.containers.iter_mut().for_each(|container| container.evidence = None);
-    }
-    if context.shared.level < berth_types::project::SETTINGS_LEVEL {
-        for evidence in
-            task.observed.containers.iter_mut().filter_map(|container| container.evidence.as_mut())
-        {
-            evidence.left_volumes_unchanged = false;
-        }
-    }
+    drop_fields_above_level(&mut task.observed, context.shared.level);
     if queue::retry(context, &known, &task.observed) {
         return true;
     }
-    if let Some(first) = known.scheduling.failed_starts.first().filter(|_| known.observed.stop.is_none())
+
+    // A job that has failed on several hosts also names its first failure.
+    if known.observed.stop.is_none()
+        && let Some(first) = known.scheduling.failed_starts.first()
         && let Some(stop) = &mut task.observed.stop
         && stop.code == StopCode::TaskFailedToStart
         && stop.reason != first.reason
     {
         stop.reason = format!("{} (earlier, on {}: {})", stop.reason, first.host, first.reason).into();
     }
+
     let definition = context.state.task_definition(&task.definition).cloned();
     task.held = match &definition {
         Some(definition) => known.held_after(&definition.facts, &task.observed),
@@ -89,6 +92,7 @@ fn observe(
     if task.is_stopped() && task.stop_reason().is_none() {
         task.observed.stop = Some(default_stop_reason(&task.observed, context.now));
     }
+
     update_instance_usage(context, &known, &task, instance_effect);
     // Other tasks may be waiting for a critical daemon, so they may become placeable when a daemon task starts running.
     instance_effect.offers_more |=
@@ -96,12 +100,14 @@ fn observe(
     if task.unhealthy_at.is_some() && rollout::is_healthy_again(&task) {
         task.unhealthy_at = None;
     }
+
     restart::record_exit(context, &known, &task);
     record_transition(context, &known, &task);
     record_image_health(context, &task);
     rollout::record_phases(context, &known, &task);
     crate::volume::apply::mark_as_used(context, &task);
     rollout::pin_images(context, &task, definition.as_deref());
+
     if task.is_stopped() {
         task.desired = DesiredStatus::Stopped;
         context.state.update_usage(&known, Usage::remove_task);
@@ -112,6 +118,23 @@ fn observe(
     context.task_changed(&task);
     context.state.tasks.insert(task.id, Arc::new(task));
     true
+}
+
+/// Removes what the feature level does not store yet, so that older controllers reach the same state.
+fn drop_fields_above_level(observed: &mut Observed, level: u32) {
+    if level < image_health::LEVEL {
+        observed.image_health = None;
+    }
+    for container in &mut observed.containers {
+        if level < berth_types::ecs::diagnosis::LEVEL {
+            container.evidence = None;
+        }
+        if level < berth_types::project::SETTINGS_LEVEL
+            && let Some(evidence) = &mut container.evidence
+        {
+            evidence.left_volumes_unchanged = false;
+        }
+    }
 }
 
 /// Merges a report into a task's observed state, without moving the status backwards or losing known fields. Host
@@ -157,28 +180,30 @@ fn update_instance_usage(
     instance.held.add(&after.held);
     update_task_counts(instance, before.observed.last_status, after.observed.last_status);
     instance.version += 1;
+
     let offers_more = after.held.cpu_units < before.held.cpu_units
         || after.held.memory_mib < before.held.memory_mib
         || after.held.gpus < before.held.gpus
         || after.held.disk_mib < before.held.disk_mib
         || after.held.tcp_ports.len() < before.held.tcp_ports.len()
         || after.held.udp_ports.len() < before.held.udp_ports.len();
-    instance_effect.any |= offers_more || before.observed.last_status != after.observed.last_status;
+    instance_effect.has_changed |= offers_more || before.observed.last_status != after.observed.last_status;
     instance_effect.offers_more |= offers_more;
 }
 
 /// Updates an instance's running and pending task counts for a task's status change.
 pub(super) fn update_task_counts(instance: &mut ContainerInstance, before: TaskStatus, after: TaskStatus) {
-    let counts = |status| (u32::from(status == TaskStatus::Running), u32::from(status < TaskStatus::Running));
-    let ((running_before, pending_before), (running_after, pending_after)) = (counts(before), counts(after));
-    instance.running_count = instance.running_count + running_after - running_before;
-    instance.pending_count = instance.pending_count + pending_after - pending_before;
+    let running = |status| u32::from(status == TaskStatus::Running);
+    let pending = |status| u32::from(status < TaskStatus::Running);
+    instance.running_count = instance.running_count + running(after) - running(before);
+    instance.pending_count = instance.pending_count + pending(after) - pending(before);
 }
 
 fn record_image_health(context: &mut Context<'_>, task: &Task) {
-    let Some(key) = task.service().filter(|_| task.observed.image_health == Some(Health::Healthy)) else {
+    if task.observed.image_health != Some(Health::Healthy) {
         return;
-    };
+    }
+    let Some(key) = task.service() else { return };
     if context.state.service(&key).is_some_and(|service| !service.records.has_passed_image_check)
         && let Ok(service) = context.service_mut(&key)
     {
@@ -188,17 +213,18 @@ fn record_image_health(context: &mut Context<'_>, task: &Task) {
 }
 
 fn record_transition(context: &mut Context<'_>, before: &Task, after: &Task) {
-    let (was, is) = (before.observed.last_status, after.observed.last_status);
-    if was == is {
+    let status = after.observed.last_status;
+    if status == before.observed.last_status {
         return;
     }
+
     let service = after.service();
-    if is == TaskStatus::Running {
+    if status == TaskStatus::Running {
         let message = format!("task {} is RUNNING on {}", after.id, after.instance);
         context.record_event(&after.cluster, service.as_ref(), "task", after.id.to_string(), message);
         rollout::record_running(context, after);
     }
-    if is == TaskStatus::Stopped {
+    if status == TaskStatus::Stopped {
         let reason = after.stop_reason().map_or("", |stop| &stop.reason);
         let message = format!("task {} is STOPPED: {reason}", after.id);
         context.record_event(&after.cluster, service.as_ref(), "task", after.id.to_string(), message);

@@ -32,18 +32,22 @@ pub(super) fn record_exit(context: &mut Context<'_>, before: &Task, after: &Task
     if context.shared.level >= room::LEVEL && is_exempt(context.state, &key, after) {
         return;
     }
+
     let now = context.now;
     let Ok(service) = context.service_mut(&key) else { return };
     let attempts = service.spec.restart_policy.and_then(|policy| policy.max_attempts);
-    let Some(primary) = service.deployments.first_mut().filter(|one| Some(one.id) == after.deployment())
+    let Some(primary) =
+        service.deployments.first_mut().filter(|primary| Some(primary.id) == after.deployment())
     else {
         return;
     };
+
     let (count, outcome) = match exit {
         Exit::Success => (primary.trouble.completed_count.get_or_insert(0), "completed"),
         Exit::Failure => (primary.trouble.failed_count.get_or_insert(0), "failed"),
     };
     *count = count.saturating_add(1);
+
     if exit == Exit::Success || attempts.is_some_and(|attempts| *count > attempts.unsigned_abs()) {
         if exit == Exit::Failure {
             *primary.trouble.abandoned_count.get_or_insert(0) += 1;
@@ -68,7 +72,7 @@ pub(super) fn record_exit(context: &mut Context<'_>, before: &Task, after: &Task
 fn is_exempt(state: &State, key: &ServiceKey, task: &Task) -> bool {
     let attempts = state.service(key).and_then(|service| service.spec.restart_policy?.max_attempts);
     let is_older_running =
-        || state.tasks_of(key).any(|it| it.is_running() && it.deployment() != task.deployment());
+        || state.tasks_of(key).any(|other| other.is_running() && other.deployment() != task.deployment());
     let is_on_trial = state.service(key).is_some_and(|service| service.open_trial().is_some());
     let has_failed_trial = is_on_trial && exit(state, task) == Some(Exit::Failure);
     task.scheduling.is_standby
@@ -79,14 +83,19 @@ fn is_exempt(state: &State, key: &ServiceKey, task: &Task) -> bool {
 /// Classifies the unrequested exit of a task whose service has a restart policy. Returns `None` if the container
 /// vanished without an exit code, in which case the task is replaced.
 fn exit(state: &State, task: &Task) -> Option<Exit> {
-    let stop = task.observed.stop.as_ref().filter(|_| task.observed.last_status > TaskStatus::Running)?;
+    if task.observed.last_status <= TaskStatus::Running {
+        return None;
+    }
+    let stop = task.observed.stop.as_ref()?;
     state.service(&task.service()?)?.spec.restart_policy?;
     if stop.code != StopCode::EssentialContainerExited {
         return (stop.code == StopCode::TaskFailedToStart).then_some(Exit::Failure);
     }
+
     let containers = &state.task_definition(&task.definition)?.definition.container_definitions;
-    let is_sidecar =
-        |name: &str| containers.iter().any(|one| one.name() == name && one.essential == Some(false));
+    let is_sidecar = |name: &str| {
+        containers.iter().any(|container| container.name() == name && container.essential == Some(false))
+    };
     let essential = task.observed.containers.iter().filter(|seen| !is_sidecar(&seen.name));
     let has_failed = essential.filter_map(|seen| seen.exit_code).map(|code| code != 0).max()?;
     Some(if has_failed { Exit::Failure } else { Exit::Success })

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use berth_proto::ecs::v1 as pb;
 use berth_types::core::error::ApiError;
@@ -37,13 +38,16 @@ use crate::project::view::lacks_peer;
 pub(super) fn advance(context: &mut Context<'_>, key: &ServiceKey, steps: &[RolloutStep]) {
     for step in steps {
         if let RolloutStep::Unhealthy(tasks) | RolloutStep::UnhealthyLate(tasks) = step {
-            tasks.iter().for_each(|id| record_unhealthy(context, *id, step));
+            for id in tasks {
+                record_unhealthy(context, *id, step);
+            }
             continue;
         }
         if let RolloutStep::Trial(deployment, step) = step {
             trial::advance(context, key, *deployment, step);
             continue;
         }
+
         let now = context.now;
         let Ok(service) = context.service_mut(key) else { return };
         let replaced = service.primary().map(|primary| primary.id);
@@ -51,7 +55,9 @@ pub(super) fn advance(context: &mut Context<'_>, key: &ServiceKey, steps: &[Roll
         if matches!(step, RolloutStep::End { status: ServiceDeploymentStatus::Successful, .. }) {
             trial::note_completion(service);
         }
-        if let Some(failed) = replaced.filter(|_| matches!(step, RolloutStep::RollBack { .. })) {
+        if matches!(step, RolloutStep::RollBack { .. })
+            && let Some(failed) = replaced
+        {
             crate::project::apply::note_return(context.state, key, failed);
         }
     }
@@ -70,8 +76,8 @@ fn apply_step(service: &mut Service, step: &RolloutStep, now: Timestamp) {
         }
         RolloutStep::RollBack { to, reason } => roll_back_to(service, *to, reason, now),
         RolloutStep::Assign { deployment, groups, before } => {
-            if let Some(revision) = service.records.revisions.get_mut(deployment) {
-                Arc::make_mut(revision).groups.clone_from(groups);
+            if let Some(service_revision) = service.records.revisions.get_mut(deployment) {
+                Arc::make_mut(service_revision).groups.clone_from(groups);
             }
             if let Some(record) = service.records.current_mut().filter(|record| record.target == *deployment)
             {
@@ -117,10 +123,11 @@ fn apply_step_to_record(record: &mut ServiceDeployment, step: &RolloutStep, now:
             let is_reached = *status == ServiceDeploymentStatus::Successful;
             if is_reached {
                 record.stage = Stage::CleanUp;
+                if let Some(start) = record.phases.start {
+                    Span::widen(&mut record.phases.settle, start.to.min(now), now);
+                }
             }
-            if let Some(start) = record.phases.start.filter(|_| is_reached) {
-                Span::widen(&mut record.phases.settle, start.to.min(now), now);
-            }
+
             record.end(*status, reason, now);
         }
         RolloutStep::Say(reason) => record.status_reason.clone_from(reason),
@@ -153,32 +160,37 @@ fn with_deployment(service: &mut Service, id: DeploymentId, change: impl FnOnce(
 /// Rolls back by making an earlier revision the primary deployment. Any of its tasks that are still running are
 /// retained.
 fn roll_back_to(service: &mut Service, to: DeploymentId, reason: &str, now: Timestamp) {
-    let Some(revision) = service.records.revisions.get(&to).cloned() else { return };
+    let Some(service_revision) = service.records.revisions.get(&to).cloned() else { return };
     for deployment in &mut service.deployments {
         deployment.status = DeploymentStatus::Active;
         deployment.updated_at = now;
     }
+
     let known = service.deployments.iter().position(|deployment| deployment.id == to);
     let mut target = match known {
         Some(at) => service.deployments.remove(at),
-        None => Deployment::new(to, revision.task_definition.clone(), now),
+        None => Deployment::new(to, service_revision.task_definition.clone(), now),
     };
     target.status = DeploymentStatus::Primary;
     target.trace = service.take_trace().or(target.trace);
     target.rollout = Rollout::InProgress;
     target.rollout_reason = reason.to_owned();
     target.updated_at = now;
-    (target.crashes, target.failed_tasks, target.last_crash_at) = (0, 0, None);
+    target.crashes = 0;
+    target.failed_tasks = 0;
+    target.last_crash_at = None;
     target.trouble.halted = false;
     target.trouble.next_attempt_at = None;
     service.deployments.insert(0, target);
-    service.task_definition = revision.task_definition.clone();
-    revert(service, &revision.spec);
+
+    service.task_definition = service_revision.task_definition.clone();
+    revert(service, &service_revision.spec);
     if service.key.name.daemon().is_some() {
-        berth_types::ecs::daemon::restore(service, &revision);
+        berth_types::ecs::daemon::restore(service, &service_revision);
     }
     service.generation += 1;
     service.steady = false;
+
     if let Some(record) = service.records.current_mut() {
         record.status = ServiceDeploymentStatus::RollbackInProgress;
         record.updated_at = now;
@@ -187,9 +199,9 @@ fn roll_back_to(service: &mut Service, to: DeploymentId, reason: &str, now: Time
     }
 }
 
-fn revert(service: &mut Service, revision: &Wire<pb::Service>) {
-    service.placement = reverted_rules(service, revision).into_owned();
-    service.spec = reverted(&service.spec, revision);
+fn revert(service: &mut Service, service_revision: &Wire<pb::Service>) {
+    service.placement = reverted_rules(service, service_revision).into_owned();
+    service.spec = reverted(&service.spec, service_revision);
 }
 
 pub(crate) fn stop(context: &mut Context<'_>, stop: &StopServiceDeployment) -> Reply {
@@ -207,20 +219,27 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopServiceDeployment) -> R
     APPLIED
 }
 
-pub(crate) fn continue_deployment(context: &mut Context<'_>, go_on: &ContinueServiceDeployment) -> Reply {
-    let (status, reason) = match go_on.action {
+pub(crate) fn continue_deployment(context: &mut Context<'_>, command: &ContinueServiceDeployment) -> Reply {
+    let (status, reason) = match command.action {
         HookAction::Continue => (HookStatus::Succeeded, ""),
         HookAction::RollBack => (HookStatus::Failed, "A rollback was asked for."),
     };
-    settle_hook(context, &go_on.key, go_on.id, go_on.hook, (HookStatus::AwaitingAction, status), reason)
+    settle_hook(context, &command.key, command.id, command.hook, HookStatus::AwaitingAction, status, reason)
 }
 
 pub(crate) fn record_hook(context: &mut Context<'_>, record: &RecordHook) -> Reply {
     if !record.status.is_terminal() {
         return Err(Rejection::Malformed(format!("hook {} ended as {:?}", record.hook, record.status)));
     }
-    let change = (HookStatus::InProgress, record.status);
-    settle_hook(context, &record.key, record.id, record.hook, change, &record.reason)
+    settle_hook(
+        context,
+        &record.key,
+        record.id,
+        record.hook,
+        HookStatus::InProgress,
+        record.status,
+        &record.reason,
+    )
 }
 
 fn settle_hook(
@@ -228,7 +247,8 @@ fn settle_hook(
     key: &ServiceKey,
     id: berth_types::core::id::ServiceDeploymentId,
     hook: HookId,
-    (from, to): (HookStatus, HookStatus),
+    from: HookStatus,
+    to: HookStatus,
     reason: &str,
 ) -> Reply {
     let service = context.service_mut(key)?;
@@ -247,9 +267,9 @@ pub(crate) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Re
     let now = context.now;
     let known =
         context.state.service(&back.key).and_then(|known| known.records.revisions.get(&back.revision));
-    let revision = known.cloned().ok_or_else(|| gone("service revision", back.revision))?;
-    if context.state.task_definition(&revision.task_definition).is_none() {
-        return Err(gone("task definition", &revision.task_definition));
+    let service_revision = known.cloned().ok_or_else(|| gone("service revision", back.revision))?;
+    if context.state.task_definition(&service_revision.task_definition).is_none() {
+        return Err(gone("task definition", &service_revision.task_definition));
     }
     let service = service::current(context, &back.key, back.generation)?;
     if service.status != ServiceStatus::Active {
@@ -258,12 +278,13 @@ pub(crate) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Re
     if service.deployment(back.deployment).is_some() {
         return Err(Rejection::Malformed(format!("{} has a deployment {}", back.key, back.deployment)));
     }
+
     service.generation += 1;
     service.steady = false;
-    revert(service, &revision.spec);
+    revert(service, &service_revision.spec);
     let new = NewDeployment {
         id: back.deployment,
-        task_definition: revision.task_definition.clone(),
+        task_definition: service_revision.task_definition.clone(),
         record: Some(back.record.clone()),
     };
     service::begin_deployment(service, &new, now);
@@ -279,14 +300,17 @@ pub(super) fn record_crash(context: &mut Context<'_>, task: &Task) {
     if trial::note_clean_exit(context, task) {
         return;
     }
-    let observed = &task.observed;
-    let ran = observed.started_at.zip(observed.stopped_at).map(|(from, to)| to.since(from));
     let failure = failure_of(task, context.now);
-    record_failure(context, task, ran, failure);
+    record_failure(context, task, run_time(task), failure);
+}
+
+/// Returns how long a task ran, or `None` unless it has both started and stopped.
+pub(super) fn run_time(task: &Task) -> Option<Duration> {
+    Some(task.observed.stopped_at?.since(task.observed.started_at?))
 }
 
 /// Builds the failure record of a task that stopped without a stop request.
-pub(super) fn failure_of(task: &Task, at: berth_types::core::time::Timestamp) -> TaskFailure {
+pub(super) fn failure_of(task: &Task, at: Timestamp) -> TaskFailure {
     let reason = task.stop_reason().map_or("Task failed to start", |stop| &stop.reason).to_owned();
     TaskFailure { task: task.id, reason: with_exit_code(task, reason), last_log_lines: last_lines(task), at }
 }
@@ -296,31 +320,28 @@ pub(super) fn failure_of(task: &Task, at: berth_types::core::time::Timestamp) ->
 fn record_unhealthy(context: &mut Context<'_>, id: TaskId, step: &RolloutStep) {
     let now = context.now;
     let Some(task) = context.state.tasks.get_mut(&id) else { return };
-    let is_ill = task.observed.health == Health::Unhealthy;
-    if task.unhealthy_at.is_some() || !(is_ill || task.standing == Some(TaskTargetStatus::Unhealthy)) {
+    let fails_own_check = task.observed.health == Health::Unhealthy;
+    if task.unhealthy_at.is_some() || !(fails_own_check || task.standing == Some(TaskTargetStatus::Unhealthy))
+    {
         return;
     }
+
     let task = Arc::make_mut(task);
     task.unhealthy_at = Some(now);
     let task = task.clone();
+
     let is_late = matches!(step, RolloutStep::UnhealthyLate(_));
-    let ran =
-        task.observed.started_at.map(|at| if is_late { std::time::Duration::ZERO } else { now.since(at) });
+    let ran = task.observed.started_at.map(|at| if is_late { Duration::ZERO } else { now.since(at) });
     let failure = TaskFailure {
         task: id,
-        reason: format!("Task failed {} health checks", if is_ill { "container" } else { "ELB" }),
+        reason: format!("Task failed {} health checks", if fails_own_check { "container" } else { "ELB" }),
         last_log_lines: last_lines(&task),
         at: now,
     };
     record_failure(context, &task, ran, failure);
 }
 
-fn record_failure(
-    context: &mut Context<'_>,
-    task: &Task,
-    ran: Option<std::time::Duration>,
-    failure: TaskFailure,
-) {
+fn record_failure(context: &mut Context<'_>, task: &Task, ran: Option<Duration>, failure: TaskFailure) {
     let Some((key, id)) = task.service().zip(task.deployment()) else { return };
     let now = context.now;
     let is_excused = context.state.service(&key).is_some_and(|service| lacks_peer(context.state, service));
@@ -333,9 +354,12 @@ fn record_failure(
         deployment.count_crash(task.created_at, ran, now);
         deployment.trouble.last_failure = Some(failure.clone());
     });
-    let counts = ran.is_none_or(|ran| ran < STABLE_RUN);
-    let record = service.records.current_mut().filter(|_| counts);
-    let Some(record) = record else { return };
+
+    // A task that failed after a stable run does not count towards the circuit breaker.
+    if ran.is_some_and(|ran| ran >= STABLE_RUN) {
+        return;
+    }
+    let Some(record) = service.records.current_mut() else { return };
     if let Some(back) = record.rollback.as_mut().filter(|back| back.revision == id) {
         back.failures = back.failures.saturating_add(1);
         record.updated_at = now;
@@ -349,26 +373,33 @@ fn record_failure(
 
 /// Appends the name and exit code of the first container with a non-zero exit code to a stop reason.
 fn with_exit_code(task: &Task, reason: String) -> String {
-    let ended = |code: &i32| *code != 0;
-    let failed = task.observed.containers.iter().find(|seen| seen.exit_code.as_ref().is_some_and(ended));
-    match failed.and_then(|seen| seen.exit_code.map(|code| (&seen.name, code))) {
-        Some((name, code)) => format!("{reason} (container {name} exited with {code})"),
-        None => reason,
+    for container in &task.observed.containers {
+        if let Some(code) = container.exit_code
+            && code != 0
+        {
+            return format!("{reason} (container {} exited with {code})", container.name);
+        }
     }
+    reason
 }
 
 fn last_lines(task: &Task) -> Vec<String> {
-    let spoke = task.observed.containers.iter().find(|seen| !seen.last_log_lines.is_empty());
-    spoke.map(|seen| seen.last_log_lines.clone()).unwrap_or_default()
+    let with_output = task.observed.containers.iter().find(|seen| !seen.last_log_lines.is_empty());
+    with_output.map(|seen| seen.last_log_lines.clone()).unwrap_or_default()
 }
 
 /// Updates the pull, start and drain timings of the latest service deployment from an agent's report on one of its
 /// tasks.
 pub(super) fn record_phases(context: &mut Context<'_>, before: &Task, after: &Task) {
-    let (was, is) = (&before.observed, &after.observed);
+    let was = &before.observed;
+    let is = &after.observed;
     let is_news = was.last_status != is.last_status || was.pull_stopped_at != is.pull_stopped_at;
-    let Some((key, id)) = after.service().zip(after.deployment()).filter(|_| is_news) else { return };
+    if !is_news {
+        return;
+    }
+    let Some((key, id)) = after.service().zip(after.deployment()) else { return };
     let now = context.now;
+
     // Replaced tasks may still be stopping after the service deployment has finished.
     let concerns = |record: &ServiceDeployment| {
         record.sources.contains(&id) || (record.target == id && !record.status.is_terminal())
@@ -377,6 +408,7 @@ pub(super) fn record_phases(context: &mut Context<'_>, before: &Task, after: &Ta
     if !last.is_some_and(|record| concerns(record)) {
         return;
     }
+
     let Ok(service) = context.service_mut(&key) else { return };
     let Some(record) = service.records.deployments.back_mut().map(Arc::make_mut) else { return };
     let within = |at: Timestamp| at.max(record.created_at).min(now);
@@ -389,7 +421,9 @@ pub(super) fn record_phases(context: &mut Context<'_>, before: &Task, after: &Ta
             let from = is.pull_stopped_at.unwrap_or(after.created_at);
             Span::widen(&mut phases.start, within(from), within(to));
         }
-    } else if let Some((stop, to)) = after.stop.as_ref().zip(is.stopped_at) {
+    } else if let Some(stop) = &after.stop
+        && let Some(to) = is.stopped_at
+    {
         Span::widen(&mut phases.drain, within(stop.at), within(to));
     }
 }
@@ -400,24 +434,27 @@ pub(super) fn pin_images(context: &mut Context<'_>, task: &Task, definition: Opt
     let known = seen.filter(|seen| seen.image_digest.starts_with("sha256:"));
     let mut digests: BTreeMap<&str, &str> =
         known.map(|seen| (seen.name.as_str(), seen.image_digest.as_str())).collect();
-    let Some((key, id)) = task.service().zip(task.deployment()).filter(|_| !digests.is_empty()) else {
+    if digests.is_empty() {
         return;
-    };
+    }
+
+    let Some((key, id)) = task.service().zip(task.deployment()) else { return };
     let Some(service) = context.state.service(&key) else { return };
-    let Some(revision) = service.records.revisions.get(&id) else { return };
+    let Some(service_revision) = service.records.revisions.get(&id) else { return };
     let is_open = |name: &str| {
-        !revision.images.contains_key(name)
+        !service_revision.images.contains_key(name)
             && definition.is_some_and(|definition| is_pinned(definition, name))
     };
     digests.retain(|name, _| is_open(name));
     if digests.is_empty() {
         return;
     }
+
     let digests: Vec<(String, String)> =
         digests.into_iter().map(|(name, digest)| (name.to_owned(), digest.to_owned())).collect();
     let Ok(service) = context.service_mut(&key) else { return };
-    if let Some(revision) = service.records.revisions.get_mut(&id) {
-        Arc::make_mut(revision).images.extend(digests);
+    if let Some(service_revision) = service.records.revisions.get_mut(&id) {
+        Arc::make_mut(service_revision).images.extend(digests);
     }
 }
 

@@ -50,6 +50,7 @@ pub(crate) fn create(context: &mut Context<'_>, service: &Service) -> Reply {
     if service.controller == Controller::Ecs && context.state.task_definition(definition).is_none() {
         return Err(gone("task definition", definition));
     }
+
     context.state.ended_at.remove(&EndedResource::Service(key.clone()));
     // Continue from the generation of any earlier service with this name, so that commands planned for the earlier
     // service are rejected as stale.
@@ -58,6 +59,7 @@ pub(crate) fn create(context: &mut Context<'_>, service: &Service) -> Reply {
     note_priority(&mut created, 0, context.shared.level);
     context.state.gateways.express.remove(key);
     context.state.put_service(created);
+
     context.record_event(
         &key.cluster,
         Some(key),
@@ -84,6 +86,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &ServiceUpdate) -> Reply
     if let Some(new) = update.deployment.as_ref().filter(|new| service.deployment(new.id).is_some()) {
         return Err(Rejection::Malformed(format!("{key} has a deployment {} already", new.id)));
     }
+
     service.generation += 1;
     service.steady = false;
     service.desired_count = update.desired_count.unwrap_or(service.desired_count);
@@ -102,6 +105,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &ServiceUpdate) -> Reply
     if let Some(deployment) = &update.deployment {
         begin_deployment(service, deployment, now);
     }
+
     if update.desired_count.is_some() {
         context.state.autoscaling.set_count_before_sleep(key, None);
     } else if update.deployment.is_some() {
@@ -151,6 +155,7 @@ pub(crate) fn delete(context: &mut Context<'_>, key: &ServiceKey) -> Reply {
     if service.status != ServiceStatus::Active {
         return UNCHANGED;
     }
+
     service.status = ServiceStatus::Draining;
     service.take_trace();
     if let Some(record) = service.records.current_mut() {
@@ -160,7 +165,7 @@ pub(crate) fn delete(context: &mut Context<'_>, key: &ServiceKey) -> Reply {
     service.desired_count = 0;
     service.steady = false;
     context.state.autoscaling.lifetimes.remove(key);
-    super::gateway::domain::release(context.state, key);
+    super::gateway::domain::remove_all(context.state, key);
     context.changed(Change::Service(key.clone()));
     APPLIED
 }
@@ -175,6 +180,7 @@ pub(crate) fn advance(context: &mut Context<'_>, advance: &AdvanceService) -> Re
             service.status
         )));
     }
+
     for (id, rollout, reason) in &advance.rollouts {
         if let Some(deployment) = service.deployments.iter_mut().find(|deployment| deployment.id == *id) {
             deployment.rollout = *rollout;
@@ -186,6 +192,7 @@ pub(crate) fn advance(context: &mut Context<'_>, advance: &AdvanceService) -> Re
         deployment.status != DeploymentStatus::Primary && advance.ended.contains(&deployment.id)
     };
     service.deployments.retain(|deployment| !ends(deployment));
+
     service.steady = advance.steady;
     service.desired_count = advance.desired_count.unwrap_or(service.desired_count);
     if advance.steady {
@@ -194,6 +201,7 @@ pub(crate) fn advance(context: &mut Context<'_>, advance: &AdvanceService) -> Re
     if advance.ends_trace() {
         service.take_trace();
     }
+
     super::rollout::advance(context, key, &advance.steps);
     let service = context.service_mut(key)?;
     if advance.retire {
@@ -202,7 +210,8 @@ pub(crate) fn advance(context: &mut Context<'_>, advance: &AdvanceService) -> Re
         service.task_sets.clear();
         context.ended(EndedResource::Service(key.clone()));
     }
-    super::gateway::release_unused_routes(context, key);
+    super::gateway::remove_unused_routes(context, key);
+
     for event in &advance.events {
         record_action(context, key, event.message(), event.action());
     }
@@ -243,16 +252,20 @@ pub(crate) fn record_event(context: &mut Context<'_>, key: &ServiceKey, message:
 }
 
 fn record_action(context: &mut Context<'_>, key: &ServiceKey, message: &str, action: Option<ServiceAction>) {
-    let (revision, now) = (context.revision, context.now);
+    let state_revision = context.revision;
+    let now = context.now;
     let Ok(service) = context.service_mut(key) else { return };
     if service.events.back().is_some_and(|event| event.message == message) {
         return;
     }
-    let place = match service.events.back() {
-        Some(event) if event.id.0 == revision => event.id.1 + 1,
+
+    // An event's id is the index of its log entry, and its place among that entry's events.
+    let place = match service.events.back().map(|event| event.id) {
+        Some((index, place)) if index == state_revision => place + 1,
         _ => 0,
     };
-    let event = ServiceEvent { id: (revision, place), created_at: now, message: message.to_owned(), action };
+    let event =
+        ServiceEvent { id: (state_revision, place), created_at: now, message: message.to_owned(), action };
     service.events.push_back(event);
     while service.events.len() > EVENTS_PER_SERVICE {
         service.events.pop_front();
@@ -277,8 +290,8 @@ pub(crate) fn current<'a>(
 
 /// Rejects a transaction if the service has changed since it began. `seen` is 0 if there was no active service.
 pub(crate) fn require(context: &Context<'_>, key: &ServiceKey, seen: Generation) -> Reply {
-    let active = context.state.service(key).filter(|it| it.status == ServiceStatus::Active);
-    let current = active.map_or(0, |it| it.generation);
+    let active = context.state.service(key).filter(|service| service.status == ServiceStatus::Active);
+    let current = active.map_or(0, |service| service.generation);
     if current == seen { UNCHANGED } else { Err(Rejection::Stale { seen, current }) }
 }
 
@@ -287,5 +300,8 @@ pub(super) fn check_current(
     context: &mut Context<'_>,
     service: Option<&(ServiceKey, Generation)>,
 ) -> Result<(), Rejection> {
-    service.map_or(Ok(()), |(key, seen)| current(context, key, *seen).map(|_| ()))
+    if let Some((key, seen)) = service {
+        current(context, key, *seen)?;
+    }
+    Ok(())
 }

@@ -70,7 +70,10 @@ pub(crate) fn tag(context: &mut Context<'_>, tagging: &Tagging) -> Reply {
             None
         }
     };
-    change.into_iter().for_each(|change| context.changed(change));
+
+    if let Some(change) = change {
+        context.changed(change);
+    }
     APPLIED
 }
 

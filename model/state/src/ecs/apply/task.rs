@@ -61,17 +61,21 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
             check_queue_limit(context.state, &first.cluster, unplaced)?;
         }
     }
+
     let mut refused = Vec::new();
     let mut started: Vec<TaskId> = Vec::new();
-    let alike = |one: &Task, next: &Task| {
-        one.definition == next.definition
-            && one.scheduling.rules == next.scheduling.rules
-            && one.pool() == next.pool()
+    let alike = |task: &Task, next: &Task| {
+        task.definition == next.definition
+            && task.scheduling.rules == next.scheduling.rules
+            && task.pool() == next.pool()
     };
     for tasks in start.tasks.chunk_by(alike) {
         start_batch(context, tasks, &mut started, &mut refused);
     }
-    if let Some((key, _)) = start.service.as_ref().filter(|_| !started.is_empty()) {
+
+    if !started.is_empty()
+        && let Some((key, _)) = &start.service
+    {
         let mut is_daemon = false;
         if let Ok(service) = context.service_mut(key) {
             service.steady = false;
@@ -84,6 +88,7 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
                 context.instance_changed(task.instance, task.cluster.clone(), true);
             }
         }
+
         let is_standby = start.tasks.iter().all(|task| task.scheduling.is_standby);
         let verb = if is_standby { "begun to prepare" } else { "started" };
         let message = tasks_event(key.name.as_str(), verb, "", &started);
@@ -113,10 +118,12 @@ fn start_batch(
         let facts = &definition.facts;
         Conditions::new(facts, &constraints).in_state(context.state, &first.cluster, service, facts)
     });
+
     for task in tasks {
         if context.state.tasks.contains_key(&task.id) {
             continue;
         }
+
         let predecessor = task.scheduling.predecessor.and_then(|id| context.state.task(id));
         let mut leaving = Vec::from_iter(predecessor.map(AsRef::as_ref));
         if task.scheduling.is_standby && context.shared.level >= HEIR_LEVEL {
@@ -131,21 +138,29 @@ fn start_batch(
             add(context, task);
             continue;
         }
+
+        // A task that may wait goes into the queue if its room has been taken since it was planned.
         if task.scheduling.queue.is_some() && definition.is_some() {
             started.push(task.id);
             enqueue(context, task);
             continue;
         }
+
         let shortages = reasons.iter().filter_map(Reason::shortage).collect();
         refused.push(RejectedTask { task: task.id, instance: task.instance, shortages, reasons });
     }
 }
 
+/// Stores a task that has passed the checks of placement, and reserves its room on its instance.
 pub(super) fn add(context: &mut Context<'_>, task: &Task) {
     let mut task = task.clone();
-    (task.desired, task.stop, task.observed) = (DesiredStatus::Running, None, Observed::default());
+    task.desired = DesiredStatus::Running;
+    task.stop = None;
+    task.observed = Observed::default();
+
     if task.scheduling.is_standby {
-        (task.held, task.observed.last_status) = (Requirements::default(), TaskStatus::Provisioning);
+        task.held = Requirements::default();
+        task.observed.last_status = TaskStatus::Provisioning;
         room::keep(context, &task);
     } else {
         task.held = task.needs.clone();
@@ -153,12 +168,14 @@ pub(super) fn add(context: &mut Context<'_>, task: &Task) {
         attach_to_subnet(context.state, &mut task);
         room::take(context, &task);
     }
+
     if let Some(instance) = context.state.instances.get_mut(&task.instance) {
         let instance = Arc::make_mut(instance);
         instance.held.add(&task.held);
         instance.pending_count += 1;
         instance.version += 1;
     }
+
     context.manifest_changed(task.instance);
     context.task_changed(&task);
     let verb = if task.scheduling.is_standby { "is being prepared" } else { "was placed" };
@@ -171,8 +188,9 @@ pub(super) fn add(context: &mut Context<'_>, task: &Task) {
 /// default group.
 fn attach_to_subnet(state: &State, task: &mut Task) {
     task.scheduling.interface = network::interface(state, task).map(Arc::new);
-    let created = task.scheduling.interface.as_ref().filter(|interface| !interface.vpc_id.is_empty());
-    if let Some((interface, membership)) = created.zip(task.network.as_mut())
+    if let Some(interface) = &task.scheduling.interface
+        && !interface.vpc_id.is_empty()
+        && let Some(membership) = &mut task.network
         && membership.security_groups.is_empty()
     {
         Arc::make_mut(membership).security_groups.push(vpc::default_group(state, &interface.vpc_id));
@@ -201,8 +219,10 @@ pub(super) fn enqueue(context: &mut Context<'_>, task: &Task) {
         ..task.clone()
     };
     if task.is_placed() {
-        (queued.scheduling.decision, queued.scheduling.gpu_ids) = (None, Vec::new());
+        queued.scheduling.decision = None;
+        queued.scheduling.gpu_ids = Vec::new();
     }
+
     context.task_changed(&queued);
     let message = format!("task {} of {} waits for a place", task.id, task.definition);
     context.record_event(&task.cluster, task.service().as_ref(), "task", task.id.to_string(), message);
@@ -214,15 +234,17 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
     let reason: Arc<str> = Arc::from(stop.reason.as_str());
     let owner = stop.service.as_ref().and_then(|(key, _)| context.state.service(key));
     let shares_volumes = owner.is_some_and(|service| service.settings.shares_volumes);
+
     let mut stopped = Vec::new();
     for id in &stop.tasks {
-        let stops = |task: &&Arc<Task>| {
+        let can_stop = |task: &Arc<Task>| {
             let is_theirs = stop.service.as_ref().is_none_or(|(key, _)| task.service().as_ref() == Some(key));
             is_theirs && task.desired == DesiredStatus::Running && !task.is_stopped()
         };
-        if context.state.task(*id).filter(stops).is_none() {
+        if !context.state.task(*id).is_some_and(can_stop) {
             continue;
         }
+
         promise::announce_stop(context, *id);
         let reason = quarantine::on_stop(context, *id).unwrap_or_else(|| Arc::clone(&reason));
         let Some(task) = context.state.tasks.get_mut(id) else { continue };
@@ -233,18 +255,21 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
         task.scheduling.shares_volumes = shares_volumes;
         task.version += 1;
         let task = task.clone();
+
         stopped.push(*id);
         context.manifest_changed(task.instance);
         context.task_changed(&task);
         let message = format!("task {id} is to stop: {reason}");
         context.record_event(&task.cluster, task.service().as_ref(), "task", id.to_string(), message);
         if !task.is_placed() {
+            // No agent has a queued task, so none would report its stop.
             force_stopped(context, *id, &why);
             if stop.code == StopCode::TaskFailedToStart {
                 rollout::record_crash(context, &task);
             }
         }
     }
+
     if stopped.is_empty() {
         return UNCHANGED;
     }
@@ -291,6 +316,7 @@ pub(super) fn force_stopped(context: &mut Context<'_>, id: TaskId, stop: &Stop) 
     if task.observed.last_status == TaskStatus::Stopped {
         return;
     }
+
     let was = task.observed.last_status;
     task.desired = DesiredStatus::Stopped;
     task.stop.get_or_insert_with(|| stop.clone());
@@ -299,6 +325,7 @@ pub(super) fn force_stopped(context: &mut Context<'_>, id: TaskId, stop: &Stop) 
     task.version += 1;
     let freed = std::mem::take(&mut task.held);
     let task = task.clone();
+
     if let Some(instance) = context.state.instances.get_mut(&task.instance) {
         let instance = Arc::make_mut(instance);
         instance.held.subtract(&freed);
@@ -319,12 +346,9 @@ pub(crate) fn protect(context: &mut Context<'_>, protection: &TaskProtection) ->
         };
         // Wake the task's service, which may be waiting for the task's scale-in protection to end.
         context.task_changed(&task);
-        context
-            .state
-            .tasks
-            .get_mut(id)
-            .into_iter()
-            .for_each(|task| std::sync::Arc::make_mut(task).version += 1);
+        if let Some(task) = context.state.tasks.get_mut(id) {
+            Arc::make_mut(task).version += 1;
+        }
     }
     APPLIED
 }

@@ -28,6 +28,7 @@ pub(crate) fn change(context: &mut Context<'_>, command: &ChangeTaskSets) -> Rep
     if service.status != ServiceStatus::Active && !is_planned {
         return Err(ApiError::service_not_active().into());
     }
+
     if !apply_change(service, &command.change, now)? {
         return UNCHANGED;
     }
@@ -73,7 +74,8 @@ fn find(service: &mut Service, id: DeploymentId) -> Result<&mut TaskSet, Rejecti
 
 fn mark_unstable(set: &mut TaskSet, now: Timestamp) {
     if set.stable {
-        (set.stable, set.stable_at) = (false, now);
+        set.stable = false;
+        set.stable_at = now;
     }
 }
 
@@ -108,10 +110,12 @@ fn advance(
     for (id, is_stable) in stable {
         let set = service.task_sets.iter_mut().find(|set| set.id() == *id && set.stable != *is_stable);
         if let Some(set) = set {
-            (set.stable, set.stable_at) = (*is_stable, now);
+            set.stable = *is_stable;
+            set.stable_at = now;
             changed = true;
         }
     }
+
     let before = service.task_sets.len();
     service.task_sets.retain(|set| set.status != TaskSetStatus::Draining || !gone.contains(&set.id()));
     changed || service.task_sets.len() != before

@@ -9,6 +9,7 @@ use berth_types::ecs::service::rollout::ServiceDeploymentStatus;
 use berth_types::ecs::service::trial::{Trial, TrialStep};
 use berth_types::ecs::task::{StopCode, Task};
 
+use super::rollout::run_time;
 use crate::apply::Context;
 
 /// A worker that exits with 0 after running this long has done its work, and has not crashed.
@@ -70,17 +71,20 @@ pub(super) fn note_crash(service: &mut Service, task: &Task, now: berth_types::c
 
 /// Records the exit of a project's worker that has finished a round of its work. Returns false for any other exit.
 pub(super) fn note_clean_exit(context: &mut Context<'_>, task: &Task) -> bool {
-    let observed = &task.observed;
-    let ran = observed.started_at.zip(observed.stopped_at).map(|(from, to)| to.since(from));
-    let Some(key) = task.service().filter(|_| ran >= Some(CLEAN_RUN) && has_exited_cleanly(task)) else {
+    let has_done_work = run_time(task) >= Some(CLEAN_RUN) && has_exited_cleanly(task);
+    if !has_done_work {
         return false;
-    };
+    }
+    let Some(key) = task.service() else { return false };
     let is_worker = |service: &Arc<Service>| service.has_project_defaults() && !service.is_balanced();
     if !context.state.service(&key).is_some_and(is_worker) {
         return false;
     }
-    let service = context.service_mut(&key).ok();
-    if let Some(trial) = service.zip(task.deployment()).and_then(|(service, id)| trial_of(service, id)) {
+
+    if let Ok(service) = context.service_mut(&key)
+        && let Some(deployment) = task.deployment()
+        && let Some(trial) = trial_of(service, deployment)
+    {
         trial.has_clean_exit = true;
     }
     true

@@ -63,7 +63,7 @@ pub(super) fn delete(state: &mut State, service: &ServiceKey, name: &str) -> Rep
 }
 
 /// Removes the domains of a deleted service at once, so that another can take them while it drains.
-pub(crate) fn release(state: &mut State, service: &ServiceKey) {
+pub(crate) fn remove_all(state: &mut State, service: &ServiceKey) {
     state.gateways.routing.remove(service);
     state.gateways.maintenance.remove(service);
     let own: Vec<Domain> =
@@ -92,12 +92,20 @@ fn detach(state: &mut State, domain: &Domain) {
         state.gateways.domains().filter(|other| other.gateway == domain.gateway).collect();
     let certificate = state.certificate(&domain.certificate);
     let is_needed = others.iter().any(|other| other.certificate == domain.certificate)
-        || state.gateways.routes().any(|(_, route)| certificate.is_some_and(|it| it.covers(&route.host)));
-    for listener in next.listeners.iter_mut().filter(|listener| listener.port == HTTPS_PORT && !is_needed) {
-        drop_certificate(listener, &domain.certificate);
+        || state
+            .gateways
+            .routes()
+            .any(|(_, route)| certificate.is_some_and(|certificate| certificate.covers(&route.host)));
+
+    if !is_needed {
+        for listener in next.listeners.iter_mut().filter(|listener| listener.port == HTTPS_PORT) {
+            drop_certificate(listener, &domain.certificate);
+        }
     }
     if others.is_empty() {
-        next.listeners.retain(|it| !it.settings.tags.contains_key(LISTENER_TAG) || !it.rules.is_empty());
+        next.listeners.retain(|listener| {
+            !listener.settings.tags.contains_key(LISTENER_TAG) || !listener.rules.is_empty()
+        });
     }
     next.generation += 1;
     state.elb.balancers.insert(next.name.clone(), Arc::new(next));
