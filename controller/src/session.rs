@@ -120,10 +120,11 @@ impl Sessions {
         let exec_streams = ExecStreams::new(registry.clone());
         let logs = Logs::new(registry.clone(), entropy.clone());
         let usage = UsageQueries::new(registry.clone(), entropy.clone());
-        let fleet =
-            Arc::new(watch::channel(Arc::new(Fleet::new(consensus.view().addressing(&addressing)))).0);
+        let fleet = Fleet::new(consensus.view().addressing(&addressing));
+        let fleet = Arc::new(watch::Sender::new(Arc::new(fleet)));
         let names = Arc::default();
         let samples = Samples::default();
+
         Self {
             consensus,
             proposer,
@@ -173,6 +174,7 @@ impl Sessions {
     pub async fn follow(self, feed: Feed) {
         let (_view, mut changes) = feed.subscribe();
         let mut hints = prefetch::Hints::default();
+
         loop {
             let event = tokio::select! {
                 // Cancel-safe: an event that was not returned stays in the subscription.
@@ -243,6 +245,7 @@ impl Sessions {
             let addressing = whole.addressing(&self.addressing);
             let place = instance_network(hello, &whole, &addressing).map_err(refuse)?;
             let (id, command) = from_hello(hello, place, &addressing, &view, now).map_err(refuse)?;
+
             let command = command.at_level(whole.level());
             if is_already_registered(&view, &command) {
                 return Ok(id);
@@ -268,8 +271,9 @@ impl Sessions {
     ) -> Result<(), Status> {
         let whole =
             self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
+
         let view = whole.in_region(region);
-        let copies = credential::credible_copies(id, copies, (&view, &whole));
+        let copies = credential::credible_copies(id, copies, &view, &whole);
         for command in berth_validation::volume::adoptions(id, &copies, &view) {
             self.proposer.propose(view.addressed(command)).await.map_err(proposal_status)?;
         }
@@ -280,14 +284,18 @@ impl Sessions {
     /// because no controller accepts sessions during an election.
     async fn await_leader(&self) -> bool {
         let mut leadership = self.consensus.leadership();
-        let elected = tokio::time::timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader.is_some()));
+        let elected = tokio::time::timeout(
+            ELECTION_WAIT,
+            leadership.wait_for(|leadership| leadership.leader.is_some()),
+        );
         matches!(elected.await, Ok(Ok(_)))
     }
 
     async fn open(
         &self,
         region: Option<Region>,
-        (proven, credential): (ProvenId, HostCredential),
+        proven: ProvenId,
+        credential: HostCredential,
         seen: Option<IpAddr>,
         mut inbound: Streaming<pb::AgentMessage>,
     ) -> Result<Outbound, Status> {
@@ -299,6 +307,7 @@ impl Sessions {
         if self.is_outdated.load(Ordering::Relaxed) || !self.await_leader().await {
             return Err(Status::unavailable("this controller has no leader; try another"));
         }
+
         let mut hello = first_message(&mut inbound).await?;
         proven.check(&hello.container_instance_id)?;
         self.admit(&credential, &mut hello).await?;
@@ -306,12 +315,14 @@ impl Sessions {
             let message = Some(controller_message::Message::Identity(refusal));
             return Ok(Box::pin(tokio_stream::once(Ok(pb::ControllerMessage { message }))));
         }
+
         let tracked = credential.track("agent", &hello.host_name);
         hello.behind_nat |= nat::is_detected(&hello, seen, &self.consensus.view());
         let id = self.register(region.as_ref(), &hello).await?;
         if !hello.volumes.is_empty() {
             self.adopt_volumes(region.as_ref(), id, &hello.volumes).await?;
         }
+
         let (outbound, queue) = mpsc::channel(SESSION_QUEUE);
         let end = self.shutdown.token().child_token();
         let manifest_changed = Arc::new(Notify::new());
@@ -322,8 +333,9 @@ impl Sessions {
             outbound: outbound.clone(),
         };
         self.registry.insert(id, entry);
-        let place = AgentIdentity { region, instance: id, credential };
-        let connection = Connection::new(self.clone(), place, end.clone(), manifest_changed, outbound);
+
+        let agent = AgentIdentity { region, instance: id, credential };
+        let connection = Connection::new(self.clone(), agent, end.clone(), manifest_changed, outbound);
         let sessions = self.clone();
         self.shutdown.spawn("agent session", OnError::Log, async move {
             let reason = connection.run(inbound, hello).await;
@@ -350,10 +362,9 @@ impl Agents for Sessions {
         let region = SelectedRegion::of(request.extensions()).cloned();
         let proven = ProvenId::of(request.metadata());
         let credential = HostCredential::of(request.extensions())?;
-        let seen = request.extensions().get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
-        self.open(region, (proven, credential), seen.map(|it| it.ip()), request.into_inner())
-            .await
-            .map(Response::new)
+        let peer = request.extensions().get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
+        let seen = peer.map(|address| address.ip());
+        self.open(region, proven, credential, seen, request.into_inner()).await.map(Response::new)
     }
 
     async fn push_logs(

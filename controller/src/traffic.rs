@@ -93,13 +93,15 @@ impl Proxies {
     pub fn new(
         consensus: Consensus,
         identity: &ClusterIdentity,
-        (archive, web): (Arc<dyn LogArchive>, crate::web::Client),
+        archive: Arc<dyn LogArchive>,
+        web: crate::web::Client,
         turns: TurnQueue,
         entropy: Entropy,
         shutdown: Shutdown,
     ) -> Result<Self, InvalidSealingKey> {
         let scope = Arc::new(Mutex::new(shutdown.child()));
-        let (cookie_key, feed) = (identity.cookie_key().into(), consensus.feed().clone());
+        let cookie_key = identity.cookie_key().into();
+        let feed = consensus.feed().clone();
         let sealing_key = Arc::new(SealingKey::of(identity, move || feed.view())?);
         let logins = Arc::new(login::Logins::new(web.clone()));
         let key_sets = Arc::new(KeySets::new(web));
@@ -148,6 +150,7 @@ impl ProxiesService for Proxies {
         let principal = request.extensions().get::<Principal>();
         let has_keys = principal.is_some_and(|principal| principal.role == Role::Proxy);
         let credential = HostCredential::of(request.extensions())?;
+
         let mut reports = request.into_inner();
         let first = timeout(HELLO_TIMEOUT, reports.message()).await.map_err(|_| {
             Status::deadline_exceeded("the session handshake timed out: no report was received")
@@ -160,11 +163,13 @@ impl ProxiesService for Proxies {
                 "this controller has reached its limit of proxy sessions; try another",
             ));
         }
+
         // Wait for a linearizable view, so that the proxy never gets a routing table that is older than the one it got
         // from another controller.
         let view =
             self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
         credential.check(&view).map_err(|error| Status::permission_denied(error.message))?;
+
         let host = credential.host_name(&first.host_name, &view)?;
         let mut first = credential::scope_to_host(first, &credential, &host);
         let boot_id = std::mem::take(&mut first.boot_id);
@@ -176,27 +181,33 @@ impl ProxiesService for Proxies {
             first.predecessor.clear();
         }
         first.region.clone_from(&view.in_region(region.as_ref()).scope().region);
-        let (id, level, tracked) = (first.proxy_id.clone(), first.level, credential.track("proxy", &host));
-        let (digests, progress) = (std::mem::take(&mut first.digests), Arc::<Progress>::default());
+
+        let id = first.proxy_id.clone();
+        let level = first.level;
+        let tracked = credential.track("proxy", &host);
+        let digests = std::mem::take(&mut first.digests);
+        let progress = Arc::<Progress>::default();
         self.registry.lock().open(first, Arc::clone(&progress), self.entropy.u64());
+
         let (desired, updates) = watch::channel(None);
-        let (host_name, shared) = (host.clone(), Arc::clone(&progress));
         self.joining.lock().push(SessionHandle {
             region,
             id: id.clone(),
-            host_name,
+            host_name: host.clone(),
             has_keys,
             desired,
-            progress: shared,
+            progress: Arc::clone(&progress),
         });
         self.joined.notify_one();
+
         let connection = Connection { proxies: self.clone(), id, host, boot_id, level, credential, progress };
-        let ((sender, tables), scope) = (mpsc::channel(1), self.scope.lock().clone());
+        let (sender, tables) = mpsc::channel(1);
+        let scope = self.scope.lock().clone();
         let token = scope.token().clone();
         scope.spawn("proxy session", OnError::Log, async move {
             let Connection { proxies, id, host, progress, .. } = &connection;
             tracing::info!(proxy = id, host, has_certificates = has_keys, "a proxy's session started");
-            let running = Box::pin(connection.run((reports, digests), updates, sender));
+            let running = Box::pin(connection.run(reports, digests, updates, sender));
             let reason = token.run_until_cancelled(running).await.unwrap_or("this controller closed it");
             tracing::info!(proxy = id, reason, "a proxy's session ended");
             proxies.registry.lock().close(id, progress);

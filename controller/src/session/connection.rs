@@ -35,6 +35,7 @@ const STALL: Duration = Duration::from_millis(100);
 /// during a mass reconnect.
 const MAX_QUEUED_CHUNKS: usize = 2;
 
+/// A proposal that is on its way, with the sequence number to acknowledge after it, or 0 for none.
 type InFlight = BoxFuture<'static, (u64, Result<(), ProposeError>)>;
 
 /// The identity of the agent that a session belongs to.
@@ -89,7 +90,6 @@ impl Connection {
         manifest_changed: Arc<Notify>,
         outbound: mpsc::Sender<pb::ControllerMessage>,
     ) -> Self {
-        let (sent, gathering) = (SentManifest::default(), PendingReports::default());
         let directory = sessions.consensus.directory();
         let fleet = sessions.fleet.subscribe();
         let names = sessions.names.subscribe();
@@ -106,8 +106,8 @@ impl Connection {
             names,
             sent_names: dns::SentNames::default(),
             outbound,
-            sent,
-            pending_reports: gathering,
+            sent: SentManifest::default(),
+            pending_reports: PendingReports::default(),
             health: ReportedHealth::default(),
             machine: Machine::default(),
             monitoring: Monitoring::new(),
@@ -136,12 +136,15 @@ impl Connection {
         if let Err(end) = greeted {
             return end;
         }
-        let (mut heard, mut stalls) = (Instant::now(), 0);
+
+        let mut heard = Instant::now();
+        let mut stalls = 0;
         loop {
             self.propose_identity();
             self.propose_health();
             self.propose_reports();
             self.monitoring.start_write(&self.sessions, self.region.as_ref(), self.instance);
+
             let silence = heard + HEARTBEAT_INTERVAL * MISSED_HEARTBEATS;
             let step = tokio::select! {
                 biased;
@@ -171,7 +174,8 @@ impl Connection {
                 _ = pending_or(&mut self.turn) => self.send_updates().await,
                 // Cancel-safe: a message that was not returned stays in the stream.
                 message = inbound.message() => {
-                    (heard, stalls) = (Instant::now(), 0);
+                    heard = Instant::now();
+                    stalls = 0;
                     match message {
                         Ok(Some(message)) => self.receive(message).await,
                         Ok(None) => Err("the agent closed it"),
@@ -182,7 +186,8 @@ impl Connection {
                 () = tokio::time::sleep_until(silence) => {
                     let late = silence.elapsed();
                     if late > STALL && stalls < MISSED_HEARTBEATS {
-                        (heard, stalls) = (heard + late + HEARTBEAT_INTERVAL, stalls + 1);
+                        heard += late + HEARTBEAT_INTERVAL;
+                        stalls += 1;
                         Ok(())
                     } else {
                         Err("the agent's heartbeat timed out")
@@ -206,21 +211,25 @@ impl Connection {
         let view = caught_up.await.map_err(|_| "this controller is behind the agent's manifest")?;
         let cluster = view.instance(self.instance).map(|instance| instance.cluster.clone());
         let cluster = cluster.ok_or("the instance no longer exists")?;
+
         tracing::info!(
             container_instance = %self.instance,
             %cluster,
             host = hello.host_name,
             "an agent's session started"
         );
+
         let welcome = pb::Welcome {
             controller_id: self.sessions.consensus.id().to_string(),
             container_instance_arn: view.scope().container_instance(&cluster, self.instance),
             stale_reports: stale_reports(&view, self.instance, hello),
             heartbeat_interval_ms: u32::try_from(HEARTBEAT_INTERVAL.as_millis()).unwrap_or(u32::MAX),
         };
+
         self.sent = SentManifest::from_hello(hello, &view, self.instance).unwrap_or_default();
         self.machine = Machine::new(hello, &view, self.instance);
         self.pending_reports.add(0, &hello.tasks);
+
         self.send(controller_message::Message::Welcome(welcome)).await?;
         self.send_controllers().await?;
         self.turn = Some(self.sessions.turns.request());
@@ -242,70 +251,49 @@ impl Connection {
     async fn receive(&mut self, message: pb::AgentMessage) -> Result<(), EndReason> {
         use agent_message::Message;
         self.check_credential().await?;
-        match message.message {
-            Some(Message::Reports(reports)) => {
-                self.pending_reports.add(reports.sequence, &reports.tasks);
-                Ok(())
-            }
-            Some(Message::ManifestReply(reply)) => self.on_manifest_reply(&reply).await,
-            Some(Message::RenewLease(lease)) => {
-                self.request_lease(lease);
-                Ok(())
-            }
-            Some(Message::Identity(claim)) => {
-                self.machine.set(&claim);
-                Ok(())
-            }
-            Some(Message::Boot(report)) => {
-                self.health.boot = Some(report);
-                Ok(())
-            }
-            Some(Message::StopCandidates(candidates)) => self.confirm(&candidates).await,
-            Some(Message::Health(health)) => {
-                self.health.set(&health);
-                Ok(())
-            }
-            Some(Message::Heartbeat(_)) => {
-                self.health.note_heartbeat();
-                self.monitoring.note_heartbeat();
-                let view = self.view();
-                self.send_monitoring(&view).await?;
-                self.send_identity_check(&view).await?;
-                self.send_orders(&view).await?;
-                if let Some(candidates) = self.deferred.pending.clone() {
-                    self.confirm(&candidates).await?;
-                }
-                self.send(controller_message::Message::Heartbeat(pb::Heartbeat {})).await
-            }
-            Some(Message::SilentPeers(peers)) => {
+
+        // Ignore unknown message types, which a newer agent may send.
+        let Some(message) = message.message else { return Ok(()) };
+        match message {
+            Message::Reports(reports) => self.pending_reports.add(reports.sequence, &reports.tasks),
+            Message::ManifestReply(reply) => self.on_manifest_reply(&reply).await?,
+            Message::RenewLease(lease) => self.request_lease(lease),
+            Message::Identity(claim) => self.machine.set(&claim),
+            Message::Boot(report) => self.health.boot = Some(report),
+            Message::StopCandidates(candidates) => self.confirm(&candidates).await?,
+            Message::Health(health) => self.health.set(&health),
+            Message::Heartbeat(_) => self.on_heartbeat().await?,
+            Message::SilentPeers(peers) => {
                 self.sessions.registry.set_silent_peers(self.instance, &peers);
                 self.sessions.report_now.notify_one();
-                Ok(())
             }
-            Some(Message::SensorStatus(status)) => {
-                self.monitoring.set_status(&status);
-                Ok(())
+            Message::SensorStatus(status) => self.monitoring.set_status(&status),
+            Message::Detections(batch) => self.monitoring.set_batch(batch),
+            Message::Usage(response) => self.sessions.usage.deliver_response(response),
+            Message::Samples(reported) => {
+                self.sessions.samples.enqueue(&self.view(), self.instance, reported)
             }
-            Some(Message::Detections(batch)) => {
-                self.monitoring.set_batch(batch);
-                Ok(())
-            }
-            Some(Message::Usage(response)) => {
-                self.sessions.usage.deliver_response(response);
-                Ok(())
-            }
-            Some(Message::Samples(reported)) => {
-                self.sessions.samples.enqueue(&self.view(), self.instance, reported);
-                Ok(())
-            }
-            Some(Message::Goodbye(_)) => {
+            Message::Goodbye(_) => {
                 self.record_agent_shutdown().await;
-                Err("the agent shut down")
+                return Err("the agent shut down");
             }
-            Some(Message::Hello(_)) => Err("the agent sent a second hello"),
-            // Ignore unknown message types, which a newer agent may send.
-            None => Ok(()),
+            Message::Hello(_) => return Err("the agent sent a second hello"),
         }
+        Ok(())
+    }
+
+    async fn on_heartbeat(&mut self) -> Result<(), EndReason> {
+        self.health.note_heartbeat();
+        self.monitoring.note_heartbeat();
+
+        let view = self.view();
+        self.send_monitoring(&view).await?;
+        self.send_identity_check(&view).await?;
+        self.send_orders(&view).await?;
+        if let Some(candidates) = self.deferred.pending.clone() {
+            self.confirm(&candidates).await?;
+        }
+        self.send(controller_message::Message::Heartbeat(pb::Heartbeat {})).await
     }
 
     /// Records in the state that the agent has shut down, so that no new tasks are placed on its instance for now.
@@ -341,15 +329,12 @@ impl Connection {
         // Tell the agent to stop tasks only after a linearizable read. Stale state could lack a task that should run.
         let Ok(view) = self.sessions.consensus.linearize().await else { return Ok(()) };
         let view = view.in_region(self.region.as_ref());
+
         self.deferred.pending = None;
         match confirm_stops(&view, self.instance, candidates) {
             Some(mut confirmation) => {
-                self.deferred.defer(
-                    &view,
-                    candidates,
-                    &mut confirmation.task_ids,
-                    self.sessions.proposer.now(),
-                );
+                let now = self.sessions.proposer.now();
+                self.deferred.defer(&view, candidates, &mut confirmation.task_ids, now);
                 self.send(controller_message::Message::StopConfirmation(confirmation)).await
             }
             None => self.send_manifest_delta().await,
@@ -426,20 +411,19 @@ impl Connection {
         if self.in_flight.is_some() || self.pending_reports.is_empty() {
             return;
         }
+
         let view = self.view();
         let Batch { command, sequence } = self.pending_reports.take(self.instance, &view);
         let command = command.map(|command| view.addressed(command));
         let proposer = self.sessions.proposer.clone();
-        self.in_flight = Some(
-            async move {
-                let result = match command {
-                    Some(command) => commit(&proposer, command).await,
-                    None => Ok(()),
-                };
-                (sequence, result)
-            }
-            .boxed(),
-        );
+        let write = async move {
+            let result = match command {
+                Some(command) => commit(&proposer, command).await,
+                None => Ok(()),
+            };
+            (sequence, result)
+        };
+        self.in_flight = Some(write.boxed());
     }
 
     async fn on_proposal_result(

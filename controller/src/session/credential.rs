@@ -22,6 +22,7 @@ impl Sessions {
         let denied = |error: berth_types::core::error::ApiError| Status::permission_denied(error.message);
         let instance = hello.container_instance_id.parse();
         let instance = instance.map_err(|_| Status::invalid_argument("invalid container instance id"))?;
+
         let view = self.consensus.view();
         hello.host_name = credential.host_name(&hello.host_name, &view)?;
         let Some(host) = credential.host() else {
@@ -40,12 +41,13 @@ impl Sessions {
 pub(super) fn credible_copies(
     instance: InstanceId,
     copies: &[pb::PersistentVolume],
-    (region, deployment): (&State, &Installation),
+    region: &State,
+    installation: &Installation,
 ) -> Vec<pb::PersistentVolume> {
     let is_of_another = |copy: &pb::PersistentVolume| {
         let holder = region.volume(&copy.cluster.as_str().into(), &copy.name).and_then(|volume| volume.host);
-        let is_joined = |id| deployment.hosts().owner(id).is_some();
+        let is_joined = |id| installation.hosts().owner(id).is_some();
         holder.is_some_and(|holder| holder != instance && (is_joined(holder) || is_joined(instance)))
     };
-    copies.iter().filter(|copy| deployment.was_restored() || !is_of_another(copy)).cloned().collect()
+    copies.iter().filter(|copy| installation.was_restored() || !is_of_another(copy)).cloned().collect()
 }

@@ -27,7 +27,7 @@ pub(super) enum SentNames {
     Resuming(BTreeMap<u32, u64>),
     /// The agent has this version of the DNS name table.
     Following(Table),
-    /// The agent's release is too old to reuse the DNS names that it has from earlier sessions. Holds the names that
+    /// The agent's version is too old to reuse the DNS names that it has from earlier sessions. Holds the names that
     /// were last sent to it, if any.
     Legacy(Option<Table>),
 }
@@ -60,21 +60,24 @@ impl SentNames {
         region: Option<&Region>,
     ) -> Option<PendingUpdate> {
         let now = names_by_region.get(&region.cloned())?;
-        let (news, reported) = match self {
-            Self::Uninterested => return None,
+        match self {
+            Self::Uninterested => None,
             Self::Resuming(known) => {
-                (Some(PendingUpdate::Chunks(now.resume(known))), Self::Following(now.clone()))
+                let update = now.resume(known);
+                *self = Self::Following(now.clone());
+                Some(PendingUpdate::Chunks(update))
             }
-            Self::Following(reported) => {
-                (now.update_since(reported).map(PendingUpdate::Chunks), Self::Following(now.clone()))
+            Self::Following(sent) => {
+                let update = now.update_since(sent);
+                *sent = now.clone();
+                update.map(PendingUpdate::Chunks)
             }
-            Self::Legacy(reported) => {
-                let names = now.expanded_update_since(reported.as_ref());
-                (names.map(|names| PendingUpdate::Legacy(Box::new(names))), Self::Legacy(Some(now.clone())))
+            Self::Legacy(sent) => {
+                let names = now.expanded_update_since(sent.as_ref());
+                *sent = Some(now.clone());
+                names.map(|names| PendingUpdate::Legacy(Box::new(names)))
             }
-        };
-        *self = reported;
-        news
+        }
     }
 }
 
@@ -84,7 +87,8 @@ impl Sessions {
     /// Keeps the DNS names that sessions send up to date, until the feed ends. Load balancers get their names under
     /// `domain`.
     pub async fn follow_names(self, domain: String) {
-        let (mut views, mut followers) = (self.consensus.feed().views(), Followers::new());
+        let mut views = self.consensus.feed().views();
+        let mut followers = Followers::new();
         loop {
             let view = views.latest();
             let mut has_published = false;
@@ -95,6 +99,7 @@ impl Sessions {
                 followers = berth_process::compute::run_now(move || follow(followers, &view, &domain)).await;
                 has_published = self.publish_names(&followers);
             }
+
             sleep(if has_published { self.broadcast_interval() } else { NETWORK_DEBOUNCE }).await;
             if views.changed().await.is_err() {
                 return;
@@ -107,8 +112,9 @@ impl Sessions {
         let all = followers.iter().map(|(region, follower)| (region.clone(), follower.table().clone()));
         let all: NamesByRegion = Arc::new(all.collect());
         self.names.send_if_modified(|known| {
-            let is_same =
-                all.iter().all(|(region, now)| known.get(region).is_some_and(|it| it.is_identical(now)));
+            let is_same = all
+                .iter()
+                .all(|(region, now)| known.get(region).is_some_and(|table| table.is_identical(now)));
             *known = all;
             !is_same
         })
@@ -117,7 +123,9 @@ impl Sessions {
 
 fn is_current(followers: &Followers, view: &Installation) -> bool {
     let is_followed = |region: &State| {
-        followers.get(&region.region().cloned()).is_some_and(|it| it.is_current(region, view.route53()))
+        followers
+            .get(&region.region().cloned())
+            .is_some_and(|follower| follower.is_current(region, view.route53()))
     };
     view.every_region().count() == followers.len() && view.every_region().all(is_followed)
 }

@@ -105,21 +105,24 @@ impl ExecStreams {
             let agent_channels = Some(AgentChannels { input, output: sender });
             open.insert(request_id.clone(), OpenStream { agent_channels, instance, end: end.clone() });
         }
-        let forget = RemoveOnDrop { request_id, streams: self.clone() };
+        let remove_on_drop = RemoveOnDrop { request_id, streams: self.clone() };
+
         let message = pb::controller_message::Message::OpenConduit(request);
         // If the session's queue is full, the session is about to be closed. The caller retries.
-        let reported = entry.outbound.try_send(pb::ControllerMessage { message: Some(message) });
-        reported.map_err(|_| OpenError::AgentNotConnected)?;
+        let sent = entry.outbound.try_send(pb::ControllerMessage { message: Some(message) });
+        sent.map_err(|_| OpenError::AgentNotConnected)?;
+
         let session_end = entry.end;
-        let held = OutputReader {
+        let reader = OutputReader {
             output,
             end,
             session_end,
             is_attached: false,
             is_finished: false,
-            _remove_on_drop: forget,
+            _remove_on_drop: remove_on_drop,
         };
-        let outputs = stream::unfold(held, |mut held| async { held.next().await.map(|next| (next, held)) });
+        let outputs =
+            stream::unfold(reader, |mut reader| async { reader.next().await.map(|next| (next, reader)) });
         Ok(outputs.boxed())
     }
 
@@ -131,13 +134,22 @@ impl ExecStreams {
             let number = id.strip_prefix(request_id).and_then(|rest| rest.strip_prefix('-'));
             number.is_some_and(|number| number.parse::<u32>().is_ok())
         };
-        let found = open.iter().filter(|(id, _)| *id == request_id || is_of_session(id));
-        found.map(|(_, open)| open.end.cancel()).count() > 0
+
+        let mut has_found = false;
+        for (id, stream) in open.iter() {
+            if id == request_id || is_of_session(id) {
+                stream.end.cancel();
+                has_found = true;
+            }
+        }
+        has_found
     }
 
     /// Ends all exec streams to an instance.
     pub(super) fn end_of_instance(&self, instance: InstanceId) {
-        self.open.lock().values().filter(|open| open.instance == instance).for_each(|open| open.end.cancel());
+        for stream in self.open.lock().values().filter(|stream| stream.instance == instance) {
+            stream.end.cancel();
+        }
     }
 
     /// Attaches an agent's callback to its exec stream. Returns the input for the agent, and a future that forwards the
@@ -150,6 +162,7 @@ impl ExecStreams {
         let first = outputs.message().await?;
         let first = first
             .ok_or_else(|| Status::invalid_argument("the first message must identify the exec stream"))?;
+
         let is_own = |open: &&mut OpenStream| proven_id.check(&open.instance.to_string()).is_ok();
         let waiting = self
             .open
@@ -160,6 +173,7 @@ impl ExecStreams {
         let Some(AgentChannels { input, output }) = waiting else {
             return Err(Status::not_found("the client of this exec stream has disconnected"));
         };
+
         let pass_on = async move {
             let mut next = Some(first);
             while let Some(chunk) = next {
@@ -202,6 +216,7 @@ impl OutputReader {
                 return Some(Err(Status::unavailable(format!("The task's agent {reason}."))));
             }
         }
+
         let next = tokio::select! {
             biased;
             // Cancel-safe: the token stays cancelled.

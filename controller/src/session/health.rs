@@ -63,6 +63,7 @@ impl ReportedHealth {
             let command = Command::SetInstanceHealth(id, *checks);
             return (command.level() <= level).then_some(command);
         }
+
         let faults = Vec::from_iter(faults.iter().filter(|fault| fault.kind.level() <= level).cloned());
         let is_recent = self.faults_proposed_at.is_some_and(|at| at.elapsed() < REWORDING_INTERVAL);
         if stored.faults == faults || (is_recent && stored.has_kinds_of(&faults)) {
@@ -87,8 +88,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_fault_is_stored_at_once_and_its_new_wording_later() {
-        let (id, mut reported, mut stored) =
-            (InstanceId::new(1), ReportedHealth::default(), Health::default());
+        let id = InstanceId::new(1);
+        let mut reported = ReportedHealth::default();
+        let mut stored = Health::default();
         reported.set(&full_disk("9 MiB left"));
         assert!(reported.next_command(id, &stored, 18).is_none(), "an older controller would stop");
         assert!(matches!(reported.next_command(id, &stored, 19), Some(Command::SetInstanceFaults(..))));

@@ -36,6 +36,7 @@ impl Sessions {
         if claim.boot_id.len() > BOOT_ID_BYTES {
             return Err(Status::invalid_argument("the boot id is too long"));
         }
+
         let judge = |whole: &View| {
             let view = whole.in_region(region);
             let host = hello.container_instance_id.parse().ok().and_then(|id| view.instance(id));
@@ -47,12 +48,14 @@ impl Sessions {
                 },
             }
         };
+
         // A reconnect needs no read from the leader. If this view is stale, the session ends when it catches up.
         if matches!(judge(&self.consensus.view()), Verdict { refusal: None, command: None })
             && hello.volumes.is_empty()
         {
             return Ok(None);
         }
+
         let whole =
             self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let Verdict { refusal, command } = judge(&whole);
@@ -79,7 +82,8 @@ impl Machine {
     }
 
     pub(super) fn set(&mut self, claim: &pb::IdentityClaim) {
-        (self.claim.counter, self.claim.challenge) = (claim.counter, claim.challenge);
+        self.claim.counter = claim.counter;
+        self.claim.challenge = claim.challenge;
     }
 
     /// Returns whether another machine has been admitted. One that was resumed from a snapshot has the same boot id.
@@ -90,8 +94,16 @@ impl Machine {
     /// Returns the message that the agent should get with a heartbeat.
     pub(super) fn next_check(&mut self, host: &ContainerInstance) -> Option<pb::IdentityCheck> {
         self.is_due = !self.claim.boot_id.is_empty();
+        if !self.is_due {
+            return None;
+        }
+
         let check = identity::check(&host.identity);
-        (self.is_due && self.sent.replace(check) != Some(check)).then_some(check)
+        if self.sent == Some(check) {
+            return None;
+        }
+        self.sent = Some(check);
+        Some(check)
     }
 
     pub(super) fn command(&self, host: &ContainerInstance, level: u32, now: Timestamp) -> Option<Command> {

@@ -51,9 +51,7 @@ struct Inner {
     renewed_at: BTreeMap<InstanceId, Duration>,
     /// When `silent` last ran.
     checked_at: Duration,
-    /// Each instance's `connected_at` from the state, and the last check before that value appeared. A follower reports
-    /// a session up to a second after the instance has registered, so silence counts from that check at the earliest.
-    connections: BTreeMap<InstanceId, (Timestamp, Duration)>,
+    connections: BTreeMap<InstanceId, Connected>,
     /// The instances that missed their heartbeats and have not reconnected.
     suspects: BTreeSet<InstanceId>,
     /// The times of the last few reconnections by instances that had missed their heartbeats.
@@ -63,6 +61,16 @@ struct Inner {
     recovering_at: Option<Duration>,
     /// The silent neighbours that each instance reported with its last renewal.
     silence_reports: SilenceReports,
+}
+
+/// An instance's connection, as the state records it.
+#[derive(Clone, Copy, Debug)]
+struct Connected {
+    /// The instance's `connected_at`.
+    at: Timestamp,
+    /// The last check before that value appeared. A follower reports a session up to a second after the instance has
+    /// registered, so silence counts from that check at the earliest.
+    since: Duration,
 }
 
 // === impl Inner ===
@@ -134,21 +142,22 @@ impl Leases {
         let now = leases.advance();
         let extended = leases.recovering_at.map_or(Duration::MAX, |at| window + (now - at));
         let last_check = std::mem::replace(&mut leases.checked_at, now);
+
         let mut silent = BTreeMap::new();
         for instance in state.instances().filter(|instance| instance.connected) {
-            let current = (instance.connected_at, last_check);
+            let current = Connected { at: instance.connected_at, since: last_check };
             let known = leases.connections.entry(instance.id).or_insert(current);
-            if known.0 != current.0 {
+            if known.at != current.at {
                 *known = current;
             }
-            let (_, since) = *known;
-            let silence = now - leases.renewed_at.get(&instance.id).copied().unwrap_or_default().max(since);
+            let since = known.since;
+
+            let renewed_at = leases.renewed_at.get(&instance.id).copied().unwrap_or(Duration::ZERO);
+            let silence = now - renewed_at.max(since);
             if silence > window {
                 leases.suspects.insert(instance.id);
-                silent.insert(
-                    instance.id,
-                    if silence < RECOVERY_LIMIT { silence.min(extended) } else { silence },
-                );
+                let counted = if silence < RECOVERY_LIMIT { silence.min(extended) } else { silence };
+                silent.insert(instance.id, counted);
             }
         }
         silent
@@ -166,22 +175,24 @@ impl Leases {
         let now = leases.advance();
         let Inner { renewed_at, connections, silence_reports, .. } = &mut *leases;
         let is_overdue = |id: &InstanceId| {
-            let connected_at = connections.get(id).map_or(now, |(_, since)| *since);
-            now - renewed_at.get(id).copied().unwrap_or_default().max(connected_at) > OVERDUE
+            let connected_at = connections.get(id).map_or(now, |connected| connected.since);
+            now - renewed_at.get(id).copied().unwrap_or(Duration::ZERO).max(connected_at) > OVERDUE
         };
+
         silence_reports.retain(|id, _| renewed_at.contains_key(id) && !is_overdue(id));
         if silence_reports.is_empty() {
             return PeerEvidence::None;
         }
-        let mut overdue = state.instances().filter(|it| it.connected && is_overdue(&it.id));
+
+        let mut overdue = state.instances().filter(|instance| instance.connected && is_overdue(&instance.id));
         // Several silent hosts suggest a fault of the network, which the timeout's rules for zones handle.
         let (Some(instance), None) = (overdue.next(), overdue.next()) else {
             return PeerEvidence::Incomplete;
         };
-        let witnesses = silence_reports.values();
-        let witnesses =
-            witnesses.filter(|blocks| instance.network.is_some_and(|it| blocks.contains(&it.block)));
-        if witnesses.count() >= WITNESSES {
+
+        let is_witness =
+            |blocks: &&Vec<_>| instance.network.is_some_and(|network| blocks.contains(&network.block));
+        if silence_reports.values().filter(is_witness).count() >= WITNESSES {
             PeerEvidence::Unreachable(instance.id)
         } else {
             PeerEvidence::Incomplete

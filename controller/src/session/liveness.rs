@@ -49,10 +49,11 @@ pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, proxy_
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut currency = Currency::default();
-    let report = || report_to_leader(&sessions, &leases, (&proxies, &proxy_reports));
+    let report = || report_to_leader(&sessions, &leases, &proxies, &proxy_reports);
     let consensus = &sessions.consensus;
     // Rounds overlap, because on slow links a read takes longer than the interval. Its timeout bounds their number.
     let mut reads = FuturesUnordered::new();
+
     loop {
         tokio::select! {
             biased;
@@ -100,25 +101,32 @@ fn end_sessions(sessions: &Sessions, leases: &Leases, proxies: &Proxies) {
 async fn report_to_leader(
     sessions: &Sessions,
     leases: &Leases,
-    (proxies, heard): (&Proxies, &ProxyReports),
+    proxies: &Proxies,
+    proxy_reports: &ProxyReports,
 ) -> bool {
-    let (live, silent) = (sessions.registry().live(), sessions.registry().silence_reports());
+    let live = sessions.registry().live();
+    let silent = sessions.registry().silence_reports();
     let leader = sessions.consensus.leadership().borrow().leader.clone();
     let Some(leader) = leader else { return false };
+
     if leader.id == sessions.consensus.id() {
         leases.renew(live);
         leases.record_silence(silent);
-        heard.record_live(proxies.live());
+        proxy_reports.record_live(proxies.live());
         // A leader that has lost its quorum still appears as `leader`, because it cannot learn of its successor. So
         // check `is_leader`.
         return sessions.consensus.leadership().borrow().is_leader;
     }
+
     let request = ReportSessionsRequest {
         controller_id: sessions.consensus.id().get(),
         container_instance_ids: live.iter().map(ToString::to_string).collect(),
         live_proxies: proxies.live(),
         is_liveness_only: true,
-        silent_peers: silent.iter().map(|(id, it)| (id.to_string(), witnesses::to_message(it))).collect(),
+        silent_peers: silent
+            .iter()
+            .map(|(id, blocks)| (id.to_string(), witnesses::to_message(blocks)))
+            .collect(),
         ..ReportSessionsRequest::default()
     };
     let mut client = sessions.consensus.peer_at(&leader.address);

@@ -74,6 +74,7 @@ impl Logs {
             }
             waiting.insert(request_id.clone(), sender);
         }
+
         let stream = LogStream {
             chunks,
             session_end: entry.end,
@@ -82,6 +83,7 @@ impl Logs {
             instance,
             logs: self.clone(),
         };
+
         let open = pb::OpenLogs { request_id, ..request };
         let message =
             pb::ControllerMessage { message: Some(pb::controller_message::Message::OpenLogs(open)) };
@@ -98,6 +100,7 @@ impl Logs {
         let Some(first) = chunks.next().await.transpose()? else { return Ok(()) };
         let request_id = first.request_id.clone();
         let Some(receiver) = self.waiting.lock().get(&request_id).cloned() else { return Ok(()) };
+
         let is_whole = forward_chunks(first, &mut chunks, &receiver).await;
         // A client that saw a normal end would take the log for complete, instead of opening it again.
         if !matches!(is_whole, Ok(true)) {

@@ -1,5 +1,5 @@
 //! Computes an agent's manifest, the tasks that it should run, from the local replica. Every controller computes the
-//! same manifest for the same revision.
+//! same manifest for the same state revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,6 +79,7 @@ impl SentManifest {
         if generation <= self.generation {
             return None;
         }
+
         let now = desired(state, instance);
         let changed = |task: &&std::sync::Arc<Task>| self.tasks.get(&task.id) != now.get(&task.id);
         let delta = pb::ManifestDelta {
@@ -98,6 +99,7 @@ impl SentManifest {
                 .map(ToString::to_string)
                 .collect(),
         };
+
         self.generation = generation;
         self.tasks = now;
         Some(delta)
@@ -144,40 +146,13 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
         Order::Run => pb::DesiredTaskStatus::Running,
         Order::Prepare | Order::Stop => pb::DesiredTaskStatus::Stopped,
     };
-    let definition = state.task_definition(&task.definition).map(|definition| {
-        let mut message = definition.definition.to_owned_message();
-        message.task_definition_arn = Some(state.scope().task_definition(&task.definition));
-        let family = &task.definition.family;
-        message.family = Some(family.daemon().unwrap_or_else(|| family.as_str()).to_owned());
-        message.revision = i32::try_from(task.definition.revision).ok();
-        if task.service().is_none() {
-            berth_types::ecs::host_port::remove(&mut message);
-        }
-        if let Some(name) = &task.scheduling.host_name {
-            berth_state::volume::view::host_name::set(&mut message, name);
-        }
-        if let Some(images) = &task.images {
-            for container in &mut message.container_definitions {
-                let digest = images.get(container.name());
-                container.image = digest
-                    .map(|digest| pinned_image(container.image(), digest))
-                    .or_else(|| container.image.take());
-            }
-        }
-        // Gives the cluster's registry login to containers without credentials of their own, so that the agent asks for
-        // it before it pulls.
-        for container in
-            message.container_definitions.iter_mut().filter(|it| it.repository_credentials.is_none())
-        {
-            let login = registry_login(state, task.cluster.as_str(), container.image());
-            container.repository_credentials = login.map(|name| {
-                berth_proto::ecs::v1::RepositoryCredentials { credentials_parameter: Some(name.to_owned()) }
-            });
-        }
-        message
-    });
-    let images = definition.iter().flat_map(|it| &it.container_definitions).map(|it| it.image());
+    let definition = render_definition(state, task);
+    let images = definition
+        .iter()
+        .flat_map(|definition| &definition.container_definitions)
+        .map(|container| container.image());
     let builtin_images = images.filter(|image| resolve(image, state).is_some()).map(str::to_owned).collect();
+
     pb::ManifestTask {
         builtin_images,
         keeps_logs: state.keeps_logs_of(task),
@@ -204,6 +179,40 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
         awaited_ports: instances::awaited_ports(state, task),
         search_domain: state.search_domain(task).unwrap_or_default().to_owned(),
     }
+}
+
+/// Returns the task's definition as its agent should run it.
+fn render_definition(state: &State, task: &Task) -> Option<berth_proto::ecs::v1::TaskDefinition> {
+    let mut message = state.task_definition(&task.definition)?.definition.to_owned_message();
+    message.task_definition_arn = Some(state.scope().task_definition(&task.definition));
+    let family = &task.definition.family;
+    message.family = Some(family.daemon().unwrap_or_else(|| family.as_str()).to_owned());
+    message.revision = i32::try_from(task.definition.revision).ok();
+
+    if task.service().is_none() {
+        berth_types::ecs::host_port::remove(&mut message);
+    }
+    if let Some(name) = &task.scheduling.host_name {
+        berth_state::volume::view::host_name::set(&mut message, name);
+    }
+
+    for container in &mut message.container_definitions {
+        if let Some(images) = &task.images
+            && let Some(digest) = images.get(container.name())
+        {
+            container.image = Some(pinned_image(container.image(), digest));
+        }
+        // Gives the cluster's registry login to a container without credentials of its own, so that the agent asks for it
+        // before it pulls.
+        if container.repository_credentials.is_none()
+            && let Some(name) = registry_login(state, task.cluster.as_str(), container.image())
+        {
+            container.repository_credentials = Some(berth_proto::ecs::v1::RepositoryCredentials {
+                credentials_parameter: Some(name.to_owned()),
+            });
+        }
+    }
+    Some(message)
 }
 
 /// An agent restarts only what its service would replace, and cannot count attempts for it.

@@ -68,14 +68,17 @@ impl Monitoring {
         if state.guardduty().monitoring().is_none() {
             self.lent_at = None;
         } else if is_needed {
-            let is_own = state.instance(instance).is_some_and(|it| view::is_monitored(state, &it.cluster));
+            let is_own =
+                state.instance(instance).is_some_and(|host| view::is_monitored(state, &host.cluster));
             self.lent_at = (!is_own).then(Instant::now);
         }
+
         let enabled = is_needed || self.lent_at.is_some_and(|at| at.elapsed() < LINGER);
         if self.is_enabled.replace(enabled) == Some(enabled) {
             return None;
         }
-        (self.reported, self.heartbeats) = (Reported::Nothing, 0);
+        self.reported = Reported::Nothing;
+        self.heartbeats = 0;
         Some(pb::Monitoring { enabled })
     }
 
@@ -98,29 +101,37 @@ impl Monitoring {
         if self.write.is_some() {
             return;
         }
+
         let state = sessions.view(region);
         let stored = state.guardduty().sensor_status(instance);
         let status = self.status(stored);
         if self.batch.is_none() && status.as_ref() == stored {
             return;
         }
+
         let due = self.written_at + REPORT_INTERVAL;
-        let (sessions, region, mut batch) = (sessions.clone(), region.cloned(), self.batch.take());
+        let sessions = sessions.clone();
+        let region = region.cloned();
+        let mut batch = self.batch.take();
         let write = async move {
             tokio::time::sleep_until(due).await;
-            let ack = batch.as_ref().map(|it| pb::DetectionsAck { stream: it.stream, sequence: it.sequence });
+            let ack = batch
+                .as_ref()
+                .map(|batch| pb::DetectionsAck { stream: batch.stream, sequence: batch.sequence });
             // A stale replica could lack the detector, the tag or a filter, and discarding is final.
             let whole = sessions.consensus.linearize().await.ok()?;
-            for detection in batch.iter_mut().flat_map(|it| &mut it.detections) {
+            for detection in batch.iter_mut().flat_map(|batch| &mut batch.detections) {
                 detection
                     .context
                     .retain(|key, _| key != SCRIPT_VOLUME || whole.level() >= SCRIPT_VOLUME_LEVEL);
             }
+
             let state = whole.in_region(region.as_ref());
-            let (now, mut ids) = (sessions.proposer.now(), Ids::from_seed(sessions.entropy.u128()));
+            let now = sessions.proposer.now();
+            let mut ids = Ids::from_seed(sessions.entropy.u128());
             let command = berth_process::compute::run_for_request(move || {
                 report::command(instance, status, batch.as_ref(), &state, (now, &mut ids))
-                    .map(|it| state.addressed(it))
+                    .map(|command| state.addressed(command))
             });
             let Some(command) = command.await else { return ack };
             if let Err(error) = sessions.proposer.propose(command).await {
@@ -133,7 +144,8 @@ impl Monitoring {
     }
 
     pub(super) fn finish_write(&mut self) {
-        (self.write, self.written_at) = (None, Instant::now());
+        self.write = None;
+        self.written_at = Instant::now();
     }
 
     /// Returns the status that the state should have. The stored one stays until the agent has had time to report.

@@ -56,6 +56,7 @@ impl SentNetwork {
         if self.is_ignored {
             return None;
         }
+
         let news = if let Some(known) = &self.resumed {
             let news = fleet.resume(known, region, instance)?;
             self.resumed = None;
@@ -63,6 +64,7 @@ impl SentNetwork {
         } else {
             self.since_last(&fleet, region, instance)
         };
+
         self.last = Some(fleet);
         news.map(|news| match news {
             NetworkUpdate::Full(whole) => Message::Network(whole),
@@ -76,12 +78,18 @@ impl SentNetwork {
         region: Option<&Region>,
         instance: InstanceId,
     ) -> Option<NetworkUpdate> {
-        let news = match &self.last {
-            Some(last) => Some(fleet.update_since(last, region, instance)?),
-            None => None,
+        let mut news = match &self.last {
+            Some(last) => {
+                // Even an agent that gets the whole network gets nothing if nothing has changed.
+                let update = fleet.update_since(last, region, instance)?;
+                if self.supports_deltas {
+                    update
+                } else {
+                    NetworkUpdate::Full(fleet.snapshot(region, instance)?)
+                }
+            }
+            None => NetworkUpdate::Full(fleet.snapshot(region, instance)?),
         };
-        let news = news.filter(|_| self.supports_deltas);
-        let mut news = news.or_else(|| fleet.snapshot(region, instance).map(NetworkUpdate::Full))?;
         if self.supports_digests {
             fleet.add_digests(&mut news, region, instance);
         }
@@ -98,6 +106,7 @@ impl Sessions {
         let (view, mut changes) = feed.subscribe();
         let mut fleet = Fleet::of(&view, view.addressing(&self.addressing));
         self.fleet.send_replace(Arc::new(fleet.clone()));
+
         let mut not_before = Instant::now();
         while let Ok(event) = changes.next().await {
             if !follow(&mut fleet, &feed, &self.addressing, event) {

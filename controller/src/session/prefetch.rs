@@ -36,12 +36,14 @@ impl Hints {
     /// Schedules an image prefetch hint for agents if the changed service has started a deployment or a move.
     pub(super) fn schedule(&mut self, view: &State, service: &ServiceKey) {
         let Some(known) = view.service(service) else { return };
-        let deployment = known.primary().filter(|it| it.rollout == Rollout::InProgress).map(|it| it.id);
+        let rolling_out = known.primary().filter(|deployment| deployment.rollout == Rollout::InProgress);
+        let deployment = rolling_out.map(|deployment| deployment.id);
         let occasion = (deployment, volume_move(view, known).map(|operation| operation.id));
         let key = (view.region().cloned(), service.clone());
         if occasion == (None, None) || self.seen.get(&key) == Some(&occasion) {
             return;
         }
+
         if self.seen.len() >= TRACKED_PREFETCHES {
             self.seen.clear();
         }
@@ -72,6 +74,7 @@ pub(super) fn send_hints(view: &State, service: &ServiceKey, registry: &Registry
         private_images: found.private_images,
         service: service.name.to_string(),
     };
+
     for id in found.instances {
         let Some(entry) = registry.get(id) else { continue };
         let mut wanted = wanted.clone();

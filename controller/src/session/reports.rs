@@ -11,6 +11,7 @@ use berth_state::command::Command;
 use berth_state::state::State;
 use berth_types::core::id::{InstanceId, TaskId};
 use berth_types::ecs::command::TaskReport;
+use berth_types::ecs::task::Task;
 use berth_validation::ecs::report::observed;
 
 use crate::limits::REPORTS_PER_COMMAND;
@@ -74,14 +75,17 @@ impl PendingReports {
     pub(super) fn take(&mut self, instance: InstanceId, state: &State) -> Batch {
         let mut reports = Vec::new();
         while let Some((id, report)) = self.tasks.pop_first() {
-            let known = state.task(id).map(|task| (task.observed.report_version, task.is_stopped()));
-            if known.is_some_and(|(version, stopped)| !stopped && report.observed.report_version > version) {
+            let is_newer = |task: &Task| {
+                !task.is_stopped() && report.observed.report_version > task.observed.report_version
+            };
+            if state.task(id).is_some_and(|task| is_newer(task)) {
                 reports.push(report);
             }
             if reports.len() == REPORTS_PER_COMMAND {
                 break;
             }
         }
+
         // Acknowledge only with the last batch, so that the agent resends any reports that may have been lost.
         let sequence = if self.tasks.is_empty() { std::mem::take(&mut self.sequence) } else { 0 };
         let command = (!reports.is_empty()).then_some(Command::ReportTasks { instance, reports });

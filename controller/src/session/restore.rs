@@ -32,15 +32,16 @@ pub(super) fn stale_reports(state: &State, instance: InstanceId, hello: &pb::Hel
     let reports: BTreeMap<_, _> = hello.tasks.iter().map(|report| (&report.task_id, report)).collect();
     let is_stale = |task: &Task| {
         let known = &task.observed;
-        reports.get(&task.id.to_string()).is_none_or(|report| {
-            report.version < known.report_version
-                || report.version == known.report_version
-                    && observed(report).is_ok_and(|seen| {
-                        seen.observed.containers != known.containers
-                            || seen.observed.address.is_some_and(|it| Some(it) != known.address)
-                    })
-        })
+        let Some(report) = reports.get(&task.id.to_string()) else { return true };
+        if report.version != known.report_version {
+            return report.version < known.report_version;
+        }
+
+        let Ok(seen) = observed(report) else { return false };
+        let has_other_address = seen.observed.address.is_some() && seen.observed.address != known.address;
+        seen.observed.containers != known.containers || has_other_address
     };
+
     let reported =
         state.tasks_on(instance).filter(|task| !task.is_stopped() && task.observed.report_version > 0);
     reported
@@ -68,6 +69,7 @@ impl DeferredStops {
                 self.needed_at.insert(id.clone(), now);
             }
         }
+
         let task_ids: Vec<_> = confirmed.extract_if(.., |id| self.needed_at.contains_key(id)).collect();
         self.pending = (!task_ids.is_empty()).then(|| pb::StopCandidates { task_ids, ..candidates.clone() });
     }
@@ -81,15 +83,20 @@ mod tests {
 
     #[test]
     fn a_task_is_reported_again_if_its_host_knows_another_address() {
-        let (mut machine, definition) = (Machine::new(), fixture::definition("db", 1, 1, 1));
+        let mut machine = Machine::new();
+        let definition = fixture::definition("db", 1, 1, 1);
         let task = fixture::task(1, 1, &definition, "group");
         machine.register(fixture::instance(1, "a", 10, 10));
         machine.define(&definition);
         machine.start(vec![task.clone()]);
-        machine
-            .observe(task.id, |it| (it.address, it.containers) = (Some([10, 80, 0, 6].into()), Vec::new()));
+        machine.observe(task.id, |observed| {
+            observed.address = Some([10, 80, 0, 6].into());
+            observed.containers = Vec::new();
+        });
         for (address, count) in [("10.80.0.6", 0), ("10.80.0.8", 1)] {
-            let (task_id, last_status, address) = (task.id.to_string(), "RUNNING".into(), address.into());
+            let task_id = task.id.to_string();
+            let last_status = "RUNNING".into();
+            let address = address.into();
             let report = pb::TaskReport { task_id, version: 1, last_status, address, ..Default::default() };
             let hello = pb::Hello { tasks: vec![report], ..Default::default() };
             assert_eq!(stale_reports(&machine.state, task.instance, &hello).len(), count);

@@ -61,17 +61,18 @@ impl UsageQueries {
         question: pb::ReadUsage,
     ) -> Result<pb::Usage, QueryError> {
         let entry = self.registry.get(instance).ok_or(QueryError::AgentNotConnected)?;
-        let requested = QueryGuard { queries: self, id: format!("{:032x}", self.entropy.u128()) };
+        let guard = QueryGuard { queries: self, id: format!("{:032x}", self.entropy.u128()) };
         let (sender, response) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock();
             if waiting.len() >= USAGE_QUERIES {
                 return Err(QueryError::TooMany);
             }
-            waiting.insert(requested.id.clone(), sender);
+            waiting.insert(guard.id.clone(), sender);
         }
+
         let patience = if question.disks.is_some() { DISK_TIMEOUT } else { RESPONSE_TIMEOUT };
-        let question = pb::ReadUsage { request_id: requested.id.clone(), ..question };
+        let question = pb::ReadUsage { request_id: guard.id.clone(), ..question };
         let message = pb::controller_message::Message::ReadUsage(question);
         let message = pb::ControllerMessage { message: Some(message) };
         entry.outbound.try_send(message).map_err(|_| QueryError::AgentNotConnected)?;

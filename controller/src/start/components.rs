@@ -114,9 +114,16 @@ impl Components {
         let measures = Arc::new(ReplicatedMetrics { store: metrics.clone(), consensus: consensus.clone() });
         let filtering = FilteredArchive::new(archive.clone(), consensus.feed().clone(), clock.clone());
         filtering.start(Arc::clone(&measures) as Arc<dyn api::MetricSource>, shutdown);
-        let needed = (Arc::new(filtering.clone()) as Arc<dyn logs::LogArchive>, web.clone());
-        let proxies =
-            Proxies::new(consensus.clone(), identity, needed, turns, entropy.clone(), shutdown.child())?;
+        let access_logs: Arc<dyn logs::LogArchive> = Arc::new(filtering.clone());
+        let proxies = Proxies::new(
+            consensus.clone(),
+            identity,
+            access_logs,
+            web.clone(),
+            turns,
+            entropy.clone(),
+            shutdown.child(),
+        )?;
         let proxy_reports = ProxyReports::default();
         let current = leader::ActiveReconcilers::default();
         let reconciling =

@@ -35,24 +35,27 @@ impl Proxies {
             let text = format!("the batch is too large: {bytes} bytes in {} lines", request.lines.len());
             return Err(Status::invalid_argument(text));
         }
+
         // Try the local view first, which usually knows the destination already.
         let known = Destination::of(&request, &self.consensus.view().in_region(region));
-        let place = match known {
-            Ok(place) => place,
+        let destination = match known {
+            Ok(destination) => destination,
             Err(_) => {
                 let newest = self.consensus.linearize().await;
                 let newest = newest.map_err(|error| Status::unavailable(error.to_string()))?;
                 Destination::of(&request, &newest.in_region(region))?
             }
         };
-        let (at_ms, origin) = (self.consensus.clock().unix_ms(), request.origin);
+
+        let at_ms = self.consensus.clock().unix_ms();
+        let origin = request.origin;
         let event = |line: pb::AccessLogLine| {
             let at = Position { timestamp_ms: line.at_ms, order: line.order, origin };
             peer::LogEvent { key: Some(at.to_message()), ingested_at_ms: at_ms, message: line.text }
         };
         let request = peer::StoreLogsRequest {
-            group_id: place.group_id,
-            stream: place.stream,
+            group_id: destination.group_id,
+            stream: destination.stream,
             at_ms,
             events: request.lines.into_iter().map(event).collect(),
             ..peer::StoreLogsRequest::default()
@@ -72,6 +75,7 @@ impl Destination {
         });
         let found = of_balancer.or_else(|| access_log::destination(view, arn));
         let (group, prefix) = found.ok_or_else(|| Status::not_found(format!("{arn} has no access log")))?;
+
         let known = view.log_group(group).ok_or_else(|| {
             Status::not_found(format!(
                 "log group {group}, the access log destination of {arn}, does not exist"
@@ -86,7 +90,7 @@ impl Destination {
 /// Returns the start of the log stream names, modelled on the path of AWS's log files. Source: ELB user guide,
 /// "Access logs for your Application Load Balancer".
 fn stream_prefix(balancer: &LoadBalancer, log: Log, scope: &Scope) -> String {
-    let (account, region) = (&scope.account, &scope.region);
+    let Scope { account, region, .. } = scope;
     let prefix = match balancer.attributes().text(log.prefix).trim_matches('/') {
         "" => String::new(),
         prefix => format!("{prefix}/"),

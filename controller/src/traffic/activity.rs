@@ -31,7 +31,7 @@ struct Source {
 
 impl Activity {
     /// Records a proxy's status. One without `activity` may hide requests.
-    pub(super) fn record(&mut self, (id, host): (&str, &str), at: Instant, activity: Option<pb::Activity>) {
+    pub(super) fn record(&mut self, id: &str, host: &str, at: Instant, activity: Option<pb::Activity>) {
         let is_first = self.proxies.is_empty();
         let new = || Source { host: String::new(), first_heard: at, last_heard: at };
         let source = self.proxies.entry(id.to_owned()).or_insert_with(new);
@@ -40,6 +40,7 @@ impl Activity {
         }
         host.clone_into(&mut source.host);
         source.last_heard = source.last_heard.max(at);
+
         for (arn, idle_ms) in activity.unwrap_or_default().idle_ms {
             let used = at.checked_sub(Duration::from_millis(idle_ms.into())).unwrap_or(at);
             let known = self.last_used.entry(arn).or_insert(used);
@@ -56,7 +57,8 @@ impl Activity {
         self.forget_gone_proxies();
         let heard = self.proxies.values().map(|source| source.last_heard).min();
         let heard = heard.filter(|at| at.elapsed() <= PROXY_REPORT_TIMEOUT);
-        let (last_used, unknown_until) = (&self.last_used, self.unknown_until);
+        let last_used = &self.last_used;
+        let unknown_until = self.unknown_until;
         move |arn: &str| {
             let since = last_used.get(arn).copied().max(unknown_until);
             heard.zip(since).map_or(Duration::ZERO, |(heard, since)| heard - since)
@@ -72,7 +74,7 @@ impl Activity {
                 || (silence > PROXY_REPORT_TIMEOUT && self.proxies.values().any(is_successor))
         };
         let gone: Vec<String> =
-            self.proxies.iter().filter(|(_, it)| is_gone(it)).map(|(id, _)| id.clone()).collect();
+            self.proxies.iter().filter(|(_, source)| is_gone(source)).map(|(id, _)| id.clone()).collect();
         for id in gone {
             self.proxies.remove(&id);
         }
@@ -91,7 +93,7 @@ mod tests {
         for _ in 0..seconds {
             advance(Duration::from_secs(1)).await;
             for id in proxies {
-                activity.record((id, &id[..1]), Instant::now(), Some(pb::Activity::default()));
+                activity.record(id, &id[..1], Instant::now(), Some(pb::Activity::default()));
             }
         }
         activity.unused_for()("g").as_secs()
@@ -103,12 +105,12 @@ mod tests {
         assert_eq!(after(activity, 60, &[]).await, 0);
         assert_eq!(after(activity, 11, &["a", "b"]).await, 10);
         let used = pb::Activity { idle_ms: [("g".to_owned(), 2_000)].into() };
-        activity.record(("b", "b"), Instant::now(), Some(used));
+        activity.record("b", "b", Instant::now(), Some(used));
         assert_eq!(after(activity, 1, &["a", "b"]).await, 3);
         assert_eq!(after(activity, 60, &["a"]).await, 0, "b is silent");
         assert_eq!(after(activity, 3, &["a", "b"]).await, 2, "b's reports have a gap");
         assert_eq!(after(activity, 10, &["a", "b2"]).await, 12, "b has restarted");
-        activity.record(("c", "c"), Instant::now(), None);
+        activity.record("c", "c", Instant::now(), None);
         assert_eq!(after(activity, 0, &[]).await, 0, "c is too old to report activity");
         assert_eq!(after(activity, 901, &["a"]).await, 901, "the others are gone");
     }

@@ -55,7 +55,8 @@ impl Connection {
     /// the routing tables sent to it.
     pub(super) async fn run(
         &self,
-        (reports, digests): (Streaming<pb::Report>, Vec<u64>),
+        reports: Streaming<pb::Report>,
+        digests: Vec<u64>,
         desired: watch::Receiver<Option<DesiredRouting>>,
         tables: mpsc::Sender<pb::Table>,
     ) -> &'static str {
@@ -83,6 +84,7 @@ impl Connection {
             if self.is_revoked() {
                 return REVOKED;
             }
+
             if !report.is_beat && report.error != error {
                 error.clone_from(&report.error);
                 if !error.is_empty() {
@@ -94,6 +96,7 @@ impl Connection {
                     );
                 }
             }
+
             self.proxies.request_wake(&self.id, &report.waking);
             self.proxies.key_sets.mark_stale(&report.stale_key_sets);
             if !self.proxies.registry.lock().record_report(&self.id, &self.progress, report) {
@@ -119,11 +122,13 @@ impl Connection {
             if self.is_revoked() {
                 return REVOKED;
             }
+
             let has_updates = self.level >= WITH_UPDATES && next.settings.allows_updates;
             let parts =
                 if has_updates { self.update(&next, &mut sent) } else { self.full_table(&next, &mut sent) };
             self.progress.advance(next.revision, !parts.is_empty(), !has_updates);
             sent.desired = Some(next);
+
             let mut sending = Box::pin(async {
                 for part in parts {
                     tables.send(part).await.ok()?;
@@ -157,6 +162,7 @@ impl Connection {
         if !has_settings && update.entries.is_empty() && update.removed.is_empty() {
             return Vec::new();
         }
+
         let settings = if has_settings { self.settings(next, sent_state) } else { pb::Table::default() };
         split(settings, pb::Update { revision: next.revision, has_settings, ..update })
     }
@@ -170,6 +176,7 @@ impl Connection {
                 return Vec::new();
             }
         }
+
         sent_state.digests.clear();
         let mut table = self.settings(next, sent_state);
         next.table.fill(&next.proxy, &mut table);
@@ -177,6 +184,7 @@ impl Connection {
         if !table.listeners.iter().any(|listener| listener.is_passage) {
             table.passage = None;
         }
+
         let is_too_large = self.level < WITH_UPDATES && table.encoded_len() > OLD_MESSAGE_BYTES;
         if is_too_large && !sent_state.is_too_large {
             tracing::warn!(
@@ -192,17 +200,20 @@ impl Connection {
     /// Returns a routing table message that has all settings but no entries.
     fn settings(&self, next: &DesiredRouting, sent_state: &mut SentState) -> pb::Table {
         let generation = next.settings.key_generation;
-        let port = next.settings.tunnel_port.filter(|_| next.proxy.has_keys);
-        let issued = sent_state.tunnel.take().filter(|(by, _)| *by == generation);
-        sent_state.tunnel =
-            port.and_then(|port| issued.or_else(|| Some((generation, self.issue(port, generation)?))));
+        let issued = sent_state.tunnel.take().filter(|(issued_by, _)| *issued_by == generation);
+        if next.proxy.has_keys
+            && let Some(port) = next.settings.tunnel_port
+        {
+            sent_state.tunnel = issued.or_else(|| Some((generation, self.issue(port, generation)?)));
+        }
+
         pb::Table {
             addresses: next.addresses.clone(),
             addresses_revision: next.revision,
             zone: next.proxy.host.zone.clone(),
             is_withdrawn: next.proxy.host.is_withdrawn,
             passage: sent_state.tunnel.as_ref().map(|(_, tunnel)| tunnel.clone()),
-            login: next.settings.common.login.clone().filter(|_| next.proxy.has_keys),
+            login: if next.proxy.has_keys { next.settings.common.login.clone() } else { None },
             ..next.settings.common.clone()
         }
     }
@@ -210,10 +221,14 @@ impl Connection {
     /// Issues the certificate with which the proxy authenticates to other proxies in mTLS tunnels, for this session.
     fn issue(&self, port: u16, generation: u32) -> Option<pb::Passage> {
         let identity = &self.proxies.identity;
-        let issued = identity.active(generation).authority.issue_for_proxy();
-        let Certificate { certificate_pem, key_pem } = issued
-            .inspect_err(|error| tracing::error!(%error, "cannot issue a certificate for a proxy"))
-            .ok()?;
+        let Certificate { certificate_pem, key_pem } =
+            match identity.active(generation).authority.issue_for_proxy() {
+                Ok(certificate) => certificate,
+                Err(error) => {
+                    tracing::error!(%error, "cannot issue a certificate for a proxy");
+                    return None;
+                }
+            };
         Some(pb::Passage {
             port: port.into(),
             name: PROXY_NAME.to_owned(),
@@ -224,17 +239,19 @@ impl Connection {
     }
 }
 
-fn has_same_settings(one: &DesiredRouting, other: &DesiredRouting) -> bool {
-    Arc::ptr_eq(&one.settings, &other.settings)
-        && one.addresses == other.addresses
-        && one.proxy.host.zone == other.proxy.host.zone
-        && one.proxy.host.is_withdrawn == other.proxy.host.is_withdrawn
+fn has_same_settings(old: &DesiredRouting, new: &DesiredRouting) -> bool {
+    Arc::ptr_eq(&old.settings, &new.settings)
+        && old.addresses == new.addresses
+        && old.proxy.host.zone == new.proxy.host.zone
+        && old.proxy.host.is_withdrawn == new.proxy.host.is_withdrawn
 }
 
 /// Splits an update into messages of about [`ROUTE_PART_BYTES`]. The first message carries the settings and all other
 /// fields, and later ones only the remaining entries.
 fn split(settings: pb::Table, mut update: pb::Update) -> Vec<pb::Table> {
-    let (mut parts, mut bytes, mut table) = (Vec::new(), 0, settings);
+    let mut parts = Vec::new();
+    let mut bytes = 0;
+    let mut table = settings;
     for entry in std::mem::take(&mut update.entries) {
         if bytes >= ROUTE_PART_BYTES {
             table.update = Some(pb::Update { has_more: true, ..std::mem::take(&mut update) });

@@ -30,21 +30,22 @@ impl Counters {
         for group in report.target_groups.iter().filter(|group| !group.targets.is_empty()) {
             let sum = self.groups.entry(group.arn.clone()).or_default();
             sum.arn.clone_from(&group.arn);
-            sum.targets.extend(
-                group.targets.iter().take(RELAYED_TARGETS.saturating_sub(sum.targets.len())).cloned(),
-            );
+            let room = RELAYED_TARGETS.saturating_sub(sum.targets.len());
+            sum.targets.extend(group.targets.iter().take(room).cloned());
         }
     }
 
     /// Adds the counter increases between two full reports of a proxy.
     pub(super) fn add_since(&mut self, now: &pb::Report, before: &pb::Report) {
-        let old: BTreeMap<&str, _> = before.target_groups.iter().map(|it| (it.arn.as_str(), it)).collect();
+        let old: BTreeMap<&str, _> =
+            before.target_groups.iter().map(|group| (group.arn.as_str(), group)).collect();
         let zero = pb::TargetGroupReport::default();
         for group in &now.target_groups {
             let old = old.get(group.arn.as_str()).copied().unwrap_or(&zero);
-            if (group.requests, group.unreachable, &group.answers)
-                == (old.requests, old.unreachable, &old.answers)
-            {
+            let is_unchanged = group.requests == old.requests
+                && group.unreachable == old.unreachable
+                && group.answers == old.answers;
+            if is_unchanged {
                 continue;
             }
             let sum = self.groups.entry(group.arn.clone()).or_default();
@@ -55,7 +56,9 @@ impl Counters {
             increase_each(&mut sum.answers, &group.answers, &old.answers);
             increase_each(&mut sum.latencies, &group.latencies, &old.latencies);
         }
-        let old: BTreeMap<&str, _> = before.load_balancers.iter().map(|it| (it.arn.as_str(), it)).collect();
+
+        let old: BTreeMap<&str, _> =
+            before.load_balancers.iter().map(|balancer| (balancer.arn.as_str(), balancer)).collect();
         for balancer in now.load_balancers.iter().filter(|balancer| !balancer.faults.is_empty()) {
             let sum = self.balancers.entry(balancer.arn.clone()).or_default();
             sum.arn.clone_from(&balancer.arn);

@@ -23,13 +23,16 @@ pub async fn report(proxies: Proxies, proxy_reports: ProxyReports) {
         if !proxies.consensus.view().every_region().any(is_needed) {
             continue;
         }
+
         let leader = proxies.consensus.leadership().borrow().leader.clone();
         let Some(leader) = leader else { continue };
-        let (beats, controller_id) = (proxies.registry.lock().heartbeats(), proxies.consensus.id());
+        let beats = proxies.registry.lock().heartbeats();
+        let controller_id = proxies.consensus.id();
         if leader.id == controller_id {
             proxy_reports.record_heartbeats(beats);
             continue;
         }
+
         let request = ReportBeatsRequest { controller_id: controller_id.get(), beats };
         let mut client = proxies.consensus.peer_at(&leader.address);
         if let Ok(Err(error)) = timeout(INTERVAL, client.report_beats(request)).await {

@@ -57,8 +57,8 @@ impl KeySets {
 
     /// Returns the cached key sets for `urls` as JSON, keyed by URL. Skips URLs that have not been fetched yet.
     pub(super) fn of<'a>(&self, urls: impl Iterator<Item = &'a str>) -> BTreeMap<String, String> {
-        let kept = self.cache.lock();
-        urls.filter_map(|url| Some((url.to_owned(), kept.get(url)?.text.clone()?))).collect()
+        let cache = self.cache.lock();
+        urls.filter_map(|url| Some((url.to_owned(), cache.get(url)?.text.clone()?))).collect()
     }
 
     /// Schedules an early refetch of the key sets at `urls`, because a proxy has seen a token that they do not verify.
@@ -77,21 +77,22 @@ impl KeySets {
     }
 
     async fn refresh_one(&self, url: String) {
-        if self.cache.lock().get(&url).is_some_and(|kept| kept.due > Instant::now()) {
+        if self.cache.lock().get(&url).is_some_and(|known| known.due > Instant::now()) {
             return;
         }
-        let requested = timeout(PROVIDER_TIMEOUT, self.fetch(&url)).await;
-        let requested = requested.unwrap_or_else(|_| Err(format!("no response in {PROVIDER_TIMEOUT:?}")));
+        let fetched = timeout(PROVIDER_TIMEOUT, self.fetch(&url)).await;
+        let fetched = fetched.unwrap_or_else(|_| Err(format!("no response in {PROVIDER_TIMEOUT:?}")));
+
         let now = Instant::now();
-        let mut kept = self.cache.lock();
-        let known = kept.entry(url.clone()).or_insert(CachedKeySet {
+        let mut cache = self.cache.lock();
+        let known = cache.entry(url.clone()).or_insert(CachedKeySet {
             fetched: now,
             due: now,
             text: None,
             last_warned: None,
         });
         known.fetched = now;
-        match requested {
+        match fetched {
             Ok(text) => {
                 known.due = now + PROVIDER_KEYS_TTL;
                 if known.text.as_ref() != Some(&text) {

@@ -92,24 +92,27 @@ impl Proxies {
         exchange: Exchange,
         request: pb::AuthenticateUserRequest,
     ) -> Result<SharedOutcome, Status> {
-        let id = digest(&SHA256, &[exchange.grant_subject().as_bytes(), request.grant.as_slice()].concat())
-            .as_ref()
-            .to_vec();
+        let subject = exchange.grant_subject();
+        let id = digest(&SHA256, &[subject.as_bytes(), request.grant.as_slice()].concat()).as_ref().to_vec();
+
         let mut all = self.logins.refreshes.lock();
-        all.retain(|it| {
-            it.started.elapsed() < USER_REFRESH_REUSE && it.outcome.peek().is_none_or(Result::is_ok)
+        all.retain(|refresh| {
+            refresh.started.elapsed() < USER_REFRESH_REUSE && refresh.outcome.peek().is_none_or(Result::is_ok)
         });
-        if let Some(known) = all.iter().find(|it| it.id == id) {
+        if let Some(known) = all.iter().find(|refresh| refresh.id == id) {
             return Ok(known.outcome.clone());
         }
+
         let permit = acquire(&self.logins.refresh_permits)?;
         if all.len() >= USER_REFRESH_RESULTS {
             all.pop_front();
         }
         let outcome = exchange.run(request).boxed().shared();
         all.push_back(Refresh { id, started: Instant::now(), outcome: outcome.clone() });
+
         // The refresh goes on if the browser cancels its request, so that the next request gets the new token.
-        let (running, token) = (outcome.clone(), self.shutdown.token().clone());
+        let running = outcome.clone();
+        let token = self.shutdown.token().clone();
         self.shutdown.spawn("session refresh", OnError::Log, async move {
             token.run_until_cancelled(running).await;
             drop(permit);
@@ -125,7 +128,10 @@ impl Proxies {
                 self.sealing_key.unseal_stored(SECRET_SUBJECT, login::sealed_secret(here, &login)?)?;
             (client.clone(), secret, None)
         } else {
-            let provider = view.application_provider().filter(|_| login::is_of_service(here, &login))?;
+            let provider = view.application_provider()?;
+            if !login::is_of_service(here, &login) {
+                return None;
+            }
             let secret =
                 self.sealing_key.unseal_stored(iam::login::SECRET_SUBJECT, &provider.sealed_secret)?;
             (provider_client(provider), secret, Some(provider.clone()))

@@ -41,16 +41,19 @@ pub struct Targets {
 pub async fn report(proxies: Proxies, proxy_reports: ProxyReports, samples: Samples) {
     let mut ticks = interval(URGENT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (consensus, mut due) = (&proxies.consensus, Instant::now());
+    let consensus = &proxies.consensus;
+    let mut due = Instant::now();
     loop {
         let now = ticks.tick().await;
         let leader = consensus.leadership().borrow().leader.clone();
         let Some(leader) = leader else { continue };
+
         let is_due = now >= due;
         if is_due {
             due = now + PERIOD;
         }
         let news = if is_due { samples.take_pending() } else { SampleBatch::default() };
+
         if leader.id == consensus.id() {
             let request = take(&proxies, is_due);
             let counters = if is_due { proxies.registry.lock().take_counters() } else { Vec::new() };
@@ -82,6 +85,7 @@ async fn send(proxies: &Proxies, leader: &str, sample_batch: SampleBatch, is_due
         let counters = proxies.registry.lock().take_counters();
         requests.extend(pack(sample_batch, counters));
     }
+
     let mut client = proxies.consensus.peer_at(leader);
     for request in requests.into_iter().filter(|request| *request != ReportObservationsRequest::default()) {
         match timeout(TIMEOUT, client.report_observations(request)).await {
@@ -95,8 +99,8 @@ async fn send(proxies: &Proxies, leader: &str, sample_batch: SampleBatch, is_due
 /// Packs usage samples and counters into requests of about [`OBSERVATION_BYTES`] each.
 fn pack(sample_batch: SampleBatch, counters: Vec<pb::Report>) -> Vec<ReportObservationsRequest> {
     let mut requests = Vec::new();
-    let (mut request, mut bytes) =
-        (ReportObservationsRequest { hosts: sample_batch.hosts, ..Default::default() }, 0);
+    let mut request = ReportObservationsRequest { hosts: sample_batch.hosts, ..Default::default() };
+    let mut bytes = 0;
     let mut make_room = |request: &mut ReportObservationsRequest, more: usize| {
         if bytes >= OBSERVATION_BYTES {
             requests.push(std::mem::take(request));
@@ -104,6 +108,7 @@ fn pack(sample_batch: SampleBatch, counters: Vec<pb::Report>) -> Vec<ReportObser
         }
         bytes += more;
     };
+
     for report in counters {
         make_room(&mut request, report.encoded_len());
         request.counters.push(report);
@@ -146,7 +151,7 @@ impl ProxySource for Targets {
         let Some(leader) = leader else { return Vec::new() };
         if leader.id == self.consensus.id() {
             let arn = arn.to_owned();
-            return self.proxy_reports.on_blocking_thread(move |heard| heard.targets(&arn)).await;
+            return self.proxy_reports.on_blocking_thread(move |reports| reports.targets(&arn)).await;
         }
         if self.consensus.view().level() < health::LEVEL {
             return self.proxy_reports.relayed();

@@ -15,15 +15,21 @@ pub(super) fn list(region: &State) -> Vec<String> {
     if !region.elb().balancers().any(has_internal_listeners) {
         return Vec::new();
     }
+
     let public = |block: Block| (!is_private(block)).then(|| block.to_string());
     let mut blocks = BTreeSet::new();
     for host in region.instances().filter(|host| host.status != InstanceStatus::Inactive) {
-        let registered = host.address.into_iter().chain(host.network.map(|it| it.address)).map(IpAddr::V4);
+        let registered =
+            host.address.into_iter().chain(host.network.map(|network| network.address)).map(IpAddr::V4);
         blocks.extend(registered.chain(public_addresses(region, host)).filter_map(|address| match address {
             IpAddr::V4(address) => public(Block::containing(address, 32)),
             IpAddr::V6(address) => Some(format!("{address}/128")),
         }));
-        blocks.extend(host.network.and_then(|it| public(it.block)));
+        if let Some(network) = host.network
+            && let Some(block) = public(network.block)
+        {
+            blocks.insert(block);
+        }
     }
     blocks.into_iter().collect()
 }

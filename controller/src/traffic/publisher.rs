@@ -92,8 +92,9 @@ struct Publication {
     addresses: BTreeMap<String, Vec<String>>,
     key_sets: Option<u64>,
     /// The sealed login key and the provider that `settings` was made from.
-    login: (Vec<u8>, Option<Provider>),
-    slots: Vec<SessionHandle>,
+    sealed_login_key: Vec<u8>,
+    provider: Option<Provider>,
+    sessions: Vec<SessionHandle>,
     unused_since: Option<Instant>,
     published: Arc<AtomicU64>,
 }
@@ -105,9 +106,10 @@ type Publications = BTreeMap<Option<Region>, Publication>;
 impl Progress {
     /// Records that the session has compared the routing table at `revision` with the proxy's copy, and whether it is
     /// about to send an update.
-    pub(super) fn advance(&self, revision: Revision, has_message: bool, has_whole_tables: bool) {
+    pub(super) fn advance(&self, revision: Revision, has_message: bool, has_full_tables: bool) {
         let mut known = self.0.lock();
-        (known.compared, known.has_full_tables) = (Some(revision), has_whole_tables);
+        known.compared = Some(revision);
+        known.has_full_tables = has_full_tables;
         if has_message {
             known.sent = revision;
         }
@@ -136,17 +138,20 @@ impl Progress {
 impl Proxies {
     /// Publishes routing tables until the controller stops.
     pub async fn publish(self) {
-        let (mut views, mut keys) = (self.consensus.feed().views(), self.key_sets.versions());
+        let mut views = self.consensus.feed().views();
+        let mut keys = self.key_sets.versions();
         let mut regions = Publications::new();
         loop {
             // Pick up new sessions before reading the view. Each new session has waited for a linearizable revision,
             // and must not get a routing table from an earlier revision.
-            for slot in std::mem::take(&mut *self.joining.lock()) {
-                let region = regions.entry(slot.region.clone()).or_default();
-                slot.progress.0.lock().published = Arc::clone(&region.published);
-                region.slots.push(slot);
+            for session in std::mem::take(&mut *self.joining.lock()) {
+                let region = regions.entry(session.region.clone()).or_default();
+                session.progress.0.lock().published = Arc::clone(&region.published);
+                region.sessions.push(session);
             }
-            let (view, key_sets) = (views.latest(), *keys.borrow_and_update());
+
+            let view = views.latest();
+            let key_sets = *keys.borrow_and_update();
             let has_handovers = handover::is_possible(&view, self.consensus.now());
             if regions.is_empty() {
                 drop(view);
@@ -157,6 +162,7 @@ impl Proxies {
                 regions =
                     berth_process::compute::run_now(move || proxies.update(regions, &view, key_sets)).await;
             }
+
             sleep(BATCH_INTERVAL).await;
             tokio::select! {
                 // Cancel-safe: an unseen change is still reported by the next call.
@@ -173,8 +179,8 @@ impl Proxies {
 
     fn update(&self, mut regions: Publications, view: &View, key_sets: u64) -> Publications {
         regions.retain(|region, publication| {
-            publication.slots.retain(|slot| !slot.desired.is_closed());
-            if publication.slots.is_empty() {
+            publication.sessions.retain(|session| !session.desired.is_closed());
+            if publication.sessions.is_empty() {
                 return publication.unused_since.get_or_insert_with(Instant::now).elapsed() < LINGER;
             }
             publication.unused_since = None;
@@ -205,73 +211,95 @@ impl Publication {
     /// Updates the region's routing table from the region's state `here`, which is part of `view`, and wakes the
     /// affected proxy sessions.
     fn update(&mut self, proxies: &Proxies, view: &View, here: &State, key_sets: u64) {
-        let (old, revision) = (self.routes.table().clone(), view.revision());
-        let unseal = |it: &Certificate| {
-            proxies.sealing_key.unseal_stored(&seal_context(&it.id), &it.sealed_key).unwrap_or_default()
+        let old = self.routes.table().clone();
+        let revision = view.revision();
+        // A key that cannot be decrypted is left empty.
+        let unseal = |certificate: &Certificate| {
+            proxies
+                .sealing_key
+                .unseal_stored(&seal_context(&certificate.id), &certificate.sealed_key)
+                .unwrap_or_default()
         };
         let changed = self.routes.update(here, proxies.consensus.now(), &unseal);
-        let has_settings = self.key_sets.replace(key_sets) != Some(key_sets) || changed.has_settings;
-        let others = (self.routes.tunnel_port(), view.hosts().key_generation, view.level() >= health::LEVEL);
-        let known = &self.settings;
-        let login = (here.elb().sealed_login_key(), view.application_provider());
-        let has_login = login != (self.login.0.as_slice(), self.login.1.as_ref());
-        let own_networks = own_networks::list(here);
-        if has_settings
-            || own_networks != known.common.own_networks
-            || has_login
-            || others != (known.tunnel_port, known.key_generation, known.allows_updates)
-        {
-            let (tunnel_port, key_generation, allows_updates) = others;
-            self.login = (login.0.to_vec(), login.1.cloned());
-            let common = pb::Table {
-                login: proxies.login_settings(view, here),
-                own_networks,
-                ..proxies.common_settings(here)
-            };
-            let settings = Settings { common, tunnel_port, key_generation, allows_updates };
-            if settings != *self.settings {
-                self.settings = Arc::new(settings);
-            }
-            self.addresses.clear();
-            for (address, holder) in
-                here.elb().addresses().filter_map(|it| Some((it, here.elb().holder(it)?)))
-            {
-                self.addresses.entry(holder.proxy.clone()).or_default().push(address.to_string());
-            }
-        }
+        let has_new_key_sets = self.key_sets.replace(key_sets) != Some(key_sets);
+        self.update_settings(proxies, view, here, has_new_key_sets || changed.has_settings);
+
         let table = self.routes.table().clone();
         let difference = table.diff_since(&old);
-        for slot in &self.slots {
-            let addresses = self.addresses.get(&slot.id).map(Vec::as_slice).unwrap_or_default();
-            let current = slot.desired.borrow();
+        for session in &self.sessions {
+            let addresses = self.addresses.get(&session.id).map(Vec::as_slice).unwrap_or_default();
+            let current = session.desired.borrow();
             let proxy = match &*current {
-                Some(it) if !changed.affects(&slot.host_name, &it.proxy.host) => Arc::clone(&it.proxy),
+                Some(routing) if !changed.affects(&session.host_name, &routing.proxy.host) => {
+                    Arc::clone(&routing.proxy)
+                }
                 _ => {
-                    let host = self.routes.host(&slot.host_name);
-                    Arc::new(Subscriber { id: slot.id.clone(), has_keys: slot.has_keys, host })
+                    let host = self.routes.host(&session.host_name);
+                    Arc::new(Subscriber { id: session.id.clone(), has_keys: session.has_keys, host })
                 }
             };
-            let is_current = current.as_ref().is_some_and(|it| {
-                (Arc::ptr_eq(&it.proxy, &proxy) || it.proxy == proxy)
-                    && Arc::ptr_eq(&it.settings, &self.settings)
-                    && it.addresses == addresses
+            let is_current = current.as_ref().is_some_and(|routing| {
+                (Arc::ptr_eq(&routing.proxy, &proxy) || routing.proxy == proxy)
+                    && Arc::ptr_eq(&routing.settings, &self.settings)
+                    && routing.addresses == addresses
                     && !difference.affects(&proxy)
             });
             drop(current);
+
             if !is_current {
-                slot.progress.0.lock().due = revision;
-                let (table, settings) = (table.clone(), Arc::clone(&self.settings));
-                let addresses = addresses.to_vec();
-                slot.desired.send_replace(Some(DesiredRouting {
+                session.progress.0.lock().due = revision;
+                session.desired.send_replace(Some(DesiredRouting {
                     revision,
-                    table,
+                    table: table.clone(),
                     proxy,
-                    settings,
-                    addresses,
+                    settings: Arc::clone(&self.settings),
+                    addresses: addresses.to_vec(),
                 }));
             }
         }
         self.published.store(revision, Ordering::SeqCst);
+    }
+
+    /// Computes the settings and the virtual IPs again, if the caller knows them to be `outdated` or another of their inputs
+    /// has changed.
+    fn update_settings(&mut self, proxies: &Proxies, view: &View, here: &State, outdated: bool) {
+        let tunnel_port = self.routes.tunnel_port();
+        let key_generation = view.hosts().key_generation;
+        let allows_updates = view.level() >= health::LEVEL;
+        let sealed_login_key = here.elb().sealed_login_key();
+        let provider = view.application_provider();
+        let own_networks = own_networks::list(here);
+
+        let is_current = !outdated
+            && own_networks == self.settings.common.own_networks
+            && sealed_login_key == self.sealed_login_key.as_slice()
+            && provider == self.provider.as_ref()
+            && tunnel_port == self.settings.tunnel_port
+            && key_generation == self.settings.key_generation
+            && allows_updates == self.settings.allows_updates;
+        if is_current {
+            return;
+        }
+
+        self.sealed_login_key = sealed_login_key.to_vec();
+        self.provider = provider.cloned();
+        let common = pb::Table {
+            login: proxies.login_settings(view, here),
+            own_networks,
+            ..proxies.common_settings(here)
+        };
+        let settings = Settings { common, tunnel_port, key_generation, allows_updates };
+        // Sessions compare the pointers, so equal settings keep theirs.
+        if settings != *self.settings {
+            self.settings = Arc::new(settings);
+        }
+
+        self.addresses.clear();
+        for address in here.elb().addresses() {
+            if let Some(holder) = here.elb().holder(address) {
+                self.addresses.entry(holder.proxy.clone()).or_default().push(address.to_string());
+            }
+        }
     }
 }
 

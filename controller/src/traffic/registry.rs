@@ -95,8 +95,10 @@ impl ProxyRegistry {
         if report.is_beat {
             return true;
         }
+
         let back_within = Duration::from_millis(report.back_within_ms.into()).min(MAX_RESTART_GRACE);
         known.restart_deadline = (!back_within.is_zero()).then(|| known.last_seen + back_within);
+
         // Record the proxy's acknowledged revision and its draining targets under one lock, so that no reader sees the
         // revision without those targets.
         known.has_urgent_changes |=
@@ -104,6 +106,7 @@ impl ProxyRegistry {
         known.acme_tokens.clone_from(&report.proofs);
         known.has_error = !report.error.is_empty();
         known.merge(&report);
+
         let region = known.full_report.region.clone();
         if !report.is_delta {
             self.counters.entry(region.clone()).or_default().add_since(&report, &known.full_report);
@@ -163,7 +166,8 @@ impl ProxyRegistry {
     /// Returns the statuses of the proxies that have changes, or of all proxies if `of_all` is set. Stops after
     /// [`OBSERVATION_BYTES`], and leaves the rest for the next call.
     pub(super) fn take_statuses(&mut self, of_all: bool) -> Vec<ProxyStatus> {
-        let (mut statuses, mut bytes) = (Vec::new(), 0);
+        let mut statuses = Vec::new();
+        let mut bytes = 0;
         for known in self.proxies.values_mut().filter(|known| known.is_live()) {
             known.has_urgent_changes |= of_all;
             if bytes < OBSERVATION_BYTES && std::mem::take(&mut known.has_urgent_changes) {
@@ -194,7 +198,8 @@ impl ProxyRegistry {
     pub(super) fn resend(&mut self, ids: &[String]) {
         for id in ids {
             if let Some(known) = self.proxies.get_mut(id) {
-                (known.is_synced, known.has_urgent_changes) = (false, true);
+                known.is_synced = false;
+                known.has_urgent_changes = true;
             }
         }
     }
@@ -212,13 +217,14 @@ impl ProxyEntry {
     }
 
     fn is_restarting(&self, now: Instant) -> bool {
-        self.restart_deadline.is_some_and(|by| by > now)
+        self.restart_deadline.is_some_and(|deadline| deadline > now)
     }
 
     fn merge(&mut self, report: &pb::Report) {
         if report.activity.is_some() {
             self.activity.clone_from(&report.activity);
         }
+
         let mut seen = BTreeSet::new();
         for target in &report.targets {
             let key = (target.target_group.clone(), target.address.clone());
@@ -237,6 +243,7 @@ impl ProxyEntry {
                 self.changed.insert(key);
             }
         }
+
         if !report.is_delta {
             self.changed
                 .extend(self.targets.extract_if(.., |key, _| !seen.contains(key)).map(|(key, _)| key));
@@ -245,10 +252,13 @@ impl ProxyEntry {
     }
 
     fn status(&mut self) -> ProxyStatus {
-        let (is_whole, changed) = (!self.is_synced, std::mem::take(&mut self.changed));
+        let is_whole = !self.is_synced;
+        let changed = std::mem::take(&mut self.changed);
         let target = |key: &(String, String)| {
+            // A target that is gone is reported with an unspecified health.
             let (health, detail) = self.targets.get(key).cloned().unwrap_or_default();
-            pb::TargetReport { target_group: key.0.clone(), address: key.1.clone(), health, detail }
+            let (target_group, address) = key.clone();
+            pb::TargetReport { target_group, address, health, detail }
         };
         let mut status = ProxyStatus {
             proxy_id: self.full_report.proxy_id.clone(),
@@ -260,13 +270,16 @@ impl ProxyEntry {
             activity: self.activity.clone(),
             ..ProxyStatus::default()
         };
+
         if is_whole {
             status.targets = self.targets.keys().map(target).collect();
-            (status.region, status.host_name) =
-                (self.full_report.region.clone(), self.full_report.host_name.clone());
+            status.region.clone_from(&self.full_report.region);
+            status.host_name.clone_from(&self.full_report.host_name);
         } else {
-            (status.base, status.targets) = (self.version, changed.iter().map(target).collect());
+            status.base = self.version;
+            status.targets = changed.iter().map(target).collect();
         }
+
         self.version += u64::from(is_whole || !changed.is_empty());
         self.is_synced = true;
         ProxyStatus { version: self.version, ..status }

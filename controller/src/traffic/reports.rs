@@ -108,8 +108,8 @@ impl ProxyReports {
         &self,
         call: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
-        let heard = self.clone();
-        berth_process::compute::run_now(move || call(&heard)).await
+        let reports = self.clone();
+        berth_process::compute::run_now(move || call(&reports)).await
     }
 
     /// Clears all reports and heartbeats, so that a new leader starts empty.
@@ -124,8 +124,8 @@ impl ProxyReports {
         liveness.proxies.retain(|_, (at, _)| at.elapsed() <= PROXY_REPORT_TIMEOUT);
         for proxy in proxies {
             let at = ago(proxy.silent_ms);
-            let known = liveness.proxies.entry(proxy.proxy_id).or_insert((at, proxy.region));
-            known.0 = known.0.max(at);
+            let (heard_at, _) = liveness.proxies.entry(proxy.proxy_id).or_insert((at, proxy.region));
+            *heard_at = at.max(*heard_at);
         }
     }
 
@@ -136,7 +136,9 @@ impl ProxyReports {
         for report in counters {
             let region = reports.regions.entry(report.region.clone()).or_default();
             region.counters.add(report);
-            report.target_groups.iter().for_each(|group| region.planner.count_responses(group));
+            for group in &report.target_groups {
+                region.planner.count_responses(group);
+            }
         }
         statuses.into_iter().filter_map(|status| reports.apply_status(status).err()).collect()
     }
@@ -154,16 +156,14 @@ impl ProxyReports {
                 host_name: report.host_name.clone(),
                 ..ProxyStatus::default()
             };
+
             let before =
                 reports.sources.get_mut(&report.proxy_id).and_then(|source| source.full_report.take());
             if let Some(before) = before {
-                reports
-                    .regions
-                    .entry(report.region.clone())
-                    .or_default()
-                    .counters
-                    .add_since(&report, &before);
+                let region = reports.regions.entry(report.region.clone()).or_default();
+                region.counters.add_since(&report, &before);
             }
+
             if reports.apply_status(status).is_ok()
                 && let Some(source) = reports.sources.get_mut(&report.proxy_id)
             {
@@ -180,26 +180,24 @@ impl ProxyReports {
 
     /// Returns the proxy reports from the leader's last response, or an empty list if that response is stale.
     pub(super) fn relayed(&self) -> Vec<pb::Report> {
-        let reports = self.reports.lock();
-        reports
-            .relayed
-            .iter()
-            .filter(|(at, _)| at.elapsed() <= WINDOW)
-            .flat_map(|(_, all)| all.clone())
-            .collect()
+        match &self.reports.lock().relayed {
+            Some((at, reports)) if at.elapsed() <= WINDOW => reports.clone(),
+            _ => Vec::new(),
+        }
     }
 
     /// Records proxy heartbeats from the controllers that hold their sessions. The newest heartbeat wins, because a
     /// proxy that has just reconnected is still reported by its previous controller.
     pub fn record_heartbeats(&self, beats: Vec<pb::Beat>) {
         let now = Instant::now();
-        let mut heard = self.liveness.lock();
-        heard.heartbeats.retain(|_, (at, _)| now - *at <= WINDOW);
+        let mut liveness = self.liveness.lock();
+        liveness.heartbeats.retain(|_, (at, _)| now - *at <= WINDOW);
         for beat in beats {
             let at = ago(beat.silent_ms);
-            let known = heard.heartbeats.entry(beat.proxy_id.clone()).or_insert_with(|| (at, beat.clone()));
-            if known.0 <= at {
-                *known = (at, beat);
+            let is_outdated =
+                liveness.heartbeats.get(&beat.proxy_id).is_some_and(|(known_at, _)| *known_at > at);
+            if !is_outdated {
+                liveness.heartbeats.insert(beat.proxy_id.clone(), (at, beat));
             }
         }
     }
@@ -227,7 +225,8 @@ impl ProxyReports {
     /// Returns one report with the request count of each target group of a service, or no report if the region has no
     /// proxy.
     pub fn requests(&self, view: &State, key: &ServiceKey) -> Vec<pb::Report> {
-        let (reports, name) = (self.reports.lock(), &view.scope().region);
+        let reports = self.reports.lock();
+        let name = &view.scope().region;
         let region = reports.regions.get(name).filter(|region| !region.planner.votes.is_empty());
         let Some((region, service)) = region.zip(view.service(key)) else { return Vec::new() };
         let group = |arn: &str| pb::TargetGroupReport {
@@ -267,14 +266,15 @@ impl ProxyReports {
         }
         reports.sync_sessions(&liveness);
         drop(liveness);
+
         let region = reports.regions.entry(view.scope().region.clone()).or_default();
         let plan = region.planner.plan(view, level, now);
+
         if region.swept.get_or_insert_with(Instant::now).elapsed() > SWEEP_INTERVAL {
             region.planner.sweep();
-            let (planner, scope) = (&region.planner, view.scope());
-            region.counters.groups.retain(|arn, _| planner.is_served(arn));
-            region.counters.balancers.retain(|arn, _| view.elb().balancer(arn, scope).is_some());
-            region.activity.retain_groups(|arn| planner.is_served(arn));
+            region.counters.groups.retain(|arn, _| region.planner.is_served(arn));
+            region.counters.balancers.retain(|arn, _| view.elb().balancer(arn, view.scope()).is_some());
+            region.activity.retain_groups(|arn| region.planner.is_served(arn));
             region.swept = None;
         }
         plan
@@ -291,11 +291,11 @@ impl ProxyReports {
     /// Returns the proxies of a region that have a recent heartbeat, as candidates for virtual IPs. A new leader
     /// returns `None` until all proxies have had time to report.
     pub fn live(&self, view: &State) -> Option<Vec<LiveProxy>> {
-        let heard = self.liveness.lock();
-        if heard.since.elapsed() <= HEARTBEAT_TIMEOUT {
+        let liveness = self.liveness.lock();
+        if liveness.since.elapsed() <= HEARTBEAT_TIMEOUT {
             return None;
         }
-        let fresh = heard
+        let fresh = liveness
             .heartbeats
             .values()
             .filter(|(at, _)| at.elapsed() <= HEARTBEAT_TIMEOUT)
@@ -330,7 +330,9 @@ impl Reports {
     /// Applies a proxy's status. Fails with the proxy's id if the status is stale, or if it is a delta against a
     /// version that the leader does not have.
     fn apply_status(&mut self, status: ProxyStatus) -> Result<(), String> {
-        let (id, heard, is_whole) = (status.proxy_id, ago(status.silent_ms), status.base == 0);
+        let id = status.proxy_id;
+        let heard = ago(status.silent_ms);
+        let is_whole = status.base == 0;
         if is_whole {
             // Ignore a stale status: the proxy has reconnected elsewhere, and its previous controller has not noticed
             // yet.
@@ -344,17 +346,24 @@ impl Reports {
                 self.reconnected_at = Some(Instant::now());
             }
         }
+
         let source = self.sources.get_mut(&id).filter(|source| is_whole || source.version == status.base);
         let Some(source) = source else { return Err(id) };
-        (source.last_seen, source.version, source.acme_tokens) = (heard, status.version, status.proofs);
+        source.last_seen = heard;
+        source.version = status.version;
+        source.acme_tokens = status.proofs;
+
         let proxy = Proxy {
             host: source.host.clone(),
             revision: status.revision,
             has_full_tables: status.has_whole_tables,
             has_error: status.has_error,
         };
+
         let region = self.regions.entry(source.region.clone()).or_default();
-        region.activity.record((&id, &source.host), heard, status.activity.filter(|_| !status.has_error));
+        // A proxy with an incomplete routing table may not see every request.
+        let activity = if status.has_error { None } else { status.activity };
+        region.activity.record(&id, &source.host, heard, activity);
         region.planner.votes.record_report(&id, proxy, &status.targets, is_whole);
         Ok(())
     }
@@ -363,24 +372,25 @@ impl Reports {
     /// recently.
     fn sync_sessions(&mut self, liveness: &Liveness) {
         let now = Instant::now();
-        for (id, (at, region)) in
-            liveness.proxies.iter().filter(|(_, (at, _))| now - *at <= PROXY_REPORT_TIMEOUT)
-        {
-            if !self.sources.contains_key(id) {
+        for (id, (at, region)) in &liveness.proxies {
+            if now - *at <= PROXY_REPORT_TIMEOUT && !self.sources.contains_key(id) {
                 self.sources.insert(id.clone(), ProxyRecord::new(region.clone(), String::new(), *at));
                 let region = self.regions.entry(region.clone()).or_default();
                 region.planner.votes.add_live_proxy(id);
-                region.activity.record((id, ""), *at, None);
+                region.activity.record(id, "", *at, None);
             }
         }
+
         let silence = |id: &String, source: &ProxyRecord| {
             now - liveness.proxies.get(id).map_or(source.last_seen, |(at, _)| source.last_seen.max(*at))
         };
+
         let absent =
             self.sources.iter().filter(|(id, source)| silence(id, source) > PROXY_REPORT_TIMEOUT / 2);
         let is_mass_reconnect = self.reconnected_at.is_some_and(|at| now - at <= RECONNECT_GAP)
             && absent.count() >= MASS_RECONNECT;
         let timeout = if is_mass_reconnect { MASS_RECONNECT_TIMEOUT } else { PROXY_REPORT_TIMEOUT };
+
         for (id, source) in self.sources.extract_if(.., |id, source| silence(id, source) > timeout) {
             self.regions.entry(source.region).or_default().planner.votes.remove_proxy(&id);
         }
@@ -408,7 +418,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_proxy_is_lost_after_a_second_without_a_heartbeat() {
-        let (heard, view) = (ProxyReports::default(), State::default());
+        let heard = ProxyReports::default();
+        let view = State::default();
         heard.record_heartbeats(vec![beat("a", 0), beat("b", 900)]);
         assert!(heard.live(&view).is_none(), "others may not have been heard yet");
         advance(Duration::from_millis(1_100)).await;
@@ -422,8 +433,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn the_runtime_keeps_running_while_a_call_waits_for_the_planner() {
         let heard = ProxyReports::default();
-        let ((locked, is_locked), (finish, planning)) =
-            (std::sync::mpsc::channel(), std::sync::mpsc::channel());
+        let (locked, is_locked) = std::sync::mpsc::channel();
+        let (finish, planning) = std::sync::mpsc::channel();
         let reports = Arc::clone(&heard.reports);
         let planner = std::thread::spawn(move || {
             let _reports = reports.lock();

@@ -31,7 +31,7 @@ impl Proxies {
         }
         let Some(region) = self.registry.lock().region(proxy) else { return };
         let view = self.consensus.view();
-        let Some(here) = view.every_region().find(|it| it.scope().region == region) else { return };
+        let Some(here) = view.every_region().find(|state| state.scope().region == region) else { return };
         for key in sleep::asleep_behind(here, groups) {
             self.wakes.services.lock().insert((here.region().cloned(), key));
             self.wakes.added.notify_one();
@@ -49,7 +49,8 @@ impl Proxies {
 
     async fn wake(&self, region: Option<Region>, key: ServiceKey) {
         let here = self.consensus.view().in_region(region.as_ref());
-        let (now, mut ids) = (self.consensus.now(), Ids::from_seed(self.entropy.u128()));
+        let now = self.consensus.now();
+        let mut ids = Ids::from_seed(self.entropy.u128());
         let Some(command) = sleep::wake(&here, &key, "a request arrived", now, &mut ids) else { return };
         match self.consensus.proposer().propose(here.addressed(command)).await {
             // A rejection means that another controller or an operator was first.

@@ -18,6 +18,7 @@ impl Connection {
         if self.credential.check_instance(self.instance, &whole).is_ok() {
             return Ok(());
         }
+
         self.sessions.exec_streams.end_of_instance(self.instance);
         if whole.hosts().is_revoked(self.instance) {
             self.record_agent_shutdown().await;
@@ -36,11 +37,13 @@ impl Connection {
         if self.in_flight.is_some() || !std::mem::take(&mut self.machine.is_due) {
             return;
         }
-        let (view, proposer) = (self.view(), self.sessions.proposer.clone());
-        let (host, level) = (view.instance(self.instance), self.sessions.consensus.view().level());
-        let Some(command) = host.and_then(|host| self.machine.command(host, level, proposer.now())) else {
-            return;
-        };
+
+        let view = self.view();
+        let level = self.sessions.consensus.view().level();
+        let proposer = self.sessions.proposer.clone();
+        let Some(host) = view.instance(self.instance) else { return };
+        let Some(command) = self.machine.command(host, level, proposer.now()) else { return };
+
         let command = view.addressed(command);
         let write = async move {
             // The next heartbeat tries again, so a lost race or a full disk need not end the session.
@@ -53,10 +56,13 @@ impl Connection {
     /// A lease needs a linearizable read that shows the instance as connected; see `berth_types::ecs::lease`. On a slow
     /// link that takes longer than a heartbeat, so the session goes on meanwhile, and ignores further requests.
     pub(super) fn request_lease(&mut self, lease: Lease) {
-        let (consensus, id) = (self.sessions.consensus.clone(), self.instance);
+        let consensus = self.sessions.consensus.clone();
+        let id = self.instance;
         let read = async move {
             let view = consensus.linearize().await;
-            (lease, view.is_ok_and(|view| view.instance_anywhere(id).is_some_and(|it| it.connected)))
+            let is_connected =
+                view.is_ok_and(|view| view.instance_anywhere(id).is_some_and(|host| host.connected));
+            (lease, is_connected)
         };
         self.lease_read.get_or_insert_with(|| read.boxed());
     }
@@ -76,28 +82,35 @@ impl Connection {
         if self.in_flight.is_some() {
             return;
         }
-        let (view, level) = (self.view(), self.sessions.consensus.view().level());
+
+        let view = self.view();
+        let level = self.sessions.consensus.view().level();
         let Some(known) = view.instance(self.instance) else { return };
-        let report = self.health.boot.as_ref().filter(|_| level >= boot::LEVEL);
-        let command = report.and_then(|report| berth_state::reboot::view::record(known, report, level));
-        if let Some(command) =
-            command.or_else(|| self.health.next_command(self.instance, &known.health, level)).or_else(|| {
+
+        // One command at a time: the boot first, then the host's own health, then its checks of other hosts.
+        let of_boot = match &self.health.boot {
+            Some(report) if level >= boot::LEVEL => berth_state::reboot::view::record(known, report, level),
+            _ => None,
+        };
+        let command =
+            of_boot.or_else(|| self.health.next_command(self.instance, &known.health, level)).or_else(|| {
                 self.health.checks_command(self.instance, &known.health, level, self.sessions.proposer.now())
-            })
-        {
-            let (proposer, command) = (self.sessions.proposer.clone(), view.addressed(command));
-            self.in_flight = Some(async move { (0, proposer.propose(command).await.map(drop)) }.boxed());
-        }
+            });
+        let Some(command) = command else { return };
+
+        let proposer = self.sessions.proposer.clone();
+        let command = view.addressed(command);
+        self.in_flight = Some(async move { (0, proposer.propose(command).await.map(drop)) }.boxed());
     }
 
     pub(super) async fn send_orders(&mut self, view: &State) -> Result<(), EndReason> {
         let host = view.instance(self.instance).filter(|host| !host.boot.report.boot_id.is_empty());
-        let orders = host.map(|host| {
-            berth_state::reboot::view::orders(view, host, self.sessions.consensus.view().is_drill())
-        });
-        let Some(orders) = orders.filter(|orders| self.sent_orders.as_ref() != Some(orders)) else {
+        let Some(host) = host else { return Ok(()) };
+        let orders = berth_state::reboot::view::orders(view, host, self.sessions.consensus.view().is_drill());
+        if self.sent_orders.as_ref() == Some(&orders) {
             return Ok(());
-        };
+        }
+
         self.sent_orders = Some(orders.clone());
         self.send(controller_message::Message::Orders(orders)).await
     }

@@ -72,8 +72,7 @@ impl Exchange {
             }
             Err(error) => error,
         };
-        let (load_balancer, issuer) = (&self.login.load_balancer, &self.client.issuer);
-        tracing::info!(load_balancer, issuer, error = %chain(&error), "a login at a load balancer failed");
+        tracing::info!(load_balancer = self.login.load_balancer, issuer = self.client.issuer, error = %chain(&error), "a login at a load balancer failed");
         match error {
             Error::Protocol(oidc::Error::Status(_) | oidc::Error::Malformed)
             | Error::Unreachable(_)
@@ -89,7 +88,7 @@ impl Exchange {
 
     /// Returns the associated data of a sealed grant, which keeps its token from being sent to another endpoint.
     pub(super) fn grant_subject(&self) -> String {
-        let (login, client) = (&self.login, &self.client);
+        let Self { login, client, .. } = self;
         json!([
             "grant",
             login.load_balancer,
@@ -110,6 +109,7 @@ impl Exchange {
         } else {
             self.open(&request.grant).ok_or(Error::Ended)?
         };
+
         let build = |posts_secret: bool| {
             let client = Client { id: &self.client.client_id, secret: Some(&self.secret), posts_secret };
             match &grant.refresh_token {
@@ -122,7 +122,7 @@ impl Exchange {
                 ),
             }
         };
-        let posts_secret = self.provider.as_ref().is_none_or(|it| it.posts_secret);
+        let posts_secret = self.provider.as_ref().is_none_or(|provider| provider.posts_secret);
         let tokens: Tokens = match self.send(build(posts_secret)?).await {
             // An action does not say how its client authenticates.
             Err(Error::Protocol(oidc::Error::Refused(code))) if code == "invalid_client" => {
@@ -130,8 +130,10 @@ impl Exchange {
             }
             other => other?,
         };
+
         grant.refresh_token =
-            tokens.refresh_token.clone().filter(|it| !it.is_empty()).or(grant.refresh_token);
+            tokens.refresh_token.clone().filter(|token| !token.is_empty()).or(grant.refresh_token);
+
         let claims = self.claims(&tokens, is_new.then_some(attempt.nonce.as_str()), &mut grant).await?;
         if !self.admits(&claims) {
             return Err(Error::Forbidden);
@@ -147,7 +149,8 @@ impl Exchange {
 
     /// Checks the ID token, and returns the user's claims. A new login has a `nonce`, and sets the grant's subject.
     async fn claims(&self, tokens: &Tokens, nonce: Option<&str>, grant: &mut Grant) -> Result<Claims, Error> {
-        let (client, mut claims) = (&self.client, Claims::new());
+        let client = &self.client;
+        let mut claims = Claims::new();
         if nonce.is_some() || tokens.id_token.is_some() {
             // The token comes straight from the token endpoint, so TLS stands in for its signature. Source: OpenID
             // Connect Core, section 3.1.3.7.
@@ -171,6 +174,7 @@ impl Exchange {
             // AWS passes on only the UserInfo claims. Some providers put the groups only into the ID token.
             claims.retain(|name, _| self.provider.is_some() && !TOKEN_CLAIMS.contains(&name.as_str()));
         }
+
         if !client.user_info_endpoint.is_empty() {
             let more: Claims =
                 self.send(oidc::user_info_request(&client.user_info_endpoint, &tokens.access_token)?).await?;
@@ -199,8 +203,10 @@ impl Exchange {
             (None, None) => self.client.session_s,
         };
         let valid_until_unix_s = self.now_s().saturating_add(lifetime_s).min(grant.ends_unix_s);
+
         // A request that the proxy accepts in the last second must not arrive with expired claims.
-        let (expires, issuer) = (valid_until_unix_s + oidc::LEEWAY_S, &self.client.issuer);
+        let expires = valid_until_unix_s + oidc::LEEWAY_S;
+        let issuer = &self.client.issuer;
         claims.extend([("exp".to_owned(), json!(expires)), ("iss".to_owned(), json!(issuer))]);
         let claims = Value::Object(claims).to_string();
         // The installation's client also logs people in to the API, so applications get none of its tokens.
@@ -208,6 +214,7 @@ impl Exchange {
         if claims.len() + access_token.len() > USER_CLAIMS_BYTES {
             return Err(Error::TooLarge);
         }
+
         let header = json!({
             "typ": "JWT", "alg": "ES256", "kid": self.key.id, "signer": self.login.load_balancer,
             "iss": issuer, "client": self.client.client_id, "exp": expires,
@@ -230,16 +237,12 @@ impl Exchange {
     }
 
     async fn send<T: DeserializeOwned>(&self, request: Request<String>) -> Result<T, Error> {
-        let response = match self
-            .proxies
-            .logins
-            .web
-            .send(request.clone().map(Bytes::from), Body::Read, PROVIDER_TIMEOUT)
-            .await
-        {
+        let web = &self.proxies.logins.web;
+        let response = match web.send(request.clone().map(Bytes::from), Body::Read, PROVIDER_TIMEOUT).await {
             Err(crate::web::Error::TooLarge) => return Err(Error::TooLarge),
             response => response?,
         };
+
         if let Some(description) = oidc::error_description(&request, Some(&self.secret), response.body()) {
             tracing::info!(description, "the identity provider refused a request");
         }

@@ -24,9 +24,8 @@ pub(super) struct LoginKey {
 
 impl LoginKey {
     pub(super) fn open(region: &State, sealing_key: &SealingKey) -> Option<Self> {
-        let pair =
-            KeyPair::from_pem(&sealing_key.unseal_stored(KEY_SUBJECT, region.elb().sealed_login_key())?)
-                .ok()?;
+        let pem = sealing_key.unseal_stored(KEY_SUBJECT, region.elb().sealed_login_key())?;
+        let pair = KeyPair::from_pem(&pem).ok()?;
         let id = uuid(u128::from_be_bytes(*digest(&SHA256, pair.public_key_raw()).as_ref().first_chunk()?));
         Some(Self { id, public_pem: pair.public_key_pem(), pkcs8: pair.serialize_der() })
     }

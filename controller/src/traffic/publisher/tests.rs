@@ -25,7 +25,7 @@ async fn proxies(turn_queue: TurnQueue) -> Proxies {
     let identity = ClusterIdentity::generate(&entropy, "home", "000000000000", "aws").unwrap();
     let archive = Arc::new(ReplicatedArchive::new(consensus.clone(), None, shutdown.child()));
     let web = crate::web::Client::new(WebConnector::new(None).unwrap(), Clock::simulated(0), None).unwrap();
-    Proxies::new(consensus, &identity, (archive, web), turn_queue, entropy, shutdown).unwrap()
+    Proxies::new(consensus, &identity, archive, web, turn_queue, entropy, shutdown).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
