@@ -26,7 +26,7 @@ pub struct Eviction {
 }
 
 impl Eviction {
-    pub(crate) const REASON: &str = "OutOfMemoryError: the host ran out of memory for tasks";
+    pub(crate) const REASON: &str = berth_types::ecs::task::memory_kill::BY_EVICTION;
 }
 
 impl std::fmt::Display for Eviction {

@@ -39,6 +39,10 @@ pub const PROJECT_SERVICES: usize = 500;
 /// The request metadata that limits ListServices or DescribeStacks to a project, so that its cost follows its own size.
 pub const PROJECT_FILTER: &str = "berth-project";
 
+/// The text with which Elastic Load Balancing, and therefore a proxy, reports a health check that got no response in time.
+/// A report has no other field for the cause.
+pub const CHECK_TIMED_OUT: &str = "Request timed out";
+
 /// The text with which Elastic Load Balancing, and therefore a proxy, reports a health check that got the wrong status.
 pub mod unexpected_status {
     const PREFIX: &str = "Health checks failed with these codes: [";

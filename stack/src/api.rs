@@ -43,11 +43,43 @@ pub struct Failure {
     pub is_transient: bool,
 }
 
+/// A kind of failure for which AWS, and therefore Berth's API, has no error code of its own. Only the message tells it from
+/// others with the same code, and [`Failure::is`] is the one place that reads it.
+#[derive(Clone, Copy)]
+pub(crate) enum Refusal {
+    /// Any resource does not exist.
+    Missing,
+    AlreadyExists,
+    /// The DNS record to delete has other values.
+    RecordDiffers,
+    StackMissing,
+    StackUnchanged,
+    /// A stack cannot be updated during another operation.
+    UpdateMustWait,
+    /// A stack cannot be deleted during another operation.
+    DeletionMustWait,
+}
+
 // === impl Failure ===
 
 impl Failure {
     /// Creates a permanent failure that did not come from an API call.
     pub fn new(message: impl Into<String>) -> Self {
         Self { code: String::new(), message: message.into(), is_transient: false }
+    }
+
+    pub(crate) fn is(&self, refusal: Refusal) -> bool {
+        const MISSING: [&str; 4] =
+            ["not found", "does not exist", "could not be found", "Unable to describe"];
+        let message = &self.message;
+        match refusal {
+            Refusal::Missing => MISSING.iter().any(|phrase| message.contains(phrase)),
+            Refusal::AlreadyExists => message.contains("already exists"),
+            Refusal::RecordDiffers => self.code == "InvalidChangeBatch" && message.contains("do not match"),
+            Refusal::StackMissing => message.ends_with("does not exist"),
+            Refusal::StackUnchanged => message == "No updates are to be performed.",
+            Refusal::UpdateMustWait => message.contains("_IN_PROGRESS state"),
+            Refusal::DeletionMustWait => message.contains("_IN_PROGRESS"),
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use serde_json::{Value, json};
 
-use crate::api::{Api, Failure};
+use crate::api::{Api, Failure, Refusal};
 use crate::resource::{Context, DeclaredResource, PhysicalResource, Progress, Properties, Type};
 use crate::template::text;
 
@@ -48,7 +48,7 @@ async fn describe(api: &dyn Api, id: &str) -> Result<Option<Value>, Failure> {
         Ok(mut response) => {
             Ok(Some(response["Stacks"][0].take()).filter(|it| it["StackStatus"] != "DELETE_COMPLETE"))
         }
-        Err(failure) if failure.message.ends_with("does not exist") => Ok(None),
+        Err(failure) if failure.is(Refusal::StackMissing) => Ok(None),
         Err(failure) => Err(failure),
     }
 }
@@ -148,11 +148,11 @@ impl Type for NestedStack {
         request["ClientRequestToken"] = context.step_id.into();
         physical_resource.attributes.insert("_updated".to_owned(), true.into());
         match context.api.call(SERVICE, operation, request).await {
-            Err(failure) if failure.message == "No updates are to be performed." => {
+            Err(failure) if failure.is(Refusal::StackUnchanged) => {
                 physical_resource.attributes.remove("_updated");
                 Ok(Progress::Done)
             }
-            Err(failure) if failure.message.contains("_IN_PROGRESS state") => Ok(waiting()),
+            Err(failure) if failure.is(Refusal::UpdateMustWait) => Ok(waiting()),
             result => result.map(|_| Progress::Done),
         }
     }
@@ -199,7 +199,7 @@ impl Type for NestedStack {
         };
         let request = json!({"StackName": physical_resource.id, "ClientRequestToken": context.step_id});
         match context.api.call(SERVICE, "DeleteStack", request).await {
-            Err(failure) if failure.message.contains("_IN_PROGRESS") => return Ok(waiting()),
+            Err(failure) if failure.is(Refusal::DeletionMustWait) => return Ok(waiting()),
             result => result?,
         };
         // Repeating `DeleteStack` with the same token starts no new attempt. So if the stack is `DELETE_FAILED` both

@@ -3,6 +3,7 @@
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 use berth_types::core::port_range::PortRange;
+use berth_types::ecs::task::memory_kill::{self, MemoryKill};
 use berth_types::ecs::task::step::{Action, Health, ObservedContainer, Stage};
 
 use super::evidence::Examination;
@@ -11,17 +12,6 @@ use crate::{limits, runtime};
 
 /// The exit code of a process killed by SIGKILL.
 pub(crate) const KILLED: i32 = 137;
-
-/// The reason of a container that the kernel has killed for its memory.
-const OUT_OF_MEMORY: &str = "OutOfMemoryError: Container killed due to memory usage";
-
-/// Who has killed a container for lack of memory.
-#[derive(Clone, Copy)]
-enum MemoryKill {
-    /// The agent, because the host ran out of memory for tasks.
-    Eviction,
-    Kernel,
-}
 
 /// The details of a container's exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,22 +76,6 @@ pub(crate) fn pairs(binding: &ecs::NetworkBinding) -> impl Iterator<Item = (u16,
     ranges.into_iter().flat_map(|(inside, host)| inside.ports().zip(host.ports())).chain(single)
 }
 
-// === impl MemoryKill ===
-
-impl MemoryKill {
-    /// Classifies a container's reason. The text has to decide, because a restarted agent gets it from a stored report, which
-    /// has no field that tells the two apart.
-    fn of(reason: &str) -> Option<Self> {
-        if reason.starts_with(Eviction::REASON) {
-            Some(Self::Eviction)
-        } else if reason.starts_with("OutOfMemoryError") {
-            Some(Self::Kernel)
-        } else {
-            None
-        }
-    }
-}
-
 // === impl Exit ===
 
 impl Exit {
@@ -142,7 +116,11 @@ impl Exit {
     fn reason(&self, was_asked: bool) -> &str {
         // With cgroup v1, Docker flags all containers of a task that exceeded its shared memory limit as OOM-killed,
         // even those that the kernel did not kill. So ignore the flag if the agent stopped the container.
-        if self.out_of_memory && !was_asked && self.reason.is_empty() { OUT_OF_MEMORY } else { &self.reason }
+        if self.out_of_memory && !was_asked && self.reason.is_empty() {
+            memory_kill::BY_KERNEL
+        } else {
+            &self.reason
+        }
     }
 }
 

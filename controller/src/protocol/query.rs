@@ -97,7 +97,8 @@ pub(super) fn query_error_header(fault: &Fault) -> Option<String> {
 
 /// Returns the name by which JSON and CBOR clients know an exception. CloudWatch has two with the code `ResourceNotFound`.
 pub(super) fn shape_name(fault: &Fault) -> &str {
-    let is_dashboard = fault.name == "ResourceNotFound" && fault.message.starts_with("Dashboard ");
+    let is_dashboard = fault.name == "ResourceNotFound"
+        && berth_validation::cloudwatch::dashboard::is_not_found(&fault.message);
     if is_dashboard { "DashboardNotFoundError" } else { &fault.name }
 }
 

@@ -40,11 +40,37 @@ const MAX_RECENT_POINTS: usize = 10;
 const TRANSITIONS_PER_COMMAND: usize = 25;
 /// The prefix of the state reason of an alarm that cannot be evaluated.
 const NOT_EVALUATED: &str = "The alarm is not evaluated.";
+/// The prefixes of the state reason of an evaluated metric alarm.
+const THRESHOLD_CROSSED: &str = "Threshold Crossed: ";
+const INSUFFICIENT_DATA: &str = "Insufficient Data: ";
 /// The maximum length of a state reason. Source: CloudWatch API, `StateReason`.
 const REASON_LENGTH: usize = 1_023;
 
 /// The failure message for an action whose ARN is neither an existing scaling policy nor an SNS topic.
 const UNSUPPORTED_ACTION: &str = "the scaling policy does not exist, and other ARNs are not supported as actions; use an SNS topic or a URL";
+
+/// What an alarm's state reason says about its last evaluation.
+#[derive(PartialEq, Eq)]
+enum ReasonKind {
+    NotEvaluated,
+    /// The result of evaluating a metric.
+    Metric,
+    /// A composite alarm's result, or any text from `SetAlarmState`.
+    Other,
+}
+
+impl ReasonKind {
+    /// The text has to decide, because it is all that the state holds, also from controllers of earlier versions.
+    fn of(reason: &str) -> Self {
+        if reason.starts_with(NOT_EVALUATED) {
+            Self::NotEvaluated
+        } else if reason.starts_with(THRESHOLD_CROSSED) || reason.starts_with(INSUFFICIENT_DATA) {
+            Self::Metric
+        } else {
+            Self::Other
+        }
+    }
+}
 
 /// Plans the state transitions and the actions of a region's alarms.
 pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) -> Plan {
@@ -174,7 +200,8 @@ fn evaluate_metric_alarm(
         .collect();
     let state = metric_condition.need.evaluate(&breaches, metric_condition.missing, alarm.standing.state);
     // The first evaluation is recorded even if the state remains `INSUFFICIENT_DATA`.
-    let was_evaluated = alarm.standing.since.is_some() && !alarm.standing.reason.starts_with(NOT_EVALUATED);
+    let was_evaluated =
+        alarm.standing.since.is_some() && ReasonKind::of(&alarm.standing.reason) != ReasonKind::NotEvaluated;
     if state == alarm.standing.state && was_evaluated {
         return None;
     }
@@ -221,7 +248,7 @@ fn not_evaluated(alarm: &Alarm, cause: &str, now: Timestamp) -> Option<Transitio
 fn reason(metric_condition: &MetricCondition, state: AlarmState, recent: &[f64]) -> String {
     if recent.is_empty() {
         let count = metric_condition.need.of;
-        return format!("Insufficient Data: {count} datapoints were unknown.");
+        return format!("{INSUFFICIENT_DATA}{count} datapoints were unknown.");
     }
     let shown: Vec<String> = recent.iter().map(ToString::to_string).collect();
     let (count, words) = (recent.len(), metric_condition.comparison.description());
@@ -230,7 +257,7 @@ fn reason(metric_condition: &MetricCondition, state: AlarmState, recent: &[f64])
     let (needed, threshold) = (metric_condition.need.breaching, metric_condition.threshold);
     let plural = if needed == 1 { "datapoint" } else { "datapoints" };
     format!(
-        "Threshold Crossed: {count} out of the last {count} datapoints [{}] {was} {words} the threshold ({threshold:?}) \
+        "{THRESHOLD_CROSSED}{count} out of the last {count} datapoints [{}] {was} {words} the threshold ({threshold:?}) \
          (minimum {needed} {plural} for {from} -> {to} transition).",
         shown.join(", ")
     )

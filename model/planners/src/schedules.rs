@@ -31,6 +31,30 @@ pub const STARTS_PER_ROUND: usize = 4;
 pub const MISSED: &str = "No leader was available at the fire time, or the cluster was restored afterwards.";
 pub const PAST: &str = "The fire time had passed when the schedule was created or enabled.";
 
+/// Why a fire time was missed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Miss {
+    NoLeader,
+    Past,
+}
+
+impl Miss {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::NoLeader => MISSED,
+            Self::Past => PAST,
+        }
+    }
+
+    /// Returns why a run was missed. Its reason has to tell, because a stored run has no field for that.
+    fn of(run: &Run) -> Option<Self> {
+        if run.status != Status::Missed {
+            return None;
+        }
+        [Self::NoLeader, Self::Past].into_iter().find(|miss| run.reason.ends_with(miss.text()))
+    }
+}
+
 /// The working state of one call of the planner for one job.
 pub struct Round<'a> {
     view: &'a State,
@@ -132,7 +156,7 @@ impl Round<'_> {
             // already have started that run.
             let is_before_restore = self.view.restored_at().is_some_and(|restored_at| time <= restored_at);
             if now.since(time) > limit || is_before_restore {
-                self.record_missed(time, if time <= job.timing.since { PAST } else { MISSED });
+                self.record_missed(time, if time <= job.timing.since { Miss::Past } else { Miss::NoLeader });
             } else {
                 self.add(job, time);
             }
@@ -146,15 +170,15 @@ impl Round<'_> {
     }
 
     /// Records a missed fire time. Consecutive missed fire times share one entry in the history.
-    fn record_missed(&mut self, time: Timestamp, cause: &str) {
+    fn record_missed(&mut self, time: Timestamp, miss: Miss) {
         let id = self.next_id();
         let previous =
             self.runs.get(&(id - 1)).or_else(|| self.history.runs.get(&(id - 1)).map(AsRef::as_ref));
-        let mut run = match previous.filter(|run| run.status == Status::Missed && run.reason.ends_with(cause))
-        {
+        let mut run = match previous.filter(|run| Miss::of(run) == Some(miss)) {
             Some(previous) => Run { fire_times: previous.fire_times + 1, ..previous.clone() },
             None => Run::new(id, time),
         };
+        let cause = miss.text();
         let reason = match run.fire_times {
             1 => cause.to_owned(),
             count => format!("{count} fire times, until {}. {cause}", time.to_message()),

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use berth_process::shutdown::Shutdown;
-use berth_proto::convention::unexpected_status;
+use berth_proto::convention::{CHECK_TIMED_OUT, unexpected_status};
 use berth_proto::traffic::v1::{HealthCheck, Protocol, TargetHealth};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, header};
@@ -106,7 +106,7 @@ async fn schedule<F: Future<Output = Result<(), String>>>(
         let may_fail =
             is_new && registered.elapsed() < if reports_early { EARLY_REPORT } else { start_period };
         let requested = timeout(millis(check.timeout_ms), probe()).await;
-        let seen = requested.unwrap_or_else(|_| Err("Request timed out".to_owned()));
+        let seen = requested.unwrap_or_else(|_| Err(CHECK_TIMED_OUT.to_owned()));
         (good, bad) = if seen.is_ok() { (good.saturating_add(1), 0) } else { (0, bad.saturating_add(1)) };
         match seen {
             Ok(()) if is_starting || good >= check.healthy_threshold => {

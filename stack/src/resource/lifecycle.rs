@@ -10,7 +10,7 @@ use super::json::{self, NULL, at, text};
 use super::spec::{Call, Delete, Find, Part, Read, Set, Source, Spec, has};
 use super::step::{Step, is_missing, or_missing};
 use super::{Context, DeclaredResource, PhysicalResource, Progress, Properties, Type, limits, tag};
-use crate::api::{Api, Failure};
+use crate::api::{Api, Failure, Refusal};
 
 /// The attribute that marks an imported resource until the template's settings have been applied to it.
 const IMPORTED: &str = "_IsImported";
@@ -321,7 +321,7 @@ async fn update_set(step: Step<'_>, set: Set) -> Result<(), Failure> {
                 message => return Err(Failure::new(text(message))),
             },
             Err(failure) if has(ALREADY_APPLIED, &failure.code) => {}
-            Err(failure) if may_exist && failure.message.contains("already exists") => {}
+            Err(failure) if may_exist && failure.is(Refusal::AlreadyExists) => {}
             Err(failure) => return Err(failure),
         }
     }
@@ -332,9 +332,7 @@ async fn remove(step: Step<'_>, set: Set, item: &Value) -> Result<(), Failure> {
     match or_missing(step.edit(set.remove, item).await) {
         Err(failure) if has(ALREADY_APPLIED, &failure.code) => Ok(()),
         // The DNS record's values were changed outside the stack, so leave it alone.
-        Err(failure) if failure.code == "InvalidChangeBatch" && failure.message.contains("do not match") => {
-            Ok(())
-        }
+        Err(failure) if failure.is(Refusal::RecordDiffers) => Ok(()),
         result => result.map(drop),
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::json::{self, NULL, at, list, text};
 use super::spec::{Call, Edit, Read, Spec, has};
 use super::{Context, PhysicalResource, Properties, limits, tag};
-use crate::api::Failure;
+use crate::api::{Failure, Refusal};
 
 /// The maximum length of a generated name for a resource type without a name property. Such a name serves only as the
 /// resource's id.
@@ -32,9 +32,8 @@ pub(super) struct Step<'a> {
 pub(super) fn is_missing(failure: &Failure) -> bool {
     const CODES: [&str; 5] = ["NotFound", "NoSuch", "DoesNotExist", "NotAttached", "NotActive"];
     const VAGUE: &str = "ValidationError ClientException InvalidParameterException InvalidChangeBatch";
-    const PHRASES: [&str; 4] = ["not found", "does not exist", "could not be found", "Unable to describe"];
     CODES.iter().any(|code| failure.code.contains(code))
-        || (has(VAGUE, &failure.code) && PHRASES.iter().any(|phrase| failure.message.contains(phrase)))
+        || (has(VAGUE, &failure.code) && failure.is(Refusal::Missing))
 }
 
 /// Converts a "not found" failure into null.

@@ -20,10 +20,16 @@ use super::{ERROR_BYTES, find, format_problems};
 use crate::api::error::Error;
 
 /// The status reason by which clients recognise an empty change set.
-pub(super) const NO_CHANGES: &str =
+const NO_CHANGES: &str =
     "The submitted information didn't contain changes. Submit different information to create a change set.";
 /// The maximum size of the problem list in a change set's status reason.
 const REASON_BYTES: usize = 64 << 10;
+
+/// Returns what is wrong with a change set, unless it failed only because it is empty. As on AWS, the stored reason alone
+/// tells the two apart.
+pub(super) fn problems(set: &ChangeSet) -> Option<&str> {
+    set.failure.as_deref().filter(|reason| *reason != NO_CHANGES)
+}
 
 pub(super) async fn create(
     request: &pb::CreateChangeSetRequest,

@@ -102,19 +102,20 @@ pub(super) fn operation_events(
     let text = |text: &str| Some(text.to_owned());
     if !request.change_set_name().is_empty() {
         let (stack, set) = find::change_set(request.stack_name(), request.change_set_name(), view)?;
-        let failure = set.failure.iter().filter(|it| *it != super::change_set::NO_CHANGES).map(|problems| {
-            pb::OperationEvent {
-                event_id: text(&set.id),
-                stack_id: text(&stack.id),
-                event_type: text("VALIDATION_ERROR"),
-                timestamp: Some(set.created_at.to_message()),
-                validation_status: text("FAILED"),
-                validation_status_reason: text(problems),
-                validation_failure_mode: text("FAIL"),
-                ..Default::default()
-            }
+        let failure = super::change_set::problems(set).map(|problems| pb::OperationEvent {
+            event_id: text(&set.id),
+            stack_id: text(&stack.id),
+            event_type: text("VALIDATION_ERROR"),
+            timestamp: Some(set.created_at.to_message()),
+            validation_status: text("FAILED"),
+            validation_status_reason: text(problems),
+            validation_failure_mode: text("FAIL"),
+            ..Default::default()
         });
-        return Ok(pb::DescribeEventsResponse { operation_events: failure.collect(), next_token: None });
+        return Ok(pb::DescribeEventsResponse {
+            operation_events: Vec::from_iter(failure),
+            next_token: None,
+        });
     }
     let (stack_name, next_token) = (request.stack_name.clone(), request.next_token.clone());
     let mut page = events(&pb::DescribeStackEventsRequest { stack_name, next_token }, view)?;

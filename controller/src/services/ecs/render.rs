@@ -16,6 +16,7 @@ pub(crate) mod service;
 pub(crate) mod service_deployment;
 pub(crate) mod task;
 pub(super) mod task_definition;
+mod trigger;
 
 /// Whether a response includes tags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

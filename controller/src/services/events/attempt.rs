@@ -214,7 +214,7 @@ impl Call<'_> {
             max_event_age: Some(CAPACITY_WAIT),
         };
         let response = match self.job.client.call(&self.assume()?, "ecs", "RunTask", &request).await {
-            Err(failure) if failure.message.starts_with("No Container Instances") => {
+            Err(failure) if is_cluster_empty(&failure) => {
                 return Err(no_capacity(transient(NO_INSTANCES, failure.message)));
             }
             other => other?,
@@ -327,6 +327,11 @@ impl AttemptFailure {
             Attempt::Failed(problem)
         }
     }
+}
+
+/// Returns whether RunTask found no instance at all. ECS has no error code for that, so its message has to tell.
+fn is_cluster_empty(failure: &Failure) -> bool {
+    failure.message.starts_with("No Container Instances")
 }
 
 fn object(what: &str, text: &str) -> Result<Value, Failure> {

@@ -29,6 +29,9 @@ use crate::api::{ProposeError, scratch};
 use crate::config::region::SelectedRegion;
 use crate::services::dry_run;
 
+/// The start of a note that is a warning. Notes are stored and sent as plain text, so nothing else marks one.
+const WARNING: &str = "warning: ";
+
 /// The verbs of the calls that change nothing, so the real state can answer those that a copy does not offer.
 const READS: [&str; 4] = ["/Describe", "/List", "/Get", "/StartLogin"];
 
@@ -120,7 +123,7 @@ impl Calls {
             Event::Note(text) | Event::Ended { summary: Some(text), .. } => {
                 notes.lock().push(format!("{text:.1000}"))
             }
-            Event::Warning(text) => notes.lock().push(format!("warning: {text:.1000}")),
+            Event::Warning(text) => notes.lock().push(format!("{WARNING}{text:.1000}")),
             _ => {}
         });
         let session = Session {
@@ -140,6 +143,11 @@ impl Calls {
 
     pub(super) fn take_notes(&self) -> Vec<String> {
         std::mem::take(&mut self.notes.lock())
+    }
+
+    /// Takes the notes, and returns only the warnings among them.
+    pub(super) fn take_warnings(&self) -> Vec<String> {
+        self.take_notes().iter().filter_map(|note| note.strip_prefix(WARNING)).map(str::to_owned).collect()
     }
 
     /// Returns the state after a command of the region, or `None` if another command has made it obsolete.

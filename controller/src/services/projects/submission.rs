@@ -200,9 +200,7 @@ impl Submission {
         response.quota_excess =
             rehearsal::run(&run, desired, plan).await.map_err(to_status)?.unwrap_or_default();
         if mode == Mode::DryRun {
-            response.warnings.extend(
-                calls.take_notes().iter().filter_map(|it| it.strip_prefix("warning: ")).map(str::to_owned),
-            );
+            response.warnings.extend(calls.take_warnings());
             response.warnings.extend(rehearsal::warnings(&session, desired, plan).await);
         }
         Ok(journal.unstored.lock().has_changed_service)

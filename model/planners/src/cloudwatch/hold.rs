@@ -8,7 +8,7 @@ use berth_types::cloudwatch::{Alarm, AlarmInput};
 use berth_types::core::http_url;
 use berth_types::core::time::Timestamp;
 
-use super::{NOT_EVALUATED, topic};
+use super::{ReasonKind, topic};
 
 /// How long a state from `SetAlarmState` lasts. Scaling policies, composite alarms and deployments read it meanwhile.
 const SET_STATE: Duration = Duration::from_secs(10);
@@ -27,16 +27,12 @@ pub(super) fn is_held(alarm: &Alarm, view: &State, now: Timestamp) -> bool {
 /// Returns whether the state has the reason or the data that only an evaluation writes.
 fn is_evaluated(alarm: &Alarm, view: &State) -> bool {
     let standing = &alarm.standing;
-    standing.reason.starts_with(NOT_EVALUATED)
-        || match &alarm.subject {
-            AlarmInput::Figures(_) => {
-                standing.evidence.contains("\"queryDate\"")
-                    && ["Threshold Crossed: ", "Insufficient Data: "]
-                        .iter()
-                        .any(|it| standing.reason.starts_with(it))
-            }
-            AlarmInput::Alarms(_) => standing.reason.starts_with(&alarm.arn(view.scope())),
-        }
+    match (ReasonKind::of(&standing.reason), &alarm.subject) {
+        (ReasonKind::NotEvaluated, _) => true,
+        (ReasonKind::Metric, AlarmInput::Figures(_)) => standing.evidence.contains("\"queryDate\""),
+        (ReasonKind::Other, AlarmInput::Figures(_)) => false,
+        (_, AlarmInput::Alarms(_)) => standing.reason.starts_with(&alarm.arn(view.scope())),
+    }
 }
 
 fn is_notifying(alarm: &Alarm, view: &State, now: Timestamp) -> bool {

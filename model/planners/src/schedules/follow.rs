@@ -7,6 +7,7 @@ use berth_state::state::State;
 use berth_types::core::backoff::exponential;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::command::StopTasks;
+use berth_types::ecs::task::memory_kill::MemoryKill;
 use berth_types::ecs::task::{DesiredStatus, StopCode, Task};
 use berth_types::schedules::run::{Run, RunPolicy, Status, truncate_reason};
 
@@ -118,7 +119,7 @@ fn exit_of(task: &Task, view: &State) -> Exit {
     // When one essential container exits, the other containers are stopped with a signal and exit with 137 or 143. So
     // these codes count as a failure only after an out-of-memory kill, or in the first listed essential container.
     let failed = exited.iter().find(|(container, code)| match code {
-        137 | 143 => container.reason.contains("OutOfMemory"),
+        137 | 143 => MemoryKill::of(&container.reason).is_some(),
         _ => *code != 0,
     });
     let deciding = failed.or_else(|| exited.first());

@@ -23,6 +23,7 @@ use crate::ecs::task_definition::Facts;
 use crate::elbv2::TaskTargetStatus;
 
 pub mod host_fault;
+pub mod memory_kill;
 mod scheduling;
 mod status;
 pub mod step;

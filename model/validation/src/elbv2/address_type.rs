@@ -15,6 +15,14 @@ use berth_types::elbv2::ipv6::{DUALSTACK, IPV4, LEVEL, WITHOUT_PUBLIC_IPV4};
 use super::{balancer, check_choice, next_generation, put};
 use crate::{Admission, MaybeAccepted, required_text};
 
+/// The start of the errors that refuse an address type.
+const REFUSED: &str = "The IP address type ";
+
+/// Returns whether an error refuses a dual-stack address type. That has no exception of its own, so only the message tells.
+pub fn refuses_dualstack(message: &str) -> bool {
+    message.contains(&format!("{REFUSED}{DUALSTACK}"))
+}
+
 /// Validates SetIpAddressType, and returns the new type.
 pub fn set(
     request: &pb::SetIpAddressTypeRequest,
@@ -53,12 +61,10 @@ pub(super) fn with_type(
     check_choice("IP address type", kind, &[IPV4, DUALSTACK, WITHOUT_PUBLIC_IPV4], &[])?;
     check_choice("EnablePrefixForIpv6SourceNat value", source_nat, &["on", "off"], &[])?;
     if kind.starts_with(DUALSTACK) && admission.installation.level() < LEVEL {
-        return Err(refuse(format!(
-            "The IP address type {kind} can be used once all controllers are upgraded"
-        )));
+        return Err(refuse(format!("{REFUSED}{kind} can be used once all controllers are upgraded")));
     }
     if kind == WITHOUT_PUBLIC_IPV4 && spec.r#type() == "network" {
-        return Err(refuse(format!("The IP address type {kind} is only for Application Load Balancers")));
+        return Err(refuse(format!("{REFUSED}{kind} is only for Application Load Balancers")));
     }
     if !kind.is_empty() {
         spec.ip_address_type = Some(kind.to_owned());

@@ -276,7 +276,7 @@ impl Health {
 
     fn unhealthy(detail: &str) -> Self {
         let reason = match detail {
-            "Request timed out" => "Target.Timeout",
+            berth_proto::convention::CHECK_TIMED_OUT => "Target.Timeout",
             codes if berth_proto::convention::unexpected_status::parse(codes).is_some() => {
                 "Target.ResponseCodeMismatch"
             }

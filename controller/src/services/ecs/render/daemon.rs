@@ -13,6 +13,7 @@ use berth_types::ecs::task_definition::{TaskDefinition, TaskDefinitionStatus};
 use berth_validation::ecs::daemon::definition::{DescribeResult, as_daemon_container};
 use berth_validation::ecs::daemon::deployment::status;
 
+use super::trigger::Trigger;
 use super::{count, text, time};
 
 /// Renders a daemon task definition.
@@ -254,7 +255,7 @@ fn circuit_breaker(service: &Service, deployment: &ServiceDeployment) -> pb::Dae
 fn alarms(deployment: &ServiceDeployment, settings: Option<&Settings>) -> pb::DaemonDeploymentAlarms {
     let given = settings.and_then(|it| it.configuration.alarms.as_ref()).filter(|alarms| alarms.enable());
     let alarm_names = given.map(|alarms| alarms.alarm_names.clone()).unwrap_or_default();
-    let has_fired = |name: &&String| cause(deployment).contains(&format!("alarm detected: {name} is"));
+    let has_fired = |name: &&String| Trigger::Alarm(name).has_failed(deployment);
     let triggered_alarm_names: Vec<String> = alarm_names.iter().filter(has_fired).cloned().collect();
     let status = match (alarm_names.is_empty(), triggered_alarm_names.is_empty()) {
         (true, _) => Monitor::Disabled,
@@ -264,13 +265,8 @@ fn alarms(deployment: &ServiceDeployment, settings: Option<&Settings>) -> pb::Da
     pb::DaemonDeploymentAlarms { status: Some(status.into()), alarm_names, triggered_alarm_names }
 }
 
-/// Returns the reason for a deployment's rollback, or else its status reason.
-fn cause(deployment: &ServiceDeployment) -> &str {
-    deployment.rollback.as_ref().map_or(&deployment.status_reason, |rollback| &rollback.reason)
-}
-
 fn has_tripped(deployment: &ServiceDeployment) -> bool {
-    cause(deployment).contains("circuit breaker")
+    Trigger::CircuitBreaker.has_failed(deployment)
 }
 
 fn untriggered(deployment: &ServiceDeployment) -> Monitor {

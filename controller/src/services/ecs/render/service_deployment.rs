@@ -15,6 +15,7 @@ use berth_validation::ecs::gateway;
 use berth_validation::ecs::service_deployment::status;
 
 use super::service::Counts;
+use super::trigger::Trigger;
 use super::{count, text, time};
 
 /// Renders an entry of `ListServiceDeployments`.
@@ -85,9 +86,8 @@ fn alarms(deployment: &ServiceDeployment) -> pb::ServiceDeploymentAlarms {
     use pb::ServiceDeploymentRollbackMonitorsStatus as Status;
     let given = deployment.configuration.alarms.as_ref().filter(|alarms| alarms.enable());
     let names = given.map(|alarms| alarms.alarm_names.clone()).unwrap_or_default();
-    let why = deployment.rollback.as_ref().map_or(&deployment.status_reason, |rollback| &rollback.reason);
-    let rang = |name: &&String| why.contains(&format!("alarm detected: {name} is"));
-    let triggered: Vec<String> = names.iter().filter(rang).cloned().collect();
+    let has_fired = |name: &&String| Trigger::Alarm(name).has_failed(deployment);
+    let triggered: Vec<String> = names.iter().filter(has_fired).cloned().collect();
     let status = match () {
         () if names.is_empty() => Status::Disabled,
         () if !triggered.is_empty() => Status::Triggered,

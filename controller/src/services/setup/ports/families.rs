@@ -32,7 +32,7 @@ pub(super) async fn create(
 
 /// Returns whether the address type was rejected, which has no exception of its own.
 fn is_unavailable(failure: &Status) -> bool {
-    failure.message().contains("The IP address type dualstack")
+    berth_validation::elbv2::address_type::refuses_dualstack(failure.message())
 }
 
 /// Returns the tag that records which type a file has asked for. It tells a restriction that the file can lift again
