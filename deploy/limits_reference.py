@@ -147,7 +147,7 @@ def row(constant: Constant) -> list[str]:
 def rows_by_section() -> dict[str, list[list[str]]]:
     """Returns the sections in alphabetical order. In each, the model's quotas come first."""
     sections: dict[str, list[list[str]]] = {}
-    files = [file for crate in ("*", "model/*", "controller/*") for file in ROOT.glob(f"{crate}/src/**/limits.rs")]
+    files = [file for crate in ("*", "crates/*", "model/*", "controller/*") for file in ROOT.glob(f"{crate}/src/**/limits.rs")]
     for file in sorted(files, key=lambda file: (not file.is_relative_to(ROOT / "model"), file)):
         for constant in read_constants(file).values():
             try:

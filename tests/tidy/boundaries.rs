@@ -16,11 +16,11 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 20] = [
     ("model/planners", &["berth-proto", "berth-state", "berth-types"]),
     ("model/validation", &["berth-planners", "berth-proto", "berth-state", "berth-types", "berth-yaml"]),
     ("model/scheduler", &["berth-planners", "berth-proto", "berth-state", "berth-types", "berth-validation"]),
-    ("process", &[]),
-    ("driver", &["berth-process"]),
-    ("yaml", &[]),
-    ("backup", &[]),
-    ("stack", &["berth-yaml"]),
+    ("crates/process", &[]),
+    ("crates/driver", &["berth-process"]),
+    ("crates/yaml", &[]),
+    ("crates/backup", &[]),
+    ("crates/stack", &["berth-yaml"]),
     (
         "controller",
         &[
@@ -66,7 +66,7 @@ pub(crate) const WORKSPACE: [(&str, &[&str]); 20] = [
 const FORBIDDEN_DEPENDENCIES: [(&str, &[&str]); 3] = [
     ("model", &["tokio", "tonic", "openraft", "sled", "rand", "hyper", "bollard"]),
     ("ctl", &["openraft", "sled", "bollard"]),
-    ("process", &["openraft", "sled", "bollard"]),
+    ("crates/process", &["openraft", "sled", "bollard"]),
 ];
 
 /// An import rule: a part of the source tree, the paths that its files must not use, and the files that are exempt.

@@ -37,7 +37,7 @@ const KNOWN_CYCLES: &[(&str, &[&str])] = &[
         ],
     ),
     // Telemetry exports through the `net` module, whose servers log errors and use TLS.
-    ("process", &["net", "shutdown", "telemetry", "tls"]),
+    ("crates/process", &["net", "shutdown", "telemetry", "tls"]),
     // Shell completion needs the whole argument tree, and the alarm commands print dimensions in the format that
     // `berth metric` parses.
     ("ctl", &["args", "cmd", "view"]),

@@ -59,7 +59,7 @@ async fn a_task_behaves_as_defined_on_docker_28_behind_ufw() {
 async fn the_join_of_a_drivers_machine_is_repeated_after_a_reboot() {
     let Some(disk) = require_system(System::Debian13) else { return };
     let site = Site::boot(&disk, 1).await.unwrap();
-    let unit = include_str!("../../../driver/src/bootstrap/unit.sh");
+    let unit = include_str!("../../../crates/driver/src/bootstrap/unit.sh");
     let join = "test ! -e /run/first-boot && touch /var/joined";
     site.run("m1", &format!("touch /run/first-boot; machine=one join='{join}'\n{unit}")).unwrap();
     site.power_off(&["m1"]).unwrap();

@@ -51,10 +51,7 @@ fn keys_map_to_ecs_fields_where_possible() {
             }),
         ),
         ("cpus: 1.5", json!({"dockerOptions": {"cpuLimit": 1536}})),
-        (
-            "deploy: {resources: {limits: {cpus: '0'}, reservations: {cpus: '0.25'}}}",
-            json!({"cpu": 256}),
-        ),
+        ("deploy: {resources: {limits: {cpus: '0'}, reservations: {cpus: '0.25'}}}", json!({"cpu": 256})),
         (
             "cap_add: [cap_net_admin, BPF]",
             json!({"linuxParameters": {"capabilities": {"add": ["NET_ADMIN"]}}, "dockerOptions": {"capAdd": ["BPF"]}}),

@@ -2,7 +2,7 @@
 
 use super::super::specs;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cloudformation-types.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cloudformation-types.md");
 const HEADER: &str =
     "| Type | Updated in place | Replace the resource | No effect | Attributes |\n|---|---|---|---|---|\n";
 

@@ -292,7 +292,7 @@ fn the_leftovers_of_an_interrupted_backup_are_no_damage_after_two_prunes() {
 fn recorded_store(archive: &str, path: &str) -> Store {
     let dir = tempdir().unwrap();
     let mut tar = std::process::Command::new("tar");
-    tar.args(["-xzf", &format!("{}/../tests/fixtures/{archive}", env!("CARGO_MANIFEST_DIR"))]);
+    tar.args(["-xzf", &format!("{}/../../tests/fixtures/{archive}", env!("CARGO_MANIFEST_DIR"))]);
     assert!(tar.current_dir(&dir).status().unwrap().success());
     let load = |repository: &str| {
         let root = dir.path().join("store").join(repository);
@@ -313,7 +313,8 @@ fn recorded_store(archive: &str, path: &str) -> Store {
 fn may_restore_files_of_root() -> bool {
     let is_root = fs::metadata("/proc/self").unwrap().uid() == 0;
     if !is_root {
-        let mut skip = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/skip.sh"));
+        let mut skip =
+            std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/skip.sh"));
         assert!(skip.arg("restoring a recorded volume needs root").status().unwrap().success());
     }
     is_root
