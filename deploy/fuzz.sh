@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Gives every target of fuzz/ random bytes for a while, led by coverage:
+# Gives every target of tests/fuzz/ random bytes for a while, led by coverage:
 #   fuzz.sh [SECONDS]     for each target; 60 unless told otherwise
 # The stable compiler has what libFuzzer needs, so neither cargo-fuzz nor a nightly is. Ends with an error when a target
-# fails; the bytes that it failed with are printed, and kept in fuzz/artifacts.
+# fails; the bytes that it failed with are printed, and kept in tests/fuzz/artifacts.
 set -euo pipefail
-cd "$(dirname "$0")/../fuzz"
+cd "$(dirname "$0")/../tests/fuzz"
 
 SECONDS_EACH=${1:-60}
 HOST=$(rustc -vV | sed -n 's/^host: //p')
-TARGET=${CARGO_TARGET_DIR:-../target}/fuzz
+TARGET=${CARGO_TARGET_DIR:-../../target}/fuzz
 
 # What cargo-fuzz passes too: a counter on every edge, and checks that a release leaves out.
 export RUSTFLAGS="--cfg fuzzing -C debug-assertions \

@@ -1,4 +1,4 @@
-//! Invariants that must hold for any rule condition and any request. The targets in `fuzz/` and the unit tests call
+//! Invariants that must hold for any rule condition and any request. The targets in `tests/fuzz/` and the unit tests call
 //! these checks.
 
 mod relay;

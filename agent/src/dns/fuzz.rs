@@ -1,4 +1,4 @@
-//! Properties that must hold for any DNS query. Checked by a target in `fuzz/` and by a test.
+//! Properties that must hold for any DNS query. Checked by a target in `tests/fuzz/` and by a test.
 
 use std::collections::BTreeMap;
 

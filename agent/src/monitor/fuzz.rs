@@ -1,4 +1,4 @@
-//! Properties that must hold for any record of the sensor. Checked by a target in `fuzz/` and by a test.
+//! Properties that must hold for any record of the sensor. Checked by a target in `tests/fuzz/` and by a test.
 
 use super::detector::describe;
 use super::event::{ANCESTORS, EVENT_BYTES, TEXT_BYTES, decode};

@@ -137,7 +137,7 @@ type StorageError = openraft::StorageError<ControllerId>;
 type StoredMembership = openraft::StoredMembership<ControllerId, openraft::BasicNode>;
 type OpenRaft = openraft::Raft<TypeConfig>;
 
-/// Reads arbitrary bytes as the journal of the Raft log. A fuzz target in `fuzz/` calls this.
+/// Reads arbitrary bytes as the journal of the Raft log. A fuzz target in `tests/fuzz/` calls this.
 #[cfg(fuzzing)]
 pub fn fuzz(bytes: &[u8], generation: u64) {
     log_store::fuzz(bytes, generation);

@@ -1,4 +1,4 @@
-//! Properties of the protocol decoders that must hold for arbitrary input. The fuzz targets in `fuzz/` and the unit
+//! Properties of the protocol decoders that must hold for arbitrary input. The fuzz targets in `tests/fuzz/` and the unit
 //! tests check them.
 
 use super::json::{TimeFormat, read, write};

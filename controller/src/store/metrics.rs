@@ -349,7 +349,7 @@ impl Source for RegionMetrics {
 }
 
 /// Decodes arbitrary bytes as a journal and as a chunk, to check that they are parsed or rejected without a panic.
-/// Called by a target in `fuzz/` and by tests.
+/// Called by a target in `tests/fuzz/` and by tests.
 #[cfg(any(test, fuzzing))]
 pub fn fuzz(bytes: &[u8]) {
     let mut records = 0;

@@ -1,4 +1,4 @@
-//! What must hold for any IAM policy and any user data. Called by the fuzz targets in `fuzz/`, and by tests.
+//! What must hold for any IAM policy and any user data. Called by the fuzz targets in `tests/fuzz/`, and by tests.
 
 use crate::iam::policy::{AttachedPolicy, Caller, Context, Document, Kind, Policies, Request, evaluate};
 

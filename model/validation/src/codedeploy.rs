@@ -28,7 +28,7 @@ const PLATFORM: &str = "ECS";
 /// The maximum length of a name. Source: CodeDeploy API, `ApplicationName`.
 const NAME_LENGTH: usize = 100;
 
-/// Returns whether `text` is a valid AppSpec file. A fuzz target in `fuzz/` calls this.
+/// Returns whether `text` is a valid AppSpec file. A fuzz target in `tests/fuzz/` calls this.
 pub fn is_app_spec(text: &str) -> bool {
     appspec::parse(text).is_ok()
 }

@@ -1,4 +1,4 @@
-//! Properties that the model's parsers must satisfy for arbitrary input. Called by the fuzz targets in `fuzz/`, and by
+//! Properties that the model's parsers must satisfy for arbitrary input. Called by the fuzz targets in `tests/fuzz/`, and by
 //! tests.
 
 use std::time::Duration;

@@ -168,7 +168,7 @@ fn next(bytes: &[u8], generation: u64) -> Option<(OwnedRecord, &[u8])> {
 }
 
 /// Reads arbitrary bytes as a journal, and checks that they yield no more records than could fit. A fuzz target in
-/// `fuzz/` and the unit tests call this.
+/// `tests/fuzz/` and the unit tests call this.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn fuzz(bytes: &[u8], generation: u64) {
     assert!(read(bytes, generation).len() <= bytes.len() / HEADER_BYTES);

@@ -3,13 +3,13 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../client/src/deploy/repository/remote.rs"]
+#[path = "../../../client/src/deploy/repository/remote.rs"]
 mod remote;
 #[allow(dead_code)]
-#[path = "../../client/src/syntax.rs"]
+#[path = "../../../client/src/syntax.rs"]
 mod syntax;
 #[expect(dead_code)]
-#[path = "../../ctl/src/terminal.rs"]
+#[path = "../../../ctl/src/terminal.rs"]
 mod terminal;
 
 fuzz_target!(|text: &str| {

@@ -4,7 +4,7 @@
 use libfuzzer_sys::fuzz_target;
 
 // Include the source by path, so that the rest of the library is not instrumented.
-#[path = "../../client/src/image"]
+#[path = "../../../client/src/image"]
 #[allow(dead_code, reason = "the rest is used by the CLI")]
 mod image {
     pub(crate) mod archive;

@@ -8,13 +8,13 @@ use std::path::Path;
 use libfuzzer_sys::fuzz_target;
 
 // Include the source by path, so that the rest of the library is not instrumented.
-#[path = "../../client/src/deploy/compose"]
+#[path = "../../../client/src/deploy/compose"]
 #[allow(dead_code, unused_imports, reason = "the rest is used by the CLI")]
 mod compose {
     pub(crate) mod load;
 }
 
-#[path = "../../client/src/json"]
+#[path = "../../../client/src/json"]
 mod json {
     pub(crate) mod nearest;
 }

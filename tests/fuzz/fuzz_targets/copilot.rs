@@ -5,11 +5,11 @@
 use libfuzzer_sys::fuzz_target;
 
 // Include the source by path, because the CLI has no library target.
-#[path = "../../ctl/src/cmd"]
+#[path = "../../../ctl/src/cmd"]
 #[allow(dead_code, unused_imports, reason = "the rest is used by the CLI")]
 mod cmd {
     pub(crate) mod apply {
-        #[path = "../../../../client/src/deploy/compose"]
+        #[path = "../../../../../client/src/deploy/compose"]
         pub(crate) mod compose {
             pub(crate) mod load;
         }
@@ -19,7 +19,7 @@ mod cmd {
     }
 }
 
-#[path = "../../client/src/json"]
+#[path = "../../../client/src/json"]
 mod json {
     pub(crate) mod nearest;
 }

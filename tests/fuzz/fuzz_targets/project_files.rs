@@ -7,7 +7,7 @@ use libfuzzer_sys::fuzz_target;
 use tar::{Builder, EntryType, Header};
 
 #[expect(dead_code)]
-#[path = "../../agent/src/volume/unpack.rs"]
+#[path = "../../../agent/src/volume/unpack.rs"]
 mod unpack;
 
 /// Random bytes would fail a header's checksum, so they choose from these.

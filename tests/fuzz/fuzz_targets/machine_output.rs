@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../agent/src/kernel_table.rs"]
+#[path = "../../../agent/src/kernel_table.rs"]
 mod kernel_table;
 
 fuzz_target!(|output: &str| {
