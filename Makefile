@@ -8,7 +8,7 @@ BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
 export BERTH_COMMIT := $(BERTH_COMMIT)
 
 # Gives a command access to Docker, also for a user with sudo who is not in its group.
-ENGINE = deploy/with-engine.sh
+ENGINE = tools/with-engine.sh
 
 # Cargo shares a build with tests/run.sh only if both name one wrapper.
 BUILD = RUSTC_WORKSPACE_WRAPPER='$(CURDIR)/tests/rustc.sh' cargo build --locked
@@ -17,24 +17,24 @@ help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
 
 setup: ## install missing dependencies, and start a container engine if none responds
-	@deploy/setup.sh
+	@tools/setup.sh
 
 build-tools:
-	@deploy/setup.sh build
+	@tools/setup.sh build
 
 build: build-tools ## build all binaries
 	$(BUILD) --package berth --package berth-controller --package berth-agent --package berth-proxy
 
 images: setup ## build the test application and import it as berth-app:1 and :2, and with a shell as berth-shell:1
-	@$(ENGINE) deploy/images.sh
+	@$(ENGINE) tools/images.sh
 
 demo: setup build ## run three controllers, three agents and a service, and simulate three failures
-	@$(ENGINE) deploy/images.sh app
-	@$(ENGINE) deploy/demo.sh up
+	@$(ENGINE) tools/images.sh app
+	@$(ENGINE) tools/demo.sh up
 
 demo-down: ## stop the demo and remove its containers and data
-	@$(ENGINE) deploy/demo.sh down
-	@$(ENGINE) deploy/images.sh remove
+	@$(ENGINE) tools/demo.sh down
+	@$(ENGINE) tools/images.sh remove
 
 test: test-tools ## formatting, lints and the quick tests; SLICE=N adds a slice of the slow ones
 	@$(ENGINE) tests/run.sh --tier quick $(if $(SLICE),--slice $(SLICE))
@@ -59,8 +59,8 @@ test-all: test-tools ## every test and job, slice by slice; continues where an e
 	@$(ENGINE) tests/run.sh --all
 
 test-tools:
-	@deploy/setup.sh tests
-	@$(ENGINE) deploy/images.sh tests
+	@tools/setup.sh tests
+	@$(ENGINE) tools/images.sh tests
 
 vm: setup build ## run the systemd and kernel tests in a Debian virtual machine
 	@tests/vm.sh test
@@ -76,10 +76,10 @@ upgrade: test-tools ## rolling upgrades from formats 1 to 6, while a client writ
 ARCH =
 STEP = all
 package: build-tools ## build a .deb, an .rpm and an archive, for this machine or for ARCH="amd64 arm64"
-	@deploy/package.sh all $(ARCH)
+	@tools/package.sh all $(ARCH)
 
 release: ## write the signed folder that users download from; needs BERTH_RELEASE_URL and BERTH_SIGNING_KEY
-	@deploy/release.sh $(STEP) $(ARCH)
+	@tools/release.sh $(STEP) $(ARCH)
 
 lint: build-tools ## formatting and lints, as `make test` checks them
 	cargo fmt --all --check
@@ -87,7 +87,7 @@ lint: build-tools ## formatting and lints, as `make test` checks them
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
 advisories: ## check the dependencies for security advisories; downloads the RustSec database
-	@deny=$$(deploy/conda-program.sh cargo-deny=0.19.0 cargo-deny) && "$$deny" --locked check $(DENY_FLAGS) advisories
+	@deny=$$(tools/conda-program.sh cargo-deny=0.19.0 cargo-deny) && "$$deny" --locked check $(DENY_FLAGS) advisories
 
 fmt: ## format the source
 	cargo fmt --all
@@ -96,10 +96,10 @@ doc: build-tools ## build the API documentation, with broken links as errors
 	RUSTDOCFLAGS='-D warnings -A rustdoc::private-intra-doc-links' cargo doc --locked --keep-going --workspace --no-deps --document-private-items
 
 manual: ## build docs/ as a site with search in target/manual, with broken links as errors; needs Python 3.11 with venv
-	@venv=$$(deploy/venv.sh manual-tools deploy/manual/requirements.txt) && "$$venv/bin/python" deploy/manual/build.py $(or $(CARGO_TARGET_DIR),target)
+	@venv=$$(tools/venv.sh manual-tools tools/manual/requirements.txt) && "$$venv/bin/python" tools/manual/build.py $(or $(CARGO_TARGET_DIR),target)
 
 reference: ## regenerate docs/reference from the binaries that `make build` built
-	@"$$(deploy/aws-clients.sh)/bin/python" deploy/reference.py $(or $(BERTH_BIN_DIR),$(or $(CARGO_TARGET_DIR),target)/debug)
+	@"$$(tools/aws-clients.sh)/bin/python" tools/reference.py $(or $(BERTH_BIN_DIR),$(or $(CARGO_TARGET_DIR),target)/debug)
 	@tests/schema_test.sh --write
 
 bench: images ## run the benchmarks; prints results, asserts nothing
@@ -117,7 +117,7 @@ chaos: images ## inject faults for CHAOS_MINUTES (10) from CHAOS_SEED, or test t
 		$(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(CHAOS_PLANT),--plant $(CHAOS_PLANT))
 
 fuzz: build-tools ## fuzz the parsers, FUZZ_SECONDS (60) for each target
-	@deploy/fuzz.sh $(or $(FUZZ_SECONDS),60)
+	@tools/fuzz.sh $(or $(FUZZ_SECONDS),60)
 
 proto-lock: build-tools ## write the numbers of new fields into tests/tidy/proto.lock
 	BERTH_UPDATE_PROTO_LOCK=1 cargo test --locked --workspace --test tidy -- no_number_of_the_wire

@@ -45,31 +45,31 @@ tsc() {
     ! grep 'error TS' <<<"$output" | grep -vFf <(sed 's/$/(/' tests/lint/exempt.txt)
 }
 
-deploy/sensor.sh check || status=1
+tools/sensor.sh check || status=1
 
 sources=$(git ls-files --cached --others --exclude-standard) || { unavailable "the lints of scripts need a Git repository"; exit "$status"; }
 
-if venv=$(deploy/venv.sh python-linters tests/lint/requirements.txt); then
+if venv=$(tools/venv.sh python-linters tests/lint/requirements.txt); then
     check '\.py$' "$venv/bin/ruff" check --quiet --no-cache
     check '^(?!(.*/)?tests/).*\.py$' mypy
 else
     unavailable "ruff and mypy could not be installed; they need python3-venv"
 fi
 
-if shellcheck=$(deploy/conda-program.sh shellcheck=0.11.0 shellcheck); then
+if shellcheck=$(tools/conda-program.sh shellcheck=0.11.0 shellcheck); then
     check '\.sh$' "$shellcheck" --external-sources
 else
     unavailable "shellcheck needs its pinned version on PATH, or micromamba"
 fi
 
-if actionlint=$(deploy/conda-program.sh actionlint=1.7.12 actionlint); then
+if actionlint=$(tools/conda-program.sh actionlint=1.7.12 actionlint); then
     check '^(\.github/workflows|deploy/examples/github-actions)/.*\.yml$' "$actionlint" -shellcheck "${shellcheck:-}"
 else
     unavailable "actionlint needs its pinned version on PATH, or micromamba"
 fi
 
 # Advisories are left to `make advisories`: they need the network, and change without a change to the code.
-if deny=$(deploy/conda-program.sh cargo-deny=0.19.0 cargo-deny); then
+if deny=$(tools/conda-program.sh cargo-deny=0.19.0 cargo-deny); then
     "$deny" --locked check --allow duplicate licenses bans sources || status=1
 else
     unavailable "cargo-deny needs its pinned version on PATH, or micromamba"

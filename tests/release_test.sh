@@ -19,7 +19,7 @@ die() { printf 'release_test: %s\n' "$*" >&2; exit 1; }
 release() {
     printf '#!/bin/sh\necho %s\n' "$1" >"$DIR/berth"
     tar -C "$DIR" -czf "$CLI" berth
-    CARGO_TARGET_DIR=$DIR BERTH_RELEASE_URL=$PUBLISHED_AT BERTH_SIGNING_KEY=$DIR/$2 deploy/release.sh sign >/dev/null
+    CARGO_TARGET_DIR=$DIR BERTH_RELEASE_URL=$PUBLISHED_AT BERTH_SIGNING_KEY=$DIR/$2 tools/release.sh sign >/dev/null
 }
 
 install_cli() { BERTH_RELEASE_URL=$MIRROR BERTH_INSTALL_DIR="$DIR/my bin" sh <"${SCRIPT:-$DIR/install.sh}" 2>&1; }
@@ -83,10 +83,10 @@ for word; do [ ! -f "$word" ] || cp "$word" "$folder"; done
 END
 chmod +x "$DIR/tools/gh"
 
-publish() { PATH=$DIR/tools:$PATH ASSETS=${ASSETS:-$DIR/github} LATEST=${LATEST:-} CARGO_TARGET_DIR=$DIR deploy/release.sh publish; }
+publish() { PATH=$DIR/tools:$PATH ASSETS=${ASSETS:-$DIR/github} LATEST=${LATEST:-} CARGO_TARGET_DIR=$DIR tools/release.sh publish; }
 gh_got() { grep -qF -- "$1" "$DIR/arguments" || die "gh was not given '$1'"; }
 
-[ "$(BERTH_SIGNING_KEY=$DIR/ours deploy/release.sh key)" = "$(cut -d ' ' -f 1,2 "$DIR/ours.pub")" ] || die "the public key is wrong"
+[ "$(BERTH_SIGNING_KEY=$DIR/ours tools/release.sh key)" = "$(cut -d ' ' -f 1,2 "$DIR/ours.pub")" ] || die "the public key is wrong"
 PUBLISHED_AT=https://github.com/example/berth/releases rejects 'download/v{version}' release first ours
 # As in the workflow, the address follows from the repository.
 PUBLISHED_AT='' MIRROR=''

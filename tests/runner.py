@@ -220,7 +220,7 @@ def run_slices(jobs: list[Job], on_outcome: Callable[[Outcome], None]) -> list[O
 
 def release_programs() -> str:
     """Builds the programs that users get, and returns their folder."""
-    if subprocess.run([TESTS.parent / "deploy/package.sh", "archive"], check=False).returncode != 0:
+    if subprocess.run([TESTS.parent / "tools/package.sh", "archive"], check=False).returncode != 0:
         sys.exit("the release programs could not be built; BERTH_BIN_DIR can name a folder of other programs")
     return str(TARGET / "release")
 

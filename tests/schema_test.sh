@@ -3,7 +3,7 @@
 # With --write, it rewrites the reference.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-if ! buf=$(deploy/conda-program.sh buf=1.66.0 buf); then
+if ! buf=$(tools/conda-program.sh buf=1.66.0 buf); then
     [ $# = 0 ] || exit 1
     exec tests/skip.sh "schema_test.sh needs the pinned version of buf on PATH, or micromamba"
 fi
@@ -11,7 +11,7 @@ fi
 RULES='{"version": "v2", "breaking": {"use": ["FILE"], "except": ["RPC_SAME_IDEMPOTENCY_LEVEL"]}}'
 BASELINES=("$PWD"/tests/fixtures/schema-*.binpb.gz)
 breaking() (cd "$1" && "$buf" breaking --config "$RULES" --against "$2")
-reference() { "$buf" build proto --exclude-imports --output '-#format=json' | python3 deploy/api_reference.py; }
+reference() { "$buf" build proto --exclude-imports --output '-#format=json' | python3 tools/api_reference.py; }
 
 [ "${1:-}" != --write ] || reference >docs/reference/grpc.md
 reference | cmp -s - docs/reference/grpc.md || { echo "docs/reference/grpc.md is outdated: run \`make reference\`" >&2; exit 1; }

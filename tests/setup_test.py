@@ -37,17 +37,17 @@ class Setup(unittest.TestCase):
         return result.stdout + result.stderr
 
     def test_a_complete_machine_is_left_alone(self) -> None:
-        self.assertEqual(self.shell("deploy/setup.sh"), "")
+        self.assertEqual(self.shell("tools/setup.sh"), "")
 
     def test_apt_may_remove_nothing(self) -> None:
         (self.folder / "curl").unlink()
-        self.assertRegex(self.shell("deploy/setup.sh", 1), r"apt-get install .*--no-remove .* curl\n.*missing curl")
+        self.assertRegex(self.shell("tools/setup.sh", 1), r"apt-get install .*--no-remove .* curl\n.*missing curl")
 
     def test_compiling_needs_no_engine(self) -> None:
         self.stub("docker", "echo docker was called >&2; exit 1")
-        self.assertEqual(self.shell("deploy/setup.sh build"), "")
+        self.assertEqual(self.shell("tools/setup.sh build"), "")
         commands = self.shell("make --dry-run build lint doc package fuzz")
-        self.assertEqual(re.findall(r"deploy/setup.*", commands), ["deploy/setup.sh build"])
+        self.assertEqual(re.findall(r"tools/setup.*", commands), ["tools/setup.sh build"])
 
     def test_the_workflows_name_existing_targets(self) -> None:
         text = "".join(path.read_text() for path in ROOT.glob(".github/workflows/*.yml"))
@@ -59,17 +59,17 @@ class Setup(unittest.TestCase):
     def test_sudo_asks_for_no_password_without_a_terminal(self) -> None:
         self.stub("id", "echo 1000")
         self.stub("sudo", 'case $1 in -n*) echo "a password is required" >&2; exit 1 ;; esac')
-        self.assertEqual(self.shell("deploy/root.sh true", 1), "")
+        self.assertEqual(self.shell("tools/root.sh true", 1), "")
 
     def test_the_engine_of_a_docker_context_is_used_and_never_replaced(self) -> None:
         self.stub("docker", 'case $* in *Endpoints*) echo unix:///desktop.sock ;; context*) echo desktop ;; *) exit 1 ;; esac')
-        self.assertIn("context 'desktop' does not respond", self.shell("deploy/setup.sh", 1))
-        self.assertIn("DOCKER_HOST=unix:///desktop.sock", self.shell("deploy/with-engine.sh env"))
+        self.assertIn("context 'desktop' does not respond", self.shell("tools/setup.sh", 1))
+        self.assertIn("DOCKER_HOST=unix:///desktop.sock", self.shell("tools/with-engine.sh env"))
 
     def test_only_the_pinned_version_on_path_is_used(self) -> None:
         for version, status in (("0.11.0", 0), ("v0.11.0", 0), ("0.10.0", 1), ("10.11.0", 1), ("0.11.0.1", 1)):
             self.stub("linter", f"echo version: {version}")
-            self.shell("deploy/conda-program.sh linter=0.11.0 linter", status)
+            self.shell("tools/conda-program.sh linter=0.11.0 linter", status)
 
     def test_missing_linters_reach_the_summary_and_fail_only_in_ci(self) -> None:
         self.stub("rustc", "echo rustc 1.0.0")

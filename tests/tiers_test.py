@@ -98,8 +98,8 @@ class AllJobs(unittest.TestCase):
         self.assertEqual(self.failures([Entry("quick", 1, "script [[ -z ${!CARGO_*} ]]")]), 0)
 
     def test_only_slow_jobs_get_the_release_programs(self):
-        (self.folder / "deploy").mkdir()
-        (self.folder / "deploy/package.sh").symlink_to(shutil.which("true"))
+        (self.folder / "tools").mkdir()
+        (self.folder / "tools/package.sh").symlink_to(shutil.which("true"))
         mock.patch.object(runner, "TESTS", self.folder / "tests").start()
         del os.environ["BERTH_BIN_DIR"]
         entries = [Entry("quick", 1, "script [[ -z $BERTH_BIN_DIR ]]"), Entry("slow", 1, "script [[ $BERTH_BIN_DIR == /*/release ]]")]

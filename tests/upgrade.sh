@@ -88,7 +88,7 @@ agent() {
 
 # `roles before|after`. Format 1 has no IAM, and format 3 already enforces the policies of new roles.
 roles() {
-    [ "$COMMIT" != f66c109 ] || "$(deploy/aws-clients.sh)/bin/python" tests/upgrade/roles.py "$1" "$DIR" "http://$(at 1 2)" "$NEW/berth"
+    [ "$COMMIT" != f66c109 ] || "$(tools/aws-clients.sh)/bin/python" tests/upgrade/roles.py "$1" "$DIR" "http://$(at 1 2)" "$NEW/berth"
 }
 
 # Before 0.5.0, the CLI leaves it to the user to retry a write that was in flight when the leader stopped.

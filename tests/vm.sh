@@ -148,7 +148,7 @@ test_binary() {
 
 # Of the same programs.
 package() {
-    BERTH_BIN_DIR=${BERTH_BIN_DIR:-$TARGET/debug} CARGO_TARGET_DIR=$TARGET/vm DPKG_DEB_COMPRESSOR_TYPE=none deploy/package.sh deb
+    BERTH_BIN_DIR=${BERTH_BIN_DIR:-$TARGET/debug} CARGO_TARGET_DIR=$TARGET/vm DPKG_DEB_COMPRESSOR_TYPE=none tools/package.sh deb
 }
 
 # What it emulates takes its time.
@@ -159,7 +159,7 @@ libvirt() {
     cd "$SHARE"
     local package=${1:-} kvm=false
     [ -n "$package" ] || package=$(package)
-    docker image inspect berth-app:1 >/dev/null 2>&1 || deploy/images.sh app
+    docker image inspect berth-app:1 >/dev/null 2>&1 || tools/images.sh app
     mkdir -p "$TARGET/vm"
     BERTH_GUEST_BASE=$TARGET/vm/guest-base.tar deploy/guest-image.sh "$package" "$TARGET/vm/guest.qcow2"
     tar -xOf "$TARGET/vm/guest-base.tar" --wildcards './boot/vmlinuz-*' >"$TARGET/vm/guest-kernel"
@@ -168,8 +168,8 @@ libvirt() {
 }
 
 start_with_images() {
-    deploy/images.sh
-    deploy/software-images.sh postgres redis shop
+    tools/images.sh
+    tools/software-images.sh postgres redis shop
     trap stop EXIT
     start
     docker save berth-app:2 berth-{app,shell,postgres,redis,shop}:1 >"$TARGET/vm/images.tar"

@@ -13,7 +13,7 @@ permissions:
 concurrency: release-${{ github.ref }}
 
 env:
-  # Without this variable, deploy/release.sh takes the address of this repository's releases.
+  # Without this variable, tools/release.sh takes the address of this repository's releases.
   BERTH_RELEASE_URL: ${{ vars.BERTH_RELEASE_URL }}
 
 jobs:
@@ -43,7 +43,7 @@ jobs:
         run: |
           : "${PRIVATE_KEY:?set the secret BERTH_SIGNING_KEY in the environment named release}"
           (umask 077 && printenv PRIVATE_KEY >"$BERTH_SIGNING_KEY")
-          key=$(deploy/release.sh key)
+          key=$(tools/release.sh key)
           echo "key=$key" >>"$GITHUB_OUTPUT"
       - id: slices
         run: |
@@ -77,7 +77,7 @@ jobs:
         run: |
           mkdir -p target/built
           tar -C target/built --strip-components=2 -xzf target/publish/*/berth-[0-9]*-linux-*.tar.gz usr/bin
-          env -u BERTH_RELEASE_URL deploy/package.sh archive
+          env -u BERTH_RELEASE_URL tools/package.sh archive
           cp target/release/berth target/built/
           tar -C target/built -czf "target/$(uname -m).tar.gz" .
       - if: runner.os == 'Linux'

@@ -36,7 +36,7 @@ async fn the_grpc_examples_deploy_services() {
     let fleet = super::fleet().await;
     let path = format!("{}:{}", std::env::var("PATH").unwrap(), grpcurl.parent().unwrap().display());
     let clients = clients(&python, &fleet, "grpc").with("PATH", &path);
-    // Use the same Go flags as deploy/go-program.sh, so that the standard library that it compiled is reused.
+    // Use the same Go flags as tools/go-program.sh, so that the standard library that it compiled is reused.
     clients.with("GOFLAGS", "'-gcflags=all=-N -l -dwarf=false'").run("manual.py").await;
     for service in ["from-grpcurl", "from-python", "from-go"] {
         fleet.running(service, 2).await.unwrap();
@@ -50,14 +50,14 @@ async fn the_grpc_examples_deploy_services() {
 #[test]
 fn the_generated_references_are_current() {
     let Some(python) = require_aws_clients() else { return };
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/reference.py");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/reference.py");
     output(Command::new(python).arg(script).arg("--check").arg(binaries())).unwrap();
 }
 
 #[test]
 fn the_limits_reference_evaluates_constants_and_rejects_unknown_expressions() {
     let Some(python) = require_aws_clients() else { return };
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/limits_reference.py");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/limits_reference.py");
     output(Command::new(python).args(["-m", "doctest"]).arg(script)).unwrap();
 }
 

@@ -70,7 +70,7 @@ fn call(fleet: &Fleet, from: &Task, client: &Path, name: &str) -> u64 {
 
 /// Runs the lookups against dnsmasq as a baseline, with the same client in a container on the same host.
 fn dnsmasq_baseline(fleet: &Fleet, client: &Path) -> Result<LookupStats> {
-    let fetch = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/fetch.sh");
+    let fetch = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/fetch.sh");
     let program = output(Command::new(fetch).args(["dnsmasq-base", "dnsmasq"]))?;
     let host = fleet.address(Member::Agent(0));
     let listen = format!("--listen-address={host}");

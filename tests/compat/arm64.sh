@@ -64,8 +64,8 @@ QEMU=$(command -v qemu-aarch64-static || command -v qemu-aarch64) || skip "insta
 [ -e "${QEMU_LD_PREFIX:-/usr/aarch64-linux-gnu}/lib/libc.so.6" ] || skip "install libc6-arm64-cross"
 BIN=${BERTH_CROSS_BIN_DIR:-${CARGO_TARGET_DIR:-target}/aarch64-unknown-linux-gnu/debug}
 if [ -z "${BERTH_CROSS_BIN_DIR:-}" ]; then
-    deploy/cross.sh arm64 true || skip "the tools to build for arm64 are missing"
-    deploy/cross.sh arm64 cargo build --locked "${PROGRAMS[@]/#/--package=}"
+    tools/cross.sh arm64 true || skip "the tools to build for arm64 are missing"
+    tools/cross.sh arm64 cargo build --locked "${PROGRAMS[@]/#/--package=}"
 fi
 
 DIR=$(mktemp -d)

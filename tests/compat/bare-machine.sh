@@ -122,12 +122,12 @@ test_beside_another_engine() {
 
 test_with_sudo() {
     # CI=true requires every package and the engine.
-    expect passes 'reaches Docker through sudo' run 'CI=true deploy/setup.sh tests; deploy/aws-clients.sh; deploy/named.sh'
-    expect passes 'newcomer: a b$' run 'tar -C target/fetched/busybox-static -c . | deploy/with-engine.sh docker import - box
-        KEPT="a b" deploy/with-engine.sh sh -c "docker run --rm box busybox echo \$(id -un): \$KEPT"'
+    expect passes 'reaches Docker through sudo' run 'CI=true tools/setup.sh tests; tools/aws-clients.sh; tools/named.sh'
+    expect passes 'newcomer: a b$' run 'tar -C target/fetched/busybox-static -c . | tools/with-engine.sh docker import - box
+        KEPT="a b" tools/with-engine.sh sh -c "docker run --rm box busybox echo \$(id -un): \$KEPT"'
     expect fails 'permission denied' run 'docker version'
     expect passes 'ruff: [0-9]+ files.*skipped: shellcheck' run tests/lint.sh
-    expect passes '' run 'before=$(dpkg --list); deploy/setup.sh tests; [ "$(dpkg --list)" = "$before" ]; make demo-down'
+    expect passes '' run 'before=$(dpkg --list); tools/setup.sh tests; [ "$(dpkg --list)" = "$before" ]; make demo-down'
     expect passes 'no container engine' unprivileged 'make test-tools'
 }
 

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 BIN=$(realpath "${BERTH_BIN_DIR:-${CARGO_TARGET_DIR:-target}/debug}")
-CLIENTS=$(deploy/aws-clients.sh)
+CLIENTS=$(tools/aws-clients.sh)
 CDK=${BERTH_CDK:-$(realpath -m "${BERTH_CACHE:-${CARGO_TARGET_DIR:-target}}/cdk")}
 DIR=$(mktemp -d)
 STACKS=(Web Hosts Mesh)

@@ -5,16 +5,16 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 if [ "${1:-}" != --inside ]; then
-    if ! named=$(deploy/named.sh) || [ "$(uname -m)" != x86_64 ] || ! command -v micromamba mamba conda >/dev/null; then
+    if ! named=$(tools/named.sh) || [ "$(uname -m)" != x86_64 ] || ! command -v micromamba mamba conda >/dev/null; then
         echo "skipped: older versions of glibc need x86-64, bind9 and micromamba" | tee --append "${BERTH_SKIP_LIST:-/dev/null}"
         exit
     fi
-    [ -n "${BERTH_BIN_DIR:-}" ] || deploy/package.sh archive
+    [ -n "${BERTH_BIN_DIR:-}" ] || tools/package.sh archive
     root=$(mktemp -d)
     trap 'rm -rf "$root"' EXIT
     cp "${BERTH_BIN_DIR:-${CARGO_TARGET_DIR:-target}/release}"/berth{,-controller,-agent,-proxy} "$root"
-    for version in "$(cat deploy/release/glibc-version)" 2.34; do
-        libc=$(deploy/conda-program.sh "sysroot_linux-64=$version" libc.so.6)
+    for version in "$(cat tools/release/glibc-version)" 2.34; do
+        libc=$(tools/conda-program.sh "sysroot_linux-64=$version" libc.so.6)
         unshare --net --mount --pid --fork --kill-child tests/compat/glibc.sh --inside "$root" "${libc%/*}" "$named"
         echo "glibc: $version passed"
     done

@@ -8,10 +8,10 @@ ROOT=$PWD
 
 if [ "${1:-}" != --inside ]; then
     [ $# -gt 0 ] || set -- 4.67.0 5.100.0 6.46.0
-    tofu=$(deploy/conda-program.sh opentofu=1.11.5 tofu)
-    PATH=$(realpath "${BERTH_BIN_DIR:-${CARGO_TARGET_DIR:-target}/debug}"):$(dirname "$tofu"):$(deploy/aws-clients.sh)/bin:$PATH
+    tofu=$(tools/conda-program.sh opentofu=1.11.5 tofu)
+    PATH=$(realpath "${BERTH_BIN_DIR:-${CARGO_TARGET_DIR:-target}/debug}"):$(dirname "$tofu"):$(tools/aws-clients.sh)/bin:$PATH
     for version; do
-        provider=$(deploy/conda-program.sh "terraform-provider-aws=$version" 'terraform-provider-aws_v*')
+        provider=$(tools/conda-program.sh "terraform-provider-aws=$version" 'terraform-provider-aws_v*')
         unshare --net --mount tests/compat/terraform-versions.sh --inside "$version" "$provider"
         echo "terraform-versions: $version passed"
     done

@@ -4,9 +4,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 BERTH=$(realpath "${BERTH_BIN_DIR:-${CARGO_TARGET_DIR:-target}/debug}")/berth
-TOFU=$(deploy/conda-program.sh opentofu=1.11.5 tofu)
-BERTH_AWS_PROVIDER=${BERTH_AWS_PROVIDER:-$(deploy/conda-program.sh terraform-provider-aws=6.46.0 'terraform-provider-aws_v*')}
-CLIENTS=$(deploy/aws-clients.sh)
+TOFU=$(tools/conda-program.sh opentofu=1.11.5 tofu)
+BERTH_AWS_PROVIDER=${BERTH_AWS_PROVIDER:-$(tools/conda-program.sh terraform-provider-aws=6.46.0 'terraform-provider-aws_v*')}
+CLIENTS=$(tools/aws-clients.sh)
 DIR=$(mktemp -d)
 JOB_IMAGE=berth-app-job:1
 

@@ -4,10 +4,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 if [ "${1:-}" != --isolated ]; then
-    tofu=$(deploy/conda-program.sh opentofu=1.11.5 tofu)
-    provider=${BERTH_AWS_PROVIDER:-$(deploy/conda-program.sh terraform-provider-aws=6.46.0 'terraform-provider-aws_v*')}
-    moto=$(deploy/venv.sh moto tests/compat/with-aws/requirements.txt)
-    clients=$(deploy/aws-clients.sh)
+    tofu=$(tools/conda-program.sh opentofu=1.11.5 tofu)
+    provider=${BERTH_AWS_PROVIDER:-$(tools/conda-program.sh terraform-provider-aws=6.46.0 'terraform-provider-aws_v*')}
+    moto=$(tools/venv.sh moto tests/compat/with-aws/requirements.txt)
+    clients=$(tools/aws-clients.sh)
     PATH=$(realpath "${BERTH_BIN_DIR:-${CARGO_TARGET_DIR:-target}/debug}"):$clients/bin:$moto/bin:${tofu%/*}:$PATH
     exec unshare --net tests/compat/with-aws.sh --isolated "${provider%/*}"
 fi

@@ -177,7 +177,7 @@ fn root() -> &'static Path {
 
 fn demo(slot: &Slot, dir: &Path, what: &str) -> String {
     let programs = binary::path("berth").expect("the CLI is built");
-    let mut demo = Command::new(root().join("deploy/demo.sh"));
+    let mut demo = Command::new(root().join("tools/demo.sh"));
     demo.arg(what).env("BERTH_DEMO_DIR", dir).env("BERTH_DEMO_PORT", slot.port(0).to_string());
     demo.env("BERTH_BIN_DIR", programs.parent().expect("the binary has a parent directory"));
     demo.envs([berth_tests::harness::timing::ELECTION_TIMEOUT]);

@@ -1,7 +1,7 @@
 // An OpenID Connect provider for tests: npm's oidc-provider, with a login page that asks only for a name.
 //
 // Usage: node provider.mjs MODULES DIR IP PORT CONTROL_PORT
-// MODULES is the output of deploy/oidc-provider.sh. DIR holds cert.pem, key.pem and the client's secret.
+// MODULES is the output of tools/oidc-provider.sh. DIR holds cert.pem, key.pem and the client's secret.
 // The client ID is `berth`. The endpoints are /auth, /token, /me, /jwks and /device/auth.
 // A POST of JSON to the control port on loopback replaces fields of `settings`, and responds with all of them.
 import { generateKeyPairSync, randomUUID, sign } from 'node:crypto';

@@ -17,7 +17,7 @@ CONFINED=(setpriv --bounding-set '-sys_time,-sys_module,-sys_rawio' env -i PATH=
 
 # What somebody gets with the package, and what every installed Debian has.
 packages() {
-    sed -n 's/^Recommends: //p' "$REPOSITORY/deploy/debian/control" | sed 's/ | [^,]*//g; s/ //g'
+    sed -n 's/^Recommends: //p' "$REPOSITORY/tools/debian/control" | sed 's/ | [^,]*//g; s/ //g'
     echo systemd-sysv,dbus,procps,man-db,openssh-server,sudo,curl
     # The machines have no way out, so they cannot install these later.
     echo wireguard-tools,wireguard-go

@@ -159,7 +159,7 @@ test | run)
     for need in libvirtd:libvirt-daemon-system virsh:libvirt-clients dnsmasq:dnsmasq-base genisoimage:genisoimage jq:jq; do
         command -v "${need%:*}" >/dev/null || { echo "libvirt: apt-get install ${need#*:}" >&2; exit 1; }
     done
-    image=$(realpath "$2") scratch=$(mktemp -d) AWS=$("$SOURCE/deploy/aws-clients.sh")/bin/aws
+    image=$(realpath "$2") scratch=$(mktemp -d) AWS=$("$SOURCE/tools/aws-clients.sh")/bin/aws
     trap 'rm -rf "$scratch"' EXIT
     cd "$scratch"
     mkdir files

@@ -49,7 +49,7 @@ pub(crate) fn run(host: &str, args: &[&str]) -> Option<String> {
 
 /// Returns the path of a statically linked busybox, because the test image has no libraries.
 fn busybox() -> Option<PathBuf> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/fetch.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/fetch.sh");
     let output = Command::new(script).args(["busybox-static", "busybox"]).output().ok()?;
     let path = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     output.status.success().then(|| PathBuf::from(path))

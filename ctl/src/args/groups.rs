@@ -6,7 +6,7 @@ use clap::Command;
 pub(super) const HELP_WIDTH: usize = 110;
 
 /// The headings of the help text, each with its commands. Every heading must end in "commands", because
-/// `deploy/reference.py` and `deploy/debian/manuals.sh` rely on that to find the commands.
+/// `tools/reference.py` and `tools/debian/manuals.sh` rely on that to find the commands.
 const GROUPS: &[(&str, &[&str])] = &[
     (
         "Setup commands",

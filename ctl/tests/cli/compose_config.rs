@@ -13,7 +13,7 @@ use serde_json::Value;
 const DIR_NAME: &str = "My.Shop_1";
 
 fn docker_compose() -> Option<String> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/conda-program.sh");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/conda-program.sh");
     let arguments = ["docker-compose=5.5.1", "docker-compose"];
     let output = Command::new(script).args(arguments).output().expect("the script runs");
     if !output.status.success() {

@@ -17,11 +17,11 @@ def run(*words, folder=".", **variables):
 shutil.copytree(SOURCE / "deploy/examples/grpc", WORK, dirs_exist_ok=True)
 for example in ("python/create_service.py", "python/project.py", "go/main.go", "go/project/main.go", "rust/src/main.rs"):
     assert len((WORK / example).read_text().splitlines()) < 60, example
-run(SOURCE / "deploy/clients.sh", WORK)
+run(SOURCE / "tools/clients.sh", WORK)
 
 run(sys.executable, "-m", "venv", "venv")
 run("venv/bin/pip", "install", f"{next(WORK.glob('*.whl'))}[types]")
-mypy = run(SOURCE / "deploy/venv.sh", "python-linters", "tests/lint/requirements.txt") + "/bin/mypy"
+mypy = run(SOURCE / "tools/venv.sh", "python-linters", "tests/lint/requirements.txt") + "/bin/mypy"
 (WORK / "wrong.py").write_text("from berth.ecs.v1.service_pb2 import Service\nService(desired_count='two')  # type: ignore[arg-type]\n")
 subprocess.run([mypy, "--strict", "--python-executable", "venv/bin/python", "python", "wrong.py"], cwd=WORK, check=True)
 

@@ -40,7 +40,7 @@ impl Orchestrator for Nomad {
     const NAME: &'static str = "Nomad";
 
     async fn start(testbed: &Testbed) -> Result<Self> {
-        let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/conda-program.sh");
+        let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/conda-program.sh");
         let program = output(Command::new(install).args([PACKAGE, "nomad"]));
         let program = program.context("nomad is not on PATH and cannot be installed from conda-forge")?;
         let apis = testbed

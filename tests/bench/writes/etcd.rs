@@ -86,7 +86,7 @@ impl Etcd {
     /// Downloads etcd if necessary, and starts it with its files under `dir`. `has_tls` applies to both clients and
     /// peers.
     pub(super) async fn start(dir: &Path, has_tls: bool) -> Result<Self> {
-        let fetch = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/fetch.sh");
+        let fetch = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/fetch.sh");
         let program = output(Command::new(fetch).args(["etcd-server", "etcd"]))?;
         let dir = tempfile::tempdir_in(dir).context("make a folder for etcd")?;
         let (addresses, peers) = (free_addresses()?, free_addresses()?);

@@ -208,5 +208,5 @@ fn libfaketime() -> Result<String> {
     let dirs =
         [format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH), "/usr/lib64".into(), "/usr/lib".into()];
     let mut paths = dirs.into_iter().map(|dir| format!("{dir}/faketime/libfaketimeMT.so.1"));
-    paths.find(|path| Path::new(path).exists()).context("libfaketime is missing: run `deploy/setup.sh tests`")
+    paths.find(|path| Path::new(path).exists()).context("libfaketime is missing: run `tools/setup.sh tests`")
 }

@@ -46,11 +46,11 @@ pub fn earlier(commit: &str) -> Result<PathBuf> {
     Ok(path.trim().into())
 }
 
-/// Returns a script of `deploy` that packs the binaries under test, with `dir` as the target directory.
+/// Returns a script of `tools` that packs the binaries under test, with `dir` as the target directory.
 pub(super) fn script(name: &str, dir: &Path) -> Result<Command> {
     let programs = binary::path("berth")?;
     let programs = programs.parent().context("a program is in a folder")?;
-    let mut script = Command::new(root().join("deploy").join(name));
+    let mut script = Command::new(root().join("tools").join(name));
     // Without compression, because the package is read only a few times.
     script
         .env("BERTH_BIN_DIR", programs)

@@ -82,7 +82,7 @@ pub fn require_wireguard() -> bool {
 /// Returns whether Docker has the image `berth-shell:1`, which contains a shell. Builds the image if it is missing.
 pub fn require_shell_image() -> bool {
     require_docker()
-        && require("an image with a shell (`deploy/images.sh shell`)", || {
+        && require("an image with a shell (`tools/images.sh shell`)", || {
             script("images.sh", &["shell"]).is_some()
         })
 }
@@ -111,18 +111,18 @@ pub fn require_sshd() -> Option<PathBuf> {
     let installed = Some(PathBuf::from("/usr/sbin/sshd")).filter(|path| path.is_file());
     let sshd = installed.or_else(|| script("fetch.sh", &["openssh-server", "sshd"]));
     let has_client = output(Command::new("ssh").arg("-V")).is_ok();
-    require("OpenSSH's client and server (`deploy/setup.sh tests`)", || has_client && sshd.is_some())
+    require("OpenSSH's client and server (`tools/setup.sh tests`)", || has_client && sshd.is_some())
         .then_some(sshd)?
 }
 
 /// Returns whether restic is installed.
 pub fn require_restic() -> bool {
-    require("restic (`deploy/setup.sh tests`)", || output(Command::new("restic").arg("version")).is_ok())
+    require("restic (`tools/setup.sh tests`)", || output(Command::new("restic").arg("version")).is_ok())
 }
 
 /// Returns whether skopeo is installed.
 pub fn require_skopeo() -> bool {
-    require("skopeo (`deploy/setup.sh tests`)", || output(Command::new("skopeo").arg("--version")).is_ok())
+    require("skopeo (`tools/setup.sh tests`)", || output(Command::new("skopeo").arg("--version")).is_ok())
 }
 
 /// Returns the path of a static BusyBox binary, and fetches it if it is missing.
@@ -203,7 +203,7 @@ pub fn require_aws_provider() -> Option<PathBuf> {
 
 /// Returns whether `faketime` is available to run processes with a shifted clock.
 pub fn require_faketime() -> bool {
-    require("faketime (`deploy/setup.sh tests`)", || {
+    require("faketime (`tools/setup.sh tests`)", || {
         // Debian 13's faketime fails in a test that already runs under it.
         std::env::var_os("FAKETIME").is_some()
             || output(Command::new("faketime").args(["now", "true"])).is_ok()
@@ -216,7 +216,7 @@ pub fn require_session_plugin() -> Option<PathBuf> {
     require("AWS's session-manager-plugin (needs Go)", || dir.is_some()).then_some(dir)?
 }
 
-/// Returns the path of a binary from `deploy/go-program.sh`, such as the ACME server `pebble` or the HTTP/2 checker
+/// Returns the path of a binary from `tools/go-program.sh`, such as the ACME server `pebble` or the HTTP/2 checker
 /// `h2spec`. Builds it if it is missing.
 pub fn require_go_program(name: &str) -> Option<PathBuf> {
     let dir = script("go-program.sh", &[name]);
@@ -237,17 +237,14 @@ pub fn require_dex() -> Option<PathBuf> {
 fn large_go_program(name: &str) -> Option<PathBuf> {
     let dir = script("go-program.sh", &[name]);
     if dir.is_none() {
-        record(&format!(
-            "skipped: {} needs {name}, which `deploy/go-program.sh {name}` cannot build",
-            test()
-        ));
+        record(&format!("skipped: {} needs {name}, which `tools/go-program.sh {name}` cannot build", test()));
     }
     Some(dir?.join(name))
 }
 
-/// Runs an installer script in `deploy/`, and returns the path that it prints, or `None` if it fails.
+/// Runs an installer script in `tools/`, and returns the path that it prints, or `None` if it fails.
 pub(super) fn script(name: &str, arguments: &[&str]) -> Option<PathBuf> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools").join(name);
     let printed = output(Command::new(path).args(arguments)).ok()?;
     Some(PathBuf::from(printed.trim()))
 }

@@ -1,4 +1,4 @@
-//! Docker images of real software, which `deploy/software-images.sh` builds from Debian's packages. Each image also has
+//! Docker images of real software, which `tools/software-images.sh` builds from Debian's packages. Each image also has
 //! a shell.
 
 use anyhow::Result;
@@ -26,7 +26,7 @@ pub fn require_software(images: &[&str]) -> bool {
     let names: Vec<&str> =
         images.iter().map(|image| image.trim_start_matches("berth-").trim_end_matches(":1")).collect();
     require_docker()
-        && require("images from Debian's packages (`deploy/software-images.sh`)", || {
+        && require("images from Debian's packages (`tools/software-images.sh`)", || {
             script("software-images.sh", &names).is_some()
         })
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 // The kernel's side of Runtime Monitoring. It only observes, and only the containers that the agent lists. Command lines
-// and variables never leave the kernel. After a change, run `deploy/sensor.sh`.
+// and variables never leave the kernel. After a change, run `tools/sensor.sh`.
 
 #include "kernel.h"
 #include "events.h"

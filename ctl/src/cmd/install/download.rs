@@ -10,7 +10,7 @@ use crate::failure::{Failure, OrUsage as _};
 use crate::progress::Progress;
 use crate::ssh::printable;
 
-const SCRIPT: &str = include_str!("../../../../deploy/release/install.sh");
+const SCRIPT: &str = include_str!("../../../../deploy/install.sh");
 /// Stands for the version in an address, as those of GitHub Releases need.
 const PLACEHOLDER: &str = "{version}";
 

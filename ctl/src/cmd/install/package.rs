@@ -72,7 +72,7 @@ impl Kind {
         }
     }
 
-    /// Returns the name that `deploy/package.sh` gives the package of this version.
+    /// Returns the name that `tools/package.sh` gives the package of this version.
     pub(super) fn file_name(self, machine: &str) -> String {
         let version = berth_process::version::NUMBER;
         match self {

@@ -1,6 +1,6 @@
 //! The managed policies that every installation has, under `arn:aws:iam::aws:policy/`.
 //!
-//! `built_in/aws.json` has AWS's documents, reduced to the services that Berth has. `deploy/iam_reference.py` writes
+//! `built_in/aws.json` has AWS's documents, reduced to the services that Berth has. `tools/iam_reference.py` writes
 //! it. `built_in/additions.json` adds the corresponding `berth:` actions, and what earlier releases granted beyond
 //! AWS's documents. The remaining built-in policies are the [presets](super::preset).
 

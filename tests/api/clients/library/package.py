@@ -13,7 +13,7 @@ def run(*words, folder=".", **variables):
     return subprocess.run(words, cwd=WORK / folder, env=os.environ | variables, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
-run(SOURCE / "deploy/clients.sh", WORK, BERTH_GO_MODULE=MODULE)
+run(SOURCE / "tools/clients.sh", WORK, BERTH_GO_MODULE=MODULE)
 shutil.unpack_archive(next(WORK.glob("*.whl")), WORK / "python", "zip")
 
 shutil.copytree(HERE / "driver", WORK / "driver")

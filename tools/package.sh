@@ -32,9 +32,9 @@ need() {
     ! sh -c "$1" >/dev/null 2>&1 || return 0
     shift
     say "installing $*"
-    deploy/root.sh true || die "installing needs root, or sudo at a terminal"
-    deploy/root.sh apt-get update -qq >&2 || say "apt-get update failed; using the existing package lists"
-    deploy/root.sh env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq -o DPkg::Lock::Timeout=300 --no-remove --no-install-recommends "$@" >/dev/null ||
+    tools/root.sh true || die "installing needs root, or sudo at a terminal"
+    tools/root.sh apt-get update -qq >&2 || say "apt-get update failed; using the existing package lists"
+    tools/root.sh env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq -o DPkg::Lock::Timeout=300 --no-remove --no-install-recommends "$@" >/dev/null ||
         die "apt could not install: $*"
 }
 
@@ -44,12 +44,12 @@ build() {
     [ "$1" = "$NATIVE" ] || given=${BERTH_CROSS_BIN_DIR:-}
     [ -z "$given" ] || { realpath "$given"; return; }
     need 'python3 -c "import ensurepip"' python3-venv
-    RUSTC_WORKSPACE_WRAPPER=$PWD/deploy/release/rustc.sh \
-        deploy/cross.sh "$1" cargo build --locked --release "${PROGRAMS[@]/#/--package=}" ||
+    RUSTC_WORKSPACE_WRAPPER=$PWD/tools/release/rustc.sh \
+        tools/cross.sh "$1" cargo build --locked --release "${PROGRAMS[@]/#/--package=}" ||
         die "the binaries for $1 could not be built"
     if [ "${BERTH_PGO:-0}" = 1 ] && [ "$1" = "$NATIVE" ]; then
         need 'command -v h2load && command -v openssl' nghttp2-client openssl
-        deploy/release/pgo.sh "$1" "$folder" >&2 || die "profile-guided optimisation of the proxy failed; BERTH_PGO=0 builds without it"
+        tools/release/pgo.sh "$1" "$folder" >&2 || die "profile-guided optimisation of the proxy failed; BERTH_PGO=0 builds without it"
     fi
     [ "$1" != "$NATIVE" ] || ln --force "${PROGRAMS[@]/#/$folder/}" "$TARGET/release/"
     echo "$folder"
@@ -66,7 +66,7 @@ assemble() {
     "$usr/bin/berth" completion bash >"$usr/share/bash-completion/completions/berth"
     "$usr/bin/berth" completion zsh >"$usr/share/zsh/vendor-completions/_berth"
     "$usr/bin/berth" completion fish >"$usr/share/fish/vendor_completions.d/berth.fish"
-    deploy/debian/manuals.sh "$usr/bin" "$usr/share/man"
+    tools/debian/manuals.sh "$usr/bin" "$usr/share/man"
     if [ "$1" != "$NATIVE" ]; then
         programs=$(build "$1")
         install -m 755 "${PROGRAMS[@]/#/$programs/}" "$usr/bin/"
@@ -82,14 +82,14 @@ changelog() {
     local date
     date=$(git log -1 --format=%ct 2>/dev/null) || date=$(date +%s)
     printf 'berth (%s) stable; urgency=medium\n\n  * What has changed is in /usr/share/doc/berth/CHANGELOG.md.\n\n' "$VERSION"
-    printf ' -- %s  %s\n' "$(sed -n 's/^Maintainer: //p' deploy/debian/control)" "$(date --utc --rfc-email --date="@$date")"
+    printf ' -- %s  %s\n' "$(sed -n 's/^Maintainer: //p' tools/debian/control)" "$(date --utc --rfc-email --date="@$date")"
 }
 
 quietly() { (cd "$WORK" && "$@") >"$WORK/log" 2>&1 || die "$(tail -n 20 "$WORK/log")"; }
 
 make_deb() {
     need 'command -v dh' debhelper dpkg-dev
-    cp -r deploy/debian "$WORK/"
+    cp -r tools/debian "$WORK/"
     changelog >"$WORK/debian/changelog"
     for unit in deploy/systemd/*; do cp "$unit" "$WORK/debian/berth.${unit##*/}"; done
     GLIBC=$(needed_glibc) DESTINATION=$OUTPUT DEB_RULES_REQUIRES_ROOT=no quietly dpkg-architecture --host-arch "$1" --command debian/rules binary
@@ -99,7 +99,7 @@ make_deb() {
 make_rpm() {
     need 'command -v rpmbuild' rpm
     quietly rpmbuild -bb --target "${MACHINES[$1]}-linux" --define "_topdir $WORK/rpm" --define "_rpmdir $OUTPUT" --define "_sourcedir $WORK" \
-        --define "_binary_payload $RPM_PAYLOAD" --define "berth_version $VERSION" --define "glibc $(needed_glibc)" "$PWD/deploy/release/berth.spec"
+        --define "_binary_payload $RPM_PAYLOAD" --define "berth_version $VERSION" --define "glibc $(needed_glibc)" "$PWD/tools/release/berth.spec"
     ls "$OUTPUT/berth-$VERSION-1.${MACHINES[$1]}.rpm"
 }
 

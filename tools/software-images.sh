@@ -10,7 +10,7 @@ umask 022
 
 ALL=(postgres redis nginx shop gunicorn patroni)
 CACHE=$(realpath -m "${BERTH_CACHE:-${CARGO_TARGET_DIR:-target}}/software-images")
-DIGEST=$(cat deploy/software-images.sh deploy/software-images/* deploy/examples/shop/*.py deploy/examples/patroni/Dockerfile | sha256sum | cut -d' ' -f1)
+DIGEST=$(cat tools/software-images.sh tools/software-images/* deploy/examples/shop/*.py deploy/examples/patroni/Dockerfile | sha256sum | cut -d' ' -f1)
 LIB=lib/$(uname -m)-linux-gnu
 
 # The direct dependencies of package $1 that match the pattern $2.
@@ -70,7 +70,7 @@ image_postgres() {
     rm -rf "$ROOT"/usr/share/postgresql/*/{man,extension/!(plpgsql*|amcheck*)}
     add_user postgres 999 /var/lib/postgresql
     install -d -m 1777 "$ROOT/run/postgresql" "$ROOT/var/lib/postgresql/data"
-    install deploy/software-images/postgres.sh "$ROOT/usr/local/bin/docker-entrypoint.sh"
+    install tools/software-images/postgres.sh "$ROOT/usr/local/bin/docker-entrypoint.sh"
     ln -sr "$ROOT/$home"/bin/* "$ROOT/usr/local/bin"
     CONFIG='"Entrypoint": ["docker-entrypoint.sh"], "Cmd": ["postgres"], "StopSignal": "SIGINT",
         "Volumes": {"/var/lib/postgresql/data": {}}, "ExposedPorts": {"5432/tcp": {}}'
@@ -82,7 +82,7 @@ image_redis() {
     copy usr/bin/redis-{server,cli,check-rdb}
     add_user redis 999 /data
     mkdir "$ROOT/data"
-    install deploy/software-images/redis.sh "$ROOT/usr/local/bin/docker-entrypoint.sh"
+    install tools/software-images/redis.sh "$ROOT/usr/local/bin/docker-entrypoint.sh"
     CONFIG='"Entrypoint": ["docker-entrypoint.sh"], "Cmd": ["redis-server"], "WorkingDir": "/data",
         "Volumes": {"/data": {}}, "ExposedPorts": {"6379/tcp": {}}'
 }
@@ -152,14 +152,14 @@ build_patroni() {
 
 build() (
     NAME=$1 VARIABLE=
-    [[ " ${ALL[*]} " == *" $NAME "* ]] || { sed -n '2,5p' deploy/software-images.sh >&2; exit 2; }
+    [[ " ${ALL[*]} " == *" $NAME "* ]] || { sed -n '2,5p' tools/software-images.sh >&2; exit 2; }
     # Several tests may ask at once: one builds, the others wait.
     exec 9>"$CACHE/$NAME.lock"
     flock 9
     built=$(docker image inspect --format '{{index .Config.Labels "berth.source"}}' "berth-$NAME:1" 2>/dev/null || true)
     [ "$built" != "$DIGEST" ] || exit 0
     [ "$NAME" != patroni ] || { build_patroni >/dev/null; exit; }
-    BUSYBOX=$(deploy/fetch.sh busybox-static busybox)
+    BUSYBOX=$(tools/fetch.sh busybox-static busybox)
     apt-cache show redis-tools >/dev/null 2>&1 || apt-get update -qq >&2
     SCRATCH=$(mktemp -d -p "$CACHE")
     trap 'rm -rf "$SCRATCH"' EXIT

@@ -53,8 +53,8 @@ build() {
         pack_cli "$TARGET/release" "macos-$(uname -m | sed 's/^arm64$/aarch64/')"
         return
     fi
-    [ "${BERTH_RELEASE_CLIENTS:-1}" = 0 ] || deploy/clients.sh "$FOLDER"
-    BERTH_PGO=${BERTH_PGO:-1} BERTH_VERSION=$VERSION BERTH_PACKAGE_DIR=$FOLDER deploy/package.sh all "$@" >&2
+    [ "${BERTH_RELEASE_CLIENTS:-1}" = 0 ] || tools/clients.sh "$FOLDER"
+    BERTH_PGO=${BERTH_PGO:-1} BERTH_VERSION=$VERSION BERTH_PACKAGE_DIR=$FOLDER tools/package.sh all "$@" >&2
     for archive in "$FOLDER/berth-$VERSION"-linux-*.tar.gz; do
         platform=${archive##*/berth-"$VERSION"-}
         tar -C "$FOLDER" --occurrence -xzf "$archive" usr/bin/berth
@@ -76,7 +76,7 @@ sign() {
     compgen -G "$FOLDER/berth*" >/dev/null || die "$FOLDER has no packages"
     dependencies >"$FOLDER/DEPENDENCIES.txt"
     sed -e "/^VERSION=/s|:-|&$VERSION|" -e "/^URL=/s|:-|&'$BERTH_RELEASE_URL'|" -e "/^KEY=/s|:-|&$BERTH_RELEASE_KEY|" \
-        deploy/release/install.sh >"$FOLDER/install.sh"
+        deploy/install.sh >"$FOLDER/install.sh"
     (cd "$FOLDER" && sha256sum berth* DEPENDENCIES.txt install.sh >SHA256SUMS)
     ssh-keygen -q -Y sign -f "$SIGNING_KEY" -n berth-release <"$FOLDER/SHA256SUMS" >"$FOLDER/SHA256SUMS.sig"
     cp "$FOLDER/install.sh" "$TARGET/publish/"

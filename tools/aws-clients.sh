@@ -11,7 +11,7 @@ mkdir -p "$(dirname "$FOLDER")"
 # Several test binaries may ask at once; one installs, the others wait for it.
 exec 9>"$FOLDER.lock"
 flock 9
-if ! cat "$WANTED" deploy/aws-clients.sh | cmp -s - "$FOLDER/made-from"; then
+if ! cat "$WANTED" tools/aws-clients.sh | cmp -s - "$FOLDER/made-from"; then
     rm -rf "$FOLDER"
     python3 -m venv "$FOLDER" >&2
     "$FOLDER/bin/pip" install --quiet --disable-pip-version-check --requirement "$WANTED" >&2
@@ -19,6 +19,6 @@ if ! cat "$WANTED" deploy/aws-clients.sh | cmp -s - "$FOLDER/made-from"; then
     start='import atexit, gc; gc.set_threshold(1_000_000); atexit.register(gc.freeze)'
     for packages in "$FOLDER"/lib/*/site-packages; do echo "$start" >"$packages/garbage.pth"; done
     # Last: what is half installed is installed again.
-    cat "$WANTED" deploy/aws-clients.sh >"$FOLDER/made-from"
+    cat "$WANTED" tools/aws-clients.sh >"$FOLDER/made-from"
 fi
 echo "$FOLDER"

@@ -20,7 +20,7 @@ write)
     sha256sum sensor.c events.h kernel.h x86_64.o aarch64.o >SHA256SUMS
     ;;
 check)
-    sha256sum --check --quiet SHA256SUMS || { echo "The sensor has changed: run deploy/sensor.sh." >&2; exit 1; }
+    sha256sum --check --quiet SHA256SUMS || { echo "The sensor has changed: run tools/sensor.sh." >&2; exit 1; }
     if command -v llvm-strip-14 >/dev/null && [[ $(clang-14 --version 2>/dev/null) == "Debian clang version 14.0.6"* ]]; then
         fresh=$(mktemp -d)
         trap 'rm -r "$fresh"' EXIT

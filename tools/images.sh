@@ -21,7 +21,7 @@ build() {
         -C target-feature=+crt-static -C strip=symbols
 }
 
-digest() { cat "$APP" deploy/images.sh | sha256sum | cut -d' ' -f1; }
+digest() { cat "$APP" tools/images.sh | sha256sum | cut -d' ' -f1; }
 
 # Containers of other people call these; all that matters is that they run.
 stand_ins() {
@@ -35,7 +35,7 @@ stand_ins() {
 
 shell() {
     local root busybox applet
-    busybox=$(deploy/fetch.sh busybox-static busybox)
+    busybox=$(tools/fetch.sh busybox-static busybox)
     root=$(mktemp -d)
     # shellcheck disable=SC2064 # of the folder that it is now
     trap "rm -rf '$root'" EXIT
@@ -79,7 +79,7 @@ app) apps ;;
 tests)
     docker version >/dev/null 2>&1 && [[ $(cc -print-file-name=libc.a) == /* ]] || exit 0
     apps
-    ! deploy/fetch.sh busybox-static busybox >/dev/null 2>&1 || with_shell
+    ! tools/fetch.sh busybox-static busybox >/dev/null 2>&1 || with_shell
     ;;
 build) build; echo "$APP" ;;
 shell) with_shell ;;

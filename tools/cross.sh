@@ -25,7 +25,7 @@ if ! has_library; then
     }
 fi
 
-zig=$("$HERE/venv.sh" zig deploy/release/requirements.txt) || {
+zig=$("$HERE/venv.sh" zig tools/release/requirements.txt) || {
     echo "cross: Zig could not be installed, which needs python3-venv" >&2
     exit 3
 }

@@ -8,7 +8,7 @@ mkdir -p "$1"
 FOLDER=$(realpath "$1")
 cd "$(dirname "$0")/.."
 VERSION=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
-VENV=$(deploy/venv.sh grpc-clients client/python/requirements.txt)
+VENV=$(tools/venv.sh grpc-clients client/python/requirements.txt)
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
 PATH=$VENV/bin:$WORK/bin:$PATH
@@ -21,7 +21,7 @@ go -C "$WORK/berth-go" build -o "$WORK/bin/" tool
 python -m grpc_tools.protoc -I proto --{python,grpc_python}_out="$WORK/python" --{mypy,mypy_grpc}_out="quiet:$WORK/python" \
     --{go,go-grpc}_out="module=berth:$WORK/berth-go" proto/berth/*/*/*.proto
 python -m grpc_tools.protoc -I "$WORK/python" --python_out="$WORK/python" --mypy_out="quiet:$WORK/python" berth/_status.proto
-python deploy/client_exceptions.py "$WORK/python/berth/exceptions.py" "$WORK/berth-go/exceptions/exceptions.go"
+python tools/client_exceptions.py "$WORK/python/berth/exceptions.py" "$WORK/berth-go/exceptions/exceptions.go"
 
 find "$WORK/python/berth" -type d -exec touch {}/__init__.py \;
 sed -i "s/^version = .*/version = \"$VERSION\"/" "$WORK/python/pyproject.toml"

@@ -10,19 +10,19 @@ BUILT=$WORK/$(rustc --print host-tuple)/release
 # The tool must belong to the compiler's version of LLVM.
 merge=$(rustc --print target-libdir)/../bin/llvm-profdata
 [ -x "$merge" ] || rustup component add llvm-tools
-python=$(deploy/aws-clients.sh)/bin/python
+python=$(tools/aws-clients.sh)/bin/python
 
 # `build RUSTC_FLAG...`. Any other difference between the two builds would rename the functions.
 build() {
     local IFS=$'\x1f'
-    CARGO_ENCODED_RUSTFLAGS="$*" RUSTC_WORKSPACE_WRAPPER=$PWD/deploy/release/rustc.sh \
-        deploy/cross.sh "$ARCH" cargo build --locked --release --package berth-proxy --target-dir "$WORK"
+    CARGO_ENCODED_RUSTFLAGS="$*" RUSTC_WORKSPACE_WRAPPER=$PWD/tools/release/rustc.sh \
+        tools/cross.sh "$ARCH" cargo build --locked --release --package berth-proxy --target-dir "$WORK"
 }
 
 # Zig cannot link the profiler's runtime.
 build -Cprofile-generate -Clinker=cc
 counts=$(mktemp -d "$WORK/counts.XXXXXX")
-LLVM_PROFILE_FILE=$counts/raw "$python" deploy/release/train.py "$PROGRAMS" "$BUILT/berth-proxy"
+LLVM_PROFILE_FILE=$counts/raw "$python" tools/release/train.py "$PROGRAMS" "$BUILT/berth-proxy"
 "$merge" merge --output "$counts/merged" "$counts/raw"
 build "-Cprofile-use=$counts/merged"
 
