@@ -10,7 +10,7 @@ import subjects
 import tiers
 
 ENTRIES = tiers.parse("quick 1 e2e backups::opens\nslow 1 e2e backups::restores\nslow 1 api acme::renews\nslow 1 script tests/vm.sh test")
-RULES = subjects.parse("backups = backup /docs/backups\nacme tests/vm.sh = services/acm")
+RULES = subjects.parse("backups = backup /docs/backups\nacme tests/vm.sh = services/aws/acm")
 
 
 class Subjects(unittest.TestCase):
@@ -22,8 +22,8 @@ class Subjects(unittest.TestCase):
             "tests/e2e/backups/databases.rs": [1],
             "tests/api/clients/acme_renewal.py": [2],
             "tests/vm/services.sh": [3],
-            "controller/src/services/acm/key.rs": [2, 3],
-            "controller/src/services/acme.rs": [],
+            "controller/src/services/aws/acm/key.rs": [2, 3],
+            "controller/src/services/aws/acme.rs": [],
             "backup/src/tests.rs": [],
             "docs/backup.md": [],
         }.items():

@@ -26,7 +26,7 @@ pub mod web;
 mod wiring;
 
 pub use job::BeforeRound;
-pub use services::backup::rebuild;
+pub use services::berth::backup::rebuild;
 pub use start::{Environment, Error, run};
 pub use threads::Threads;
 

@@ -26,7 +26,7 @@ use crate::api::handlers::Handlers;
 use crate::config::region::SelectedRegion;
 use crate::limits::BODIES_BYTES;
 use crate::protocol::direct::{self, BodyBudget};
-use crate::services::ecr::token;
+use crate::services::aws::ecr::token;
 
 mod blobs;
 mod failure;

@@ -1,4 +1,4 @@
-//! The services of the API, one module each.
+//! The services of the API, one module each: those of AWS in `aws`, and Berth's own in `berth`.
 #![allow(
     refining_impl_trait,
     reason = "a simple handler returns `Reply`, where the generated trait allows any future"
@@ -14,94 +14,47 @@ use crate::api::authorization::Operations;
 use crate::job;
 use crate::reconcile::Start;
 
-mod access;
-pub mod acm;
-mod admin;
-mod application_autoscaling;
-mod audit;
-mod autoscaling;
-pub(crate) mod backup;
-mod capacity;
-mod cloudformation;
-mod cloudtrail;
-pub mod cloudwatch;
-mod codedeploy;
-mod conditions;
+pub mod aws;
+pub(crate) mod berth;
 pub mod definition;
-mod disks;
-mod domains;
-mod dry_run;
-mod ec2;
-pub mod ecr;
-pub(crate) mod ecs;
-mod elb;
-pub(crate) mod elbv2;
-mod events;
-mod federation;
-mod guardduty;
-pub(crate) mod host;
-mod iam;
-mod ingress;
-pub(crate) mod jobs;
-mod kms;
-mod login;
-pub(crate) mod logs;
-mod preflight;
-mod projects;
-mod quarantine;
-mod rds;
-mod reboots;
-mod route53;
-pub(crate) mod s3;
-mod schedules;
-mod scheduling;
-mod secretsmanager;
-mod servicediscovery;
-mod setup;
-mod sns;
-mod ssm;
-pub(crate) mod sts;
-mod task_endpoint;
-mod volume;
-mod watch;
 
 /// Every API service that the controller implements. `ListReconcilers` returns their reconcilers in this order.
 pub(crate) static ALL: &[&Definition] = &[
-    &ecs::definition::SERVICE,
-    &elbv2::definition::SERVICE,
-    &application_autoscaling::definition::SERVICE,
-    &cloudwatch::definition::SERVICE,
-    &autoscaling::definition::SERVICE,
-    &scheduling::definition::SERVICE,
-    &admin::definition::SERVICE,
-    &acm::definition::SERVICE,
-    &audit::definition::SERVICE,
-    &backup::definition::SERVICE,
-    &capacity::definition::SERVICE,
-    &cloudformation::definition::SERVICE,
-    &cloudtrail::definition::SERVICE,
-    &codedeploy::definition::SERVICE,
-    &ec2::definition::SERVICE,
-    &ecr::definition::SERVICE,
-    &events::definition::SERVICE,
-    &elb::definition::SERVICE,
-    &guardduty::definition::SERVICE,
-    &host::definition::SERVICE,
-    &iam::definition::SERVICE,
-    &jobs::definition::SERVICE,
-    &kms::definition::SERVICE,
-    &logs::definition::SERVICE,
-    &rds::definition::SERVICE,
-    &route53::definition::SERVICE,
-    &s3::definition::SERVICE,
-    &schedules::definition::SERVICE,
-    &secretsmanager::definition::SERVICE,
-    &servicediscovery::definition::SERVICE,
-    &sns::definition::SERVICE,
-    &ssm::definition::SERVICE,
-    &sts::definition::SERVICE,
-    &task_endpoint::definition::SERVICE,
-    &volume::definition::SERVICE,
+    &aws::ecs::definition::SERVICE,
+    &aws::elbv2::definition::SERVICE,
+    &aws::application_autoscaling::definition::SERVICE,
+    &aws::cloudwatch::definition::SERVICE,
+    &aws::autoscaling::definition::SERVICE,
+    &berth::scheduling::definition::SERVICE,
+    &berth::admin::definition::SERVICE,
+    &aws::acm::definition::SERVICE,
+    &berth::audit::definition::SERVICE,
+    &berth::backup::definition::SERVICE,
+    &berth::capacity::definition::SERVICE,
+    &aws::cloudformation::definition::SERVICE,
+    &aws::cloudtrail::definition::SERVICE,
+    &aws::codedeploy::definition::SERVICE,
+    &aws::ec2::definition::SERVICE,
+    &aws::ecr::definition::SERVICE,
+    &aws::events::definition::SERVICE,
+    &aws::elb::definition::SERVICE,
+    &aws::guardduty::definition::SERVICE,
+    &berth::host::definition::SERVICE,
+    &aws::iam::definition::SERVICE,
+    &berth::jobs::definition::SERVICE,
+    &aws::kms::definition::SERVICE,
+    &aws::logs::definition::SERVICE,
+    &aws::rds::definition::SERVICE,
+    &aws::route53::definition::SERVICE,
+    &aws::s3::definition::SERVICE,
+    &aws::schedules::definition::SERVICE,
+    &aws::secretsmanager::definition::SERVICE,
+    &aws::servicediscovery::definition::SERVICE,
+    &aws::sns::definition::SERVICE,
+    &aws::ssm::definition::SERVICE,
+    &aws::sts::definition::SERVICE,
+    &berth::task_endpoint::definition::SERVICE,
+    &berth::volume::definition::SERVICE,
 ];
 
 /// The routes of all services and of `others` (agent sessions, peers), behind the middleware of `api`.
@@ -140,7 +93,7 @@ pub(crate) fn reconcilers() -> impl Iterator<Item = Start> {
 /// The background jobs of all services.
 pub(crate) fn jobs() -> impl Iterator<Item = job::Start> {
     // A release uses the definitions of the other services, so none of them can list its job.
-    let releases: job::Start = job::start::<projects::worker::Releases>;
+    let releases: job::Start = job::start::<berth::projects::worker::Releases>;
     ALL.iter().flat_map(|service| service.jobs).copied().chain([releases])
 }
 

@@ -24,7 +24,7 @@ use prometheus_client::registry::Registry;
 use crate::api::auth::InvalidSealingKey;
 use crate::config::Config;
 use crate::job::BeforeRound;
-use crate::services::acm::acme;
+use crate::services::aws::acm::acme;
 use crate::store::blobs::{self, Blobs};
 use crate::store::logs;
 use crate::store::metrics::MetricStore;

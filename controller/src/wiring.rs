@@ -34,7 +34,7 @@ use crate::api::dependencies::RemoveError;
 use crate::config::Config;
 use crate::limits::EXEC_CHUNKS_IN_FLIGHT;
 use crate::relay::exec_stream;
-use crate::services::cloudwatch::collect;
+use crate::services::aws::cloudwatch::collect;
 use crate::session::leases::Leases;
 use crate::session::logs::{LogStream, OpenError};
 use crate::session::{Sessions, witnesses};

@@ -136,11 +136,11 @@ const IMPORT_RULES: &[ImportRule] = &[
         except: &[],
     },
     ImportRule {
-        part: "controller/src/services/*",
+        part: "controller/src/services/*/*",
         forbidden: &["crate::reconcile"],
-        except: &["controller/src/services/definition", "controller/src/services/*/reconcile"],
+        except: &["controller/src/services/*/*/reconcile"],
     },
-    ImportRule { part: "controller/src/services/*/reconcile", forbidden: NOT_IN_RECONCILERS, except: &[] },
+    ImportRule { part: "controller/src/services/*/*/reconcile", forbidden: NOT_IN_RECONCILERS, except: &[] },
     ImportRule { part: "controller/src/store", forbidden: &["crate::api", "crate::services"], except: &[] },
     // YAML input must go through `berth_yaml`, which limits its depth and the expansion of its aliases.
     ImportRule { part: "ctl/src", forbidden: &["serde_yaml_ng"], except: &["ctl/src/output"] },

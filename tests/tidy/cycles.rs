@@ -90,13 +90,18 @@ fn layer(unit: &str) -> Option<usize> {
 /// Returns the module or model layer under which the import cycle check groups a path. The path is relative to the
 /// crate root.
 fn unit(dir: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<String> {
-    let is_nested = match (dir, path) {
-        ("model/state", [_, second, ..]) => ["view", "apply"].contains(&second.as_str()),
-        ("controller", [first, _, ..]) => first == "services" && modules.contains(&path[..2]),
-        ("client", [first, _, ..]) => first == "deploy" && modules.contains(&path[..2]),
-        _ => false,
+    let names = Vec::from_iter(path.iter().map(String::as_str));
+    let depth = match (dir, &names[..]) {
+        ("model/state", [_, "view" | "apply", ..]) => 2,
+        ("controller", ["services", "aws" | "berth", _, ..]) if modules.contains(&path[..3]) => 3,
+        ("controller", ["services", _, ..]) | ("client", ["deploy", _, ..])
+            if modules.contains(&path[..2]) =>
+        {
+            2
+        }
+        _ => 1,
     };
-    Some(path.get(..if is_nested { 2 } else { 1 })?.join("::"))
+    Some(path.get(..depth)?.join("::"))
 }
 
 fn imports(dir: &str, files: &[SourceFile]) -> Imports {

@@ -33,8 +33,8 @@ use crate::api::auth::grant::WebSocketBaseUrl;
 use crate::api::edge::RequestId;
 use crate::api::handlers::Handlers;
 use crate::config::region::SelectedRegion;
-use crate::services::s3::Transfer;
-use crate::services::s3::limits::XML_BYTES;
+use crate::services::aws::s3::Transfer;
+use crate::services::aws::s3::limits::XML_BYTES;
 
 mod body;
 mod bucket;

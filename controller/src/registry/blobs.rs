@@ -11,7 +11,7 @@ use http::{HeaderName, StatusCode, header};
 use super::failure::{Code, Failure};
 use super::{CONTENT_DIGEST, Call, Registry, route};
 use crate::config::region::SelectedRegion;
-use crate::services::ecr::content::Content;
+use crate::services::aws::ecr::content::Content;
 
 pub(super) async fn head(call: &Call<'_>, name: &str, digest: &Digest) -> Result<Response, Failure> {
     let request = pb::BatchCheckLayerAvailabilityRequest {

@@ -12,7 +12,7 @@ use hyper::body::Body as _;
 
 use super::failure::{Code, Failure};
 use super::{CONTENT_DIGEST, Call};
-use crate::services::ecr::content::digest_of;
+use crate::services::aws::ecr::content::digest_of;
 
 pub(super) async fn get(call: &Call<'_>, name: &str, reference: &str) -> Result<Response, Failure> {
     let request = pb::BatchGetImageRequest {

@@ -59,7 +59,7 @@ pub fn fuzz(text: &str) {
     }
     assert!(range(text, 100).is_none_or(|range| range.end <= 100), "{text:?}");
     assert!(chunk(text).is_none_or(|range| range.start <= range.end), "{text:?}");
-    let realm = crate::services::ecr::upstream::challenge_parameter(text, "realm");
+    let realm = crate::services::aws::ecr::upstream::challenge_parameter(text, "realm");
     assert!(realm.is_none_or(|realm| !realm.contains('"')), "{text:?}");
 }
 

@@ -13,8 +13,8 @@ use hyper::body::Body as _;
 
 use super::failure::{Code, Failure};
 use super::{CONTENT_DIGEST, Call, route};
-use crate::services::ecr::content::blob_error;
-use crate::services::ecr::upload_id;
+use crate::services::aws::ecr::content::blob_error;
+use crate::services::aws::ecr::upload_id;
 use crate::store::blobs::{self, Blobs, UploadId};
 
 /// An upload that the caller may write to.

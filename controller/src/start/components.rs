@@ -31,9 +31,9 @@ use crate::limits::PROXY_REPORT_BYTES;
 use crate::protocol::internal::Internal;
 use crate::protocol::{Endpoint, Transport};
 use crate::reconcile::Context;
-use crate::services::acm::acme;
-use crate::services::ecr;
-use crate::services::logs::filtering::FilteredArchive;
+use crate::services::aws::acm::acme;
+use crate::services::aws::ecr;
+use crate::services::aws::logs::filtering::FilteredArchive;
 use crate::session::leases::Leases;
 use crate::session::{self, Sessions};
 use crate::store::blobs::Blobs;
@@ -203,8 +203,8 @@ impl Components {
             shutdown.child(),
         );
         let downloads =
-            |routes| services::elbv2::trust_store::download::add_routes(api.handlers().clone(), routes);
-        let issuer = |routes| services::sts::issuer::add_routes(api.handlers(), routes);
+            |routes| services::aws::elbv2::trust_store::download::add_routes(api.handlers().clone(), routes);
+        let issuer = |routes| services::aws::sts::issuer::add_routes(api.handlers(), routes);
         let images = crate::registry::Registry::new(&api, routes.clone());
         let aws = api::audit::source::add_layer(
             aws.into_routes(|routes| console.add_routes(images.add_routes(downloads(issuer(routes))))),

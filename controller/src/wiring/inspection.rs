@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use super::PEER_TIMEOUT;
 use crate::config::Config;
-use crate::services::acm::parse::{last_not_after, not_after};
+use crate::services::aws::acm::parse::{last_not_after, not_after};
 use crate::session::usage::DISK_TIMEOUT;
 use crate::store::blobs::Blobs;
 

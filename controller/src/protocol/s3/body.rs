@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, sleep};
 
-use crate::services::s3::limits::{BUFFERED_BYTES, IDLE_TIMEOUT};
+use crate::services::aws::s3::limits::{BUFFERED_BYTES, IDLE_TIMEOUT};
 
 static BUFFER_BUDGET: Semaphore = Semaphore::const_new(BUFFERED_BYTES);
 

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use s3s::S3Result;
 
 use super::error;
-use crate::services::s3::limits::MAX_PRESIGNED_LIFETIME;
+use crate::services::aws::s3::limits::MAX_PRESIGNED_LIFETIME;
 
 /// The query parameters that make up a presigned URL's signature. Unlike other `x-amz-*` parameters, they do not become
 /// headers.

@@ -10,8 +10,8 @@ use prost_types::Timestamp;
 use s3s::{S3Result, dto};
 
 use super::{RequestContext, error};
-pub(super) use crate::services::s3::{ALGORITHMS, HEADERS};
-use crate::services::s3::{Incoming, Transfer};
+pub(super) use crate::services::aws::s3::{ALGORITHMS, HEADERS};
+use crate::services::aws::s3::{Incoming, Transfer};
 
 /// The version id of every object. Amazon S3 uses the same id in a bucket that never had versioning.
 pub(super) const VERSION: &str = "null";

@@ -7,7 +7,7 @@ use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
 
 use super::{RequestContext, Service, convert, error, operations};
-use crate::services::s3::limits::XML_BYTES;
+use crate::services::aws::s3::limits::XML_BYTES;
 
 /// The name prefixes of unsupported headers, each with the feature that it requests.
 const UNSUPPORTED: [(&str, &str); 9] = [

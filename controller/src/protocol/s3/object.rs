@@ -7,7 +7,7 @@ use s3s::{S3Result, dto};
 
 use super::convert::{self, with_checksum};
 use super::{RequestContext, error};
-use crate::services::s3::Transfer;
+use crate::services::aws::s3::Transfer;
 
 /// The maximum number of keys in one DeleteObjects request. Source: S3.
 const MAX_KEYS_PER_DELETE: usize = 1_000;

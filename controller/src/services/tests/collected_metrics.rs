@@ -12,7 +12,7 @@ use berth_types::ecs::task::TaskStatus;
 use super::controller::Controller;
 use super::fixture::web_container;
 use crate::relay::samples::Samples;
-use crate::services::cloudwatch::collect::Accumulator;
+use crate::services::aws::cloudwatch::collect::Accumulator;
 
 const MINUTE: u32 = 29_000_000;
 

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::controller::Controller;
 use crate::config::region::SelectedRegion;
-use crate::services::ecr::content::{Content, digest_of};
+use crate::services::aws::ecr::content::{Content, digest_of};
 
 /// A registry with one tag, whose image has one blob.
 struct Upstream {
