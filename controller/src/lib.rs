@@ -5,10 +5,10 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+mod background;
 pub mod backup;
 pub mod config;
 mod console;
-mod job;
 pub mod limits;
 mod metrics;
 pub mod protocol;
@@ -25,7 +25,7 @@ pub mod traffic;
 pub mod web;
 mod wiring;
 
-pub use job::BeforeRound;
+pub use background::BeforeRound;
 pub use services::berth::backup::rebuild;
 pub use start::{Environment, Error, run};
 pub use threads::Threads;

@@ -11,7 +11,7 @@ use tonic::service::Routes;
 use self::definition::{AwsService, Definition};
 use crate::api::Api;
 use crate::api::authorization::Operations;
-use crate::job;
+use crate::background;
 use crate::reconcile::Start;
 
 pub mod aws;
@@ -25,7 +25,7 @@ pub(crate) static ALL: &[&Definition] = &[
     &aws::application_autoscaling::definition::SERVICE,
     &aws::cloudwatch::definition::SERVICE,
     &aws::autoscaling::definition::SERVICE,
-    &berth::scheduling::definition::SERVICE,
+    &berth::placement::definition::SERVICE,
     &berth::admin::definition::SERVICE,
     &aws::acm::definition::SERVICE,
     &berth::audit::definition::SERVICE,
@@ -91,9 +91,9 @@ pub(crate) fn reconcilers() -> impl Iterator<Item = Start> {
 }
 
 /// The background jobs of all services.
-pub(crate) fn jobs() -> impl Iterator<Item = job::Start> {
+pub(crate) fn jobs() -> impl Iterator<Item = background::Start> {
     // A release uses the definitions of the other services, so none of them can list its job.
-    let releases: job::Start = job::start::<berth::projects::worker::Releases>;
+    let releases: background::Start = background::start::<berth::projects::worker::Releases>;
     ALL.iter().flat_map(|service| service.jobs).copied().chain([releases])
 }
 

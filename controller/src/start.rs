@@ -22,8 +22,8 @@ use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 
 use crate::api::auth::InvalidSealingKey;
+use crate::background::BeforeRound;
 use crate::config::Config;
-use crate::job::BeforeRound;
 use crate::services::aws::acm::acme;
 use crate::store::blobs::{self, Blobs};
 use crate::store::logs;

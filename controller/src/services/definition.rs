@@ -4,7 +4,7 @@ use tonic::service::Routes;
 
 use crate::api::authorization::Operations;
 use crate::api::handlers::Handlers;
-use crate::job;
+use crate::background;
 use crate::reconcile::Start;
 
 /// The definition of one service that the controller's API offers, such as ECS.
@@ -23,7 +23,7 @@ pub(crate) struct Definition {
     /// The reconcilers that the leader runs for the service.
     pub(crate) reconcilers: &'static [Start],
     /// The service's background jobs: work on the leader that does I/O.
-    pub(crate) jobs: &'static [job::Start],
+    pub(crate) jobs: &'static [background::Start],
 }
 
 /// The names and protocols of an AWS service, as in the metadata of botocore's model.

@@ -15,7 +15,7 @@ use berth_raft::Consensus;
 use berth_raft::feed::{Event, Feed, FeedClosed};
 use parking_lot::Mutex;
 
-use crate::job::Job;
+use crate::background::Job;
 use crate::reconcile::{Context, Reconcilers};
 use crate::services;
 

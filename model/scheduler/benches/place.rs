@@ -17,7 +17,7 @@ use berth_types::ecs::command::TaskReport;
 use berth_types::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
 use berth_types::ecs::service::Service;
 use berth_types::ecs::task::TaskStatus;
-use berth_validation::scheduling::what_if::Question;
+use berth_validation::placement::what_if::Question;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 

@@ -21,7 +21,7 @@ use berth_types::ecs::service::{Service, ServiceStatus};
 use berth_types::ecs::task::{DesiredStatus, Owner, Task, TaskStatus};
 use berth_types::ecs::task_definition::Facts;
 use berth_validation::Admission;
-use berth_validation::scheduling::cluster;
+use berth_validation::placement::cluster;
 
 use crate::placement::{CountScope, Placer, Rejections, Request};
 use crate::queue::{self, Position};

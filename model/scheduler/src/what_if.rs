@@ -12,7 +12,7 @@ use berth_types::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::placement::rejection::PlacementFailure;
 use berth_types::ecs::resource::Shortage;
-use berth_validation::scheduling::what_if::Question;
+use berth_validation::placement::what_if::Question;
 
 use crate::claims::Rank;
 use crate::placement::{InstanceRejection, Reason, Rejections};

@@ -20,7 +20,7 @@ use crate::api::authorization::grace;
 use crate::api::authorization::probe::Probe;
 use crate::api::handlers::{Handlers, Reply, RpcResult, Shared};
 use crate::services::aws::acm::parse::last_not_after;
-use crate::services::berth::scheduling::what_if::memory_in_use;
+use crate::services::berth::placement::what_if::memory_in_use;
 
 pub(crate) mod announcer;
 pub(crate) mod heartbeat;

@@ -20,7 +20,7 @@ use crate::api::handlers::{Handlers, RpcResult};
 use crate::api::scratch;
 use crate::config::region::SelectedRegion;
 use crate::services::aws::{application_autoscaling, ec2, ecs, elbv2, secretsmanager, servicediscovery};
-use crate::services::berth::{scheduling, volume};
+use crate::services::berth::{placement, volume};
 use crate::services::definition::Definition;
 
 /// These bound the copy of the state, and the calls, which no rate limit counts.
@@ -53,7 +53,7 @@ static OPERATIONS: [(&Definition, &str); 9] = [
          DescribeListeners ModifyRule DescribeRules CreateTargetGroup ModifyTargetGroup DeleteTargetGroup \
          DescribeTargetGroups ModifyTargetGroupAttributes DescribeTargetGroupAttributes AddTags DescribeTags",
     ),
-    (&scheduling::definition::SERVICE, "DescribeClusterQuota WhatIf"),
+    (&placement::definition::SERVICE, "DescribeClusterQuota WhatIf"),
     (&secretsmanager::definition::SERVICE, "CreateSecret PutSecretValue DescribeSecret"),
     (&volume::definition::SERVICE, "DescribeArchive DescribeVolumes DeleteVolume"),
 ];

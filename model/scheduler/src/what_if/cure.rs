@@ -10,7 +10,7 @@ use berth_types::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use berth_types::ecs::placement::{Decision, DecisionMethod};
 use berth_types::ecs::resource::Requirements;
 use berth_types::ecs::task::TaskStatus;
-use berth_validation::scheduling::what_if::Question;
+use berth_validation::placement::what_if::Question;
 
 use super::{deployments, diagnose, run};
 use crate::room::{Need, Trial};

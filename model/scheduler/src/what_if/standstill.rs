@@ -6,7 +6,7 @@ use berth_planners::ecs::instance::suggests_partition;
 use berth_proto::scheduler::v1::ShortfallCause as Cause;
 use berth_state::state::State;
 use berth_types::ecs::service::Service;
-use berth_validation::scheduling::what_if::Question;
+use berth_validation::placement::what_if::Question;
 
 use crate::room::Trial;
 

@@ -18,7 +18,7 @@ use berth_types::ecs::task::TaskStatus;
 use berth_types::ecs::task_definition::TaskDefinition;
 use berth_types::volume::{Claim, Source};
 use berth_validation::Admission;
-use berth_validation::scheduling::what_if::Question;
+use berth_validation::placement::what_if::Question;
 
 use crate::agent::Agent;
 use crate::world::World;

@@ -6,7 +6,7 @@ use berth_state::fixture::service_key;
 use berth_types::core::id::InstanceId;
 use berth_types::ecs::placement::{Constraint, PackField, Strategy};
 use berth_types::ecs::priority;
-use berth_validation::scheduling::what_if::Question;
+use berth_validation::placement::what_if::Question;
 
 use crate::fleet::{CHECKED, DAEMON, PLAIN, Setting, WITH_VOLUME, shop_beside};
 use crate::world::World;

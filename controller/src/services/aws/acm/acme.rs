@@ -29,7 +29,8 @@ use self::dns01::Record;
 use self::schedule::Timers;
 use self::server::Server;
 use crate::api::auth::SealingKey;
-use crate::job::{self, Job};
+use crate::background;
+use crate::background::Job;
 use crate::limits::{ACME_ORDER_TIMEOUT, ACME_REASON_CHARS};
 use crate::services::aws::acm::dns::Edit;
 use crate::services::aws::acm::parse::parse_pem;
@@ -59,7 +60,7 @@ const UNREACHABLE_HINT: &str = ". The name must point to a host with a proxy, an
     its provider must admit ports 80 and 443, as with `ufw allow 80,443/tcp`";
 
 /// The id of a certificate, and its region.
-type At = job::RegionalKey<String>;
+type At = background::RegionalKey<String>;
 
 /// The reason why an ACME order failed.
 #[derive(Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 use berth_proto::acm::v1 as pb;
 
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::definition::{AwsService, Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -19,7 +19,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::certificates_server::CertificatesServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
-    jobs: &[job::start::<super::acme::AcmeIssuer>, job::start::<super::private_ca::Signer>],
+    jobs: &[background::start::<super::acme::AcmeIssuer>, background::start::<super::private_ca::Signer>],
 };
 
 request_scope! {

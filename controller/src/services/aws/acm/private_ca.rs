@@ -18,7 +18,8 @@ use rcgen::{
 };
 
 use super::parse::parse_pem;
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, Worker};
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// The validity period of an issued certificate. Source: ACM user guide, "Certificate characteristics".
@@ -63,7 +64,9 @@ impl Worker for Signer {
     }
 
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
-        job::in_regions(view, |state| due(state, now).map(|certificate| certificate.id.clone()).collect())
+        background::in_regions(view, |state| {
+            due(state, now).map(|certificate| certificate.id.clone()).collect()
+        })
     }
 
     async fn round(&self, RegionalKey { region, key: id }: Self::Key, now: Timestamp) -> Outcome {

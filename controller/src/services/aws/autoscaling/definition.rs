@@ -3,7 +3,7 @@
 use berth_proto::asg::v1 as pb;
 
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::definition::{AwsService, Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -24,7 +24,7 @@ pub(crate) static SERVICE: Definition = Definition {
     ],
     permissions: super::permissions::declare,
     reconcilers: &[super::reconcile::start, super::reconcile::scaling::start],
-    jobs: &[job::start::<super::worker::Machines>, job::start::<super::worker::Catalogs>],
+    jobs: &[background::start::<super::worker::Machines>, background::start::<super::worker::Catalogs>],
 };
 
 request_scope! {

@@ -15,7 +15,7 @@ use berth_raft::proposer::Proposer;
 
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
-use crate::job::Job;
+use crate::background::Job;
 
 mod catalog;
 mod machine;

@@ -3,7 +3,7 @@
 use berth_proto::cloudformation::v1 as pb;
 
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::definition::{AwsService, Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -19,7 +19,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::stacks_server::StacksServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
-    jobs: &[job::start::<super::engine::Stacks>],
+    jobs: &[background::start::<super::engine::Stacks>],
 };
 
 request_scope! {

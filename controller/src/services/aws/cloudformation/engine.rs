@@ -17,7 +17,8 @@ use berth_state::state::View;
 use berth_types::core::time::Timestamp;
 
 use self::runner::Runner;
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, Worker};
 
 /// The minimum delay between scans, so that a busy installation does not trigger a scan for every Raft log entry.
 const SCAN_PAUSE: Duration = Duration::from_millis(50);
@@ -51,7 +52,7 @@ impl Worker for Stacks {
     }
 
     fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
-        job::in_regions(view, |state| {
+        background::in_regions(view, |state| {
             let running = state.stacks().stacks().filter(|stack| stack.running().is_some());
             running.map(|stack| Key(stack.id.clone())).collect()
         })

@@ -15,7 +15,8 @@ use berth_types::core::http_url;
 use berth_types::core::time::Timestamp;
 use serde_json::json;
 
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, Worker};
 use crate::limits::ALARM_POSTS;
 
 /// The interval between scans of the alarms. Scans are needed because a mute rule can expire without a state change.
@@ -51,7 +52,7 @@ impl Worker for AlarmActions {
     }
 
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
-        job::in_regions(view, |state| due(state, state.cloudwatch().alarms(), now))
+        background::in_regions(view, |state| due(state, state.cloudwatch().alarms(), now))
     }
 
     async fn round(&self, RegionalKey { region, key }: Self::Key, now: Timestamp) -> Outcome {

@@ -17,7 +17,7 @@ use tracing::warn;
 use self::load_balancers::ProxyCounters;
 use self::points::Points;
 use self::usage::Minute;
-use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
+use crate::background::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::limits::METRIC_BATCH_BYTES;
 use crate::relay::samples::Samples;
 use crate::store::metrics::{MetricStore, minute};

@@ -4,7 +4,7 @@ use berth_proto::cloudwatch::v1 as pb;
 
 use super::reconcile;
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::definition::{AwsService, Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -25,9 +25,9 @@ pub(crate) static SERVICE: Definition = Definition {
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_alarms],
     jobs: &[
-        job::start::<super::alarm_action::AlarmActions>,
-        job::start::<super::collect::Collector>,
-        job::start::<super::remote_write::RemoteWrite>,
+        background::start::<super::alarm_action::AlarmActions>,
+        background::start::<super::collect::Collector>,
+        background::start::<super::remote_write::RemoteWrite>,
     ],
 };
 

@@ -10,7 +10,8 @@ use berth_types::core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::job::{self, Job, Outcome, Settings, WholeRegion, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::store::metrics::{minute, remote_write};
 
 const PERIOD: Duration = Duration::from_secs(5);
@@ -63,7 +64,7 @@ impl Worker for RemoteWrite {
                 return Outcome::failed(error).not_before(wait);
             }
             *self.next.lock() = Some(minute + 1);
-            job::progress();
+            background::progress();
         }
         Outcome::quiescent(format!("sent {} minutes", end - from))
     }

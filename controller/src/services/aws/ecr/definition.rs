@@ -3,7 +3,7 @@
 use berth_proto::ecr::v1 as pb;
 
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::definition::{AwsService, Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -19,7 +19,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::registries_server::RegistriesServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
-    jobs: &[job::start::<super::jobs::Collector>],
+    jobs: &[background::start::<super::jobs::Collector>],
 };
 
 request_scope! {

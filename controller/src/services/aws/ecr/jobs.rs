@@ -13,7 +13,8 @@ use tokio::time::sleep;
 
 use super::content::Content;
 use crate::api::handlers::Handlers;
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, Worker};
 
 /// The interval between garbage collections of the registry. The blob store's grace period is used instead if it is
 /// shorter.
@@ -56,7 +57,7 @@ impl Worker for Collector {
     }
 
     fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
-        job::in_regions(view, |state| state.ecr().repositories.keys().cloned().collect())
+        background::in_regions(view, |state| state.ecr().repositories.keys().cloned().collect())
     }
 
     async fn round(&self, RegionalKey { region, key: name }: Self::Key, _: Timestamp) -> Outcome {

@@ -4,7 +4,7 @@ use berth_proto::ecs::v1 as pb;
 
 use super::reconcile;
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::definition::{AwsService, Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -37,7 +37,7 @@ pub(crate) static SERVICE: Definition = Definition {
     ],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_all],
-    jobs: &[job::start::<super::hook::Hooks>],
+    jobs: &[background::start::<super::hook::Hooks>],
 };
 
 request_scope! {

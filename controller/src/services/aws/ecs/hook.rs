@@ -22,7 +22,8 @@ use http::Response;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, Worker};
 use crate::limits::{HOOK_CALLS, WEBHOOK_TIMEOUT};
 use crate::web;
 
@@ -84,7 +85,7 @@ impl Worker for Hooks {
     }
 
     fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
-        job::in_regions(view, |state| {
+        background::in_regions(view, |state| {
             let keys = |service: &Service| -> Vec<Key> {
                 calls(state, service).into_iter().map(|call| Key(service.key.clone(), call.hook)).collect()
             };

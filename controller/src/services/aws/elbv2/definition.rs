@@ -26,7 +26,7 @@ pub(crate) static SERVICE: Definition = Definition {
     ],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_traffic, reconcile::start_addresses],
-    jobs: &[crate::job::start::<super::login::KeyCreator>],
+    jobs: &[crate::background::start::<super::login::KeyCreator>],
 };
 
 request_scope! {

@@ -15,7 +15,8 @@ use rcgen::KeyPair;
 
 use crate::api::error::Error;
 use crate::api::handlers::Handlers;
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, WholeRegion, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, WholeRegion, Worker};
 
 /// The minimum and the maximum interval between two checks for a missing key.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
@@ -42,7 +43,7 @@ impl Worker for KeyCreator {
     }
 
     fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
-        job::in_regions(view, |state| is_due(state).then_some(WholeRegion).into_iter().collect())
+        background::in_regions(view, |state| is_due(state).then_some(WholeRegion).into_iter().collect())
     }
 
     async fn round(&self, key: Self::Key, _: Timestamp) -> Outcome {

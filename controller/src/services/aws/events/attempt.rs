@@ -25,7 +25,7 @@ use super::permissions;
 use super::webhook::{self, TokenCache};
 use crate::api::authorization::{Resource, resources, service_role};
 use crate::api::client::{Caller, Failure};
-use crate::job::Job;
+use crate::background::Job;
 use crate::services::aws::cloudwatch::alarm_url;
 use crate::services::aws::sns;
 

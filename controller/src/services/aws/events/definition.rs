@@ -3,7 +3,7 @@
 use berth_proto::events::v1 as pb;
 
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::definition::{AwsService, Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -19,7 +19,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::event_bridge_server::EventBridgeServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
-    jobs: &[job::start::<super::router::Router>, job::start::<super::dispatcher::Dispatcher>],
+    jobs: &[background::start::<super::router::Router>, background::start::<super::dispatcher::Dispatcher>],
 };
 
 request_scope! {

@@ -23,7 +23,8 @@ use tokio::time::sleep;
 use super::attempt::Deliverer;
 use super::limiter::{Limiter, Permit, Priority};
 use super::limits::{ATTEMPTS_PER_QUEUE, BATCH_DELAY, RESYNC, RETRY_DELAY, SETTLE_RESULTS, TICK};
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, Worker};
 
 /// The job that delivers the events in the outbox.
 pub(super) struct Dispatcher {
@@ -77,7 +78,7 @@ impl Worker for Dispatcher {
         self.limiter.prune();
         let is_near =
             |queue: &Queue| queue.pending.get_min().is_some_and(|((at, _), _)| *at <= now.plus(RESYNC));
-        job::in_regions(view, |state| {
+        background::in_regions(view, |state| {
             let queues = state.events().outbox.queues().iter();
             queues.filter(|(_, queue)| is_near(queue)).map(|(origin, _)| Key(origin.clone())).collect()
         })
@@ -100,7 +101,7 @@ impl Worker for Dispatcher {
         let arn = first.target.destination.arn();
         let turn = self.limiter.acquire(arn, rate(arn, &state), priority);
         drop(state);
-        let permit = job::without_timeout(turn).await;
+        let permit = background::without_timeout(turn).await;
         self.drain(&at, QueueRun { limit, ..QueueRun::default() }, (arn, permit)).await
     }
 }
@@ -143,7 +144,7 @@ impl Dispatcher {
                 // Cancel-safe: the timer holds no state.
                 () = sleep(TICK), if queue_run.running < queue_run.limit => continue,
             }
-            job::progress();
+            background::progress();
         }
         match queue_run.last_problem {
             None => Outcome::done(commands, "delivered").wake_in(BATCH_DELAY),

@@ -22,7 +22,8 @@ use tokio::time::Instant;
 use super::limits::{BATCH_DELAY, RESYNC, RETRY_DELAY, ROUTE_BYTES, ROUTE_EVENTS, ROUTE_MATCHES, ROUTE_TIME};
 use super::render;
 use crate::api::transport::Transport;
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, WholeRegion, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, WholeRegion, Worker};
 
 /// The background job that matches events against rules and moves them to the outbox.
 pub(super) struct Router {
@@ -46,10 +47,9 @@ impl Worker for Router {
     }
 
     fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
-        job::in_regions(
-            view,
-            |state| if state.events().inbox.is_empty() { Vec::new() } else { vec![WholeRegion] },
-        )
+        background::in_regions(view, |state| {
+            if state.events().inbox.is_empty() { Vec::new() } else { vec![WholeRegion] }
+        })
     }
 
     async fn round(&self, RegionalKey { region, .. }: Self::Key, _: Timestamp) -> Outcome {

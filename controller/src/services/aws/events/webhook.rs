@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use super::attempt::{permanent, rejected, transient};
 use super::limits::TOKEN_LIFETIME;
 use crate::api::client::Failure;
-use crate::job::Job;
+use crate::background::Job;
 use crate::limits::WEBHOOK_TIMEOUT;
 use crate::web;
 

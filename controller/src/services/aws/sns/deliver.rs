@@ -26,7 +26,7 @@ use super::permissions;
 use crate::api::auth::CONFIRMATION_PATH;
 use crate::api::authorization::service_role;
 use crate::api::client::Failure;
-use crate::job::Job;
+use crate::background::Job;
 use crate::limits::WEBHOOK_TIMEOUT;
 use crate::web;
 use crate::web::mail::Mail;

@@ -7,7 +7,7 @@ use berth_types::core::time::Timestamp;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
+use crate::background::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::store::blobs::BucketSweeper;
 
 /// The interval between checks of whether blob garbage collection is due, and so the longest delay before it starts.

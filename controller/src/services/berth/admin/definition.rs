@@ -4,7 +4,7 @@ use berth_proto::admin::v1 as pb;
 
 use super::reconcile;
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::berth::{conditions, ingress, login, preflight, quarantine, reboots};
 use crate::services::definition::{Definition, routes};
 
@@ -38,12 +38,12 @@ pub(crate) static SERVICE: Definition = Definition {
         reboots::reconcile::start,
     ],
     jobs: &[
-        job::start::<super::blob_sweep::BlobSweep>,
-        job::start::<login::refresh::Refresh>,
-        job::start::<ingress::program::Publisher>,
-        job::start::<conditions::announcer::Announcer>,
-        job::start::<conditions::heartbeat::Heartbeat>,
-        job::start::<preflight::monitor::Monitor>,
+        background::start::<super::blob_sweep::BlobSweep>,
+        background::start::<login::refresh::Refresh>,
+        background::start::<ingress::program::Publisher>,
+        background::start::<conditions::announcer::Announcer>,
+        background::start::<conditions::heartbeat::Heartbeat>,
+        background::start::<preflight::monitor::Monitor>,
     ],
 };
 

@@ -5,7 +5,7 @@ use berth_proto::backup::v1 as pb;
 use super::{restore, witness, worker};
 use crate::api::authorization::{Operations, declare};
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::limits::AUTHORIZATION_CHECKS;
 use crate::services::berth::volume::permissions::{content, volume};
 use crate::services::definition::{Definition, routes};
@@ -18,10 +18,10 @@ pub(crate) static SERVICE: Definition = Definition {
     permissions,
     reconcilers: &[],
     jobs: &[
-        job::start::<worker::Backups>,
-        job::start::<witness::Witness>,
-        job::start::<restore::Recoveries>,
-        job::start::<restore::Restores>,
+        background::start::<worker::Backups>,
+        background::start::<witness::Witness>,
+        background::start::<restore::Recoveries>,
+        background::start::<restore::Restores>,
     ],
 };
 

@@ -55,7 +55,7 @@ pub(super) async fn back_up(shared: &Arc<Shared>, latest: Option<String>) -> io:
             .save(parent.as_deref(), Box::new(audit.into_iter().flatten().chain(blobs.chain(files).map(Ok))))
     });
     // Reading blobs that the repository already has sends no request for a long time.
-    let saved = crate::job::without_timeout(saved).await;
+    let saved = crate::background::without_timeout(saved).await;
     if saved.is_err() {
         vault.discard_unfinished().await;
     }

@@ -70,7 +70,7 @@ impl Relay {
                     self.respond(response)?;
                 }
                 // The stream has its own timeout, and a host sends no request while it reads unchanged data.
-                bytes = crate::job::without_timeout(self.from_host.try_next()), if has_room => match bytes? {
+                bytes = crate::background::without_timeout(self.from_host.try_next()), if has_room => match bytes? {
                     Some(bytes) => self.buffer.extend_from_slice(&bytes),
                     None => return Ok(None),
                 },

@@ -22,7 +22,7 @@ use super::relay::{Relay, out_of_turn};
 use super::vault::Vault;
 use super::{ask_store, one_line, point};
 use crate::api::handlers::Shared;
-use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
+use crate::background::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::services::berth::volume::access;
 use crate::services::berth::volume::access::Failure;
 use crate::services::berth::volume::operation;

@@ -147,7 +147,7 @@ impl Member {
             if relay.next(&drop).await? != Some(Request::Dump) {
                 return Err(out_of_turn());
             }
-            let Some(parts) = crate::job::without_timeout(output.next()).await else { break };
+            let Some(parts) = crate::background::without_timeout(output.next()).await else { break };
             relay.respond(Some(parts.into_iter().collect::<Result<Vec<_>, _>>()?.concat().into()))?;
         }
         relay.respond(None)?;

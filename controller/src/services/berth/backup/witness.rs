@@ -16,7 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::vault::Vault;
 use crate::api::handlers::Shared;
-use crate::job::{Job, Outcome, Settings, WholeRegion, Worker, without_timeout};
+use crate::background::{Job, Outcome, Settings, WholeRegion, Worker, without_timeout};
 use crate::store::backups::{Patience, Store};
 
 const OWNER: &str = "owner";

@@ -22,7 +22,8 @@ use super::volumes::{self, Member};
 use super::{installation, one_line, point, witness};
 use crate::api::handlers::Shared;
 use crate::api::keyed_lock::KeyedLock;
-use crate::job::{self, Job, Outcome, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, Settings, Worker};
 use crate::services::berth::volume::access::Failure;
 use crate::services::berth::volume::operation::retry;
 
@@ -137,7 +138,7 @@ impl Backups {
     async fn back_up(&self, subjects: &[DueSubject]) -> Vec<(Option<Point>, Option<String>)> {
         let mut guards = Vec::new();
         for (subject, _) in subjects {
-            guards.push(job::without_timeout(self.lock(subject).read_owned()).await);
+            guards.push(background::without_timeout(self.lock(subject).read_owned()).await);
         }
         let saved = tokio::select! {
             biased;
@@ -244,13 +245,13 @@ impl Backups {
     async fn verify(&self, (subject, status): &DueSubject) -> io::Result<Option<Point>> {
         let (vault, lock) = (Vault::open(&self.shared, subject)?, self.lock(subject));
         if status.repairs {
-            let _alone = job::without_timeout(lock.write()).await;
+            let _alone = background::without_timeout(lock.write()).await;
             witness::check(&self.shared, &vault).await?;
             vault.with(|repository| repository.repair()).await?;
             // This replaces a key file that was set aside.
             vault.prepare(&self.shared, Chunking::Fixed, None).await?;
         }
-        let _shared = job::without_timeout(lock.read()).await;
+        let _shared = background::without_timeout(lock.read()).await;
         let mut points = vault.points().await?;
         points.retain(|point| vault.has_in_history(point));
         // After a failure, only reading everything shows that the damage is gone.

@@ -10,7 +10,7 @@ use berth_validation::condition::assess;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
+use crate::background::{Job, Outcome, Settings, WholeRegion, Worker};
 
 const PERIOD: Duration = Duration::from_secs(5);
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
+use crate::background::{Job, Outcome, Settings, WholeRegion, Worker};
 use crate::limits::WEBHOOK_TIMEOUT;
 use crate::web::Body;
 

@@ -3,7 +3,7 @@
 use berth_proto::host::v1 as pb;
 
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::definition::{Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -30,7 +30,7 @@ pub(crate) static SERVICE: Definition = Definition {
         ]);
     },
     reconcilers: &[],
-    jobs: &[job::start::<super::worker::Rotation>],
+    jobs: &[background::start::<super::worker::Rotation>],
 };
 
 request_scope! {

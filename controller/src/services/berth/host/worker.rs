@@ -22,7 +22,8 @@ use tokio::time::Instant;
 use super::rotation::activate;
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
-use crate::job::{self, Job, Outcome, Settings, WholeRegion, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, Settings, WholeRegion, Worker};
 
 /// The size at which a batch of re-encrypted values is complete. Even with the largest secret added, a batch stays far
 /// below `PROPOSAL_BYTES`.
@@ -110,7 +111,7 @@ impl Rotation {
             move || view.every_region().flat_map(|region| worker.reseal(&view, region)).collect::<Vec<_>>();
         for command in compute::run(scan).await {
             shared.commit(command).await?;
-            job::progress();
+            background::progress();
         }
         Ok(())
     }

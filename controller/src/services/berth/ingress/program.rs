@@ -17,7 +17,7 @@ use berth_types::ingress::{Action, SEAL_CONTEXT};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::job::{Job, Outcome, RegionalKey, Settings, Worker, in_regions};
+use crate::background::{Job, Outcome, RegionalKey, Settings, Worker, in_regions};
 
 const REPEAT_AFTER: Duration = Duration::from_secs(300);
 /// With the longest delay, a failing program stays far below the providers' hourly limits.

@@ -17,7 +17,7 @@ use berth_validation::iam::login::command;
 use crate::api::auth::login::provider::{Failure, Remote};
 use crate::api::error::Error;
 use crate::api::handlers::Shared;
-use crate::job::{Job, Outcome, Settings, Worker};
+use crate::background::{Job, Outcome, Settings, Worker};
 
 /// The shortest refresh interval that can be configured.
 const RESYNC: Duration = Duration::from_secs(1);

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use super::credentials::{self, Credentials};
 use super::hosts;
 use super::survey::{self, Needs, Version};
-use crate::job::{Job, Outcome, Settings, WholeRegion, Worker};
+use crate::background::{Job, Outcome, Settings, WholeRegion, Worker};
 
 /// How often all services are surveyed. A new leader has more urgent work, so it waits as long before the first time.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(30);

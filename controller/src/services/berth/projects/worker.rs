@@ -16,7 +16,8 @@ use super::bake;
 use super::record::Opened;
 use super::rollback::undo;
 use crate::api::client::stored_traceparent;
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, Worker};
 
 mod runner;
 
@@ -42,7 +43,7 @@ impl Worker for Releases {
     }
 
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
-        job::in_regions(view, |state| {
+        background::in_regions(view, |state| {
             let due = state.projects.iter().filter(|(key, project)| {
                 project.open().next().is_some()
                     || judged(state, key, project).is_some()

@@ -3,7 +3,7 @@
 use berth_proto::volume::v1 as pb;
 
 use crate::api::scope::request_scope;
-use crate::job;
+use crate::background;
 use crate::services::definition::{Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -13,7 +13,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::volumes_server::VolumesServer],
     permissions: super::permissions::declare,
     reconcilers: &[super::reconcile::start_expiry],
-    jobs: &[job::start::<super::worker::Transfers>, job::start::<super::worker::Abandoned>],
+    jobs: &[background::start::<super::worker::Transfers>, background::start::<super::worker::Abandoned>],
 };
 
 request_scope! {

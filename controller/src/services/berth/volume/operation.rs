@@ -289,7 +289,7 @@ impl Job {
                 sleep(HEARTBEAT).await;
                 // A copy may take hours, so keep the job from timing out. The user can see the operation's progress and
                 // cancel it.
-                crate::job::progress();
+                crate::background::progress();
                 if let Err(cancelled @ Failure::Permanent(_)) = self.heartbeat().await {
                     return cancelled;
                 }

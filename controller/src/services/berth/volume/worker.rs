@@ -15,7 +15,8 @@ use berth_types::volume::{Kind, Operation, Volume};
 use super::access::Failure;
 use super::operation;
 use crate::api::handlers::Shared;
-use crate::job::{self, Job, Outcome, RegionalKey, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, RegionalKey, Settings, Worker};
 
 const PERIOD: Duration = Duration::from_millis(500);
 /// A backup or restore is abandoned after this long without a heartbeat, so that the services that use the volume start
@@ -62,7 +63,7 @@ impl<R: Runner> Worker for Operations<R> {
     }
 
     fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
-        job::in_regions(view, |state| {
+        background::in_regions(view, |state| {
             BTreeSet::from_iter(state.volumes().filter_map(|volume| Self::due(volume, now)))
                 .into_iter()
                 .collect()

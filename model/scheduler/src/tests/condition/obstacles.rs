@@ -4,7 +4,7 @@ use berth_proto::scheduler::v1::ShortfallCause;
 use berth_state::command::Command;
 use berth_state::fixture::{CLUSTER, service_key};
 use berth_types::ecs::service::obstacle::{ImageFault, Obstacle, ObstacleCause, UnavailableImage};
-use berth_validation::scheduling::what_if::Question;
+use berth_validation::placement::what_if::Question;
 use serde_json::json;
 
 use super::site::{MINUTE, Site};

@@ -114,7 +114,7 @@ impl AcmeIssuer {
     /// Removes the records of an order that has ended. One that remains does no harm.
     pub(super) async fn clean_up(&self, records: &[Record], server: &Server) {
         for record in records {
-            crate::job::progress();
+            crate::background::progress();
             if let Err(error) = self.edit(Edit::Remove, record, server).await {
                 tracing::info!(name = record.name, error = %chain(&error), "cannot remove an ACME challenge");
             }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::client::Client;
 use super::{AcmeIssuer, At, Error, is_problem};
-use crate::job::{Job, Outcome, Settings, Worker};
+use crate::background::{Job, Outcome, Settings, Worker};
 use crate::limits::{ACME_CONCURRENCY, ACME_ORDER_TIMEOUT};
 
 const TICK: Duration = Duration::from_secs(1);

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 use super::{DriverCalls, PERIOD, failure};
 use crate::api::error::Error;
-use crate::job::{self, Job, Outcome, Settings, Worker};
+use crate::background;
+use crate::background::{Job, Outcome, Settings, Worker};
 
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(600);
 /// The interval between `list` calls. It is short enough for the two minutes of a Spot interruption notice.
@@ -212,7 +213,7 @@ impl DriverCalls {
         record.orphans = findings.orphans;
         for (region, machine) in findings.unconfirmed {
             let Some(id) = &machine.driver_id else { continue };
-            job::progress();
+            background::progress();
             let Ok(confirmed) = driver.get(id).await else { continue };
             let view = self.shared.parts.consensus.view().in_region(region.region());
             let Some(machine) = view.asg().machine(&machine.id) else { continue };
@@ -223,7 +224,7 @@ impl DriverCalls {
         }
         for orphan in all.iter().filter(|it| findings.expired.contains(&it.token)) {
             tracing::info!(driver = driver.name(), machine = orphan.token, "deleting an orphaned machine");
-            job::progress();
+            background::progress();
             if let Err(error) = driver.delete(Some(&orphan.id), &orphan.token).await {
                 return Ok(Some(format!(
                     "orphan {} cannot be deleted: {}",

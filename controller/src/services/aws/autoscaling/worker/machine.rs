@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{DriverCalls, PERIOD, failure};
 use crate::api::error::Error;
-use crate::job::{self, Outcome, RegionalKey, Settings, Worker};
+use crate::background;
+use crate::background::{Outcome, RegionalKey, Settings, Worker};
 use crate::services::berth::host::NewToken;
 
 /// How long a join token stays valid beyond the Auto Scaling group's join timeout. The margin allows for the driver's
@@ -78,7 +79,7 @@ impl Work {
 impl Worker for Machines {
     type Key = RegionalKey<String>;
 
-    fn new(job: &job::Job) -> Self {
+    fn new(job: &background::Job) -> Self {
         Self { calls: DriverCalls::new(job), semaphores: Mutex::default() }
     }
 
@@ -94,7 +95,7 @@ impl Worker for Machines {
         if view.is_drill() {
             return Vec::new();
         }
-        job::in_regions(view, |state| {
+        background::in_regions(view, |state| {
             let due = state.asg().machines().filter(|machine| Work::due(machine, view, now).is_some());
             due.map(|machine| machine.id.clone()).collect()
         })
@@ -106,7 +107,7 @@ impl Worker for Machines {
         let new = || Arc::new(Semaphore::new(MAX_CONCURRENT_CALLS));
         let turns =
             Arc::clone(self.semaphores.lock().entry((machine.spec.driver.clone(), work)).or_insert_with(new));
-        let _turn = job::without_timeout(turns.acquire()).await;
+        let _turn = background::without_timeout(turns.acquire()).await;
         // Check again, because the machine may have changed while waiting for the semaphore.
         let Some(job) = self.due(&at).filter(|job| job.work == work) else { return nothing };
         match self.calls.work(&job).await {

@@ -23,7 +23,8 @@ use super::super::secrets;
 use super::super::stack_client::{SERVICE_PRINCIPAL, StackClient};
 use super::plan::{OutputReferences, Planner, is_full};
 use super::step::{Call, CallResult};
-use crate::job::{self, Job};
+use crate::background;
+use crate::background::Job;
 
 /// The polling interval for changes to the stack, such as a cancellation, and to its parent stack.
 const TICK: Duration = Duration::from_millis(100);
@@ -82,7 +83,7 @@ impl Runner {
         loop {
             // Restart the job's timeout on every iteration. This is safe because each API call and each write has its
             // own timeout.
-            job::progress();
+            background::progress();
             let view = self.job.feed.view().in_region(self.region.as_ref());
             let Some(stack) = view.stacks().stack(&self.id) else { return Ok(()) };
             let Some(operation) = stack.running() else { return Ok(()) };

@@ -18,7 +18,8 @@ use super::super::journal::Recorder;
 use super::super::record::{self, Opened};
 use super::super::rollback::undo;
 use super::super::{bake, facts, render, rollback};
-use crate::job::{self, Job, RegionalKey};
+use crate::background;
+use crate::background::{Job, RegionalKey};
 
 /// How often a running release is checked for its end, and its notes are recorded.
 const TICK: Duration = Duration::from_millis(100);
@@ -203,7 +204,7 @@ impl Runner<'_> {
         let mut last_text = String::new();
         loop {
             tokio::time::sleep(TICK).await;
-            job::progress();
+            background::progress();
             self.check()?;
             self.verdict().map_or(Ok(()), Err)?;
             let Some(release) = recorder.release().filter(|it| it.ending.is_none()) else {

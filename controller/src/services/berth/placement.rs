@@ -7,7 +7,7 @@ use berth_scheduler::rebalance::{Proposal, Scope, commands, propose};
 use berth_state::state::State;
 use berth_types::core::id::{ClusterName, Ids, InstanceId, ServiceKey};
 use berth_types::core::time::Timestamp;
-use berth_validation::scheduling as validate;
+use berth_validation::placement as validate;
 use tonic::{Request, Response};
 
 use crate::api::error::Error;

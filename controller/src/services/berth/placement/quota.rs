@@ -2,7 +2,7 @@
 
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::quotas_server::Quotas;
-use berth_validation::scheduling::quota;
+use berth_validation::placement::quota;
 use tonic::Request;
 
 use crate::api::handlers::{Handlers, Reply};

@@ -4,7 +4,7 @@ use berth_process::compute;
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::forecasts_server::Forecasts;
 use berth_scheduler::what_if::{Usage, answer};
-use berth_validation::scheduling::what_if::{Question, blame_dead_voters, loses_quorum, question};
+use berth_validation::placement::what_if::{Question, blame_dead_voters, loses_quorum, question};
 use tonic::{Request, Response};
 
 use crate::api::error::Error;
