@@ -9,6 +9,8 @@ mod cmd;
 mod context;
 mod details;
 mod dev;
+mod dispatch;
+mod environment_file;
 mod exec_stream;
 mod host_names;
 mod interrupt;
@@ -69,7 +71,7 @@ fn run(cli: Cli, output: Output) -> Result<Exit, Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::usage(format!("starting: {error}")))?;
-    let exit = runtime.block_on(cmd::run(cli.command, &context));
+    let exit = runtime.block_on(dispatch::run(cli.command, &context));
     // Do not wait for the runtime's threads: one may still be blocked on standard input, and can safely be abandoned.
     runtime.shutdown_background();
     exit

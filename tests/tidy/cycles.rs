@@ -1,6 +1,6 @@
 //! Checks that modules do not import each other in a cycle, and that no layer of the model imports a higher layer.
 //!
-//! The units of the check are the top-level modules of each crate, each service of the controller, each module of the
+//! The units of the check are the top-level modules of each crate, each service of the controller, each command of the CLI, each module of the
 //! client's `deploy`, and each layer of a service in the model. Tests and crate roots may import anything.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -38,9 +38,6 @@ const KNOWN_CYCLES: &[(&str, &[&str])] = &[
     ),
     // Telemetry exports through the `net` module, whose servers log errors and use TLS.
     ("crates/process", &["net", "shutdown", "telemetry", "tls"]),
-    // Shell completion needs the whole argument tree, and the alarm commands print dimensions in the format that
-    // `berth metric` parses.
-    ("ctl", &["args", "cmd", "view"]),
 ];
 
 /// For each unit (a module or model layer), the units that it imports, each with the source location of one such
@@ -94,7 +91,7 @@ fn unit(dir: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<S
     let depth = match (dir, &names[..]) {
         ("model/state", [_, "view" | "apply", ..]) => 2,
         ("controller", ["services", "aws" | "berth", _, ..]) if modules.contains(&path[..3]) => 3,
-        ("controller", ["services", _, ..]) | ("client", ["deploy", _, ..])
+        ("controller", ["services", _, ..]) | ("client", ["deploy", _, ..]) | ("ctl", ["cmd", _, ..])
             if modules.contains(&path[..2]) =>
         {
             2

@@ -1,9 +1,8 @@
 //! `berth completion`: prints a shell completion script.
 
-use clap::{Args, CommandFactory as _, ValueEnum};
+use clap::{Args, ValueEnum};
 use clap_complete::Shell;
 
-use crate::args::Cli;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 
@@ -31,14 +30,14 @@ enum CompletionShell {
 // === impl Completion ===
 
 impl Completion {
-    pub(crate) fn run(self, context: &Context) -> Result<Exit, Failure> {
+    pub(crate) fn run(self, context: &Context, mut root: clap::Command) -> Result<Exit, Failure> {
         let shell = match self.shell {
             CompletionShell::Bash => Shell::Bash,
             CompletionShell::Zsh => Shell::Zsh,
             CompletionShell::Fish => Shell::Fish,
         };
         let mut script = Vec::new();
-        clap_complete::generate(shell, &mut Cli::command(), "berth", &mut script);
+        clap_complete::generate(shell, &mut root, "berth", &mut script);
         context.output.text(&String::from_utf8_lossy(&script))?;
         Ok(Exit::Success)
     }

@@ -19,15 +19,13 @@ use tokio::time::{Instant, sleep};
 use crate::client::Client;
 use crate::cmd::doctor::{self, Settings, Status};
 use crate::context::Context;
+use crate::environment_file::{CONFIG_DIR, Environment};
 use crate::failure::{Exit, Failure, OrUsage as _};
 use crate::profile::{Connection, normalise, write_private};
 use crate::time::parse_duration;
 
-mod environment;
 mod services;
 
-pub(crate) use environment::Environment;
-pub(crate) use services::CONFIG_DIR;
 use services::{Services, Start};
 
 const SEED_FILE: &str = "host-seed.json";

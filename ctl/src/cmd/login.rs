@@ -90,6 +90,12 @@ pub(crate) async fn credentials(context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Success)
 }
 
+/// Returns a mapping's role as `berth login --role` takes it.
+pub(super) fn role_label(mapping: &pb::LoginMapping) -> String {
+    let part = |mark: char, text: &str| if text.is_empty() { String::new() } else { format!("{mark}{text}") };
+    format!("{}{}{}", mapping.role, part(':', &mapping.cluster), part('@', &mapping.region))
+}
+
 // === impl Login ===
 
 impl Login {
@@ -194,7 +200,7 @@ fn saved(response: &CompleteLoginResponse) -> SavedLogin {
 
 fn report(context: &Context, profile: &str, response: CompleteLoginResponse) -> Result<Exit, Failure> {
     let (session, role) =
-        (response.session.unwrap_or_default(), super::sso::label(&response.mapping.unwrap_or_default()));
+        (response.session.unwrap_or_default(), role_label(&response.mapping.unwrap_or_default()));
     let (name, until) = (&session.name, date_time(session.expires_at.as_ref()));
     let text = || format!("Logged in as {name} with the role {role} until {until} (profile `{profile}`).");
     context.output.result(&session, || vec![name.clone()], text)?;

@@ -16,6 +16,7 @@ use crate::subject::{Access, complete_names};
 use crate::syntax::key_value;
 use crate::table::{Table, Visibility};
 use crate::time::{date_time, parse_duration};
+use crate::view::alarm::dimensions;
 use crate::view::chart;
 
 mod service;
@@ -180,12 +181,6 @@ async fn list(context: &Context, session: &Session, namespace: Option<String>) -
     let names = || found.metrics.iter().map(|metric| metric.metric_name().to_owned()).collect();
     let empty = "No metrics yet. The first appear after a minute.";
     context.output.result(&found, names, || context.output.table(&table, empty))
-}
-
-/// Formats the dimensions of a metric as `NAME=VALUE`, the syntax of `-d`.
-pub(crate) fn dimensions(metric: &Series) -> String {
-    let one = |dimension: &Dimension| format!("{}={}", dimension.name(), dimension.value());
-    metric.dimensions.iter().map(one).collect::<Vec<_>>().join(" ")
 }
 
 async fn show(

@@ -75,12 +75,6 @@ pub(crate) struct Configure {
     refresh_interval: Option<u32>,
 }
 
-/// Returns a mapping's role as `berth login --role` takes it.
-pub(super) fn label(mapping: &pb::LoginMapping) -> String {
-    let part = |mark: char, text: &str| if text.is_empty() { String::new() } else { format!("{mark}{text}") };
-    format!("{}{}{}", mapping.role, part(':', &mapping.cluster), part('@', &mapping.region))
-}
-
 // === impl Sso ===
 
 impl Sso {
@@ -146,7 +140,7 @@ fn show(context: &Context, connection: &Connection, provider: &pb::LoginProvider
         }
         let mut mappings = Table::new(&[("GROUP", Visibility::Always), ("ROLE", Visibility::Always)]);
         for mapping in &provider.mappings {
-            mappings.row([mapping.group.as_str().into(), label(mapping).into()]);
+            mappings.row([mapping.group.as_str().into(), super::login::role_label(mapping).into()]);
         }
         let consoles = provider.console_urls.iter().map(|url| format!("{url}/console/"));
         let pin = connection.ca_pem.as_deref().and_then(|ca| Pin::of(ca).ok());

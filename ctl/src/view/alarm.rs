@@ -3,10 +3,16 @@
 use berth_proto::cloudwatch::v1::{AlarmHistoryItem, DescribeAlarmsResponse, Metric, MetricAlarm};
 
 use super::chart::number;
-use crate::cmd::metric::dimensions;
 use crate::details::Details;
 use crate::table::{Cell, Table, Tone, Visibility};
 use crate::time::{age, date_time};
+
+/// Formats the dimensions of a metric as `NAME=VALUE`, the syntax of `-d`.
+pub(crate) fn dimensions(metric: &Metric) -> String {
+    let pairs =
+        metric.dimensions.iter().map(|dimension| format!("{}={}", dimension.name(), dimension.value()));
+    pairs.collect::<Vec<_>>().join(" ")
+}
 
 /// Returns a table with one row per alarm.
 pub(crate) fn table(found: &DescribeAlarmsResponse, now_unix_ms: i64) -> Table {

@@ -7,7 +7,7 @@ use berth_process::identity::{AgentIdentity, Component, HostIdentity};
 use berth_process::net::Connector;
 use ipnet::Ipv4Net;
 
-use crate::cmd::join::{CONFIG_DIR, Environment};
+use crate::environment_file::{CONFIG_DIR, Environment};
 
 /// The default of the agent's `--ops-listen`.
 const AGENT_OPS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 7411);

@@ -7,8 +7,8 @@ use std::path::Path;
 use berth_process::boot::COPY_MARKER;
 use berth_process::own_address;
 
-use crate::cmd::join::{CONFIG_DIR, Environment};
 use crate::context::Context;
+use crate::environment_file::{CONFIG_DIR, Environment};
 use crate::failure::{Exit, Failure, OrUsage as _};
 
 const UNITS: [&str; 3] = ["controller", "proxy", "agent"];

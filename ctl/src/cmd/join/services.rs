@@ -10,10 +10,9 @@ use berth_process::identity::Component;
 use clap::ValueEnum;
 
 use crate::dev::process;
+use crate::environment_file::CONFIG_DIR;
 use crate::failure::{Failure, OrUsage as _};
 
-/// The directory in which the systemd units expect the identity and environment files.
-pub(crate) const CONFIG_DIR: &str = "/etc/berth";
 const ENABLED_UNITS: &str = "/etc/systemd/system/multi-user.target.wants";
 
 /// How long a background process may take to stop. Matches `TimeoutStopSec` of the systemd units.

@@ -7,6 +7,9 @@ use crate::failure::{Failure, OrUsage as _};
 use crate::profile::write_private;
 use crate::server_flags::Flags;
 
+/// The directory in which the systemd units expect the identity and environment files.
+pub(crate) const CONFIG_DIR: &str = "/etc/berth";
+
 const VARIABLE: &str = "BERTH_FLAGS=";
 
 /// Characters that systemd would interpret in an environment file.
