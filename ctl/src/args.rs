@@ -128,201 +128,201 @@ pub(crate) struct Global {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Install Berth on hosts over SSH, or add hosts
-    Install(cmd::install::Install),
+    Install(cmd::setup::install::Install),
     /// Upgrade the hosts over SSH, one at a time
-    Upgrade(cmd::upgrade::Upgrade),
+    Upgrade(cmd::setup::upgrade::Upgrade),
     /// Remove Berth from hosts over SSH
-    Uninstall(cmd::uninstall::Uninstall),
+    Uninstall(cmd::setup::uninstall::Uninstall),
     /// Exchange data with other tasks, for the check of `berth install`
     #[command(hide = true)]
-    InstallProbe(cmd::install::probe::Probe),
+    InstallProbe(cmd::setup::install::probe::Probe),
     /// Create a cluster's identity files and a CLI profile
-    Init(cmd::init::Init),
+    Init(cmd::setup::init::Init),
     /// Run a development cluster on this machine
-    Dev(cmd::dev::Dev),
+    Dev(cmd::setup::dev::Dev),
     /// Open the web console and log in
-    Console(cmd::console::Console),
+    Console(cmd::setup::console::Console),
     /// Run a task, print its output and exit with its exit code
-    Run(cmd::run::Run),
+    Run(cmd::deployment::run::Run),
     /// Deploy a web service from a Dockerfile or an image, and print its URL
-    Up(Box<cmd::up::Up>),
+    Up(Box<cmd::deployment::up::Up>),
     /// Change a service's variables, secrets, volumes and release command
     #[command(subcommand)]
-    Config(cmd::config::Config),
+    Config(cmd::deployment::config::Config),
     /// Apply a Compose file, a Copilot workspace or a manifest
-    Apply(cmd::apply::Apply),
+    Apply(cmd::deployment::apply::Apply),
     /// Run Docker Compose's commands on a project: up, down, ps, logs, exec and more
-    Compose(cmd::apply::project::Compose),
+    Compose(cmd::deployment::apply::project::Compose),
     /// List the releases of a project, or the deployments of a service
-    History(cmd::verbs::History),
+    History(cmd::project::verbs::History),
     /// Return a project or a service to an earlier version
-    Rollback(cmd::verbs::Rollback),
+    Rollback(cmd::project::verbs::Rollback),
     /// End the release in progress
-    Cancel(cmd::verbs::Cancel),
+    Cancel(cmd::project::verbs::Cancel),
     /// Replace the tasks of projects or services
-    Restart(cmd::verbs::Restart),
+    Restart(cmd::project::verbs::Restart),
     /// Change how many tasks services run
-    Scale(cmd::verbs::Scale),
+    Scale(cmd::project::verbs::Scale),
     /// Delete projects or services; volumes stay
-    Down(cmd::verbs::Down),
+    Down(cmd::project::verbs::Down),
     /// Print the environment for Terraform, the CDK and other AWS tools
-    Env(cmd::env::Env),
+    Env(cmd::setup::env::Env),
     /// List which resources of a Terraform plan are supported
-    Check(cmd::check::Check),
+    Check(cmd::setup::check::Check),
     /// Read a running ECS cluster into files for `berth apply`
-    Import(cmd::import::Import),
+    Import(cmd::setup::import::Import),
     /// Show the health of controllers, hosts, services, disks and certificates
-    Status(cmd::status::Status),
+    Status(cmd::monitoring::status::Status),
     /// List tasks and their hosts
-    Ps(cmd::ps::Ps),
+    Ps(cmd::debugging::ps::Ps),
     /// Show live CPU and memory usage
-    Top(cmd::top::Top),
+    Top(cmd::debugging::top::Top),
     /// Show what would stay down without a host or a zone
-    WhatIf(cmd::what_if::WhatIf),
+    WhatIf(cmd::monitoring::what_if::WhatIf),
     /// Compare each service's reservations with its measured peak
-    Reservations(cmd::reservations::Reservations),
+    Reservations(cmd::monitoring::reservations::Reservations),
     /// Show container logs
     #[command(alias = "log")]
-    Logs(cmd::logs::Logs),
+    Logs(cmd::debugging::logs::Logs),
     /// Run a command in a container of a task
-    Exec(cmd::exec::Exec),
+    Exec(cmd::debugging::exec::Exec),
     /// Copy files to or from a container
-    Cp(cmd::cp::Cp),
+    Cp(cmd::debugging::cp::Cp),
     /// Forward local ports to a task
-    PortForward(cmd::port_forward::PortForward),
+    PortForward(cmd::debugging::port_forward::PortForward),
     /// Show cluster events
     #[command(alias = "event")]
-    Events(cmd::events::Events),
+    Events(cmd::monitoring::events::Events),
     /// Show the audit trail
-    Audit(cmd::audit::Audit),
+    Audit(cmd::access::audit::Audit),
     /// Manage clusters
     #[command(subcommand, alias = "clusters")]
-    Cluster(cmd::cluster::Cluster),
+    Cluster(cmd::administration::cluster::Cluster),
     /// Manage task definitions
     #[command(subcommand, visible_alias = "td", alias = "task-definitions")]
-    TaskDefinition(cmd::task_definition::TaskDefinition),
+    TaskDefinition(cmd::deployment::task_definition::TaskDefinition),
     /// Manage tasks
     #[command(subcommand, alias = "tasks")]
-    Task(cmd::task::Task),
+    Task(cmd::deployment::task::Task),
     /// Manage services and deployments
     #[command(subcommand, visible_alias = "svc", alias = "services")]
-    Service(cmd::service::Service),
+    Service(cmd::deployment::service::Service),
     /// Show event rules and their deliveries
     #[command(subcommand, alias = "rules")]
-    Rule(cmd::rule::Rule),
+    Rule(cmd::monitoring::rule::Rule),
     /// Manage scheduled tasks
     #[command(subcommand, alias = "schedules")]
-    Schedule(cmd::schedule::Schedule),
+    Schedule(cmd::deployment::schedule::Schedule),
     /// Inspect CloudFormation stacks
     #[command(subcommand, alias = "stacks")]
-    Stack(cmd::stack::Stack),
+    Stack(cmd::deployment::stack::Stack),
     /// Serve services over HTTPS at your own names
     #[command(subcommand, alias = "domains")]
-    Domain(cmd::domain::Domain),
+    Domain(cmd::networking::domain::Domain),
     /// Get trusted certificates from Let's Encrypt or another ACME server
     #[command(subcommand)]
-    Acme(cmd::acme::Acme),
+    Acme(cmd::networking::acme::Acme),
     /// Keep a floating IP, DNS or an outside load balancer pointed at healthy hosts
     #[command(subcommand)]
-    Ingress(cmd::ingress::Ingress),
+    Ingress(cmd::networking::ingress::Ingress),
     /// Reboot hosts one at a time, now or in a weekly window
-    Reboot(cmd::reboot::Reboot),
+    Reboot(cmd::hosts::reboot::Reboot),
     /// Show what uses the disks of hosts and controllers, and free space
-    Disk(cmd::disk::Disk),
+    Disk(cmd::hosts::disk::Disk),
     /// Let tasks use AWS without access keys
     #[command(subcommand)]
-    Federation(cmd::federation::Federation),
+    Federation(cmd::access::federation::Federation),
     /// Manage load balancers
     #[command(subcommand, visible_alias = "lb", alias = "load-balancers")]
-    LoadBalancer(cmd::load_balancer::LoadBalancer),
+    LoadBalancer(cmd::networking::load_balancer::LoadBalancer),
     /// Inspect service discovery names
     #[command(subcommand, alias = "names")]
-    Name(cmd::name::Name),
+    Name(cmd::networking::name::Name),
     /// List and chart metrics
     #[command(subcommand, alias = "metrics")]
-    Metric(cmd::metric::Metric),
+    Metric(cmd::monitoring::metric::Metric),
     /// Manage alarms
     #[command(subcommand, alias = "alarms")]
-    Alarm(cmd::alarm::Alarm),
+    Alarm(cmd::monitoring::alarm::Alarm),
     /// Send what is wrong to a chat, and a heartbeat to a monitor
     #[command(subcommand)]
-    Notify(cmd::notify::Notify),
+    Notify(cmd::monitoring::notify::Notify),
     /// Detect suspicious behaviour in containers
     #[command(subcommand)]
-    Monitor(cmd::monitor::Monitor),
+    Monitor(cmd::monitoring::monitor::Monitor),
     /// Show and archive the findings of `berth monitor`
     #[command(subcommand, alias = "findings")]
-    Finding(cmd::finding::Finding),
+    Finding(cmd::monitoring::finding::Finding),
     /// Manage container instances (hosts)
     #[command(subcommand, alias = "instances", alias = "container-instance")]
-    Instance(cmd::instance::Instance),
+    Instance(cmd::hosts::instance::Instance),
     /// Manage groups of machines that grow and shrink with their tasks
     #[command(subcommand)]
-    Capacity(cmd::capacity::Capacity),
+    Capacity(cmd::hosts::capacity::Capacity),
     /// Manage the credentials of hosts
     #[command(subcommand, alias = "hosts")]
-    Host(cmd::host::Host),
+    Host(cmd::hosts::host::Host),
     /// Manage the tokens with which hosts join
     #[command(subcommand, alias = "join-tokens")]
-    JoinToken(cmd::join_token::JoinToken),
+    JoinToken(cmd::hosts::join_token::JoinToken),
     /// Add this host to a cluster
-    Join(cmd::join::Join),
+    Join(cmd::hosts::join::Join),
     /// Check the hosts, and name the cure for each fault
-    Doctor(cmd::doctor::Doctor),
+    Doctor(cmd::debugging::doctor::Doctor),
     /// Test machine drivers
     #[command(subcommand, alias = "drivers")]
-    Driver(cmd::driver::Driver),
+    Driver(cmd::hosts::driver::Driver),
     /// Rotate the CA and the keys in controller.json
     #[command(subcommand)]
-    Rotate(cmd::rotate::Rotate),
+    Rotate(cmd::administration::rotate::Rotate),
     /// Manage images in the cluster's registry
     #[command(subcommand, alias = "images")]
-    Image(cmd::image::Image),
+    Image(cmd::storage::image::Image),
     /// Manage persistent volumes
     #[command(subcommand, alias = "volumes")]
-    Volume(cmd::volume::Volume),
+    Volume(cmd::storage::volume::Volume),
     /// Manage controllers
     #[command(subcommand, alias = "controllers")]
-    Controller(cmd::controller::Controller),
+    Controller(cmd::administration::controller::Controller),
     /// Schedule, list and restore backups of the cluster state and of volumes
     #[command(subcommand, alias = "backups")]
-    Backup(cmd::backup::Backup),
+    Backup(cmd::administration::backup::Backup),
     /// Manage SSM parameters
     #[command(subcommand, alias = "parameters")]
-    Parameter(cmd::parameter::Parameter),
+    Parameter(cmd::storage::parameter::Parameter),
     /// Manage secrets
     #[command(subcommand, alias = "secrets")]
-    Secret(cmd::secret::Secret),
+    Secret(cmd::storage::secret::Secret),
     /// Manage security groups
     #[command(subcommand, visible_alias = "sg", alias = "security-groups")]
-    SecurityGroup(cmd::security_group::SecurityGroup),
+    SecurityGroup(cmd::networking::security_group::SecurityGroup),
     /// Manage access keys
     #[command(subcommand, alias = "keys")]
-    Key(cmd::key::Key),
+    Key(cmd::access::key::Key),
     /// Test and manage permissions
     #[command(subcommand)]
-    Iam(cmd::iam::Iam),
+    Iam(cmd::access::iam::Iam),
     /// Log in with your identity provider
-    Login(cmd::login::Login),
+    Login(cmd::access::login::Login),
     /// End your login session
     Logout,
     /// Print your credentials for the credential_process of AWS tools
     Credentials,
     /// Manage single sign-on
     #[command(subcommand)]
-    Sso(cmd::sso::Sso),
+    Sso(cmd::access::sso::Sso),
     /// Show your identity, role and policies
     Whoami,
     /// Print a bearer token for the gRPC API
-    Token(cmd::token::Token),
+    Token(cmd::access::token::Token),
     /// Inspect the controller's reconcilers
     #[command(subcommand, alias = "reconcilers")]
-    Reconciler(cmd::reconciler::Reconciler),
+    Reconciler(cmd::administration::reconciler::Reconciler),
     /// Manage CLI connection profiles
     #[command(subcommand, alias = "profiles")]
-    Profile(cmd::profile::Profile),
+    Profile(cmd::setup::profile::Profile),
     /// Print a completion script for a shell
-    Completion(cmd::completion::Completion),
+    Completion(cmd::setup::completion::Completion),
 }
 
 // === impl Global ===

@@ -90,8 +90,12 @@ fn unit(dir: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<S
     let names = Vec::from_iter(path.iter().map(String::as_str));
     let depth = match (dir, &names[..]) {
         ("model/state", [_, "view" | "apply", ..]) => 2,
-        ("controller", ["services", "aws" | "berth", _, ..]) if modules.contains(&path[..3]) => 3,
-        ("controller", ["services", _, ..]) | ("client", ["deploy", _, ..]) | ("ctl", ["cmd", _, ..])
+        ("controller", ["services", "aws" | "berth", _, ..]) | ("ctl", ["cmd", _, _, ..])
+            if modules.contains(&path[..3]) =>
+        {
+            3
+        }
+        ("controller", ["services", _, ..]) | ("client", ["deploy", _, ..])
             if modules.contains(&path[..2]) =>
         {
             2

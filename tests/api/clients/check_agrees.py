@@ -170,7 +170,7 @@ CASES: dict[str, list[tuple[str, str, Call]]] = {
     "aws_sns_topic_subscription": [(name, name, partial(sns.subscribe, TopicArn=TOPIC, Protocol=name, Endpoint=SQS)) for name in ("lambda", "sms", "sqs")],
 }
 
-table = (Path(__file__).parents[3] / "ctl/src/cmd/check/arguments.txt").read_text()
+table = (Path(__file__).parents[3] / "ctl/src/cmd/setup/check/arguments.txt").read_text()
 resources = [{"address": "forecast", "type": "aws_appautoscaling_policy", "values": {"policy_type": "PredictiveScaling"}}]
 problems, used = [], 0
 for line in (line for line in table.splitlines() if line.startswith(("rejected", "hardening"))):

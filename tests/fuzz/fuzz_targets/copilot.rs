@@ -8,13 +8,15 @@ use libfuzzer_sys::fuzz_target;
 #[path = "../../../ctl/src/cmd"]
 #[allow(dead_code, unused_imports, reason = "the rest is used by the CLI")]
 mod cmd {
-    pub(crate) mod apply {
-        #[path = "../../../../../client/src/deploy/compose"]
-        pub(crate) mod compose {
-            pub(crate) mod load;
-        }
-        pub(crate) mod copilot {
-            pub(crate) mod template;
+    pub(crate) mod deployment {
+        pub(crate) mod apply {
+            #[path = "../../../../../client/src/deploy/compose"]
+            pub(crate) mod compose {
+                pub(crate) mod load;
+            }
+            pub(crate) mod copilot {
+                pub(crate) mod template;
+            }
         }
     }
 }
@@ -24,7 +26,7 @@ mod json {
     pub(crate) mod nearest;
 }
 
-use cmd::apply::copilot::template::{Extensions, Scheme, Target, environment, patches, workload};
+use cmd::deployment::apply::copilot::template::{Extensions, Scheme, Target, environment, patches, workload};
 
 // Remove libFuzzer's panic hook, which would abort on the YAML parser panic that the loader catches. An uncaught panic
 // still aborts.

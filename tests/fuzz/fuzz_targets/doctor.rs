@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use libfuzzer_sys::fuzz_target;
 
 // Include the source by path, because the CLI has no library target.
-#[path = "../../../ctl/src/cmd/doctor"]
+#[path = "../../../ctl/src/cmd/debugging/doctor"]
 #[allow(dead_code, reason = "the rest is used by the CLI")]
 mod doctor {
     pub(crate) mod redact;

@@ -1,0 +1,3 @@
+//! The commands that `berth --help` lists as "Project and service commands".
+
+pub(crate) mod verbs;
