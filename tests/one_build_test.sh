@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fails if `make test` would compile a crate of `make demo` again, with other features or another profile (ADR 24).
+# Fails if `make test` would compile a crate of `make demo` again, with other features or another profile (docs/design/build-and-tests.md).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

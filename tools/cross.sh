@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs cargo for another system than this one, with Zig as the C compiler and linker (ADR 88):
+# Runs cargo for another system than this one, with Zig as the C compiler and linker (docs/design/installation.md):
 #   cross.sh amd64|arm64|macos cargo build|check ARGUMENT...
 # Programs for Linux then need only the glibc of release/glibc-version, whichever this machine has. For macOS, only `check` works.
 # Another command than cargo runs unchanged, once the tools are installed. Exits with 3 if they cannot be installed.

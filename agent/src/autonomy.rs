@@ -1,4 +1,4 @@
-//! Decides when the agent acts without the controllers, and keeps what it then needs on disk (ADR 109).
+//! Decides when the agent acts without the controllers, and keeps what it then needs on disk (docs/design/agents.md).
 //!
 //! Only the controllers can prove that a machine is no copy of a host. Without them, the agent acts if the machine has the
 //! address and the hardware id that it had in its last session, and no controller has refused it since.

@@ -4,8 +4,8 @@
 //! runtime ─ HTTP on loopback ─► endpoint ─► source ─ gRPC with the host's credential ─► any controller
 //! ```
 //!
-//! Each pull has its own port, password and connections, and serves one image. `docs/adr/0045-host-pulls.md` has the
-//! reasons.
+//! Each pull has its own port, password and connections, and serves one image. `docs/design/images-and-objects.md` has
+//! the reasons.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The memory that `--protect-host` keeps from tasks, for Berth, Docker and the system (ADR 92).
+//! The memory that `--protect-host` keeps from tasks, for Berth, Docker and the system (docs/design/containers.md).
 
 use async_trait::async_trait;
 

@@ -1,5 +1,5 @@
 //! The host's operating system: reboots it when the controllers allow that, and holds up a shutdown until the tasks have
-//! stopped (ADR 89).
+//! stopped (docs/design/stopping-tasks.md).
 
 use std::convert::Infallible;
 use std::path::Path;

@@ -21,7 +21,8 @@ const (
 
 type send func(signed context.Context, controller *grpc.ClientConn) error
 
-// attempts repeats one call until a controller answers it. The Rust and Python clients follow the same rules (ADR 96).
+// attempts repeats one call until a controller answers it. The Rust and Python clients follow the same rules
+// (docs/design/api.md).
 //
 // A slow call says nothing about its controller, because some calls wait on purpose. So the client leaves a controller
 // only if that does not answer a probe, and another one does.

@@ -1,5 +1,6 @@
-//! Derives spans from commands and stored times, because the model does no I/O (ADR 105). Nothing is kept between two
-//! commands, so a new leader completes the spans of an earlier one.
+//! Derives spans from commands and stored times, because the model does no I/O
+//! (docs/design/logs-metrics-and-traces.md). Nothing is kept between two commands, so a new leader completes the spans
+//! of an earlier one.
 
 use berth_process::telemetry::{self, Span};
 use berth_state::command::{Command, Outcome};

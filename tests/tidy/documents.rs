@@ -1,4 +1,4 @@
-//! Checks the Markdown documents: their `make` targets exist, and the index lists every decision record.
+//! Checks the Markdown documents: their `make` targets exist, and the index lists every design note.
 
 use std::collections::BTreeSet;
 
@@ -18,20 +18,12 @@ fn every_documented_make_target_exists() {
 }
 
 #[test]
-fn every_decision_record_is_in_the_index() {
-    let dir = "docs/adr/";
-    let index = std::fs::read_to_string(root().join(dir).join("README.md")).unwrap_or_default();
-    let records = documents().into_iter().filter_map(|it| it.path.strip_prefix(dir).map(str::to_owned));
-    let records: BTreeSet<_> = records.filter(|name| name != "README.md").collect();
-    let mut objections: Vec<_> = records
-        .iter()
-        .filter(|name| !index.contains(&format!("({name})")))
-        .map(|name| format!("{name} is not in the index"))
-        .collect();
-    let mut numbers = BTreeSet::new();
-    let repeated = records.iter().filter(|name| !numbers.insert(name.split('-').next()));
-    objections.extend(repeated.map(|name| format!("{name} has the number of another record")));
-    assert_clean("docs/adr/README.md lists every record, each with its own number", &objections);
+fn every_design_note_is_in_the_index() {
+    let folder = "docs/design/";
+    let index = std::fs::read_to_string(root().join(folder).join("README.md")).unwrap();
+    let notes = documents().into_iter().filter_map(|file| file.path.strip_prefix(folder).map(str::to_owned));
+    let missing = notes.filter(|name| name != "README.md" && !index.contains(&format!("({name})")));
+    assert_clean("docs/design/README.md lists every note", &Vec::from_iter(missing));
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn every_page_is_in_the_index_and_opens_with_a_command_that_a_test_runs() {
     let mut objections = Vec::new();
     for document in documents() {
         let page =
-            document.path.strip_prefix("docs/").filter(|it| it.contains('/') && !it.starts_with("adr/"));
+            document.path.strip_prefix("docs/").filter(|it| it.contains('/') && !it.starts_with("design/"));
         let Some(page) = page else { continue };
         if !index.contains(&format!("({page})")) {
             objections.push(format!("{page} is not in docs/README.md"));

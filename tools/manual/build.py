@@ -27,7 +27,7 @@ SECTIONS = {
     "security": "Security",
     "aws": "AWS tools",
     "reference": "Reference",
-    "adr": "Design decisions",
+    "design": "Design notes",
 }
 # The page of a larger folder only names its files, so that a link to a crate does not put the crate into the site.
 MAX_LINKED_FILES = 30

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `pgo.sh ARCH PROGRAMS`: replaces berth-proxy in the folder PROGRAMS with a build that has profile-guided optimisation (ADR 24).
+# `pgo.sh ARCH PROGRAMS`: replaces berth-proxy in the folder PROGRAMS with a build that has profile-guided optimisation (docs/design/build-and-tests.md).
 # ARCH must be this machine's, because the programs are run. Needs h2load and openssl.
 set -euo pipefail
 ARCH=$1 PROGRAMS=$(realpath "$2")

@@ -1,4 +1,4 @@
-"""Sends typical traffic through berth-proxy, so that an instrumented build records a profile (ADR 24).
+"""Sends typical traffic through berth-proxy, so that an instrumented build records a profile (docs/design/build-and-tests.md).
 
     train.py PROGRAMS PROXY [REQUESTS]
 

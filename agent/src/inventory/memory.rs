@@ -1,4 +1,4 @@
-//! The memory that a protected host offers: no more than was measured to be free for tasks (ADR 92).
+//! The memory that a protected host offers: no more than was measured to be free for tasks (docs/design/containers.md).
 //!
 //! The measurement is stored, and a later one can only raise the offer. A lower offer could leave a task that crashes, or
 //! whose host reboots, without room to return.

@@ -1,4 +1,4 @@
-//! IPv6 for tasks in dual-stack subnets, over the links of the IPv4 task network. See ADR 84.
+//! IPv6 for tasks in dual-stack subnets, over the links of the IPv4 task network. See docs/design/task-network.md.
 //!
 //! A host is set up only while it runs such a task or must reach one. The firewall rules are written first and removed
 //! last, and a failure here affects no task that has only IPv4.

@@ -1,4 +1,4 @@
-//! The counter on this host's disk, by which the controllers recognise a copy or an older disk (ADR 102).
+//! The counter on this host's disk, by which the controllers recognise a copy or an older disk (docs/design/agents.md).
 //!
 //! It rises only in a session, so that an older disk cannot catch up unseen, and is reported only once it is synced. Nothing
 //! here waits for a write: while the disk is read-only or hangs, the counter stands still.

@@ -1,4 +1,4 @@
-//! The host's public addresses, and the floating IPs that it accepts traffic for (ADR 90).
+//! The host's public addresses, and the floating IPs that it accepts traffic for (docs/design/ingress.md).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 

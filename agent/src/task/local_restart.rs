@@ -1,4 +1,4 @@
-//! Restarts a service's task in place when the controllers cannot replace it (ADR 109).
+//! Restarts a service's task in place when the controllers cannot replace it (docs/design/agents.md).
 //!
 //! An exit ends such a task only after the controllers have shown that they can commit. The agent *holds* the exit: it
 //! repeats the task's last report with a new version, and waits for the acknowledgement. If none comes, it starts the same

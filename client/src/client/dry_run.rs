@@ -1,4 +1,4 @@
-//! A client whose writes go to a copy of the state, which a controller drops afterwards (ADR 93).
+//! A client whose writes go to a copy of the state, which a controller drops afterwards (docs/design/releases.md).
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,4 @@
-//! Repeats a call until a controller answers it. The Python and Go clients follow the same rules (ADR 96).
+//! Repeats a call until a controller answers it. The Python and Go clients follow the same rules (docs/design/api.md).
 //!
 //! A slow call says nothing about its controller, because some calls wait on purpose. So the client leaves a controller
 //! only if that does not answer a probe, and another one does.

@@ -1,4 +1,5 @@
-//! Decides when this controller stands for election (ADR 85). openraft's own timer runs only for a single voter.
+//! Decides when this controller stands for election (docs/design/raft-and-storage.md). openraft's own timer runs only
+//! for a single voter.
 //!
 //! How long a silent leader is waited for depends on what its port says. Before an election, a quorum must agree that
 //! the leader is silent (the pre-vote of section 9.6 of Ongaro's Raft thesis). So a controller that was paused or cut

@@ -1,4 +1,4 @@
-//! The recent revisions that changed what clients can watch (ADR 95).
+//! The recent revisions that changed what clients can watch (docs/design/api.md).
 //!
 //! Controllers apply entries in different batches, so each entry has a step of its own. Readers keep only a revision, and
 //! nothing is queued for them.

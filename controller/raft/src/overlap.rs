@@ -1,4 +1,5 @@
-//! Wraps the log so that a leader syncs its entries in parallel with replicating them (Raft thesis 10.2.1, ADR 57).
+//! Wraps the log so that a leader syncs its entries in parallel with replicating them (Raft thesis 10.2.1,
+//! docs/design/raft-and-storage.md).
 //!
 //! openraft replicates an entry only after its own append is reported as flushed. So a leader's append is reported
 //! immediately, and three rules keep that safe:

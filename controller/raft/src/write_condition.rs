@@ -1,4 +1,4 @@
-//! Validates writes on the local view, without a quorum round trip (ADR 57).
+//! Validates writes on the local view, without a quorum round trip (docs/design/raft-and-storage.md).
 //!
 //! `apply` does not repeat all validation, so the view that a write is validated on must contain every write that was
 //! acknowledged before it began. The local view is used optimistically, and the command carries a [`Condition`] that

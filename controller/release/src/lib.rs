@@ -1,4 +1,4 @@
-//! Plans and carries out the releases of projects, in the controllers (ADR 104).
+//! Plans and carries out the releases of projects, in the controllers (docs/design/releases.md).
 //!
 //! | Module | Job |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! The API's handlers and authorisation on a private copy of the state, for dry runs (ADR 93) and transactions (ADR 103).
+//! The API's handlers and authorisation on a private copy of the state, for dry runs and transactions
+//! (docs/design/releases.md).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Several calls that change one service, as one log entry (ADR 103).
+//! Several calls that change one service, as one log entry (docs/design/releases.md).
 //!
 //! The calls run on a copy of the state, which records their commands. Handlers choose ids before the log, so those in the
 //! responses are the ones that are committed. A transaction that a handler of a copy begins commits to that copy.

@@ -1,4 +1,4 @@
-//! Replaces the host's former address in the settings with its new one (ADR 102).
+//! Replaces the host's former address in the settings with its new one (docs/design/agents.md).
 
 use berth_process::own_address::{self, CHECK_INTERVAL, Finding, OwnAddress};
 

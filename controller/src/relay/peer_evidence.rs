@@ -1,4 +1,5 @@
-//! The conclusion from agents' reports about their neighbours. Sessions draw it, and a reconciler acts on it (ADR 85).
+//! The conclusion from agents' reports about their neighbours. Sessions draw it, and a reconciler acts on it
+//! (docs/design/host-failures.md).
 
 use berth_types::core::id::InstanceId;
 

@@ -1,4 +1,4 @@
-//! What agents report about neighbouring hosts that have stopped answering their probes (ADR 85).
+//! What agents report about neighbouring hosts that have stopped answering their probes (docs/design/host-failures.md).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Starts and refreshes users' sessions for proxies (ADR 78). Client secrets, refresh tokens and the signing key are
-//! readable only by controllers.
+//! Starts and refreshes users' sessions for proxies (docs/design/authentication.md). Client secrets, refresh tokens and
+//! the signing key are readable only by controllers.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -1,4 +1,5 @@
-//! Copies data: into and out of repositories in restic's format, and from one host to another. See ADR 70.
+//! Copies data: into and out of repositories in restic's format, and from one host to another. See
+//! docs/design/volumes-and-backups.md.
 //!
 //! Everything here blocks, and opens no connection. Controllers use [`repository`]. The volume tool of a host uses
 //! [`volume`] and [`transfer`], and talks [`protocol`] on its standard streams.

@@ -1,4 +1,4 @@
-//! Follows the host's IPv4 address when its provider changes it (ADR 102).
+//! Follows the host's IPv4 address when its provider changes it (docs/design/agents.md).
 //!
 //! It only asks the kernel for routes, which needs no privilege and sends nothing. An address that was never on an
 //! interface may belong to a router that forwards to this host, and is never replaced.

@@ -1,4 +1,4 @@
-//! The one ordered list of claims on free room, which every placement respects (ADR 97).
+//! The one ordered list of claims on free room, which every placement respects (docs/design/placement.md).
 //!
 //! Claims are granted in the order of [`Rank`], each from what the earlier ones leave. Among waiting services, priority
 //! comes before rank. A claim may wait for jobs to end, but never for another service's tasks. A claim that could not be

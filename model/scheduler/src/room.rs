@@ -1,5 +1,5 @@
 //! Makes room for tasks that fit nowhere: moves replicas, starting first, and otherwise asks work of a lower priority to give way
-//! (ADR 100). The planners of those tasks stop them, when `handover` says so.
+//! (docs/design/placement.md). The planners of those tasks stop them, when `handover` says so.
 //!
 //! * One planner decides for a whole cluster, on a copy of the state, so that no room and no task is used twice.
 //! * Nothing is asked to leave unless that makes a task fit, and the same log entry promises the room to that task. Every

@@ -1,4 +1,5 @@
-//! Answers "what if?" with the planner that will decide when it happens, on a copy of the state (ADR 100).
+//! Answers "what if?" with the planner that will decide when it happens, on a copy of the state
+//! (docs/design/placement.md).
 //!
 //! A service counts as safe only if that planner's first pass finds room for it, so "does not survive" may be too careful.
 //! Later passes are played through only to find the services that they would stop.

@@ -1,4 +1,4 @@
-//! Archives: packed files and folders that hosts unpack into the volumes of tasks. See ADR 71.
+//! Archives: packed files and folders that hosts unpack into the volumes of tasks. See docs/design/releases.md.
 //!
 //! An archive belongs to a secret, whose value is its encryption key and whose permissions apply to it. Its bytes are in
 //! the blob store, in the format of S3's parts.

@@ -1,5 +1,5 @@
 //! Scheduled backups: their settings, and the status of each subject. The backups themselves are listed only in their
-//! store, which must be enough to rebuild the installation. See ADR 70.
+//! store, which must be enough to rebuild the installation. See docs/design/volumes-and-backups.md.
 
 use std::fmt;
 use std::sync::Arc;

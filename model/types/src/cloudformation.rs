@@ -1,7 +1,7 @@
 //! CloudFormation: stacks, their resources, events and change sets.
 //!
 //! The model only records stacks. The controller evaluates templates and decides each step, because both need the API
-//! (ADR 48).
+//! (docs/design/cloudformation.md).
 
 mod command;
 pub mod limits;

@@ -1,4 +1,4 @@
-//! Conditions: the one list of what is wrong with an installation (ADR 91).
+//! Conditions: the one list of what is wrong with an installation (docs/design/events-and-status.md).
 //!
 //! `validate` computes the list, and `plan` decides which messages it causes. The state holds only what a new leader needs
 //! in order to neither miss nor repeat a message.

@@ -1,4 +1,4 @@
-//! Ingress: which hosts clients are sent to, and the program that tells the provider or DNS (ADR 90).
+//! Ingress: which hosts clients are sent to, and the program that tells the provider or DNS (docs/design/ingress.md).
 
 use std::sync::Arc;
 

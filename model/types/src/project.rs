@@ -1,4 +1,5 @@
-//! Projects and their releases (ADR 104). The model records them, and a job of the leader carries them out.
+//! Projects and their releases (docs/design/releases.md). The model records them, and a job of the leader carries them
+//! out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Reboots of hosts, one at a time (ADR 89). Each host's progress is in [`crate::ecs::boot`].
+//! Reboots of hosts, one at a time (docs/design/stopping-tasks.md). Each host's progress is in [`crate::ecs::boot`].
 
 use berth_proto::agent::v1::BootReport;
 use serde::{Deserialize, Serialize};

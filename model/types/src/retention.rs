@@ -1,4 +1,5 @@
-//! Bounds what Berth's own commands make: revisions, the secrets of Compose files, and builds (ADR 92).
+//! Bounds what Berth's own commands make: revisions, the secrets of Compose files, and builds
+//! (docs/design/releases.md).
 
 /// The tag of a task definition, secret or repository that one of Berth's commands has made.
 pub const TAG: &str = "berth:generated";

@@ -2,7 +2,7 @@
 //!
 //! A volume lives on one container instance. It is bound to that instance in the log entry that first places a task
 //! with the volume. The binding changes only when an operator requests it, or when a host reports a newer copy of the
-//! data. See ADR 37.
+//! data. See docs/design/volumes-and-backups.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The resources that clients can watch (ADR 95).
+//! The resources that clients can watch (docs/design/api.md).
 
 use berth_proto::admin::v1::ResourceEvent;
 

@@ -1,4 +1,5 @@
-//! The load balancers and CDNs in front of this proxy, and what their headers say about a client (ADR 90).
+//! The load balancers and CDNs in front of this proxy, and what their headers say about a client
+//! (docs/design/ingress.md).
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,5 +1,5 @@
 //! The relay: a fast path that serves ordinary HTTP/1.1 requests without hyper. One task reads the request, writes it
-//! to the target and copies the response (ADR 58).
+//! to the target and copies the response (docs/design/load-balancing.md).
 //!
 //! The relay only parses and writes messages. `forward` handles rules, headers, retries and timeouts, as it does for
 //! hyper. The relay rejects no request: unusual, invalid or incomplete requests go to hyper unchanged. `fuzz::relay`

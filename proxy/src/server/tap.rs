@@ -1,4 +1,5 @@
-//! Counts the HTTP responses in a relayed TCP connection for its target, so that the controllers can judge the target's version (ADR 107).
+//! Counts the HTTP responses in a relayed TCP connection for its target, so that the controllers can judge the target's
+//! version (docs/design/deployments.md).
 
 use crate::balancing::target::Target;
 use crate::http::status::StatusWatcher;

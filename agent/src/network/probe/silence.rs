@@ -1,4 +1,4 @@
-//! Notices when one of the two nearest hosts in the ring stops answering (ADR 85).
+//! Notices when one of the two nearest hosts in the ring stops answering (docs/design/host-failures.md).
 //!
 //! Time is counted in steps of the probe loop, so a stall of this agent counts as one step.
 

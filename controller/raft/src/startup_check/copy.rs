@@ -1,4 +1,4 @@
-//! Keeps a controller out of the cluster if its data is a copy of a running controller's (ADR 102).
+//! Keeps a controller out of the cluster if its data is a copy of a running controller's (docs/design/agents.md).
 //!
 //! This precedes the first greeting, which would draw the original's traffic to the copy.
 

@@ -1,4 +1,4 @@
-//! Logins with the identity provider, for the CLI and the console (ADR 77).
+//! Logins with the identity provider, for the CLI and the console (docs/design/authentication.md).
 //!
 //! The controllers are the OIDC client, so its secret and the provider's tokens never leave them. Between the two steps
 //! of a login, the caller holds a sealed ticket that any controller can open.

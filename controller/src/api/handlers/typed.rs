@@ -2,7 +2,7 @@
 //!
 //! They are compiled for each of several hundred operations, so they are not `async`. They only box the handler's plain
 //! functions, and hand them to one of two futures that all operations share. A handler that makes just one such call
-//! returns its [`Reply`], and needs no future of its own (ADR 86).
+//! returns its [`Reply`], and needs no future of its own (docs/design/build-and-tests.md).
 
 use std::any::Any;
 use std::marker::PhantomData;

@@ -1,4 +1,5 @@
-//! The handlers of projects. `berth-release` plans and executes, and `worker` runs it on the leader (ADR 104).
+//! The handlers of projects. `berth-release` plans and executes, and `worker` runs it on the leader
+//! (docs/design/releases.md).
 
 use std::sync::Arc;
 use std::time::Duration;

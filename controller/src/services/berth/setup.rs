@@ -1,4 +1,5 @@
-//! The handlers that expose and configure a service, by calling other operations as their caller (ADR 96), in a transaction.
+//! The handlers that expose and configure a service, by calling other operations as their caller (docs/design/api.md),
+//! in a transaction.
 
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::service_setup_server::ServiceSetup;

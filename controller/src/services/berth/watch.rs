@@ -1,4 +1,5 @@
-//! The `WatchResources` handler (ADR 95). While it waits for its client, a stream holds no view of the state.
+//! The `WatchResources` handler (docs/design/api.md). While it waits for its client, a stream holds no view of the
+//! state.
 
 use std::sync::Arc;
 

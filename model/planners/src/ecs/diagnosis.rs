@@ -1,4 +1,4 @@
-//! Derives the cause of a failure from what agents and proxies have reported (ADR 107).
+//! Derives the cause of a failure from what agents and proxies have reported (docs/design/deployments.md).
 
 use core::net::SocketAddr;
 

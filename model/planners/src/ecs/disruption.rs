@@ -1,4 +1,5 @@
-//! Decides whether a host or a task may go down now (ADR 89). Everything that stops either by choice asks [`permit`].
+//! Decides whether a host or a task may go down now (docs/design/stopping-tasks.md). Everything that stops either by
+//! choice asks [`permit`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;

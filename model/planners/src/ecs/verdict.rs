@@ -1,4 +1,4 @@
-//! Turns all evidence on the hosts of a region into one verdict for each (ADR 101).
+//! Turns all evidence on the hosts of a region into one verdict for each (docs/design/host-failures.md).
 //!
 //! * A path is broken if both of its ends say so. One end is given up: the one with more broken paths, or else the one
 //!   whose loss costs less.

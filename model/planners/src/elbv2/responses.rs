@@ -1,4 +1,4 @@
-//! Compares the responses of a version on trial with those of its predecessor (ADR 107).
+//! Compares the responses of a version on trial with those of its predecessor (docs/design/deployments.md).
 //!
 //! The counts are the leader's own, and a new leader starts from zero. Only the predecessor's share of errors is stored,
 //! because its tasks may be gone by then.

@@ -1,5 +1,5 @@
 //! The default choice among hosts that keep a service's replicas equally far apart: spread while that is free, and pack
-//! when room is short (ADR 100).
+//! when room is short (docs/design/placement.md).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The outage planner: decides when a service is down, and when it has recovered (ADR 74).
+//! The outage planner: decides when a service is down, and when it has recovered (docs/design/events-and-status.md).
 //!
 //! It only observes, and runs at an interval. Its timers are in the state, and one command both changes an outage and
 //! records the event for it, so a change of leader neither loses nor repeats a report.

@@ -1,4 +1,4 @@
-//! Decides whether and when a task with a finding is quarantined (ADR 83).
+//! Decides whether and when a task with a finding is quarantined (docs/design/runtime-monitoring.md).
 //!
 //! A service's task is killed only while at least half of the desired tasks stay healthy without it. Otherwise its
 //! replacement starts first, and if that is impossible the quarantine is declined. A plan kills at most one running

@@ -1,4 +1,4 @@
-//! Replaces the tasks that must stop before their replacements can start (ADR 98).
+//! Replaces the tasks that must stop before their replacements can start (docs/design/stopping-tasks.md).
 //!
 //! The replacement is placed as a standby task, which has its room kept and pulls its images. The old task stops only once
 //! that task is prepared, and within the service's floor. If the preparation fails, the old task keeps running.

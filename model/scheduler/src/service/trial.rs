@@ -1,4 +1,5 @@
-//! Judges a new version of a project's service, and returns to the version that ran if it is bad (ADR 107).
+//! Judges a new version of a project's service, and returns to the version that ran if it is bad
+//! (docs/design/deployments.md).
 //!
 //! A version is bad if it keeps crashing, if most of its responses are server errors, or if a cause keeps all its tasks from
 //! becoming ready for longer than a slow start explains. [`patience`] has the times.

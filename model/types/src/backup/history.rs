@@ -1,7 +1,8 @@
 //! Which backups an installation's data descends from.
 //!
 //! A controller enters its own number and the time here before it records a backup. A copy of the state, or one that was
-//! rolled back, lacks the later entries, and so can tell exactly which backups are not its own (ADR 70).
+//! rolled back, lacks the later entries, and so can tell exactly which backups are not its own
+//! (docs/design/volumes-and-backups.md).
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! The bytes are those of `rmp-serde`, which wrote all data up to format 4, and `tests/encoding.rs` holds the two against
 //! each other. That library is not used, because it compiles a decoder for every kind of value into every stored type,
-//! and an encoder of every type for each kind of output (ADR 86).
+//! and an encoder of every type for each kind of output (docs/design/build-and-tests.md).
 
 mod reader;
 mod writer;

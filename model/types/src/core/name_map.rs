@@ -2,7 +2,8 @@
 //!
 //! `imbl::OrdMap` compiles about 85 KB of code for each pair of key and value types, and most maps of the state are keyed
 //! by a name. A `NameMap` stores each value behind a pointer without its type, which costs one allocation for each value. Maps
-//! with other keys, among them the tasks and instances that placement reads, use `OrdMap` itself (ADR 86).
+//! with other keys, among them the tasks and instances that placement reads, use `OrdMap` itself
+//! (docs/design/build-and-tests.md).
 
 use std::any::Any;
 use std::borrow::Borrow;

@@ -1,8 +1,8 @@
 //! A box that hides the type of its content from the compiler's proofs of `Send` and `Sync`.
 //!
 //! Inside an `async_trait` method, the compiler caches none of these proofs. It walks through the thousands of types in
-//! a region's state once for every type that contains the state, which takes seconds for each method (ADR 86). The walk
-//! ends at a trait object.
+//! a region's state once for every type that contains the state, which takes seconds for each method
+//! (docs/design/build-and-tests.md). The walk ends at a trait object.
 
 use std::borrow::BorrowMut;
 use std::fmt;

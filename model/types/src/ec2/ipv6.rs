@@ -1,4 +1,4 @@
-//! IPv6 addressing of VPCs, tasks and hosts. See ADR 84.
+//! IPv6 addressing of VPCs, tasks and hosts. See docs/design/task-network.md.
 //!
 //! Only the blocks of VPCs are allocated. An address is a block with an IPv4 address of the task network as its last 32
 //! bits, so it is unique because that address is.

@@ -84,7 +84,7 @@ pub struct Addressing {
     pub encrypted: bool,
 }
 
-/// The settings of the task network that an installation records when it is created. See ADR 68.
+/// The settings of the task network that an installation records when it is created. See docs/design/task-network.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitialAddressing {
     pub range: Block,

@@ -1,4 +1,5 @@
-//! What is stored about a host's operating system: its current boot, and the progress of its reboot (ADR 89).
+//! What is stored about a host's operating system: its current boot, and the progress of its reboot
+//! (docs/design/stopping-tasks.md).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Why a task or a version does not work, as data (ADR 107).
+//! Why a task or a version does not work, as data (docs/design/deployments.md).
 //!
 //! Agents report [`Evidence`], `state::ecs::view::diagnosis` derives a [`Cause`] from it, and `describe` adds the words. A
 //! cause holds none of a container's output, so it may be sent to a chat.

@@ -1,4 +1,4 @@
-//! What is stored to tell a host's machine from a copy of it, and its disk from an older one (ADR 102).
+//! What is stored to tell a host's machine from a copy of it, and its disk from an older one (docs/design/agents.md).
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;

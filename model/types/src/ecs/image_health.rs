@@ -1,4 +1,4 @@
-//! The HEALTHCHECK that a container inherits from its image (ADR 106).
+//! The HEALTHCHECK that a container inherits from its image (docs/design/deployments.md).
 //!
 //! Workers often inherit a check that only their application's web server can pass. So the check counts only for a service
 //! that has passed it once, only during deployments, and never stops a task.

@@ -1,4 +1,4 @@
-//! The priority of services and jobs, which decides whose tasks stop when room is short (ADR 100).
+//! The priority of services and jobs, which decides whose tasks stop when room is short (docs/design/placement.md).
 //!
 //! The priority is stored only as a tag, so that tools which know nothing but AWS's API can read and set it.
 

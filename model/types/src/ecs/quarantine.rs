@@ -1,5 +1,5 @@
 //! Quarantine, the response to a finding of Runtime Monitoring: a task is killed without draining, its credentials end,
-//! and its host keeps its stopped containers (ADR 83).
+//! and its host keeps its stopped containers (docs/design/runtime-monitoring.md).
 //!
 //! The record of a quarantined task is what ends its credentials, so it is never deleted before the task has stopped.
 

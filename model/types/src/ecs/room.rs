@@ -1,5 +1,5 @@
-//! The room that a service keeps on a host between the end of one task and the start of the next (ADR 97), and the room
-//! that is made for a task (ADR 100).
+//! The room that a service keeps on a host between the end of one task and the start of the next, and the room
+//! that is made for a task (docs/design/placement.md).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The label that puts services into a group, such as the members of a replicated database (ADR 89).
+//! The label that puts services into a group, such as the members of a replicated database
+//! (docs/design/stopping-tasks.md).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Logins at the load balancer: the `authenticate-oidc` action and its sealed values (ADR 78).
+//! Logins at the load balancer: the `authenticate-oidc` action and its sealed values (docs/design/authentication.md).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Single sign-on: the identity provider that people log in with, and their sessions (ADR 77).
+//! Single sign-on: the identity provider that people log in with, and their sessions (docs/design/authentication.md).
 //!
 //! A session stores a person's groups, not their roles, so a changed mapping applies to it at once.
 

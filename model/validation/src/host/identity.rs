@@ -1,4 +1,4 @@
-//! Decides whether a machine may act for the host whose credential it has (ADR 102).
+//! Decides whether a machine may act for the host whose credential it has (docs/design/agents.md).
 //!
 //! * An agent syncs its counter before it reports it, so only a disk that was rolled back is behind the state.
 //! * A machine is a copy only if the host's known machine has answered a challenge that was made after it appeared. A boot

@@ -1,4 +1,4 @@
-//! Measures memory, and kills the container that [`super::pressure`] chooses (ADR 92).
+//! Measures memory, and kills the container that [`super::pressure`] chooses (docs/design/containers.md).
 //!
 //! The kernel kills only after it has dropped the page cache, which holds the code of every program. By then the host
 //! has stalled. This module reads only the kernel's files, because Docker may be the first to stall.

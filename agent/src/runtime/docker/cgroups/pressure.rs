@@ -1,4 +1,5 @@
-//! Decides when a shortage of memory needs an eviction, and of which container (ADR 92). Sizes are in bytes.
+//! Decides when a shortage of memory needs an eviction, and of which container (docs/design/containers.md). Sizes are
+//! in bytes.
 //!
 //! A task within its reservation is never chosen, and one sample never decides.
 

@@ -1,4 +1,5 @@
-//! The job that checks whether each service could start another task, and records the obstacles (ADR 110).
+//! The job that checks whether each service could start another task, and records the obstacles
+//! (docs/design/events-and-status.md).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a release has to do with the trials of its versions, which the scheduler judges (ADR 107).
+//! What a release has to do with the trials of its versions, which the scheduler judges (docs/design/deployments.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

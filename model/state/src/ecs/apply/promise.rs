@@ -1,4 +1,5 @@
-//! Promises room to tasks that are not placed yet, in the log entry that asks other tasks to leave it (ADR 100).
+//! Promises room to tasks that are not placed yet, in the log entry that asks other tasks to leave it
+//! (docs/design/placement.md).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The tasks that have been asked to leave their room to another one, their heir (ADR 108).
+//! The tasks that have been asked to leave their room to another one, their heir (docs/design/stopping-tasks.md).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Whether a task is ready, from all its checks (ADR 107). Routes, names, deployments and service groups all ask here.
+//! Whether a task is ready, from all its checks (docs/design/deployments.md). Routes, names, deployments and service
+//! groups all ask here.
 //!
 //! The result does not depend on the time. The scheduler adds grace periods, and the time that a task without checks must run.
 

@@ -1,4 +1,5 @@
-//! What hosts find when they check each other, and what the leader concludes from all evidence on a host (ADR 101).
+//! What hosts find when they check each other, and what the leader concludes from all evidence on a host
+//! (docs/design/host-failures.md).
 
 use std::collections::BTreeSet;
 

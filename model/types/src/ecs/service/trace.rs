@@ -1,4 +1,5 @@
-//! The trace of a change to a service, which the tasks that carry out the change join (ADR 105).
+//! The trace of a change to a service, which the tasks that carry out the change join
+//! (docs/design/logs-metrics-and-traces.md).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The trial of a new version of a project's service (ADR 107).
+//! The trial of a new version of a project's service (docs/design/deployments.md).
 //!
 //! A release gives its services a [`BakePolicy`]. From then on, each deployment of such a service is on trial, whichever API
 //! began it, until its bake time has passed. The scheduler gives the verdict.
