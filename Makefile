@@ -1,7 +1,7 @@
 # `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build-tools build images demo demo-down test test-changed test-seeds test-slice test-tier slices test-all test-tools vm compat upgrade package release lint advisories fmt doc manual reference bench soak chaos fuzz proto-lock stored-lock
+.PHONY: help setup build-tools build images demo demo-down test test-changed test-seeds test-slice test-tier slices test-all test-tools vm compat upgrade package release lint advisories fmt doc manual reference bench soak chaos fuzz
 
 # The programs report this commit with their version. It is empty outside a clone.
 BERTH_COMMIT ?= $(shell git rev-parse --short=8 HEAD 2>/dev/null)
@@ -118,9 +118,3 @@ chaos: images ## inject faults for CHAOS_MINUTES (10) from CHAOS_SEED, or test t
 
 fuzz: build-tools ## fuzz the parsers, FUZZ_SECONDS (60) for each target
 	@tools/fuzz.sh $(or $(FUZZ_SECONDS),60)
-
-proto-lock: build-tools ## write the numbers of new fields into tests/tidy/proto.lock
-	BERTH_UPDATE_PROTO_LOCK=1 cargo test --locked --workspace --test tidy -- no_number_of_the_wire
-
-stored-lock: build-tools ## write new stored fields and their feature level into tests/tidy/stored.lock
-	BERTH_UPDATE_STORED_LOCK=1 cargo test --locked --workspace --test tidy -- stored_names_are_locked

@@ -17,7 +17,7 @@ reference() { "$buf" build proto --exclude-imports --output '-#format=json' | py
 reference | cmp -s - docs/reference/grpc.md || { echo "docs/reference/grpc.md is outdated: run \`make reference\`" >&2; exit 1; }
 for baseline in "${BASELINES[@]}"; do breaking proto "$baseline"; done
 
-# The check must notice a changed type, which tests/tidy/proto.lock does not record.
+# The check must notice a changed type.
 changed=$(mktemp -d)
 trap 'rm -rf "$changed"' EXIT
 cp -r proto/berth "$changed"

@@ -174,11 +174,19 @@ impl Format {
 
     /// Checks that the schema still has every recorded field number: old clients send them, and they are on disk.
     pub(crate) fn check_field_numbers(&self) {
-        let lock =
-            std::fs::read_to_string(root().join("tests/tidy/proto.lock")).expect("proto.lock is checked in");
-        let now: BTreeSet<&str> = lock.lines().collect();
+        let schema =
+            prost_reflect::DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("the schema is valid");
+        let mut now = BTreeSet::new();
+        for message in schema.all_messages() {
+            let name = message.full_name();
+            now.extend(message.fields().map(|field| format!("{name} {} {}", field.number(), field.name())));
+        }
+        for choice in schema.all_enums() {
+            let name = choice.full_name();
+            now.extend(choice.values().map(|value| format!("{name} {} {}", value.number(), value.name())));
+        }
         let then = self.text("proto.lock");
-        let gone: Vec<_> = then.lines().filter(|line| !now.contains(line)).collect();
+        let gone: Vec<_> = then.lines().filter(|line| !now.contains(*line)).collect();
         assert!(gone.is_empty(), "the schema no longer has {gone:?}");
     }
 

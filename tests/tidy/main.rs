@@ -1,4 +1,4 @@
-//! Checks of the source tree itself: dependency boundaries, names, comments, documents and protobuf field numbers.
+//! Checks of the source tree itself: dependency boundaries, stored names, comments and documents.
 //!
 //! They are ordinary tests. Each reads the working tree and reports the file and line of every violation. Where a rule
 //! has an exception, the reason is written beside it.
@@ -10,9 +10,8 @@ mod documents;
 mod files;
 mod lexer;
 mod manual;
-mod names;
-mod numbers;
 mod paths;
+mod sleeps;
 mod stops;
 mod stored;
 mod units;
