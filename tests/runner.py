@@ -352,6 +352,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, nargs="?", const=random.randrange(2**31), help="run the simulations from this seed or a new one")
     parser.add_argument("--all", action="store_true", help="run every job that has not passed since the last complete run")
     parser.add_argument("--test", help="run only tests of this test binary, such as e2e")
+    parser.add_argument("--write-durations", action="store_true", help="store the seconds that the jobs took in tiers.txt")
     parser.add_argument("--steps", type=Path, default=os.devnull, help="a file with the durations of earlier steps, for the summary")
     parser.add_argument("--skips", type=Path, default=os.devnull, help="a file with what earlier steps skipped, for the summary")
     parser.add_argument("names", nargs="*", help="run only the tests whose names contain one of these")
@@ -363,7 +364,7 @@ def main() -> int:
 
     began = time.monotonic()
     outcomes = sorted(run_chosen(arguments, entries), key=lambda outcome: -outcome.seconds)
-    if os.environ.get("BERTH_UPDATE_DURATIONS"):
+    if arguments.write_durations:
         complete = [outcome for outcome in outcomes if not outcome.failed and not outcome.skipped]
         # A name selects only some tests of a binary that is one job.
         seconds = {outcome.job.name: outcome.seconds for outcome in complete if outcome.job.test or not arguments.names}

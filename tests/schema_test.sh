@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks that code generated from the schemas of earlier releases still compiles and works, and that the gRPC reference is current.
-# With --write, it rewrites the reference.
+# With --write or BERTH_UPDATE=1, it rewrites the reference.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if ! buf=$(tools/conda-program.sh buf=1.66.0 buf); then
@@ -13,7 +13,7 @@ BASELINES=("$PWD"/tests/fixtures/schema-*.binpb.gz)
 breaking() (cd "$1" && "$buf" breaking --config "$RULES" --against "$2")
 reference() { "$buf" build proto --exclude-imports --output '-#format=json' | python3 tools/api_reference.py; }
 
-[ "${1:-}" != --write ] || reference >docs/reference/grpc.md
+if [ "${1:-}" = --write ] || [ -n "${BERTH_UPDATE:-}" ]; then reference >docs/reference/grpc.md; fi
 reference | cmp -s - docs/reference/grpc.md || { echo "docs/reference/grpc.md is outdated: run \`make reference\`" >&2; exit 1; }
 for baseline in "${BASELINES[@]}"; do breaking proto "$baseline"; done
 

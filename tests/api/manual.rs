@@ -51,7 +51,8 @@ async fn the_grpc_examples_deploy_services() {
 fn the_generated_references_are_current() {
     let Some(python) = require_aws_clients() else { return };
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/reference.py");
-    output(Command::new(python).arg(script).arg("--check").arg(binaries())).unwrap();
+    let check = std::env::var_os("BERTH_UPDATE").is_none().then_some("--check");
+    output(Command::new(python).arg(script).args(check).arg(binaries())).unwrap();
 }
 
 #[test]

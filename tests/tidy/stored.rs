@@ -1,7 +1,7 @@
 //! Checks that the field and variant names in the Raft log and in snapshots never change, and that each has the feature
 //! level that introduced it.
 //!
-//! `stored.lock` lists every field and variant of the model's stored types. `make stored-lock` adds new names with this
+//! `stored.lock` lists every field and variant of the model's stored types. `BERTH_UPDATE=1` adds new names with this
 //! build's feature level. When a type moves to another module, rename it in the lock file by hand.
 
 use std::collections::BTreeMap;
@@ -30,13 +30,13 @@ fn stored_names_are_locked_with_their_levels() {
     let mut locked = parse(&std::fs::read_to_string(&path).expect("stored.lock is checked in"));
     let mut objections = changes(&names, &locked, level);
     let new: Vec<Name> = names.into_keys().filter(|name| !locked.contains_key(name)).collect();
-    if objections.is_empty() && std::env::var_os("BERTH_UPDATE_STORED_LOCK").is_some() {
+    if objections.is_empty() && std::env::var_os("BERTH_UPDATE").is_some() {
         locked.extend(new.into_iter().map(|name| (name, level)));
         let lines = locked.iter().map(|((owner, name), level)| format!("{owner} {name} {level}\n"));
         return std::fs::write(path, lines.collect::<String>()).expect("the lock file is writable");
     }
     objections.extend(new.iter().map(|(owner, name)| {
-        format!("{owner} {name} is new: make `Command::level` {level} where it is used, and run `make stored-lock`")
+        format!("{owner} {name} is new: make `Command::level` {level} where it is used, and run this test with BERTH_UPDATE=1")
     }));
     assert_clean("the names of stored types", &objections);
 }
@@ -47,8 +47,8 @@ fn the_supported_level_has_recorded_logs() {
     let level = berth_state::level::SUPPORTED;
     let logs = ["", "-all-services"].map(|kind| format!("model/tests/recorded/{level}{kind}.log"));
     let missing = Vec::from_iter(logs.into_iter().filter(|log| !root().join(log).exists()));
-    let advice = format!("run the tests `generated_requests` and then `recorded` with BERTH_RECORD={level}");
-    assert_clean(&advice, &missing);
+    let advice = "run the tests `generated_requests` and then `recorded` with BERTH_UPDATE=1";
+    assert_clean(advice, &missing);
 }
 
 /// Returns the incompatible changes to stored names. Such a change prevents reading old data, or prevents a controller

@@ -1,7 +1,7 @@
 """Every error that the API model knows of an operation: provoked, and held to its golden text; or known not to happen,
 with the reason. A pair of an operation and an error that is neither fails.
 
-BERTH_UPDATE_GOLDEN=1 writes golden/errors.json anew; a change of it is for a person to read.
+BERTH_UPDATE=1 writes golden/errors.json anew; a change of it is for a person to read.
 """
 
 import json
@@ -300,7 +300,7 @@ for operation, error in sorted(impossible & provoked):
 for operation, error in sorted(impossible - modelled):
     WRONG.append(f"{operation}: the table has {error}, which the model does not")
 told = json.dumps(SEEN, indent=1, sort_keys=True) + "\n"
-if os.environ.get("BERTH_UPDATE_GOLDEN") == "1":
+if os.environ.get("BERTH_UPDATE") == "1":
     GOLDEN.write_text(told)
 elif GOLDEN.read_text() != told:
     golden = json.loads(GOLDEN.read_text())

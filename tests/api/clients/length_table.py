@@ -1,6 +1,6 @@
 """Checks controller/src/api/lengths/table.txt against the API models of botocore.
 
-SERVED lists the operations of the schema as PACKAGE.OPERATION. BERTH_UPDATE_GOLDEN=1 regenerates the table.
+SERVED lists the operations of the schema as PACKAGE.OPERATION. BERTH_UPDATE=1 regenerates the table.
 """
 
 import math
@@ -54,7 +54,7 @@ def rows() -> Iterator[str]:
 
 if __name__ == "__main__":
     wanted = HEADER + "".join(rows())
-    if os.environ.get("BERTH_UPDATE_GOLDEN") == "1":
+    if os.environ.get("BERTH_UPDATE") == "1":
         TABLE.write_text(wanted)
     elif TABLE.read_text() != wanted:
-        sys.exit(f"{TABLE} differs from botocore: run this test with BERTH_UPDATE_GOLDEN=1")
+        sys.exit(f"{TABLE} differs from botocore: run this test with BERTH_UPDATE=1")

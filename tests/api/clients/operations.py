@@ -1,6 +1,6 @@
 """Every operation, once answered and once refused, against golden files.
 
-What differs between two runs (ids, times, keys) is replaced by its kind. BERTH_UPDATE_GOLDEN=1 writes the files anew;
+What differs between two runs (ids, times, keys) is replaced by its kind. BERTH_UPDATE=1 writes the files anew;
 a change of them is for a person to read.
 """
 
@@ -15,7 +15,7 @@ import botocore.config
 from berth import check_reply, definition, plain_text, until
 
 GOLDEN = pathlib.Path(__file__).parent.parent / "golden"
-UPDATE = os.environ.get("BERTH_UPDATE_GOLDEN") == "1"
+UPDATE = os.environ.get("BERTH_UPDATE") == "1"
 RAW = {}
 DONE = set()
 WRONG = []

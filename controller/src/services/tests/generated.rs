@@ -5,8 +5,8 @@
 //! mutated requests. They go through the real handlers, validation and `apply`, which checks the invariants after every
 //! command. After each round the snapshot is read back and the log is replayed.
 //!
-//! `BERTH_SEEDS=N` runs N seeds. `BERTH_RECORD=LEVEL` runs at that feature level, and adds the first seed's log to the
-//! model's recordings.
+//! `BERTH_SEEDS=N` runs N seeds. With `BERTH_UPDATE=1`, the first seed's log becomes the model's recording of this
+//! feature level, unless that has one.
 
 mod requests;
 
@@ -70,11 +70,13 @@ async fn generated_requests_cause_no_panic_and_break_no_invariant() {
     let number = |text: &str| text.parse::<u64>().expect("BERTH_SEEDS is a count, or FROM..TO");
     let seeds =
         seeds.split_once("..").map_or_else(|| 1..number(&seeds) + 1, |(from, to)| number(from)..number(to));
-    let recorded_level =
-        std::env::var("BERTH_RECORD").ok().map(|level| level.parse().expect("BERTH_RECORD is a number"));
+    let level = berth_state::level::SUPPORTED;
+    let recording =
+        format!("{}/../model/tests/recorded/{level}-all-services.log", env!("CARGO_MANIFEST_DIR"));
+    let records = std::env::var_os("BERTH_UPDATE").is_some() && !std::path::Path::new(&recording).exists();
     let mut failures = Vec::new();
     for seed in seeds {
-        let mut run = Run::start(seed, recorded_level.unwrap_or(berth_state::level::SUPPORTED)).await;
+        let mut run = Run::start(seed, level).await;
         for region in REGIONS {
             run.create_resources(region).await;
             run.check_snapshot_and_log();
@@ -87,14 +89,10 @@ async fn generated_requests_cause_no_panic_and_break_no_invariant() {
         if reached * 2 < all {
             failures.push(format!("seed {seed}: only {reached} of {all} operations succeeded once"));
         }
-        if let Some(level) = recorded_level.filter(|_| seed == 1) {
+        if records && seed == 1 {
             let log: Vec<u8> =
                 run.controller.consensus.proposed().iter().flat_map(Envelope::encode).collect();
-            std::fs::write(
-                format!("{}/../model/tests/recorded/{level}-all-services.log", env!("CARGO_MANIFEST_DIR")),
-                log,
-            )
-            .unwrap();
+            std::fs::write(&recording, log).unwrap();
         }
         failures.extend(run.failures);
     }

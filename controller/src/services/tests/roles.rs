@@ -1,6 +1,6 @@
 //! Holds the server against `docs/reference/roles.md`: what each role may call, and what it sees of another cluster.
 //!
-//! `BERTH_UPDATE_ROLES=1` rewrites that page's table.
+//! `BERTH_UPDATE=1` rewrites that page's table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,11 +113,11 @@ async fn each_role_may_call_what_the_table_says() {
     }
     let page = std::fs::read_to_string(PAGE).unwrap();
     let (text, listed) = page.split_once(HEAD).unwrap();
-    if std::env::var_os("BERTH_UPDATE_ROLES").is_some() {
+    if std::env::var_os("BERTH_UPDATE").is_some() {
         return std::fs::write(PAGE, [text, HEAD, &table].concat()).unwrap();
     }
     let changed = Vec::from_iter(table.lines().filter(|line| !listed.contains(line)));
-    assert!(listed == table, "If this is intended, run the test with BERTH_UPDATE_ROLES=1: {changed:#?}");
+    assert!(listed == table, "If this is intended, run the test with BERTH_UPDATE=1: {changed:#?}");
 }
 
 #[tokio::test]

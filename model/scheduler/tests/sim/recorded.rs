@@ -3,8 +3,9 @@
 //! Each replay must end in the state whose digest is in `NAME.digest`. A different digest means that `apply` treats old
 //! entries differently. Such a change needs a feature level instead. `tests/encoding.rs` checks that no field is lost.
 //!
-//! `BERTH_RECORD=19 cargo test --workspace --test sim recorded` writes `recorded/19.log` with the current types, and a
-//! digest for every recording that lacks one. Run it when the stored types have grown, and keep the older recordings.
+//! With `BERTH_UPDATE=1`, this test records the current feature level if that has no recording, and writes the missing
+//! digests. It never changes an existing one.
+//!
 //! The controller's test of generated requests records the commands of the other services.
 
 use std::path::{Path, PathBuf};
@@ -134,9 +135,9 @@ fn read(bytes: &[u8]) -> Vec<Envelope> {
 
 #[test]
 fn recorded_logs_of_older_builds_are_replayed() {
-    if let Some(name) = std::env::var_os("BERTH_RECORD") {
-        let path = recordings_directory().join(name).with_extension("log");
-        std::fs::create_dir_all(recordings_directory()).unwrap();
+    let is_updating = std::env::var_os("BERTH_UPDATE").is_some();
+    let path = recordings_directory().join(format!("{}.log", berth_state::level::SUPPORTED));
+    if is_updating && !path.exists() {
         std::fs::write(path.with_extension("room.log"), record_room()).unwrap();
         std::fs::write(path, record()).unwrap();
     }
@@ -159,7 +160,7 @@ fn recorded_logs_of_older_builds_are_replayed() {
             ),
             path.with_extension("digest"),
         );
-        if std::env::var_os("BERTH_RECORD").is_some() && !file.exists() {
+        if is_updating && !file.exists() {
             std::fs::write(&file, &digest).unwrap();
         }
         let recorded = std::fs::read_to_string(&file).expect("every recording has a digest");

@@ -1,4 +1,4 @@
-//! The table of types in the manual is generated from the code. `BERTH_RECORD=types` rewrites it.
+//! The table of types in the manual is generated from the code. `BERTH_UPDATE=1` rewrites it.
 
 use super::super::specs;
 
@@ -35,9 +35,9 @@ fn the_manual_lists_every_type_with_its_properties_and_attributes() {
     rows.sort();
     let page = std::fs::read_to_string(PAGE).unwrap();
     let expected = format!("{}{HEADER}{}", page.split_once(HEADER).unwrap().0, rows.concat());
-    if std::env::var("BERTH_RECORD").is_ok_and(|what| what == "types") {
+    if std::env::var_os("BERTH_UPDATE").is_some() {
         std::fs::write(PAGE, expected).unwrap();
     } else {
-        assert!(page == expected, "run this test with BERTH_RECORD=types");
+        assert!(page == expected, "run this test with BERTH_UPDATE=1");
     }
 }
