@@ -4,6 +4,7 @@ The last line is `N passed, N failed, N skipped`.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import random
@@ -41,7 +42,7 @@ QUEUES = {"sites": max(1, SLOTS // 2), "tests": SLOTS - SLOTS // 2, SCRIPT: 1}
 # In CI, nobody is there to interrupt a test that hangs.
 TIMEOUT_SECONDS = 3600 if os.environ.get("CI") else None
 # Only one cluster can own the host's task network. `lock_task_network` in e2e/demo.rs locks this file too.
-TASK_NETWORK_LOCK = Path(tempfile.gettempdir(), "berth-e2e-task-network.lock")
+TASK_NETWORK_LOCK = Path(tempfile.gettempdir(), "berth-test-locks", "task-network")
 
 RESULT = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+) ignored", re.MULTILINE)
 
@@ -104,6 +105,13 @@ def compiled_jobs(target: str | None, filters: list[str]) -> Iterable[Job]:
 
 def script_job(entry: Entry) -> Job:
     kind, command = entry.job.split(" ", 1)
+    # All users of the machine share these locks, as in src/harness/lock.rs.
+    with contextlib.suppress(FileExistsError):
+        TASK_NETWORK_LOCK.parent.mkdir()
+        TASK_NETWORK_LOCK.parent.chmod(0o777)
+    with contextlib.suppress(FileExistsError):
+        TASK_NETWORK_LOCK.touch(exist_ok=False)
+        TASK_NETWORK_LOCK.chmod(0o644)
     # A timeout kills flock, and setpriv passes that on to the script.
     locked = ("flock", "--close", str(TASK_NETWORK_LOCK), "setpriv", "--pdeathsig", "KILL")
     return Job(kind, (*locked, "bash", "-c", command), TESTS.parent, command)

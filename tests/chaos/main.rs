@@ -50,7 +50,7 @@ async fn main() -> ExitCode {
 async fn start() -> Result<ExitCode> {
     let (options, plants) = parse(std::env::args().skip(1))?;
     ensure!(require_hosts() && require_software(&IMAGES), "root, Docker and the images are required");
-    let logs = std::env::temp_dir().join(format!("berth-chaos/{}-{}", options.seed, std::process::id()));
+    let logs = std::env::temp_dir().join(format!("berth-chaos-{}-{}", options.seed, std::process::id()));
     print_line(&format!("seed {}, logs in {}", options.seed, logs.display()));
     let Err(error) = Box::pin(run::run(options, &plants, &logs)).await else {
         if std::env::var_os("BERTH_KEEP").is_none() {

@@ -21,8 +21,7 @@ const ENDLESS_COMMAND_LIMIT: Duration = Duration::from_secs(3);
 /// Locks this machine's task network, because only one agent per host can own it. Only these tests use that network.
 /// The lock is a file lock, so that it also excludes other test runs.
 pub(super) fn lock_task_network() -> File {
-    let lock = File::create(std::env::temp_dir().join("berth-e2e-task-network.lock"))
-        .expect("the lock file is created");
+    let lock = berth_tests::harness::lock::open("task-network").expect("the lock file can be opened");
     lock.lock().expect("the file can be locked");
     lock
 }

@@ -17,6 +17,7 @@ pub mod fleet;
 pub mod hosts;
 pub mod http;
 pub mod identity_provider;
+pub mod lock;
 pub mod log_scan;
 pub mod machines;
 pub mod monitoring;

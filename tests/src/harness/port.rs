@@ -7,7 +7,7 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 
@@ -22,11 +22,8 @@ static LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 /// # Errors
 /// If the lock files cannot be created, or all ports are taken.
 pub fn reserve() -> Result<u16> {
-    let dir = std::env::temp_dir().join("berth-e2e/ports");
-    std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
     for port in PORTS {
-        let path = dir.join(port.to_string());
-        let lock = File::create(&path).with_context(|| format!("create {}", path.display()))?;
+        let lock = super::lock::open(&format!("port-{port}"))?;
         // Bind without `SO_REUSEADDR`, because some of the servers bind that way too. An earlier run's connections in
         // TIME_WAIT would block those servers.
         if lock.try_lock().is_ok() && TcpSocket::new_v4()?.bind((Ipv4Addr::UNSPECIFIED, port).into()).is_ok()

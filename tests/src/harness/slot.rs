@@ -69,18 +69,18 @@ impl Slot {
     /// Reserves a directory, addresses and ports for a test fleet, like [`Slot::take`]. A watchdog aborts the process
     /// if they are held for longer than `limit`.
     pub fn take_for(limit: Duration) -> Result<Self> {
-        let root = std::env::temp_dir().join("berth-e2e");
+        // Each user has a folder of their own. A slot's ports and addresses belong to the machine, and so does its lock.
+        let root = std::env::temp_dir().join(format!("berth-e2e-{}", rustix::process::geteuid().as_raw()));
         std::fs::create_dir_all(&root).with_context(|| format!("create {}", root.display()))?;
         let mut taken = None;
         for number in 0..SLOTS {
-            let lock_path = root.join(format!("{number}.lock"));
             let dir = root.join(number.to_string());
             // A test fleet's directory is created first and removed last, so if it does not exist, there is nothing to
             // clean up.
             if taken.is_some() && !dir.exists() {
                 continue;
             }
-            let lock = File::create(&lock_path).with_context(|| format!("create {}", lock_path.display()))?;
+            let lock = super::lock::open(&format!("slot-{number}"))?;
             match lock.try_lock() {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => continue,
