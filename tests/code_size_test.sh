@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Fails if an unoptimised program has more machine code than its budget. Compile time follows this size, and generic code
-# multiplies it unnoticed. CONTRIBUTING.md, "Compile time", says how to find the cause.
+# multiplies it unnoticed. tools/README.md, "Compile time", says how to find the cause.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 PROGRAMS=${CARGO_TARGET_DIR:-target}/debug

@@ -1,5 +1,5 @@
 # Builds, tests, signs and publishes a release. It needs only the secret BERTH_SIGNING_KEY in the environment `release`: see
-# CONTRIBUTING.md, "Cutting a release". Started by hand on a branch, it does everything except publish.
+# tools/README.md, "Cutting a release". Started by hand on a branch, it does everything except publish.
 name: release
 
 on:

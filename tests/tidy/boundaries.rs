@@ -1,4 +1,4 @@
-//! Enforces the dependency boundaries between crates, and between the modules of the controller. ARCHITECTURE.md
+//! Enforces the dependency boundaries between crates, and between the modules of the controller. crates/README.md
 //! describes them.
 
 use std::collections::BTreeSet;

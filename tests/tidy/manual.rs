@@ -68,7 +68,7 @@ fn every_page_is_in_the_index_and_opens_with_a_command_that_a_test_runs() {
             ));
         }
     }
-    assert_clean("CONTRIBUTING.md says how pages are tested", &objections);
+    assert_clean("tools/README.md says how pages are tested", &objections);
 }
 
 fn leads_to(file: &Path, heading: &str) -> bool {
