@@ -271,7 +271,7 @@ fn keeps_failing(service: &ecs::Service, deployment: &ecs::Deployment, ended_tas
 /// Returns whether the service is rolling back to this deployment. A `Deployment` has no field for that: as in ECS, only
 /// this text says so.
 fn is_returned_to(deployment: &ecs::Deployment) -> bool {
-    deployment.rollout_state_reason().contains("rolling back")
+    deployment.rollout_state_reason().to_ascii_lowercase().contains("rolling back")
 }
 
 fn created(deployment: &ecs::Deployment) -> Option<i64> {
