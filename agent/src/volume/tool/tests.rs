@@ -80,6 +80,12 @@ fn files_and_directories_are_copied_to_paths_that_do_not_exist() {
     assert_eq!(tree::entries(target.path()).unwrap().len(), 3);
 }
 
+/// Reads the kernel's clock for files, which advances in ticks of up to 10 ms.
+fn file_time_ms() -> i64 {
+    let created = tempfile::tempfile().unwrap().metadata().unwrap();
+    created.ctime() * 1_000 + created.ctime_nsec() / 1_000_000
+}
+
 #[test]
 fn every_kind_of_change_is_found_and_reading_is_none() {
     type Change = fn(&Path);
@@ -99,10 +105,8 @@ fn every_kind_of_change_is_found_and_reading_is_none() {
         let file = volume.path().join("nested/rows");
         fs::create_dir(volume.path().join("nested")).unwrap();
         fs::write(&file, "1").unwrap();
-        let written = fs::metadata(&file).unwrap();
-        let since_ms = written.ctime() * 1_000 + written.ctime_nsec() / 1_000_000 + 1;
-        // The kernel's clock for files advances in ticks of up to 10 ms.
-        std::thread::sleep(Duration::from_millis(25));
+        let since_ms = file_time_ms() + 1;
+        while file_time_ms() < since_ms {}
         change(&file);
         let printed = tool("changes", volume.path(), since_ms.to_string().as_bytes()).unwrap();
         assert_eq!(String::from_utf8(printed).unwrap(), expected);
