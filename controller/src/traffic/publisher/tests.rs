@@ -57,7 +57,7 @@ async fn a_session_sends_a_table_only_in_its_turn() {
     let silence = axum::body::Body::from_stream(futures::stream::pending::<Result<Vec<u8>, Infallible>>());
     let decoder = tonic_prost::ProstCodec::<pb::Report, pb::Report>::default().decoder();
     let reports = Streaming::new_request(decoder, silence, None, None);
-    let mut running = Box::pin(connection.run((reports, Vec::new()), updates, tables));
+    let mut running = Box::pin(connection.run(reports, Vec::new(), updates, tables));
     timeout(Duration::from_secs(1), &mut running).await.unwrap_err();
     assert!(sent.is_empty());
     queue.try_recv().unwrap().send(()).unwrap();

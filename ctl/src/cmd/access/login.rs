@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use berth_process::net::Connector;
 use berth_process::tls::{Pin, Trust};
-use berth_proto::admin::v1::{CompleteLoginResponse, LogoutRequest, WhoAmIRequest};
+use berth_proto::admin::v1::{CompleteLoginResponse, LoginMapping, LogoutRequest, WhoAmIRequest};
 use clap::Args;
 use serde_json::json;
 
@@ -91,7 +91,7 @@ pub(crate) async fn credentials(context: &Context) -> Result<Exit, Failure> {
 }
 
 /// Returns a mapping's role as `berth login --role` takes it.
-pub(crate) fn role_label(mapping: &pb::LoginMapping) -> String {
+pub(crate) fn role_label(mapping: &LoginMapping) -> String {
     let part = |mark: char, text: &str| if text.is_empty() { String::new() } else { format!("{mark}{text}") };
     format!("{}{}{}", mapping.role, part(':', &mapping.cluster), part('@', &mapping.region))
 }
