@@ -37,10 +37,11 @@ mod update_config;
 mod volumes;
 
 pub(super) use binds::search_terms;
-pub(super) use constraints::host_names;
+pub(super) use constraints::host_filters;
 use container::Report;
 use load::Project;
 pub(super) use secret_variables::are_used as has_secret_variables;
+pub use secret_variables::is_listed as is_secret_variable;
 pub(super) use volumes::bare_volumes;
 
 const TOP_KEYS: &[&str] = &["name", "version", "services", "volumes", "networks", "secrets", "configs"];
@@ -78,8 +79,8 @@ pub struct Target {
     pub(super) is_upgraded: bool,
     /// The project's active services, by name.
     pub(super) deployed: BTreeMap<String, ecs::Service>,
-    /// The names in `node.hostname` constraints that no host of the cluster has.
-    pub(super) unknown_hosts: BTreeSet<String>,
+    /// Those of the project's [`host_filters`] that no host of the cluster matches.
+    pub(super) unmatched_filters: BTreeSet<String>,
     /// What precedes the name of a secret in its ARN.
     pub(super) secret_arn_prefix: String,
     /// Whether images may be built. `false` with `--no-build`.
@@ -264,7 +265,7 @@ impl Target {
             has_task_network: true,
             is_upgraded: true,
             deployed: BTreeMap::new(),
-            unknown_hosts: BTreeSet::new(),
+            unmatched_filters: BTreeSet::new(),
             secret_arn_prefix: String::new(),
             may_build: true,
         }

@@ -61,9 +61,9 @@ pub async fn read(session: &Session, project: &Project, former_name: &str) -> Re
     let knows_cpu_limits = has_instance(session, Some(format!("attribute:{CPU_LIMITS} exists"))).await?;
     target.is_upgraded = knows_cpu_limits || !has_instance(session, None).await?;
 
-    for name in compose::host_names(project) {
-        if !has_instance(session, Some(format!("ec2InstanceId == {name}"))).await? {
-            target.unknown_hosts.insert(name);
+    for filter in compose::host_filters(project) {
+        if !has_instance(session, Some(filter.clone())).await? {
+            target.unmatched_filters.insert(filter);
         }
     }
     if compose::has_secret_variables(project) {

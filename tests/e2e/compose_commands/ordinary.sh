@@ -28,6 +28,8 @@ seen_by_viewer() {
     as "$viewer" berth service describe shop-api -o json
     as "$viewer" compose history -o json
 }
+prints for-one-run compose run -T -e DB_PASSWORD=for-one-run api sh -c 'echo $DB_PASSWORD'
+as "$viewer" berth ps -a -o json | grep for-one-run && fail "a viewer reads the password of a run"
 says 0 plain-token seen_by_viewer
 seen_by_viewer | grep first-password && fail "a viewer reads the password"
 secret=$(berth secret list -o name | grep DB_PASSWORD)
@@ -37,6 +39,9 @@ PW=second-password ok as "$deployer" compose up --wait
 prints second-password password
 ok as "$deployer" compose rollback
 prints first-password password
+
+(cd / && says 0 last-line compose -p shop exec api sh -c 'echo last-line | tee /proc/1/fd/1')
+(cd / && says 0 'last-line' berth logs shop)
 
 # The service reserves no CPU, and uses all of its limit.
 ok berth service autoscale shop-busy --cpu 50 --min 1 --max 2

@@ -18,12 +18,17 @@ struct Rule {
 }
 
 const HOST_NAME: &str = "node.hostname";
+const LABEL_PREFIX: &str = "node.labels.";
 
-/// Returns the host names on which a project's services must run.
-pub(crate) fn host_names(project: &Project) -> BTreeSet<String> {
-    let rules = entries(&project.model["services"]).flat_map(|(_, service)| rule_texts(service));
-    let parsed = rules.filter_map(|rule| Rule::parse(&rule));
-    parsed.filter(|rule| rule.names_host() && rule.operator == "==").map(|rule| rule.value).collect()
+/// Returns, for each service that selects hosts by name or architecture, a filter for the hosts that it allows.
+pub(crate) fn host_filters(project: &Project) -> BTreeSet<String> {
+    entries(&project.model["services"]).filter_map(|(_, service)| host_filter(service)).collect()
+}
+
+fn host_filter(service: &Value) -> Option<String> {
+    let rules = rule_texts(service).filter_map(|text| Rule::parse(&text)).filter(|rule| !rule.tests_label());
+    let expressions: Vec<String> = rules.filter_map(|rule| rule.expression()).collect();
+    (!expressions.is_empty()).then(|| expressions.join(" and "))
 }
 
 pub(super) fn map(scope: &mut Scope<'_>) -> Vec<ecs::PlacementConstraint> {
@@ -67,19 +72,21 @@ fn expression(scope: &mut Scope<'_>, given: &str) -> Option<String> {
         ));
         return None;
     };
-    if !rule.names_host() {
+    if rule.tests_label() {
         return Some(expression);
     }
 
     let name = service_name(&scope.target.prefix, scope.key);
-    let is_unknown = rule.operator == "==" && scope.target.unknown_hosts.contains(&rule.value);
-    let no_host = format!("no host of the cluster is named {}, see `berth host list`", rule.value);
+    let has_no_host =
+        host_filter(scope.value).is_some_and(|filter| scope.target.unmatched_filters.contains(&filter));
+    let no_host =
+        "no host of the cluster meets the service's constraints; `berth host list` shows their names";
     let is_new_rule = scope.target.deployed.get(&name).is_some_and(|known| {
         known.placement_constraints.iter().all(|constraint| constraint.expression() != expression)
     });
 
-    // A service that works must not lose its host to a constraint that nothing can satisfy. Version 0.6.0 ignored this one.
-    let obstacle = if is_unknown { Some(no_host) } else { volume_elsewhere(scope, &name, rule) };
+    // A service that works must not lose its host to a constraint that nothing can satisfy. Version 0.6.0 ignored these.
+    let obstacle = if has_no_host { Some(no_host.to_owned()) } else { volume_elsewhere(scope, &name, rule) };
     match obstacle {
         Some(obstacle) if is_new_rule => {
             scope.note(format!("the constraint {given:?} is not applied yet: {obstacle}"));
@@ -97,6 +104,9 @@ fn expression(scope: &mut Scope<'_>, given: &str) -> Option<String> {
 
 /// Says which of a service's volumes is on a host that the rule excludes, and how to move it.
 fn volume_elsewhere(scope: &Scope<'_>, service: &str, rule: &Rule) -> Option<String> {
+    if !rule.names_host() {
+        return None;
+    }
     let volumes = scope.target.storage.volumes.values();
     let mut own = volumes
         .filter(|volume| !volume.host_name.is_empty() && volume.services.iter().any(|user| user == service));
@@ -119,6 +129,10 @@ impl Rule {
         })
     }
 
+    fn tests_label(&self) -> bool {
+        self.subject.starts_with(LABEL_PREFIX)
+    }
+
     fn names_host(&self) -> bool {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
         self.subject == HOST_NAME && !self.value.is_empty() && self.value.bytes().all(is_allowed)
@@ -137,7 +151,7 @@ impl Rule {
             };
             return Some(format!("attribute:ecs.cpu-architecture {operator} {architecture}"));
         }
-        let label = subject.strip_prefix("node.labels.")?;
+        let label = subject.strip_prefix(LABEL_PREFIX)?;
         Some(format!("attribute:{} {operator} {value}", label.trim()))
     }
 }

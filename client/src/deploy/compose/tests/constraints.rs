@@ -34,9 +34,9 @@ fn a_constraint_is_obeyed_or_said_to_have_no_effect() {
 #[test]
 fn a_deployed_service_gets_no_constraint_that_would_leave_it_without_a_host() {
     let mut target = Target::new("shop");
-    target.unknown_hosts.insert("gone".to_owned());
+    target.unmatched_filters = ["ec2InstanceId == gone", "ec2InstanceId != only"].map(str::to_owned).into();
     let (expressions, notes) = expressions_and_notes("node.hostname == gone", &target);
-    assert!(expressions.len() == 1 && notes.contains("no host of the cluster is named gone"), "{notes}");
+    assert!(expressions.len() == 1 && notes.contains("no host of the cluster meets"), "{notes}");
 
     target.deployed.insert("shop-db".to_owned(), ecs::Service::default());
     let services = vec!["shop-db".to_owned()];
@@ -44,7 +44,8 @@ fn a_deployed_service_gets_no_constraint_that_would_leave_it_without_a_host() {
         Volume { name: "rows".to_owned(), host_name: "m1".to_owned(), services, ..Volume::default() };
     target.storage.volumes.insert(volume.name.clone(), volume);
     for (rule, is_applied, note) in [
-        ("node.hostname == gone", false, "no host of the cluster is named gone"),
+        ("node.hostname == gone", false, "no host of the cluster meets"),
+        ("node.hostname != only", false, "no host of the cluster meets"),
         ("node.hostname == m2", false, "berth volume move rows --to m2"),
         ("node.hostname != m1", false, "its volume is on m1"),
         ("node.hostname == m1", true, "applies to new tasks"),
