@@ -31,6 +31,12 @@ pub(crate) fn are_used(project: &Project) -> bool {
     owners.any(|owner| !listed(owner).is_empty())
 }
 
+/// Returns whether a variable of a service is listed as secret.
+pub fn is_listed(project: &Project, service: &str, variable: &str) -> bool {
+    let owners = [&project.model["services"][service], &project.model];
+    owners.into_iter().flat_map(listed).any(|name| name == variable)
+}
+
 /// Checks the list of the project, which applies to every service that has such a variable.
 pub(super) fn check_project(scope: &mut Scope<'_>) {
     let variables = entries(scope.services()).flat_map(|(_, service)| entries(&service["environment"]));
@@ -53,7 +59,7 @@ pub(super) fn map(
     let is_secret =
         |variable: &mut ecs::KeyValuePair| names.contains(variable.name()) && !variable.value().is_empty();
     let hidden: Vec<ecs::KeyValuePair> = container.environment.extract_if(.., is_secret).collect();
-    note_readable(scope, container, &hidden);
+    note_readable(scope, container);
 
     let mut stored = Vec::new();
     for variable in hidden {
@@ -100,11 +106,11 @@ fn check_list(scope: &mut Scope<'_>, known: &BTreeSet<&str>, may_be_elsewhere: b
 }
 
 /// Points out the variables that look like passwords, and the settings that repeat the value of a secret variable.
-fn note_readable(scope: &mut Scope<'_>, container: &ecs::ContainerDefinition, hidden: &[ecs::KeyValuePair]) {
-    let values = || hidden.iter().filter(|variable| variable.value().len() >= TELLING_LENGTH);
+fn note_readable(scope: &mut Scope<'_>, container: &ecs::ContainerDefinition) {
+    let secrets = telling_secrets(scope.project);
     let is_telling = |variable: &&ecs::KeyValuePair| {
         looks_like_password(variable.name(), variable.value())
-            || values().any(|secret| variable.value().contains(secret.value()))
+            || secrets.iter().any(|(_, value)| variable.value().contains(value))
     };
     let names: Vec<&str> =
         container.environment.iter().filter(is_telling).map(ecs::KeyValuePair::name).collect();
@@ -118,13 +124,25 @@ fn note_readable(scope: &mut Scope<'_>, container: &ecs::ContainerDefinition, hi
     let settings = ["command", "entrypoint", "healthcheck", "labels", "logging", "x-berth"];
     for setting in settings {
         let given = &scope.value[setting];
-        for secret in values().filter(|secret| contains(given, secret.value())) {
-            let name = secret.name();
+        for (name, _) in secrets.iter().filter(|(_, value)| contains(given, value)) {
             scope.note(format!(
                 "`{setting}` contains the value of {name}, and viewers can read it; in a shell command, write $${name}"
             ));
         }
     }
+}
+
+/// Returns the names and values of all services' secret variables, as one service may repeat the password of another.
+fn telling_secrets(project: &Project) -> BTreeSet<(String, String)> {
+    let of_project = listed(&project.model);
+    let mut secrets = BTreeSet::new();
+    for (_, service) in entries(&project.model["services"]) {
+        for name in listed(service).iter().chain(&of_project) {
+            secrets.insert((name.clone(), text(&service["environment"][name])));
+        }
+    }
+    secrets.retain(|(_, value)| value.len() >= TELLING_LENGTH);
+    secrets
 }
 
 fn contains(setting: &Value, secret: &str) -> bool {

@@ -72,3 +72,15 @@ fn a_command_that_repeats_a_secret_is_pointed_out() {
         mapped(&format!("services: {{cache: {{{service}, command: serve --requirepass hunter22}}}}")).notes;
     assert!(notes.concat().contains("`command` contains the value of PW"), "{notes:?}");
 }
+
+#[test]
+fn a_service_that_repeats_the_secret_of_another_is_pointed_out() {
+    let notes = mapped(
+        "
+services:
+  db: {image: a, environment: {PW: hunter22}, x-berth: {secret_variables: [PW]}}
+  web: {image: a, environment: {LOGIN: app/hunter22}}",
+    )
+    .notes;
+    assert!(notes.concat().contains("viewers can read LOGIN"), "{notes:?}");
+}

@@ -206,7 +206,8 @@ impl Run {
         let split =
             |line: &str| shlex::split(line).ok_or_else(|| Failure::usage("--entrypoint has an open quote"));
         let entry_point = self.entrypoint.as_deref().map(split).transpose()?;
-        let (project, mut apply) = (files.load(keys)?, files.apply(keys));
+        let mut project = files.load(keys)?;
+        let mut apply = files.apply(keys);
         for warning in &project.warnings {
             context.output.note(warning);
         }
@@ -221,8 +222,16 @@ impl Run {
             tty: streams.tty,
             has_input: streams.has_input,
         });
-        let (former_name, environment) =
-            (apply.plain_name(Some(&project.model)), self.line.environment(&project)?);
+        let former_name = apply.plain_name(Some(&project.model));
+        // Viewers can read a task's overrides, so a secret variable takes the way of those in the file.
+        let key = keys.concat();
+        let (secret, environment): (Vec<_>, Vec<_>) =
+            self.line.environment(&project)?.into_iter().partition(|variable| {
+                berth_client::deploy::compose::is_secret_variable(&project, &key, variable.name())
+            });
+        for variable in secret {
+            project.model["services"][&key]["environment"][variable.name()] = variable.value().into();
+        }
         let request = Box::pin(apply.deploy(context, project, former_name)).await?;
         let mut request = request.expect("the plan always has the selected one-off service");
         for container in request.overrides.iter_mut().flat_map(|it| &mut it.container_overrides) {
