@@ -124,6 +124,10 @@ pub(crate) async fn respond(
         listener.error_counters.count(fault.status().as_u16());
         fault.into_response_for(&head.headers)
     });
+    // HTTP/2 would send the body, which its clients take for a protocol error.
+    if head.method == Method::HEAD && head.version == Version::HTTP_2 {
+        response::drop_own_body(&mut response);
+    }
     // An error response carries the cookies too, because the old refresh token is spent.
     if let Some(user) = &user {
         user.set_cookies(response.headers_mut());

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use berth_proto::convention::page;
 use berth_proto::traffic::v1 as wire;
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, SERVER};
+use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, SERVER};
 use http::request::Parts;
 use http::{Response, StatusCode};
 use http_body_util::{Either, Full};
@@ -92,6 +92,14 @@ pub(super) fn local_response(status: StatusCode, kind: &str, body: Bytes) -> Res
         response.headers_mut().insert(CONTENT_TYPE, kind);
     }
     response
+}
+
+/// Removes the body of a response that the proxy has made itself, and keeps its length, as a HEAD request asks.
+pub(super) fn drop_own_body(response: &mut Response<ResponseBody>) {
+    if let Either::Right(body) = response.body_mut() {
+        let length = std::mem::take(body).size_hint().lower();
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    }
 }
 
 // === impl RelayedBody ===
