@@ -78,7 +78,8 @@ pub(in crate::services::berth::projects) fn of(
     });
 
     let touched = touched_by(view, key, project, failed);
-    let held = writers_of(view, key, found.keys().chain(failed.deployed.keys()), &touched);
+    let mut held = writers_of(view, key, found.keys().chain(failed.deployed.keys()), &touched);
+    held.retain(|name| !active(view, key, name).is_some_and(is_rolled_back));
     let overwritten: BTreeSet<String> =
         undone.iter().filter(|name| is_changed_since(view, key, failed, &found, name)).cloned().collect();
     if own.express.is_some() && !held.is_empty() {
@@ -151,6 +152,11 @@ pub(in crate::services::berth::projects) fn held_reason(services: &BTreeSet<Stri
 
 fn stand_in(project: &Project, number: i32) -> Option<&Release> {
     project.good().into_iter().find(|release| release.number < number).map(AsRef::as_ref)
+}
+
+/// Returns whether a service has returned to its earlier version by itself, so that nothing can hold it back any more.
+fn is_rolled_back(service: &Service) -> bool {
+    service.verdict().is_some_and(|verdict| matches!(verdict.outcome, Outcome::RolledBack(_)))
 }
 
 /// Returns whether the version that a release has deployed has failed, and is not meant to stay.
