@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::deploy::is_global;
 use super::extension::flag;
-use super::{Scope, items, text};
+use super::{Scope, items, service_name, text};
 
 /// Programs that keep one process's files in their volume. A second process there corrupts them.
 const DATABASES: &[&str] = &[
@@ -119,12 +119,26 @@ pub(super) fn shares_volumes(scope: &mut Scope<'_>, is_one_shot: bool) -> bool {
     let objection = match database {
         Some(program) => format!("two {program} processes would corrupt their files"),
         None if !scope.target.is_upgraded => "sharing a volume needs `berth upgrade`".to_owned(),
-        None => return true,
+        None => {
+            note_first_overlap(scope);
+            return true;
+        }
     };
     if writes_to_volume(service) {
         scope.note(format!("it stops first despite `{ORDER}: start-first`, because {objection}"));
     }
     false
+}
+
+/// Earlier versions of Berth stopped a writer first whatever its file said, so its owner may not expect two tasks.
+fn note_first_overlap(scope: &mut Scope<'_>) {
+    let deployed = scope.target.deployed.get(&service_name(&scope.target.prefix, scope.key));
+    let configuration = deployed.and_then(|service| service.deployment_configuration.as_ref());
+    if configuration.is_some_and(|found| !found.shares_volumes()) && writes_to_volume(scope.value) {
+        scope.note(format!(
+            "from now on its old and new task use its volumes at once, because of `{ORDER}: start-first`"
+        ));
+    }
 }
 
 fn writes_to_volume(service: &Value) -> bool {
