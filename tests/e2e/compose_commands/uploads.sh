@@ -47,13 +47,14 @@ prints picture compose exec web cat /uploads/a
 shows() { for _ in $(seq 50); do get https://shop.test/cart | paste -sd ' ' | grep -Eq "$1" && return; sleep 0.2; done; return 1; }
 ok as "$deployer" berth domain maintenance shop.test on
 ok shows 'Down for maintenance.* 503$'
+says 0 '^503$' get --head --http2 https://shop.test/
 echo '<p>Back at 9 ✓</p>' >own.html
 ok as "$deployer" berth domain maintenance web on --page own.html
 V=7 says 0 'shows its maintenance page' as "$deployer" compose up --wait
 ok shows '^<p>Back at 9 ✓</p> +503$'
 says 0 MAINTENANCE berth domain list
 says 1 AccessDenied as "$(key viewer default)" berth domain maintenance shop-web off
-ok as "$deployer" berth domain maintenance shop-web off
+ok as "$deployer" berth domain maintenance shop off
 ok shows ' (200|404)$'
 
 # An alarm watches a series that exists, or says that it has no data.

@@ -4,10 +4,11 @@ use berth_proto::agent::v1::LogChunk;
 use clap::Args;
 use regex::bytes::Regex;
 
-use crate::context::Context;
+use crate::api;
+use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::logs::{LinePrinter, Prefix};
-use crate::subject::{Access, Folder, complete_names};
+use crate::subject::{Access, Folder, Project, Subject, complete_names};
 use crate::time::unix_ms;
 use crate::time_spec::{TimeSpec, parse_time_spec};
 
@@ -28,7 +29,7 @@ Examples:
   berth logs web --since 2h --until 1h --grep 'Error|Timeout'
   berth logs service/web --since 5m -c app -o json")]
 pub(crate) struct Logs {
-    /// Tasks (ID, ID prefix or ARN) and services (NAME or service/NAME) [default: the project of this folder]
+    /// Tasks (ID, ID prefix or ARN), services (NAME or service/NAME) and projects [default: the project of this folder]
     #[arg(value_name = "TASK|SERVICE")]
     pub(crate) targets: Vec<String>,
     /// Stream new log lines
@@ -67,6 +68,24 @@ pub(crate) struct Filter {
     grep: Option<Regex>,
 }
 
+/// Returns the project of a name that no task or service has. Errors are left for the search of those to find.
+async fn project_named(session: &Session, name: &str) -> Option<Project> {
+    let given = [name.to_owned()];
+    let is_service = api::services(session, &given).await.is_ok_and(|found| !found.services.is_empty());
+    if is_service || api::expand_task_ids(session, &given).await.is_ok_and(|ids| ids != given) {
+        return None;
+    }
+    match Box::pin(Subject::find(session, Some(name), Access::Read)).await {
+        Ok(Subject::Project(project)) => Some(project),
+        Ok(Subject::Service(_)) | Err(_) => None,
+    }
+}
+
+fn services_of(project: &Project) -> Result<Vec<String>, Failure> {
+    let services = project.require_deployed()?.iter();
+    Ok(services.map(|service| format!("service/{}", service.service_name())).collect())
+}
+
 // === impl Logs ===
 
 impl Logs {
@@ -74,11 +93,17 @@ impl Logs {
     pub(crate) async fn run_in_folder(mut self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
         Box::pin(complete_names(context, &session, &mut self.targets, Access::Read)).await?;
+        let mut targets = Vec::new();
         if self.targets.is_empty() {
-            let project = Box::pin(Folder::require(&session, Access::Read)).await?;
-            let services = project.require_deployed()?.iter();
-            self.targets = services.map(|service| format!("service/{}", service.service_name())).collect();
+            targets = services_of(&Box::pin(Folder::require(&session, Access::Read)).await?)?;
         }
+        for name in std::mem::take(&mut self.targets) {
+            match Box::pin(project_named(&session, &name)).await {
+                Some(project) => targets.extend(services_of(&project)?),
+                None => targets.push(name),
+            }
+        }
+        self.targets = targets;
         Box::pin(self.run(context)).await
     }
 

@@ -2,14 +2,16 @@
 
 use berth_client::domain::list;
 use berth_proto::admin::v1 as pb;
+use berth_proto::ecs::v1::Service;
 use clap::{Args, ValueEnum};
 
 use crate::context::{Context, Session};
 use crate::failure::Failure;
+use crate::subject::{Access, Subject};
 
 #[derive(Debug, Args)]
 pub(crate) struct Maintenance {
-    /// The service, or one of its domains
+    /// The service, one of its domains, or its project
     pub(super) service: String,
     /// Whether visitors get the page
     state: Switch,
@@ -57,7 +59,7 @@ impl Maintenance {
     /// The name of a service has no dot.
     async fn find_service(&self, session: &Session) -> Result<String, Failure> {
         if !self.service.contains('.') {
-            return Ok(self.service.clone());
+            return self.find_by_name(session).await;
         }
         let domains = session.client.call(list(session, "")).await?.domains;
         let found = domains.into_iter().find(|domain| domain.name.eq_ignore_ascii_case(&self.service));
@@ -65,5 +67,19 @@ impl Maintenance {
             Failure::usage(format!("no service has the domain {}", self.service))
                 .hint("see `berth domain list`")
         })
+    }
+
+    /// A project stands for its one service with a domain.
+    async fn find_by_name(&self, session: &Session) -> Result<String, Failure> {
+        let mut subject = Box::pin(Subject::find(session, Some(&self.service), Access::Change)).await?;
+        if let Subject::Project(project) = &mut subject {
+            let domains = session.client.call(list(session, "")).await?.domains;
+            let has_domain =
+                |service: &Service| domains.iter().any(|domain| domain.service == service.service_name());
+            if project.services.iter().any(has_domain) {
+                project.services.retain(has_domain);
+            }
+        }
+        Ok(subject.only_service()?.service_name().to_owned())
     }
 }
