@@ -23,7 +23,7 @@ pub struct Settings {
     pub name: String,
     pub min: Option<i32>,
     pub max: Option<i32>,
-    /// In percent of the reservation.
+    /// In percent of the limit, or else of the reservation, or else of one CPU.
     pub cpu: Option<f64>,
     pub memory: Option<f64>,
     /// Per task and minute.

@@ -251,7 +251,7 @@ impl<'a> Waiter<'a> {
             let failure =
                 Failure::timed_out(format!("timed out waiting for {} to {goal}", service.service_name()))
                     .hint(format!(
-                        "the deployment goes on; raise --timeout to wait longer. Last event: {event}"
+                        "the deployment goes on; a higher time limit waits longer. Last event: {event}"
                     ));
             return Err(diagnosis::explain(failure, service, None));
         }

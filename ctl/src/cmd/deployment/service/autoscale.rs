@@ -36,7 +36,7 @@ pub(crate) struct Autoscale {
     /// Maximum task count
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     max: Option<i32>,
-    /// Target average CPU utilisation, in percent of the reservation
+    /// Target average CPU utilisation, in percent of the limit, or else of the reservation, or else of one CPU
     #[arg(long, value_name = "PERCENT")]
     cpu: Option<f64>,
     /// Target average memory utilisation, in percent of the reservation
