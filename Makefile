@@ -92,8 +92,9 @@ lint: build-tools #: formatting and lints, as `make test` checks them
 advisories: #: check the dependencies for security advisories; downloads the RustSec database
 	@deny=$$(tools/conda-program.sh cargo-deny=0.19.0 cargo-deny) && "$$deny" --locked check $(DENY_FLAGS) advisories
 
-fmt: ## format the source
+fmt: ## format the source and the prose
 	cargo fmt --all
+	@tools/prose.sh fmt
 
 doc: build-tools #: build the API documentation, with broken links as errors
 	RUSTDOCFLAGS='-D warnings -A rustdoc::private-intra-doc-links' cargo doc --locked --keep-going --workspace --no-deps --document-private-items

@@ -52,8 +52,9 @@ sources=$(git ls-files --cached --others --exclude-standard) || { unavailable "t
 if venv=$(tools/venv.sh python-linters tests/lint/requirements.txt); then
     check '\.py$' "$venv/bin/ruff" check --quiet --no-cache
     check '^(?!(.*/)?tests/).*\.py$' mypy
+    tools/prose.sh check || { echo "make fmt wraps the prose"; status=1; }
 else
-    unavailable "ruff and mypy could not be installed; they need python3-venv"
+    unavailable "ruff and the other Python tools could not be installed; they need python3-venv"
 fi
 
 if shellcheck=$(tools/conda-program.sh shellcheck=0.11.0 shellcheck); then
