@@ -43,6 +43,9 @@ pub const PROJECT_FILTER: &str = "berth-project";
 /// A report has no other field for the cause.
 pub const CHECK_TIMED_OUT: &str = "Request timed out";
 
+/// The start of the error for a dashboard that does not exist. Alarms have the same code, so only the message tells.
+pub const DASHBOARD_NOT_FOUND: &str = "Dashboard ";
+
 /// The text with which Elastic Load Balancing, and therefore a proxy, reports a health check that got the wrong status.
 pub mod unexpected_status {
     const PREFIX: &str = "Health checks failed with these codes: [";

@@ -1,6 +1,7 @@
 //! The AWS query protocol: the request is a form with `Action=…&Version=…`, and the response is XML. EC2 uses its own
 //! dialect.
 
+use berth_proto::convention::DASHBOARD_NOT_FOUND;
 use form_urlencoded::parse;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
@@ -97,8 +98,7 @@ pub(super) fn query_error_header(fault: &Fault) -> Option<String> {
 
 /// Returns the name by which JSON and CBOR clients know an exception. CloudWatch has two with the code `ResourceNotFound`.
 pub(super) fn shape_name(fault: &Fault) -> &str {
-    let is_dashboard = fault.name == "ResourceNotFound"
-        && berth_validation::cloudwatch::dashboard::is_not_found(&fault.message);
+    let is_dashboard = fault.name == "ResourceNotFound" && fault.message.starts_with(DASHBOARD_NOT_FOUND);
     if is_dashboard { "DashboardNotFoundError" } else { &fault.name }
 }
 

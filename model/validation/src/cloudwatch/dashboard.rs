@@ -1,6 +1,7 @@
 //! Validates dashboard requests.
 
 use berth_proto::cloudwatch::v1 as pb;
+use berth_proto::convention::DASHBOARD_NOT_FOUND;
 use berth_state::command::Command;
 use berth_state::state::State;
 use berth_types::cloudwatch::Command as Change;
@@ -16,9 +17,6 @@ use crate::{Accepted, Admission, ListResult};
 /// Limits on dashboard requests. Source: CloudWatch API, `PutDashboard.DashboardName` and `DeleteDashboards`.
 const NAME_LENGTH: usize = 255;
 const NAMES_PER_DELETE: usize = 100;
-
-/// The start of the error for a dashboard that does not exist.
-const NOT_FOUND: &str = "Dashboard ";
 
 /// Validates PutDashboard. The tags of an existing dashboard are not changed.
 pub fn put(request: &pb::PutDashboardRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
@@ -49,17 +47,11 @@ pub fn put(request: &pb::PutDashboardRequest, view: &State, admission: &mut Admi
     Ok(((), store(Dashboard { name, body, updated_at: admission.now, tags, generation })))
 }
 
-/// Returns whether an error with the code `ResourceNotFound` is about a dashboard. Alarms have the same code, so only the
-/// message tells.
-pub fn is_not_found(message: &str) -> bool {
-    message.starts_with(NOT_FOUND)
-}
-
 /// Implements GetDashboard.
 pub fn get(name: &str, view: &State) -> Result<pb::GetDashboardResponse, ApiError> {
     let found = view.cloudwatch().dashboard(name);
     let found = found.ok_or_else(|| {
-        ApiError::new(Exception::AlarmNotFound, format!("{NOT_FOUND}{name} does not exist."))
+        ApiError::new(Exception::AlarmNotFound, format!("{DASHBOARD_NOT_FOUND}{name} does not exist."))
     })?;
     Ok(pb::GetDashboardResponse {
         dashboard_arn: Some(arn(name, view.scope())),
