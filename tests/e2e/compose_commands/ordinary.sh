@@ -45,5 +45,8 @@ prints first-password password
 
 # The service reserves no CPU, and uses all of its limit.
 ok berth service autoscale shop-busy --cpu 50 --min 1 --max 2
-for _ in $(seq 60); do [ "$(compose ps -q busy | wc -l)" = 2 ] && break || sleep 3; done
+for _ in $(seq 60); do
+    [ "$(compose ps -q busy | wc -l)" = 2 ] && break
+    sleep 3
+done
 [ "$(compose ps -q busy | wc -l)" = 2 ] || fail "a busy service has not scaled out"
