@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 [ -n "${BERTH_CACHE:-}" ] || exit 0
 TARGET=${CARGO_TARGET_DIR:-target}/debug
 # Whatever decides what cargo would compile.
-KEY=$({ rustc -vV; cat Cargo.lock Cargo.toml ./*/Cargo.toml {model,controller}/*/Cargo.toml; echo "${RUSTFLAGS:-}"; } | sha256sum | cut -c1-16)
+KEY=$({ rustc -vV; cat Cargo.lock Cargo.toml ./*/Cargo.toml {model,controller,crates}/*/Cargo.toml; echo "${RUSTFLAGS:-}"; } | sha256sum | cut -c1-16)
 KEPT=$BERTH_CACHE/dependencies/$KEY
 
 # Names below the target folder of what was made from the registry's packages.
