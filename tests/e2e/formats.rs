@@ -172,7 +172,7 @@ impl Format {
         }
     }
 
-    /// Checks that the schema still has every recorded field number: old clients send them, and they are on disk.
+    /// Checks that the schema still has or reserves every recorded field number: old clients send them, and they are on disk.
     pub(crate) fn check_field_numbers(&self) {
         let schema =
             prost_reflect::DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("the schema is valid");
@@ -186,7 +186,15 @@ impl Format {
             now.extend(choice.values().map(|value| format!("{name} {} {}", value.number(), value.name())));
         }
         let then = self.text("proto.lock");
-        let gone: Vec<_> = then.lines().filter(|line| !now.contains(*line)).collect();
+        // A reserved number can never get another meaning.
+        let is_reserved = |line: &str| {
+            let mut parts = line.split(' ');
+            let message = parts.next().and_then(|name| schema.get_message_by_name(name));
+            let number = parts.next().and_then(|number| number.parse::<u32>().ok());
+            let Some((message, number)) = message.zip(number) else { return false };
+            message.reserved_ranges().any(|range| range.contains(&number))
+        };
+        let gone: Vec<_> = then.lines().filter(|line| !now.contains(*line) && !is_reserved(line)).collect();
         assert!(gone.is_empty(), "the schema no longer has {gone:?}");
     }
 
