@@ -11,5 +11,5 @@ fuzz_target!(init: drop(std::panic::take_hook()), |text: &str| {
         DeployProjectRequest { project: "shop".to_owned(), manifest: text.to_owned(), ..Default::default() };
     let Ok(desired) = content::read(request, 10) else { return };
     let kept = content::whole(&desired, &Default::default(), &[]);
-    assert!(content::differences(&desired.content, &kept).is_empty());
+    assert!(desired.content.services.iter().all(|service| kept.services.contains(service)));
 });

@@ -6,7 +6,6 @@ use std::fs;
 use libfuzzer_sys::fuzz_target;
 use tar::{Builder, EntryType, Header};
 
-#[expect(dead_code)]
 #[path = "../../../agent/src/volume/unpack.rs"]
 mod unpack;
 
@@ -33,7 +32,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let dir = tempfile::tempdir().unwrap();
     let target = dir.path().join("target");
-    let result = unpack::if_vacant(&archive.into_inner().unwrap()[..], &target, unpack::Durability::Cached);
+    let result = unpack::if_vacant(&archive.into_inner().unwrap()[..], &target);
     assert_eq!(fs::read_dir(&dir).unwrap().count(), usize::from(result.is_ok()));
     assert!(!target.is_symlink());
 });
