@@ -74,15 +74,16 @@ pub fn touched_by_primary(view: &State, service: &Service, primary: &Deployment)
 }
 
 pub fn written_volumes(view: &State, service: &Service, definition: &TaskDefinitionKey) -> BTreeSet<String> {
-    let all =
-        view.task_definition(definition).into_iter().flat_map(|it| claims(view, Some(service), &it.facts));
-    all.filter(|it| it.is_writable).map(|it| it.name).collect()
+    let Some(registered) = view.task_definition(definition) else { return BTreeSet::new() };
+    let all = claims(view, Some(service), &registered.facts);
+    all.into_iter().filter(|claim| claim.is_writable).map(|claim| claim.name).collect()
 }
 
 /// Returns whether a task definition writes to one of `volumes`, also if its service no longer exists.
 pub fn writes_to(view: &State, definition: &TaskDefinitionKey, volumes: &BTreeSet<String>) -> bool {
-    let mut all = view.task_definition(definition).into_iter().flat_map(|it| claims(view, None, &it.facts));
-    all.any(|it| it.is_writable && volumes.contains(&it.name))
+    let Some(registered) = view.task_definition(definition) else { return false };
+    let all = claims(view, None, &registered.facts);
+    all.into_iter().any(|claim| claim.is_writable && volumes.contains(&claim.name))
 }
 
 /// Returns when the release began whose version of the service is on trial.
