@@ -5,6 +5,7 @@ use berth_proto::admin::v1::{ConduitRequest, ConduitStart, conduit_request};
 use berth_proto::agent::v1::conduit_input::Input;
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::{ConduitInput, ConduitOutput, ConduitTarget};
+use berth_proto::convention::phrase;
 use clap::Args;
 use tokio::sync::mpsc;
 
@@ -15,9 +16,6 @@ use crate::{api, service_tasks};
 
 /// The maximum size of one read from a terminal, a file or a connection.
 pub(crate) const CHUNK_BYTES: usize = 32 << 10;
-
-/// The start of ECS's error message for a task without `enableExecuteCommand`.
-const NOT_ENABLED: &str = "The execute command failed because execute command was not enabled";
 
 /// The options that select a container, and bypass the `enableExecuteCommand` check.
 #[derive(Clone, Debug, Default, Args)]
@@ -104,7 +102,7 @@ impl OutputReceiver {
 }
 
 fn with_exec_hint(failure: Failure) -> Failure {
-    if !failure.message.contains(NOT_ENABLED) {
+    if !failure.message.contains(phrase::EXEC_NOT_ENABLED) {
         return failure;
     }
     failure.hint("run it with enableExecuteCommand, wait until its container is running, or use --force")

@@ -2,6 +2,7 @@
 
 pub mod definition;
 pub mod page;
+pub mod phrase;
 
 use std::path::Path;
 

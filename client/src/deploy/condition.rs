@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use berth_proto::admin::v1::ReleaseService;
+use berth_proto::convention::phrase;
 use berth_proto::convention::primary;
 use berth_proto::ecs::v1 as ecs;
 use tokio::time::{Instant, sleep};
@@ -268,10 +269,9 @@ fn keeps_failing(service: &ecs::Service, deployment: &ecs::Deployment, ended_tas
     !is_limited && !service.on_trial() && ended_tasks >= ATTEMPTS * count
 }
 
-/// Returns whether the service is rolling back to this deployment. A `Deployment` has no field for that: as in ECS, only
-/// this text says so.
+/// Returns whether the service is rolling back to this deployment.
 fn is_returned_to(deployment: &ecs::Deployment) -> bool {
-    deployment.rollout_state_reason().to_ascii_lowercase().contains("rolling back")
+    phrase::is_rollback(deployment.rollout_state_reason())
 }
 
 fn created(deployment: &ecs::Deployment) -> Option<i64> {

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use berth_proto::admin::v1::{self as pb, Release, ServiceGoal};
+use berth_proto::convention::phrase;
 use tokio::time::{Instant, timeout_at};
 
 use super::change::Step;
@@ -430,16 +431,14 @@ impl Follower<'_> {
     }
 }
 
-/// Recognises the wait that [`Follower::show_release_commands`] already shows. `Release.reason` is only text, in every
-/// version of the controllers, so this must match what `berth_release::journal` writes.
+/// Recognises the wait that [`Follower::show_release_commands`] already shows.
 fn is_wait_for_release_command(reason: &str) -> bool {
-    reason.starts_with("waiting for the release command")
+    reason.starts_with(phrase::RELEASE_COMMAND_WAIT)
 }
 
-/// Returns the text of a note that is a warning. `Release.notes` has no field for that, so the controllers mark it with this
-/// prefix.
+/// Returns the text of a note that is a warning.
 fn as_warning(note: &str) -> Option<&str> {
-    note.strip_prefix("warning: ")
+    note.strip_prefix(phrase::WARNING)
 }
 
 fn explained(failure: Failure) -> Failure {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use berth_process::backoff::Backoff;
 use berth_process::entropy::Entropy;
+use berth_proto::convention::phrase;
 use berth_proto::ecr::v1 as ecr;
 
 use super::blob::{Blob, Descriptor};
@@ -233,5 +234,5 @@ fn backoff() -> Backoff {
 
 /// A layer that is too large gets the same `LimitExceededException`, so only the message tells the two apart.
 fn is_store_full(failure: &Failure) -> bool {
-    failure.message.contains("blob store is full")
+    failure.message.contains(phrase::STORE_FULL)
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use berth_proto::convention::phrase;
 use berth_proto::ecs::v1::{self as ecs, DeploymentLifecycleHookStatus as Status};
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -109,7 +110,7 @@ impl Follower<'_> {
                 let services = api::services(&self.session, &[name.to_owned()]).await?.services;
                 let newest =
                     services.first().and_then(|it| it.events.first()).map(ecs::ServiceEvent::message);
-                context.reporter.note(&match newest.filter(|event| is_about_quota(event)) {
+                context.reporter.note(&match newest.filter(|event| event.contains(phrase::QUOTA)) {
                     Some(event) => format!("It waits: {event}"),
                     None => format!("It waits for a host with room; see `berth service explain {name}`."),
                 });
@@ -187,9 +188,4 @@ impl Follower<'_> {
         Failure::wait_failed(format!("the release command of {name} failed: {}", run.reason()))
             .hint(format!("no task was replaced; `berth logs {task}` shows the command's output"))
     }
-}
-
-/// As in ECS, a service's event has no field for its cause.
-fn is_about_quota(event: &str) -> bool {
-    event.contains("quota")
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use berth_proto::convention::phrase;
 use berth_proto::convention::primary;
 use berth_proto::ecs::v1::{Deployment, DeploymentRolloutState, Service, ServiceEvent};
 use tokio::time::Instant;
@@ -284,7 +285,7 @@ impl Watch {
             ));
         }
         let is_other = wanted.id != primary.id;
-        let is_rolling_back = primary.rollout_state_reason().to_lowercase().contains("rolling back");
+        let is_rolling_back = phrase::is_rollback(primary.rollout_state_reason());
         if is_rolling_back && (is_other || self.event_scope != EventScope::Rollback) {
             return Verdict::Failed(primary.rollout_state_reason().to_owned());
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use berth_client::deploy::condition::Waiter;
 use berth_client::{Context, Failure, Reporter, Session};
 use berth_proto::admin::v1::{ReleaseService, ServiceGoal};
+use berth_proto::convention::phrase;
 use berth_proto::ecs::v1 as ecs;
 use futures::future::BoxFuture;
 
@@ -129,7 +130,7 @@ impl Run<'_> {
         let waiter = Waiter::new(&quiet, self.session, FOREVER);
         let released = waiter.until_released(service, deployment);
         // The next deployment would stop a migration halfway.
-        let text = format!("waiting for the release command of {service}");
+        let text = format!("{} of {service}", phrase::RELEASE_COMMAND_WAIT);
         self.wait(Wait { subject: service.to_owned(), text, is_safe_step: false }, Box::pin(released)).await
     }
 

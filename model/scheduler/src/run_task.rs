@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use berth_proto::convention::phrase;
 use berth_proto::ecs::v1 as pb;
 use berth_state::command::Command;
 use berth_state::ecs::view::capacity_provider::{CapacitySource, is_pinned};
@@ -83,7 +84,7 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
     if fargate::hosts(view, cluster, template.is_fargate).next().is_none()
         && !by_pool.keys().copied().any(may_wait)
     {
-        return Err(ApiError::invalid("No Container Instances were found in your cluster."));
+        return Err(ApiError::invalid(format!("{} were found in your cluster.", phrase::NO_INSTANCES)));
     }
 
     let seed = admission.ids.short();

@@ -7,6 +7,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use berth_proto::admin::v1::{Controller, RemoveControllerRequest};
+use berth_proto::convention::phrase;
 use berth_proto::ecs::v1::DeregisterContainerInstanceRequest;
 use berth_proto::host::v1::{Host as Joined, RevokeHostRequest};
 use berth_proto::scheduler::v1::{DescribeDrainsRequest, DrainInstancesRequest, DrainPhase};
@@ -273,7 +274,7 @@ impl<'a> Target<'a> {
         let request = RemoveControllerRequest { controller_id: controller.controller_id.clone() };
         let remove = || async {
             match session.client.call(request.clone()).await {
-                Err(failure) if failure.message.contains("is copying") => Err(failure),
+                Err(failure) if failure.message.contains(phrase::STILL_COPYING) => Err(failure),
                 ended => Ok(ended),
             }
         };

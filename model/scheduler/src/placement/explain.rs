@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use berth_proto::convention::phrase;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::limits::REJECTION_GROUPS;
 use berth_types::ecs::placement::rejection::{Failure, InstanceRejection, PlacementFailure, Reason};
@@ -63,7 +64,7 @@ impl Rejections {
     /// Returns a sentence that describes the closest matching instance, or says that there are no instances.
     pub(crate) fn cause(&self) -> String {
         match self.closest() {
-            None => format!("No Container Instances were found in your {}.", self.scope()),
+            None => format!("{} were found in your {}.", phrase::NO_INSTANCES, self.scope()),
             Some(closest) => {
                 let instance = closest.instance;
                 let mut text =

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use berth_proto::convention::phrase;
 use berth_types::core::id::DeploymentId;
 use berth_types::core::time::Timestamp;
 use berth_types::ecs::capacity_provider::CAPACITY_TIMEOUT;
@@ -66,7 +67,7 @@ pub(super) fn timed_out(service: &Service) -> NewEvent {
 
 /// Returns the reason given when a firing alarm fails a deployment.
 pub(super) fn alarm(name: &str) -> String {
-    format!("alarm detected: {name} is in the state ALARM.")
+    format!("{} in the state ALARM.", phrase::alarm_detected(name))
 }
 
 /// Returns the service event with the warning that a deployment ignores its alarms. Without the warning, users would
@@ -158,10 +159,10 @@ pub(super) fn rolling_back(service: &Service, to: DeploymentId) -> String {
 pub(super) fn rolling_back_reason(reason: &FailureReason, to: DeploymentId) -> String {
     match reason {
         FailureReason::Breaker | FailureReason::NoSuitableInstance => {
-            format!("{BREAKER_PREFIX}rolling back to deploymentId {to}.")
+            format!("{BREAKER_PREFIX}{} {to}.", phrase::ROLLING_BACK)
         }
         FailureReason::ImageHealthCheck | FailureReason::Other(_) => {
-            format!("{reason} Rolling back to deploymentId {to}.")
+            format!("{reason} {} {to}.", phrase::ROLLING_BACK_SENTENCE)
         }
     }
 }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_proto::convention::phrase;
 use berth_state::command::Command;
 use berth_state::ecs::view::capacity_provider::CapacitySource;
 use berth_state::ecs::view::fargate;
@@ -422,9 +423,7 @@ impl Planner<'_, '_> {
         // A stored failure has only the agent's text, in which these are ECS's names for the errors.
         let is_final =
             ["CannotPull", "CannotCreateContainerError"].iter().any(|name| failure.reason.starts_with(name))
-                || failure
-                    .reason
-                    .contains("unable to pull secrets or registry auth: execution resource retrieval failed")
+                || failure.reason.contains(phrase::SECRET_NOT_RETRIEVED)
                 || self.view.task(failure.task).is_some_and(|task| task.scheduling.is_standby);
         (is_final && self.target.failed_tasks >= PULL_FAILURES.min(self.service.desired_count.max(1)))
             .then(|| format!("tasks failed to start: (task {}) {}", failure.task, failure.reason))

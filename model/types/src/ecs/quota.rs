@@ -2,6 +2,7 @@
 //!
 //! A task counts from its placement until it is STOPPED, except while its instance is lost.
 
+use berth_proto::convention::phrase;
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::ClusterName;
@@ -180,7 +181,12 @@ impl Budget {
 impl QuotaExcess {
     /// Names the limit. The usage is left out, so that a service event is not repeated whenever that changes.
     pub fn summary(self) -> String {
-        format!("the cluster's quota of {} {} would be exceeded", self.limit, self.resource.unit())
+        format!(
+            "the cluster's {} of {} {} would be exceeded",
+            phrase::QUOTA,
+            self.limit,
+            self.resource.unit()
+        )
     }
 
     pub fn detail(self) -> String {

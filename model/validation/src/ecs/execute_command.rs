@@ -1,5 +1,6 @@
 //! Validates requests to run commands in, copy files to and from, and connect to a task's containers.
 
+use berth_proto::convention::phrase;
 use berth_proto::ecs::v1 as pb;
 use berth_state::ecs::view::name;
 use berth_state::state::State;
@@ -7,10 +8,9 @@ use berth_types::core::error::{ApiError, Exception};
 use berth_types::core::id::{InstanceId, TaskId};
 use berth_types::ecs::task::{ContainerStatus, Task};
 
-/// The error message that ECS returns, verbatim.
-const NOT_ENABLED: &str = "The execute command failed because execute command was not enabled when the task was run or \
-                           the execute command agent isn’t running. Wait and try again or run a new task with execute \
-                           command enabled and try again.";
+/// The rest of the error message that ECS returns, verbatim.
+const NOT_ENABLED_ADVICE: &str = "when the task was run or the execute command agent isn’t running. Wait and try again \
+                                  or run a new task with execute command enabled and try again.";
 
 /// The target of an exec session: a container, its task and the instance that runs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub fn find_target(
         )
     })?;
     if opt_in == OptIn::Required && !(is_enabled(task) && runs(task, container.name())) {
-        return Err(ApiError::invalid(NOT_ENABLED));
+        return Err(ApiError::invalid(format!("{} {NOT_ENABLED_ADVICE}", phrase::EXEC_NOT_ENABLED)));
     }
     if !view.instance(task.instance).is_some_and(|instance| instance.has_agent()) {
         return Err(ApiError::new(Exception::TargetNotConnected, "The task's agent is not connected."));

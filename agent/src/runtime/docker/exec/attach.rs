@@ -1,5 +1,6 @@
 //! Connects to the standard streams of a container's main process, which then stands in for a command.
 
+use berth_proto::convention::phrase;
 use bollard::Docker as Client;
 use bollard::query_parameters::AttachContainerOptions;
 use futures::StreamExt as _;
@@ -28,7 +29,7 @@ pub(super) async fn start(
     let attached = client.attach_container(container, Some(wanted)).await.map_err(to_runtime_error)?;
     // Docker also attaches to a stopped container, and then waits for its next start.
     if exit_code(client, container).await?.is_some() {
-        return Err(Error::Rejected("the container has exited".to_owned()));
+        return Err(Error::Rejected(phrase::CONTAINER_EXITED.to_owned()));
     }
     let id = format!("{ID_PREFIX}{container}");
     if let Some(size) = options.size {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use berth_proto::convention::phrase;
 use berth_state::ecr::view;
 use berth_state::state::RegionView;
 use berth_types::core::digest::{Algorithm, Digest};
@@ -70,7 +71,10 @@ pub(crate) fn blob_error(error: blobs::Error) -> Error {
         }
         blobs::Error::Full => (
             Exception::LimitExceeded,
-            "The blob store is full. Run `berth disk prune` or delete images, and retry after a minute, or add disk space.".to_owned(),
+            format!(
+                "The {}. Run `berth disk prune` or delete images, and retry after a minute, or add disk space.",
+                phrase::STORE_FULL
+            ),
         ),
         blobs::Error::TooManyUploads => {
             (Exception::Throttling, "Rate exceeded: too many unfinished uploads.".to_owned())

@@ -4,6 +4,7 @@
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
+use berth_proto::convention::phrase;
 use berth_proto::peer::v1 as peer;
 use berth_state::events::view;
 use berth_state::state::{RegionView, View};
@@ -331,7 +332,7 @@ impl AttemptFailure {
 
 /// Returns whether RunTask found no instance at all. ECS has no error code for that, so its message has to tell.
 fn is_cluster_empty(failure: &Failure) -> bool {
-    failure.message.starts_with("No Container Instances")
+    failure.message.starts_with(phrase::NO_INSTANCES)
 }
 
 fn object(what: &str, text: &str) -> Result<Value, Failure> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use berth_proto::admin::v1 as pb;
+use berth_proto::convention::phrase;
 use berth_raft::unavailable::Unavailable;
 use berth_state::blob::view::names;
 use berth_types::core::error::ApiError;
@@ -22,7 +23,8 @@ const COPY_POLL: Duration = Duration::from_millis(250);
 pub(super) async fn check_removal(shared: &Shared, id: u64) -> Result<(), Error> {
     let (parts, deadline) = (&shared.parts, Instant::now() + COPY_WAIT);
     let rejection = |problem: String| {
-        let advice = "Wait until `berth controller list` shows that no controller is copying.";
+        let advice =
+            format!("Wait until `berth controller list` shows that no controller {}.", phrase::STILL_COPYING);
         Err(ApiError::client(format!("Controller {id:016x} {problem}. {advice}")).into())
     };
     while let Some(store) = uncopied(&parts.membership.controllers().await?, id, parts.blobs.has_bucket()) {

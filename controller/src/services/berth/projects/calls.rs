@@ -8,6 +8,7 @@ use berth_client::client::Embedded;
 use berth_client::failure::from_status;
 use berth_client::{Client, Context, Event, Failure, Reporter, Session};
 use berth_process::telemetry;
+use berth_proto::convention::phrase::WARNING;
 use berth_proto::rpc;
 use berth_raft::feed::Views;
 use berth_release::{Desired, Plan, Progress, Records};
@@ -28,9 +29,6 @@ use crate::api::handlers::{Handlers, Shared};
 use crate::api::{ProposeError, scratch};
 use crate::config::region::SelectedRegion;
 use crate::services::berth::dry_run;
-
-/// The start of a note that is a warning. Notes are stored and sent as plain text, so nothing else marks one.
-const WARNING: &str = "warning: ";
 
 /// The verbs of the calls that change nothing, so the real state can answer those that a copy does not offer.
 const READS: [&str; 4] = ["/Describe", "/List", "/Get", "/StartLogin"];

@@ -1,5 +1,6 @@
 //! Who has submitted a release, in words for its history.
 
+use berth_proto::convention::phrase::WARNING;
 use berth_state::state::Installation;
 use berth_types::core::time::Timestamp;
 use berth_types::iam::access_key::{AccessKey, Role};
@@ -26,7 +27,7 @@ pub(super) fn of(
 pub(super) fn expiry_warning(caller: &Principal, view: &Installation, deadline: Timestamp) -> Option<String> {
     let expires_at = key_expiry(caller, view).filter(|at| *at < deadline)?;
     Some(format!(
-        "warning: the access key expires at {}. If the release has not ended by then, it stops and is not rolled back",
+        "{WARNING}the access key expires at {}. If the release has not ended by then, it stops and is not rolled back",
         expires_at.to_message()
     ))
 }

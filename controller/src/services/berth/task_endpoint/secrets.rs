@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use berth_proto::agent::v1 as pb;
+use berth_proto::convention::phrase;
 use berth_proto::ecs::v1 as ecs;
 use berth_state::secretsmanager::view::registry_login;
 use berth_state::state::{RegionView, View};
@@ -22,7 +23,7 @@ use crate::api::handlers::Shared;
 use crate::services::aws::s3::limits::TASK_FILE_BYTES;
 
 /// The prefix of the ECS agent's error message when it cannot retrieve a secret.
-const FAILED: &str = "unable to pull secrets or registry auth: execution resource retrieval failed";
+const FAILED: &str = phrase::SECRET_NOT_RETRIEVED;
 const ENVIRONMENT_FILES: &str = "failed to download env files";
 const ROUTER_FILE: &str = "unable to download firelens s3 config file";
 

@@ -142,18 +142,23 @@ pub(crate) struct WaitLimit {
     pub(crate) wait_timeout: Duration,
 }
 
+/// Returns the value of `--profile` if no profile has that name.
+fn unknown_profile(context: &Context) -> Option<&str> {
+    let name = context.overrides.profile.as_deref()?;
+    let known = crate::profile::Profiles::load(&context.home).ok()?.profiles;
+    (!known.contains_key(name)).then_some(name)
+}
+
 // === impl Compose ===
 
 impl Compose {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
-        // An unknown profile gets a hint, because scripts for Docker Compose mean something else by `--profile`.
-        Box::pin(self.run_verb(context)).await.map_err(|failure| {
-            let Some(name) = failure.message.strip_prefix("there is no profile ") else { return failure };
-            let hint = format!(
-                "for a Compose profile, use `--compose-profile {}`. `--profile` selects Berth's connection",
-                name.trim_matches('`')
-            );
-            failure.hint(hint)
+        Box::pin(self.run_verb(context)).await.map_err(|failure| match unknown_profile(context) {
+            // Scripts for Docker Compose mean something else by `--profile`.
+            Some(name) if failure.exit == Exit::Usage => failure.hint(format!(
+                "for a Compose profile, use `--compose-profile {name}`. `--profile` selects Berth's connection"
+            )),
+            _ => failure,
         })
     }
 

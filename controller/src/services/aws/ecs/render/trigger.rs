@@ -3,6 +3,7 @@
 //! A stored deployment has only its reason, in the words that the scheduler's `service::events` takes from ECS. Controllers
 //! of earlier versions write the same words, so the text has to decide, and is read only here.
 
+use berth_proto::convention::phrase;
 use berth_types::ecs::service::rollout::ServiceDeployment;
 
 /// A monitor that can fail a deployment.
@@ -18,8 +19,8 @@ impl Trigger<'_> {
         let reason =
             deployment.rollback.as_ref().map_or(&deployment.status_reason, |rollback| &rollback.reason);
         match self {
-            Self::CircuitBreaker => reason.contains("circuit breaker"),
-            Self::Alarm(name) => reason.contains(&format!("alarm detected: {name} is")),
+            Self::CircuitBreaker => reason.contains(phrase::CIRCUIT_BREAKER),
+            Self::Alarm(name) => reason.contains(&phrase::alarm_detected(name)),
         }
     }
 }

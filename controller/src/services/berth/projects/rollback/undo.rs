@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use berth_proto::convention::phrase::WARNING;
 use berth_release::rollback::{self, Target};
 use berth_state::project::view::running::left_by;
 use berth_state::project::view::{active, touched_volumes, writes_to, written_volumes};
@@ -102,7 +103,7 @@ pub(in crate::services::berth::projects) fn of(
     let to = candidates(opened).first().copied().map(AsRef::as_ref);
     let notes = overwritten
         .iter()
-        .map(|name| format!("warning: {name} is not rolled back, because it has been changed since"));
+        .map(|name| format!("{WARNING}{name} is not rolled back, because it has been changed since"));
     Ok(Release {
         actor: failed.actor.clone(),
         created_by: failed.created_by.clone(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use berth_client::Failure;
 use berth_client::deploy::submit;
+use berth_proto::convention::phrase::WARNING;
 use berth_release::{Journal as _, Run, Wait};
 use berth_state::command::Command;
 use berth_state::project::view::active;
@@ -269,7 +270,7 @@ impl Runner<'_> {
                 }
                 Err(refusal) => {
                     edits.push(Edit::Notes(vec![format!(
-                        "warning: release {number} is not rolled back: {refusal}"
+                        "{WARNING}release {number} is not rolled back: {refusal}"
                     )]));
                 }
             }
@@ -280,7 +281,7 @@ impl Runner<'_> {
             let mut left = own.pending();
             left.retain(|name| newer.rollback.is_none() && newer.members().all(|it| it != name));
             let note = format!(
-                "warning: this supersedes release {number}, which had not yet deployed {}",
+                "{WARNING}this supersedes release {number}, which had not yet deployed {}",
                 left.join(", ")
             );
             further =

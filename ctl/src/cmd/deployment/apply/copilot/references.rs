@@ -30,6 +30,7 @@ struct Findings {
     /// Whether the name of an export is known only during the deployment.
     has_unknown_export: bool,
     creates_secrets: bool,
+    has_versioned_bucket: bool,
     ignores_hardening: bool,
     /// Values by their property, such as `CertificateArn`, with whether their stack starts tasks.
     references: BTreeMap<(String, String), (bool, String)>,
@@ -90,7 +91,7 @@ pub(super) async fn check(
         "the Copilot workspace cannot be deployed:\n  {}",
         found.errors.join("\n  ")
     ));
-    if failure.message.contains("Versioning") {
+    if found.has_versioned_bucket && !ignores_hardening {
         failure = failure.hint("`--unversioned-buckets` creates the buckets of addons without versioning");
     }
     Err(failure)
@@ -189,6 +190,10 @@ impl Findings {
         self.creates_secrets |= ["AWS::SecretsManager::Secret", "AWS::SSM::Parameter"]
             .iter()
             .any(|kind| document["Resources"].to_string().contains(kind));
+        let mut resources =
+            document["Resources"].as_object().into_iter().flat_map(|resources| resources.values());
+        self.has_versioned_bucket |= resources
+            .any(|resource| resource["Properties"]["VersioningConfiguration"]["Status"] == "Enabled");
         let blueprint = Blueprint::new(Arc::new(template), inputs, scope);
         // Without the values of all parameters, only what is never supported is certain.
         let is_certain = |problem: &String| is_exact || problem.contains("not supported");

@@ -4,6 +4,7 @@ use std::io::IsTerminal as _;
 use std::os::unix::fs::FileTypeExt as _;
 
 use berth_proto::agent::v1::ExtendedCommand;
+use berth_proto::convention::phrase;
 use berth_proto::ecs::v1 as ecs;
 use clap::{ArgAction, Args};
 
@@ -262,7 +263,10 @@ async fn attend(
         };
         match attached {
             Ok(Some(exit)) if streams.tty => return Ok(exit),
-            Err(failure) if !failure.message.contains("has exited") && !has_exited(session, task).await? => {
+            Err(failure)
+                if !failure.message.contains(phrase::CONTAINER_EXITED)
+                    && !has_exited(session, task).await? =>
+            {
                 context.output.note(&format!(
                     "The task gets no input; `--interactive=false` closes it instead. {failure}"
                 ));
