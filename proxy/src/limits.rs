@@ -115,12 +115,12 @@ pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const INITIAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 // Manual section: Load balancers.
-/// The maximum number of requests that a proxy holds for one target group of a waking service. Further requests get
+/// The maximum number of requests that a proxy holds for one target group while its task starts. Further requests get
 /// 503. All groups together may use half of the proxy's connection limit.
 pub(crate) const HELD_REQUESTS: usize = 1_000;
 
 // Manual section: Load balancers.
-/// How long a TCP connection waits for a waking service before it is closed. An HTTP request waits for the idle timeout.
+/// How long a TCP connection waits for a starting task before it is closed. An HTTP request waits for the idle timeout.
 pub(crate) const TCP_HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum compiled size of a rule's regular expression. Controllers reject expressions above half this size.

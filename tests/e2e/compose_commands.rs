@@ -75,6 +75,18 @@ async fn a_site_with_uploads_is_updated_and_taken_back_without_a_failed_request(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn requests_wait_while_a_single_writer_is_updated_or_restarted() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().limit(LIMIT).start().await;
+    let proxy = fleet.start_proxy_on_host(0).await.unwrap();
+    run_script(&fleet, "single_writer.sh", &[&fleet.address(Member::Agent(0))]).await;
+    drop(proxy);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cpu_limits_host_names_and_secret_variables_are_obeyed() {
     if !require_hosts() || !require_shell_image() {
         return;

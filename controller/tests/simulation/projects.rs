@@ -15,6 +15,7 @@ use crate::world::{SECOND_REGION, World, scenario};
 mod files;
 mod histories;
 mod order;
+mod planned_stops;
 mod sequences;
 mod shop;
 mod versions;

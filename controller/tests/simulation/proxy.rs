@@ -129,7 +129,11 @@ impl Proxy {
                 groups.insert(entry.key, pb::TargetGroup::decode(&entry.body[..]).unwrap());
             }
             if !update.has_more {
-                self.groups.replace(groups.clone());
+                // Requests arrive at the last moment of the old table, and at the first of the new one.
+                let old = self.groups.replace(groups.clone());
+                if let Some(clients) = &*self.clients.borrow() {
+                    old.values().chain(groups.values()).for_each(|group| clients.probe(group));
+                }
                 revision = update.revision;
                 outbound.unbounded_send(self.report(revision)).ok()?;
             }

@@ -28,6 +28,9 @@ pub const RECORD_LEVEL: u32 = 34;
 /// The feature level of CPU limits, shared volumes, maintenance pages, and the evidence that a task left its volumes unchanged.
 pub const SETTINGS_LEVEL: u32 = 37;
 
+/// The feature level from which a task records that its stop was planned.
+pub const PLANNED_STOP_LEVEL: u32 = 38;
+
 pub type Tables = OrdMap<Key, Arc<Project>>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -16,9 +16,9 @@ pub(crate) enum ProxyError {
     PublicClient,
     /// No target is available for the request.
     NoTarget,
-    /// Too many requests are already waiting for a service to wake.
+    /// Too many requests are already waiting for a task to start.
     TooManyHeld,
-    /// No task of a waking service became ready in time.
+    /// No task became ready while the request was held.
     WakeTimeout,
     /// The target did not respond in time.
     Timeout,

@@ -174,6 +174,8 @@ async fn forward(
     let (mut tried, mut is_repeated) = (Vec::new(), false);
     // The target whose reused connection failed. It receives the retry if no other target is available.
     let mut suspect: Option<Arc<Target>> = None;
+    // Held requests reach a task all at once, just after its start, so their results say little about its version.
+    let mut was_held = false;
     for number in 0..limits::ATTEMPTS {
         // Each retry uses the latest routing table.
         let later = (number > 0).then(|| traffic.routes());
@@ -209,6 +211,7 @@ async fn forward(
         if group.must_hold() {
             // Boxed, so that the future of an ordinary request does not grow.
             Box::pin(traffic.hold(group, pace.deadline())).await?;
+            was_held = true;
             tried.clear();
             continue;
         }
@@ -226,7 +229,7 @@ async fn forward(
         if chosen.as_ref().is_none_or(|it| !it.is_healthy() || is_suspect(it)) {
             chosen = suspect.take().or(chosen);
         }
-        // The service has gone to sleep since the check above.
+        // The group has lost its last target since the check above.
         if chosen.is_none() && group.must_hold() {
             continue;
         }
@@ -260,11 +263,16 @@ async fn forward(
             record.set_target(target);
         }
         let is_bare = body.is_end_stream();
+        let count_for_version = |status| {
+            if !was_held {
+                target.count_response(status);
+            }
+        };
         let began = Instant::now();
         match attempt((sent, spelling), body, connection, (busy, &pace), interim).await {
             Attempt::Responded(response, busy) => {
                 group.counters.count_response(response.status().as_u16(), began.elapsed());
-                target.count_response(Some(response.status().as_u16()));
+                count_for_version(Some(response.status().as_u16()));
                 if let Some(judge) = &target.passive_health {
                     judge.record_outcome(!response.status().is_server_error());
                 }
@@ -279,21 +287,21 @@ async fn forward(
             Attempt::Failed(fault) => {
                 // A client that abandons its upload also fails an attempt, which says nothing about the target.
                 if is_bare {
-                    target.count_response(None);
+                    count_for_version(None);
                 }
                 return Err(fault);
             }
             Attempt::NotSent(whole) => body = whole,
             // Do not retry a second time: a request that has crashed two targets would crash all the others too.
             Attempt::NoResponse { .. } if is_repeated => {
-                target.count_response(None);
+                count_for_version(None);
                 return Err(ProxyError::BadGateway);
             }
             Attempt::NoResponse { body: whole, was_reused } => {
                 if was_reused {
                     suspect = Some(Arc::clone(target));
                 } else {
-                    target.count_response(None);
+                    count_for_version(None);
                     target.passive_health.iter().for_each(|judge| judge.record_outcome(false));
                 }
                 (body, is_repeated) = (whole, true);

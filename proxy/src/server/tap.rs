@@ -10,17 +10,19 @@ use crate::transport::splice::Observer;
 pub(crate) struct Tap<'a> {
     target: Option<&'a Target>,
     watcher: StatusWatcher,
+    /// Whether the next response answers a request that was held, and so does not count.
+    is_held: bool,
 }
 
 // === impl Tap ===
 
 impl<'a> Tap<'a> {
     /// Returns a tap that counts responses if the target's group `verifies_targets`.
-    pub(crate) fn new(target: &'a Target) -> Self {
+    pub(crate) fn new(target: &'a Target, is_held: bool) -> Self {
         if !target.counts_responses() {
             return Self::default();
         }
-        Self { target: Some(target), watcher: StatusWatcher::start() }
+        Self { target: Some(target), watcher: StatusWatcher::start(), is_held }
     }
 }
 
@@ -34,7 +36,9 @@ impl Observer for Tap<'_> {
     }
 
     fn record_reply(&mut self, bytes: &[u8]) {
-        if let Some((target, status)) = self.target.zip(self.watcher.record_reply(bytes)) {
+        if let Some((target, status)) = self.target.zip(self.watcher.record_reply(bytes))
+            && !std::mem::take(&mut self.is_held)
+        {
             target.count_response(Some(status));
         }
     }

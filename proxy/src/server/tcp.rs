@@ -44,6 +44,14 @@ enum TargetStream {
     Tls(Box<TlsStream<Socket>>),
 }
 
+/// The target of one client connection.
+struct Connected {
+    target: TargetStream,
+    busy: InFlight,
+    /// Whether the client had to wait for a target.
+    was_held: bool,
+}
+
 /// One of the two streams of a user-space copy. It records each read as activity, counts its bytes, and shares its socket
 /// with the idle timeout check.
 struct Side<'a, 't, E> {
@@ -68,9 +76,9 @@ pub(crate) async fn serve(
             if listener.is_secure {
                 return Err(io::Error::other("the listener has no usable certificate"));
             }
-            let (target, busy) = connect(traffic, (at, peer), Protocol::Tcp).await?;
+            let Connected { target, busy, was_held } = connect(traffic, (at, peer), Protocol::Tcp).await?;
             let idle = IdleTimer::new(idle_timeout, activity);
-            let tap = Tap::new(busy.target());
+            let tap = Tap::new(busy.target(), was_held);
             return match target {
                 TargetStream::Plain(target) => splice(Socket::new(client, None)?, target, idle, tap).await,
                 TargetStream::Tls(target) => copy(client, *target, idle, &mut bytes, tap).await,
@@ -86,9 +94,9 @@ pub(crate) async fn serve(
         // If the client negotiated HTTP/2, the proxy must negotiate it with a TLS target too.
         let is_http2 = client.get_ref().1.alpn_protocol() == Some(HTTP2);
         let protocol = if is_http2 { Protocol::Http2 } else { Protocol::Tcp };
-        let (target, busy) = connect(traffic, (at, peer), protocol).await?;
+        let Connected { target, busy, was_held } = connect(traffic, (at, peer), protocol).await?;
         let idle = IdleTimer::new(idle_timeout, activity);
-        let tap = Tap::new(busy.target());
+        let tap = Tap::new(busy.target(), was_held);
         match target {
             TargetStream::Plain(target) => copy(client, target, idle, &mut bytes, tap).await,
             TargetStream::Tls(target) => copy(client, *target, idle, &mut bytes, tap).await,
@@ -141,7 +149,7 @@ async fn connect(
     traffic: &Traffic,
     (at, peer): (SocketAddr, SocketAddr),
     protocol: Protocol,
-) -> io::Result<(TargetStream, InFlight)> {
+) -> io::Result<Connected> {
     let (mut tried, mut deadline) = (Vec::new(), None);
     for _ in 0..limits::ATTEMPTS {
         let routes = traffic.routes();
@@ -159,7 +167,7 @@ async fn connect(
         }
         let target = match choose_target(group, traffic.entropy(), peer.ip(), &tried) {
             Some(target) => target,
-            // The service has gone to sleep since the check above.
+            // The group has lost its last target since the check above.
             None if group.must_hold() => continue,
             None => break,
         };
@@ -186,9 +194,10 @@ async fn connect(
             Some(judge) => judge.record_outcome(connected.is_ok()),
             None => target.record_connection(connected.is_ok()),
         }
+        let was_held = deadline.is_some();
         let mut stream = match connected {
             Ok(TargetStream::Plain(stream)) => stream,
-            Ok(secure) => return Ok((secure, busy)),
+            Ok(target) => return Ok(Connected { target, busy, was_held }),
             Err(_) => {
                 group.counters.unreachable();
                 tried.push(target.address);
@@ -200,10 +209,12 @@ async fn connect(
             stream.write_all(&proxy_header(peer, at)).await?;
         }
         if matches!(target.transport, TargetTransport::Plain) {
-            return Ok((TargetStream::Plain(stream), busy));
+            return Ok(Connected { target: TargetStream::Plain(stream), busy, was_held });
         }
         match upstream::connect_tls(stream, target.address, protocol).await {
-            Ok(stream) => return Ok((TargetStream::Tls(Box::new(stream)), busy)),
+            Ok(stream) => {
+                return Ok(Connected { target: TargetStream::Tls(Box::new(stream)), busy, was_held });
+            }
             Err(_) => tried.push(target.address),
         }
     }

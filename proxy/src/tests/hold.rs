@@ -110,3 +110,24 @@ async fn a_held_request_waits_for_the_other_port_of_its_task() {
     let (responses, ()) = tokio::join!(send_all(port, &[POST]), waking);
     assert!(responses[0].ends_with("buy!"), "{responses:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_responses_to_requests_that_were_not_held_count_for_the_version() {
+    for stream_idle_timeout_s in [0, 60] {
+        let server = Server::start(ok);
+        let table = |port: u16, targets: &[&Server]| {
+            let mut table = holding(port, targets);
+            table.listeners[0].stream_idle_timeout_s = stream_idle_timeout_s;
+            table.target_groups[0].verifies_targets = true;
+            table
+        };
+        let (traffic, port, _shutdown) = start_with(|port| table(port, &[])).await;
+        let starting = async {
+            until(|| traffic.waking() == [GROUP]).await;
+            traffic.serve(&table(port, &[&server]));
+        };
+        tokio::join!(send_all(port, &[POST, POST, POST]), starting);
+        let target = &traffic.routes().groups[GROUP].targets()[0];
+        assert_eq!(target.counters.take(target.address).unwrap().responses, 2, "{stream_idle_timeout_s}");
+    }
+}

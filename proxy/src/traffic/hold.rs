@@ -1,4 +1,4 @@
-//! Holds requests while their service wakes.
+//! Holds requests while their service wakes, or replaces its only task.
 //!
 //! The requests of a target group form a queue. The first one checks the group's targets itself, so that it waits
 //! neither for a health check interval nor for the verdict of other proxies. If it gives up, the next takes over.

@@ -39,6 +39,13 @@ use crate::Plan;
 /// change to reach all agents.
 pub const DNS_EXPIRY: Duration = MAX_TTL.saturating_add(Duration::from_secs(1));
 
+/// How long the task of a single writer may finish its HTTP requests before it is told to stop. New requests wait meanwhile.
+pub const BRIEF_DRAIN: Duration = Duration::from_secs(2);
+/// The same for its TCP connections. The proxy cannot see requests in those, and a client may keep an idle one for ever.
+pub const BRIEF_CONNECTION_DRAIN: Duration = Duration::from_millis(500);
+/// The interval at which such a drain is checked.
+const BRIEF_DRAIN_POLL: Duration = Duration::from_millis(25);
+
 /// The maximum number of target health results in one `HealthUpdate`. Together with `UPDATES_PER_COMMAND`, it limits a
 /// command to about 1 MiB, even with the longest failure reasons.
 pub const VERDICTS_PER_UPDATE: usize = 200;
@@ -99,6 +106,9 @@ impl Planner {
         let command = |notes: &[TaskTargetStatusUpdate]| Command::NoteStandings(notes.to_vec());
         plan.commands.extend(notes.chunks(TASKS_PER_COMMAND).map(command));
         plan.commands.extend(self.responses.plan(view, now));
+        if self.draining.keys().any(|id| view.task(*id).is_some_and(|task| task.is_draining_briefly())) {
+            plan.wake_at(now.plus(BRIEF_DRAIN_POLL));
+        }
         plan
     }
 
@@ -271,14 +281,28 @@ impl<'a> Round<'a> {
     /// Returns whether a draining task may now be stopped. `since` is a state revision at which the task had already
     /// left the proxies' routing table.
     fn is_drained(&self, service: &Service, task: &Task, since: Revision, now: Timestamp) -> bool {
-        let places = target_endpoints(self.view, service, task);
+        let mut places = target_endpoints(self.view, service, task);
+        let waited = now.since(task.stop.as_ref().map_or(now, |stop| stop.at));
+        let mut delay = heir::longest_drain(self.view, task, deregistration_delay(self.view, &places));
+        let mut is_remembered = is_discoverable(service, task) && waited < DNS_EXPIRY;
+        if task.is_draining_briefly() {
+            // No other task could answer the clients that remember this one's address.
+            is_remembered = false;
+            delay = delay.min(BRIEF_DRAIN);
+            places.retain(|(arn, _)| waited < BRIEF_CONNECTION_DRAIN || self.is_http(arn));
+        }
+
         let is_reported =
             places.iter().any(|(arn, address)| self.planner.votes.ballot(arn, *address).is_some());
         let is_drained = self.acknowledged >= since && !is_reported;
-        let waited = now.since(task.stop.as_ref().map_or(now, |stop| stop.at));
-        let is_remembered = is_discoverable(service, task) && waited < DNS_EXPIRY;
-        let delay = heir::longest_drain(self.view, task, deregistration_delay(self.view, &places));
         !is_remembered && (is_drained || waited >= delay)
+    }
+
+    fn is_http(&self, arn: &str) -> bool {
+        self.view
+            .elb()
+            .group(arn, self.view.scope())
+            .is_some_and(|group| elbv2::is_http(group.spec.protocol()))
     }
 
     /// Returns the load balancer health of a running task, or `None` while it is undecided.

@@ -19,6 +19,7 @@ pub mod launch;
 pub mod mobility;
 pub mod name;
 pub mod placement;
+pub mod planned_stop;
 pub mod quarantine;
 pub mod readiness;
 pub mod room;

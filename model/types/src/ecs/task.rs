@@ -22,6 +22,7 @@ use crate::ecs::resource::Requirements;
 use crate::ecs::task_definition::Facts;
 use crate::elbv2::TaskTargetStatus;
 
+mod drain;
 pub mod host_fault;
 pub mod memory_kill;
 mod scheduling;
@@ -272,21 +273,6 @@ impl Task {
     /// Returns whether the task's desired and observed statuses are both RUNNING.
     pub fn is_running(&self) -> bool {
         self.desired == DesiredStatus::Running && self.observed.last_status == TaskStatus::Running
-    }
-
-    /// Returns whether the task should stop, but must keep running until load balancers and service discovery have
-    /// stopped sending it traffic.
-    pub fn is_draining_traffic(&self) -> bool {
-        let is_known = matches!(self.standing, Some(TaskTargetStatus::Healthy | TaskTargetStatus::Unhealthy));
-        // An exclusive task is one that must exit before its replacement starts. Draining its traffic would only
-        // prolong the outage.
-        let drains = is_known && !self.scheduling.is_exclusive();
-        self.desired == DesiredStatus::Stopped && drains && self.observed.last_status == TaskStatus::Running
-    }
-
-    /// Returns the desired status to send to the agent. It stays RUNNING while the task's traffic drains.
-    pub fn desired_for_agent(&self) -> DesiredStatus {
-        if self.is_draining_traffic() { DesiredStatus::Running } else { self.desired }
     }
 
     /// Returns whether the task should run but has not reached RUNNING yet.

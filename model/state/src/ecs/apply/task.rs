@@ -14,6 +14,7 @@ use berth_types::ecs::quota::Usage;
 use berth_types::ecs::resource::Requirements;
 use berth_types::ecs::room::HEIR_LEVEL;
 use berth_types::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
+use berth_types::project::PLANNED_STOP_LEVEL;
 
 use super::{promise, quarantine, rollout, room, service};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
@@ -21,8 +22,8 @@ use crate::command::{Outcome, RejectedTask, Rejection, Reply};
 use crate::ec2::view::{network, vpc};
 use crate::ecs::view::capacity_provider::rules_of;
 use crate::ecs::view::fit::Conditions;
-use crate::ecs::view::heir;
 use crate::ecs::view::placement::obstacles_under;
+use crate::ecs::view::{heir, planned_stop};
 use crate::state::{EndedResource, State};
 
 /// Records an event about an action in a task, such as an exec session. Fails if the task has been purged from the
@@ -247,12 +248,18 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
 
         promise::announce_stop(context, *id);
         let reason = quarantine::on_stop(context, *id).unwrap_or_else(|| Arc::clone(&reason));
+        let is_planned = context.shared.level >= PLANNED_STOP_LEVEL
+            && context
+                .state
+                .task(*id)
+                .is_some_and(|task| planned_stop::is_planned(context.state, task, stop.code));
         let Some(task) = context.state.tasks.get_mut(id) else { continue };
         let task = Arc::make_mut(task);
         let why = Stop { code: stop.code, reason: Arc::clone(&reason), at: context.now };
         task.desired = DesiredStatus::Stopped;
         task.stop = Some(why.clone());
         task.scheduling.shares_volumes = shares_volumes;
+        task.scheduling.is_planned_stop = is_planned;
         task.version += 1;
         let task = task.clone();
 

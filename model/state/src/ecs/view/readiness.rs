@@ -11,6 +11,7 @@ use berth_types::ecs::service::Service;
 use berth_types::ecs::task::{Health, Task, TaskStatus};
 use berth_types::elbv2::TaskTargetStatus;
 
+use super::planned_stop;
 use crate::state::State;
 
 /// What a task's checks say. The variants are ordered from worst to best.
@@ -67,7 +68,8 @@ fn has_health_check(view: &State, task: &Task) -> bool {
 }
 
 /// Removes the targets of one target group whose tasks must get no requests. As in ECS, only load balancers decide that for a
-/// service outside a project. A service's last tasks are never withdrawn, because some of their requests may still succeed.
+/// service outside a project. A service's last tasks are never withdrawn, because some of their requests may still succeed,
+/// unless those requests wait.
 pub fn retain_routed<T>(view: &State, service: &Service, targets: &mut Vec<(T, &Task)>) {
     if !service.has_project_defaults() {
         return;
@@ -78,6 +80,8 @@ pub fn retain_routed<T>(view: &State, service: &Service, targets: &mut Vec<(T, &
         targets.retain(|(_, task)| passes(task));
     } else if targets.iter().any(|(_, task)| serves(task)) {
         targets.retain(|(_, task)| serves(task) || passes(task));
+    } else if planned_stop::awaits_next_task(view, service) {
+        targets.retain(|(_, task)| !planned_stop::is_check_awaited(view, task));
     }
 }
 

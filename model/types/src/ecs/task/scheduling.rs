@@ -60,6 +60,9 @@ pub struct Scheduling {
     /// deployment which turns the setting on already drains its old tasks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_volumes: bool,
+    /// Whether a project's task was stopped on purpose while it served a load balancer. Requests then wait for the next task.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_planned_stop: bool,
 }
 
 /// A host's failure to start a queued task. The task never returns to that host, whose agent knows it as stopped.

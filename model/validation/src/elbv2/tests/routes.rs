@@ -20,7 +20,8 @@ use berth_types::ec2::security_group::Peer;
 use berth_types::ec2::security_group::{Protocol, Rule, SecurityGroup};
 use berth_types::ecs::command::{StartTasks, StopTasks, TaskReport};
 use berth_types::ecs::instance_health::{Verdict, Withdrawal};
-use berth_types::ecs::task::{Observed, StopCode, Task, TaskStatus};
+use berth_types::ecs::service::trial::BakePolicy;
+use berth_types::ecs::task::{Observed, Scheduling, StopCode, Task, TaskStatus};
 use berth_types::elbv2::health::HealthUpdate;
 use berth_types::elbv2::{self, Target};
 use proptest::prelude::*;
@@ -42,6 +43,11 @@ pub(crate) struct Shop {
 
 impl Shop {
     pub(crate) fn new() -> Self {
+        Self::with_bake_policy(None)
+    }
+
+    /// With a policy, the services have the defaults of projects.
+    pub(crate) fn with_bake_policy(bake_policy: Option<BakePolicy>) -> Self {
         let mut world = World::new();
         let request = json!({"cluster": "default", "serviceConnectDefaults": {"namespace": "shop"}});
         let mut admission = world.admission();
@@ -82,8 +88,11 @@ impl Shop {
                 request["serviceConnectConfiguration"] = json!({"enabled": true, "services": [port]});
             }
             let mut admission = world.admission();
-            let (_, command) =
+            let (_, mut command) =
                 service::create(&message(&request), &world.state, &mut admission).expect("valid");
+            if let Command::CreateService(service) = &mut command {
+                service.records.bake_policy = bake_policy;
+            }
             world.apply(command);
         }
         Self { world, group, tasks: 0 }
@@ -91,6 +100,10 @@ impl Shop {
 
     /// Starts a task of a service on a host. The task gets the address 10.0.HOST.TASK.
     pub(crate) fn start(&mut self, service: u8, host: u8) -> TaskId {
+        self.start_with(service, host, Scheduling::default())
+    }
+
+    pub(crate) fn start_with(&mut self, service: u8, host: u8, scheduling: Scheduling) -> TaskId {
         self.tasks += 1;
         let state = &self.world.state;
         let owner = state.service(&fixture::service_key(&format!("s{service}"))).expect("created");
@@ -100,7 +113,7 @@ impl Shop {
         let network =
             AwsvpcConfig { security_groups: vec![format!("sg-{service}")], ..AwsvpcConfig::default() };
         let (id, by) = (task.id, Some((owner.key.clone(), owner.generation)));
-        let tasks = vec![Task { network: Some(Arc::new(network)), ..task }];
+        let tasks = vec![Task { network: Some(Arc::new(network)), scheduling, ..task }];
         self.world.apply(Command::StartTasks(StartTasks { service: by, tasks }));
         let address = Some(Ipv4Addr::new(10, 0, host, self.tasks));
         self.report(id, Observed { address, ..fixture::observation(1, TaskStatus::Running, START) });

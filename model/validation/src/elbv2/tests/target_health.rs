@@ -11,12 +11,14 @@ use berth_state::command::Outcome;
 use berth_state::fixture::START;
 use berth_types::core::id::TaskId;
 use berth_types::core::time::Timestamp;
-use berth_types::ecs::task::Task;
+use berth_types::ecs::service::trial::BakePolicy;
 use berth_types::ecs::task::{DesiredStatus, TaskStatus};
+use berth_types::ecs::task::{Scheduling, Task};
 use berth_types::elbv2;
 use berth_types::elbv2::TaskTargetStatus;
 use berth_types::elbv2::TaskTargetStatusUpdate;
 use berth_types::elbv2::health;
+use berth_types::project::PLANNED_STOP_LEVEL;
 use wire::TargetHealth;
 
 use crate::elbv2::tests::routes::Shop;
@@ -84,6 +86,18 @@ impl Fixture {
         assert_eq!(scene.settle(), Some(TaskTargetStatus::Healthy));
         scene.shop.stop(scene.task);
         assert_eq!(scene.settle(), Some(TaskTargetStatus::Healthy));
+        scene
+    }
+
+    /// Returns a fixture with one proxy, in which the only task of a project must exit before the next, and is stopped.
+    fn stopping_first(feature_level: u32) -> Self {
+        let mut shop = Shop::with_bake_policy(Some(BakePolicy::default()));
+        shop.world.apply(Command::RaiseLevel(feature_level));
+        let task = shop.start_with(0, 1, Scheduling { is_fenced: true, ..Scheduling::default() });
+        let mut scene = Self { shop, planner: Planner::default(), task, level: feature_level };
+        scene.report("0", Healthy);
+        assert_eq!(scene.settle(), Some(TaskTargetStatus::Healthy));
+        scene.shop.stop(task);
         scene
     }
 }
@@ -201,4 +215,22 @@ fn an_idle_round_inspects_nothing() {
     scene.settle();
     scene.shop.world.cluster("unrelated");
     assert_eq!(scene.planner.due(&scene.shop.world.state, scene.level), Default::default());
+}
+
+#[test]
+fn a_task_that_stops_first_finishes_its_requests_but_not_for_long() {
+    let mut scene = Fixture::stopping_first(PLANNED_STOP_LEVEL);
+    assert_eq!(scene.settle(), Some(TaskTargetStatus::Healthy), "the proxy has an older table");
+    assert_eq!(scene.task().desired_for_agent(), DesiredStatus::Running);
+    scene.report("0", Unspecified);
+    assert_eq!(scene.settle(), Some(TaskTargetStatus::Released));
+
+    let mut scene = Fixture::stopping_first(PLANNED_STOP_LEVEL);
+    scene.settle();
+    scene.report("0", Draining);
+    assert_eq!(scene.settle_at(START.plus(BRIEF_CONNECTION_DRAIN)), Some(TaskTargetStatus::Healthy));
+    assert_eq!(scene.settle_at(START.plus(BRIEF_DRAIN)), Some(TaskTargetStatus::Released));
+
+    let scene = Fixture::stopping_first(PLANNED_STOP_LEVEL - 1);
+    assert_eq!(scene.task().desired_for_agent(), DesiredStatus::Stopped);
 }

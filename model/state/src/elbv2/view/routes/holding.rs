@@ -1,10 +1,12 @@
-//! An incremental index of the target groups whose requests wait for a task, because their service can sleep.
+//! An incremental index of the target groups whose requests wait for a task, because their service can sleep or is
+//! in a planned stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use berth_types::core::diff::changes;
 use berth_types::core::id::ServiceKey;
 
+use crate::ecs::view::planned_stop;
 use crate::elbv2::view::members::DirtySet;
 use crate::state::State;
 
@@ -50,6 +52,8 @@ impl Holding {
 }
 
 fn groups<'a>(view: &'a State, key: &ServiceKey) -> BTreeSet<&'a str> {
-    let service = view.service(key).filter(|service| view.holds_requests(service));
+    let service = view
+        .service(key)
+        .filter(|service| view.holds_requests(service) || planned_stop::awaits_next_task(view, service));
     service.into_iter().flat_map(|service| service.target_groups()).collect()
 }
