@@ -18,7 +18,7 @@ while read -r program budget_mb; do
 done <<'BUDGETS'
 berth-controller 148
 berth-agent 42
-berth 46
+berth 47
 berth-proxy 22
 BUDGETS
 exit "$status"

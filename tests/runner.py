@@ -33,7 +33,7 @@ CLUSTER_BINARIES = {"api", "e2e"}
 # These use no real time, so they run at idle priority, on whatever CPU time the other tests leave.
 IDLE_BINARIES = {"berth_planners", "berth_scheduler", "berth_state", "berth_types", "berth_validation", "footprint", "sim", "simulation"}
 # These tests boot several machines with systemd. Three of them at once spend two cores on heartbeats, and hardly advance.
-SITE_TESTS = ("compose_commands::", "doctor::", "install::", "operator::")
+SITE_TESTS = ("build::only_changes", "compose_commands::", "doctor::", "install::", "operator::")
 # How many seeds `--seeds` gives each simulation of a binary. The scheduler's are quick, and whole controllers have many scenarios.
 SEED_COUNTS = {"sim": 200, "simulation": 3}
 DEFAULT_SEED_COUNT = 10

@@ -7,8 +7,9 @@ use std::process::Stdio;
 use anyhow::{Result, ensure};
 use berth_tests::harness::engine::Engine;
 use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::site::{Site, System, require_system};
 use berth_tests::harness::wait::until;
-use berth_tests::harness::{require_browser, require_hosts};
+use berth_tests::harness::{require_browser, require_hosts, require_shell_image};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
@@ -105,8 +106,8 @@ async fn up(laptop: &Laptop<'_>) {
     assert_eq!(zones.len(), 2, "both hosts run it: {tasks:?}");
     assert!(tasks[0].containers[0].image().contains("/default/web@sha256:"), "{tasks:?}");
 
-    // Without the layer cache, the layers are compressed again, and get the same digests as before.
-    std::fs::remove_file(fleet.ca_file().with_file_name("cache/layers.json")).expect("the cache exists");
+    // Without the caches, the layers are compressed again, and get the same digests as before.
+    std::fs::remove_dir_all(fleet.ca_file().with_file_name("cache")).expect("the cache exists");
     let same = laptop.succeed("up web .").await;
     assert!(same.stderr.contains("0 of 2 layers uploaded"), "{}", same.stderr);
     assert_eq!(fleet.service_deployments("web").await.expect("list the deployments").len(), 1);
@@ -188,6 +189,29 @@ async fn source_becomes_running_services_and_only_changes_are_sent() {
     delete(&laptop).await;
     drop(proxy);
     fleet.finish().await;
+}
+
+async fn export_only_changes(system: System) -> Result<()> {
+    let Some(disk) = require_system(system).filter(|_| require_shell_image()) else { return Ok(()) };
+    let site = Site::boot(&disk, 1).await?;
+    site.load_images(&["berth-shell:1"])?;
+    site.install("m1")?;
+    site.share_profile("m1")?;
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/compose_commands");
+    for name in ["common.sh", "builds.sh"] {
+        site.upload("m1", &scripts.join(name))?;
+    }
+    site.run("m1", "BIN=/usr/bin bash /var/tmp/builds.sh").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_changes_are_exported_from_the_containerd_image_store() {
+    export_only_changes(System::Debian13).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_changes_are_exported_from_the_classic_image_store() {
+    export_only_changes(System::Debian12).await.unwrap();
 }
 
 /// Writes an image archive with a small and a large layer. The large layer looks compressed, so it is uploaded

@@ -1,5 +1,7 @@
 //! Builds the images of a Compose project and puts their digests into its task definitions.
 
+use std::collections::BTreeMap;
+
 use berth_proto::ecs::v1 as ecs;
 
 use super::change::{Kind, Resource, Step};
@@ -23,11 +25,20 @@ pub async fn run(
     desired: &mut Manifest,
     mode: Mode,
 ) -> Result<Vec<Step>, Failure> {
-    let mut steps = Vec::new();
-    for wanted in &desired.builds {
-        let built = image::build(context, session, &wanted.service, &wanted.build, mode).await;
-        let built = built.map_err(|failure| with_context(wanted, failure))?;
+    let mut images = BTreeMap::new();
+    for (index, wanted) in desired.builds.iter().enumerate() {
+        if images.contains_key(&index) {
+            continue;
+        }
+        let sharing = desired.builds.iter().enumerate().filter(|(_, other)| other.build == wanted.build);
+        let (indexes, services): (Vec<usize>, Vec<&str>) =
+            sharing.map(|(index, other)| (index, other.service.as_str())).unzip();
+        let built = Box::pin(image::build_shared(context, session, &services, &wanted.build, mode)).await;
+        images.extend(indexes.into_iter().zip(built.map_err(|failure| with_context(wanted, failure))?));
+    }
 
+    let mut steps = Vec::new();
+    for (wanted, built) in desired.builds.iter().zip(images.into_values()) {
         for definition in &mut desired.definitions {
             if wanted.families.iter().any(|family| family == definition.family()) {
                 set_image(definition, &built.pushed.image_uri, built.architecture);

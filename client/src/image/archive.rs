@@ -11,7 +11,7 @@ use tar::EntryType;
 
 /// The maximum size of a manifest, index or image configuration. Source: the OCI distribution specification's limit for
 /// manifests.
-const DOCUMENT_BYTES: u64 = 4 << 20;
+pub(super) const DOCUMENT_BYTES: u64 = 4 << 20;
 /// The maximum number of entries in an archive. An image with Docker's maximum of 127 layers has about 500.
 const MAX_ENTRIES: usize = 65_536;
 /// The maximum number of manifests and indexes in one archive.
@@ -90,6 +90,16 @@ pub(crate) fn read(file: impl Read + Seek) -> io::Result<Vec<Image>> {
 }
 
 // === impl Platform ===
+
+impl Platform {
+    pub(super) fn of_configuration(config: &Value) -> Self {
+        Self {
+            os: text(&config["os"]).to_owned(),
+            architecture: text(&config["architecture"]).to_owned(),
+            variant: config["variant"].as_str().filter(|variant| !variant.is_empty()).map(str::to_owned),
+        }
+    }
+}
 
 impl std::fmt::Display for Platform {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -210,11 +220,7 @@ impl<F: Read + Seek> Archive<F> {
     /// Reads one image. Returns `None` for an attestation, which has the same structure as an image.
     fn image(&mut self, config_path: &str, layer_paths: &[String]) -> io::Result<Option<Image>> {
         let (config, value) = self.document(config_path)?;
-        let platform = Platform {
-            os: text(&value["os"]).to_owned(),
-            architecture: text(&value["architecture"]).to_owned(),
-            variant: value["variant"].as_str().filter(|variant| !variant.is_empty()).map(str::to_owned),
-        };
+        let platform = Platform::of_configuration(&value);
         if platform.os == "unknown" {
             return Ok(None);
         }
@@ -253,7 +259,7 @@ fn bytes(file: &mut (impl Read + Seek), extent: Extent) -> io::Result<Vec<u8>> {
 }
 
 /// Detects a layer's compression by its magic number, because `manifest.json` has no media types.
-fn compression(file: &mut (impl Read + Seek), extent: Extent) -> io::Result<Compression> {
+pub(super) fn compression(file: &mut (impl Read + Seek), extent: Extent) -> io::Result<Compression> {
     Ok(match bytes(file, Extent { size: extent.size.min(4), ..extent })?.as_slice() {
         [0x1f, 0x8b, 0x08, ..] => Compression::Gzip,
         [0x28, 0xb5, 0x2f, 0xfd] => Compression::Zstd,
@@ -284,11 +290,11 @@ fn normalized(path: &str) -> String {
     parts.join("/")
 }
 
-fn items(value: &Value) -> &[Value] {
+pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text(value: &Value) -> &str {
+pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 

@@ -81,14 +81,14 @@ impl Blob {
 // === impl HashingWriter ===
 
 /// A writer that computes the descriptor of the bytes written through it.
-struct HashingWriter<W> {
+pub(super) struct HashingWriter<W> {
     target: W,
     hash: Context,
     size: u64,
 }
 
 impl<W> HashingWriter<W> {
-    fn new(target: W) -> Self {
+    pub(super) fn new(target: W) -> Self {
         Self { target, hash: Context::new(&SHA256), size: 0 }
     }
 
@@ -97,7 +97,11 @@ impl<W> HashingWriter<W> {
         self.size += bytes.len() as u64;
     }
 
-    fn finish(self) -> (Descriptor, W) {
+    pub(super) fn size(&self) -> u64 {
+        self.size
+    }
+
+    pub(super) fn finish(self) -> (Descriptor, W) {
         let hex = hex::encode(self.hash.finish());
         (Descriptor { digest: format!("sha256:{hex}"), size: self.size }, self.target)
     }
@@ -125,7 +129,7 @@ fn copy<W: Write>(file: &File, extent: Extent, target: W) -> io::Result<(Descrip
 }
 
 /// Reads at an offset without seeking, because several threads share one archive file.
-fn read(file: &File, offset: u64, size: u64) -> io::Result<Vec<u8>> {
+pub(super) fn read(file: &File, offset: u64, size: u64) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(size).map_err(io::Error::other)?];
     file.read_exact_at(&mut bytes, offset)?;
     Ok(bytes)

@@ -5,17 +5,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use berth_process::entropy::Entropy;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::docker::{self, Sink};
-use super::limits::BUILD_TIMEOUT;
+use super::cache::{Cache, ImageEntry};
+use super::docker::{self, LocalImage, Sink};
+use super::export::Export;
+use super::limits::{BUILD_TIMEOUT, PARALLEL_LAYERS};
+use super::loopback;
 use super::platform::Architecture;
-use super::push::{Mode, PushedImage, push};
-use super::repository::Repository;
+use super::push::{PushedImage, push_exports};
+use super::repository::{Mode, Repository};
 use super::source::Source;
 use crate::context::{Context, Session};
 use crate::failure::{Failure, OrUsage as _};
-use crate::report::Reporter;
+use crate::report::{Activity, Reporter};
 
 /// About how long an agent takes to delete its unused images.
 const CLEANUP_TIME: Duration = Duration::from_secs(5);
@@ -64,38 +68,139 @@ pub async fn build(
     build: &Build,
     mode: Mode,
 ) -> Result<BuiltImage, Failure> {
+    let mut built = Box::pin(build_shared(context, session, &[service], build, mode)).await?;
+    Ok(built.remove(0))
+}
+
+/// Like [`build`], for several services with the same build, which runs once. Returns an image for each service.
+pub(crate) async fn build_shared(
+    context: &Context,
+    session: &Session,
+    services: &[&str],
+    build: &Build,
+    mode: Mode,
+) -> Result<Vec<BuiltImage>, Failure> {
     context.credentials().check("a build argument", &build.flags.join(" "))?;
     let local = Architecture::parse(&docker::architecture().await?).unwrap_or(Architecture::Amd64);
-    let name = super::name::of_service(&session.cluster, service);
-    let mut repository = Repository::open(session, &name).await?;
-    repository.holds_builds = true;
+    let mut repositories = Vec::new();
+    for service in services {
+        let mut repository =
+            Repository::open(session, &super::name::of_service(&session.cluster, service)).await?;
+        repository.holds_builds = true;
+        repositories.push(repository);
+    }
+    let Some((first, others)) = repositories.split_first_mut() else { return Ok(Vec::new()) };
     let architectures = if build.architectures.is_empty() {
         vec![Architecture::of_cluster(session, local).await?]
     } else {
         build.architectures.clone()
     };
-    let mut sources = Vec::new();
-    for architecture in &architectures {
-        context.reporter.note(&format!("Building {service} for linux/{}.", architecture.oci_name()));
-        sources.push(build.run(&context.reporter, &name, *architecture).await.map_err(|failure| {
-            if *architecture == local || failure.hint.is_some() {
-                return failure;
-            }
-            failure.hint(format!(
-                "this Docker runs on {}, so the build needs Buildx, and emulation or cross-compilation",
-                local.oci_name()
-            ))
-        })?);
+
+    let (mut images, mut exports) = (Vec::new(), Vec::new());
+    for &architecture in &architectures {
+        context.reporter.note(&format!(
+            "Building {} for linux/{}.",
+            services.join(", "),
+            architecture.oci_name()
+        ));
+        let tag = build.run(&context.reporter, &first.name, architecture).await;
+        let tag = tag.map_err(|failure| with_emulation_hint(failure, architecture, local))?;
+        let exported = async {
+            let image = docker::inspect(&tag).await?;
+            exports.push(export(context, &image, architecture, first, mode).await?);
+            Ok::<_, Failure>(image)
+        };
+        let image = exported.await;
+        docker::untag(&tag).await;
+        images.push((image?, architecture));
     }
+
+    let mut built = vec![push(context, first, &exports, mode).await?];
+    for repository in others {
+        // The cache now knows the image, so this only mounts its layers. A dry run needs nothing in the repository.
+        if mode == Mode::Push {
+            exports.clear();
+            for (image, architecture) in &images {
+                exports.push(export(context, image, *architecture, repository, mode).await?);
+            }
+        }
+        built.push(push(context, repository, &exports, mode).await?);
+    }
+    Ok(built)
+}
+
+fn with_emulation_hint(failure: Failure, wanted: Architecture, local: Architecture) -> Failure {
+    if wanted == local || failure.hint.is_some() {
+        return failure;
+    }
+    failure.hint(format!(
+        "this Docker runs on {}, so the build needs Buildx, and emulation or cross-compilation",
+        local.oci_name()
+    ))
+}
+
+/// Takes from Docker as little of an image as the repository needs, and creates the repository if it is missing.
+async fn export(
+    context: &Context,
+    image: &LocalImage,
+    architecture: Architecture,
+    repository: &mut Repository,
+    mode: Mode,
+) -> Result<Export, Failure> {
+    repository.create_if_missing(&context.reporter, mode).await?;
+    let exports = if let Some(known) = already_pushed(context, image, repository, mode).await? {
+        vec![known]
+    } else {
+        let _progress = Activity::start(&context.reporter, "exporting the image from Docker");
+        match Box::pin(loopback::export(&context.home, image, repository, mode)).await {
+            Some(exports) => exports,
+            None => Source::of_saved(image).await?.iter().map(Export::from).collect(),
+        }
+    };
+
+    let architecture = architecture.oci_name();
+    let fits = |export: &Export| {
+        let platform = export.platform();
+        platform.os == "linux" && platform.architecture == architecture
+    };
+    let export = exports.into_iter().find(fits).ok_or_else(|| {
+        Failure::usage(format!("`docker build` did not produce an image for linux/{architecture}"))
+    })?;
+    Ok(Export { fingerprint: Some(image.fingerprint.clone()), ..export })
+}
+
+/// Returns an image from the cache, if the repository has all its layers or can mount them.
+async fn already_pushed(
+    context: &Context,
+    image: &LocalImage,
+    repository: &Repository,
+    mode: Mode,
+) -> Result<Option<Export>, Failure> {
+    let Some(entry) = Cache::<ImageEntry>::load(&context.home).get(&image.fingerprint) else {
+        return Ok(None);
+    };
+    let reusing =
+        entry.layers.iter().map(|layer| repository.reuse(&layer.blob, Some(&entry.repository), mode));
+    let reused: Vec<bool> =
+        stream::iter(Vec::from_iter(reusing)).buffer_unordered(PARALLEL_LAYERS).try_collect().await?;
+    let is_complete = !reused.contains(&false);
+    Ok(is_complete.then(|| entry.into()))
+}
+
+async fn push(
+    context: &Context,
+    repository: &Repository,
+    exports: &[Export],
+    mode: Mode,
+) -> Result<BuiltImage, Failure> {
     let tag = repository.is_mutable().then_some(TAG);
+    let first = exports.first();
+    let only = first.filter(|_| exports.len() == 1);
     Ok(BuiltImage {
-        pushed: push(context, repository, &sources, tag, mode).await?,
-        architecture: architectures.first().copied().filter(|_| architectures.len() == 1),
-        volumes: sources
-            .first()
-            .map(|source| super::volumes::of_configuration(&source.image.config))
-            .unwrap_or_default(),
-        ports: sources.first().map(|source| source.image.ports.clone()).unwrap_or_default(),
+        pushed: push_exports(context, repository, exports, tag, mode).await?,
+        architecture: only.and_then(|export| Architecture::parse(&export.platform().architecture).ok()),
+        volumes: first.map(|export| super::volumes::of_configuration(&export.config)).unwrap_or_default(),
+        ports: first.map(Export::ports).unwrap_or_default(),
     })
 }
 
@@ -123,12 +228,13 @@ impl Build {
         }
     }
 
+    /// Runs the build, and returns a tag of its image that the caller must remove.
     async fn run(
         &self,
         reporter: &Reporter,
         name: &str,
         architecture: Architecture,
-    ) -> Result<Source, Failure> {
+    ) -> Result<String, Failure> {
         let architecture = architecture.oci_name();
         // Give the image two tags. The fixed tag keeps Docker from discarding the image and its build cache. The unique
         // tag is used to export the image, because a concurrent build may move the fixed tag.
@@ -168,14 +274,6 @@ impl Build {
             built = build().await;
         }
         docker::untag(&previous).await;
-        built?;
-        let sources = Source::of_docker(reporter, &unique).await;
-        docker::untag(&unique).await;
-        let fits = |source: &Source| {
-            source.image.platform.os == "linux" && source.image.platform.architecture == architecture
-        };
-        sources?.into_iter().find(fits).ok_or_else(|| {
-            Failure::usage(format!("`docker build` did not produce an image for linux/{architecture}"))
-        })
+        built.map(|()| unique)
     }
 }

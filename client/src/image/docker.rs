@@ -7,8 +7,10 @@ use std::io::{self, Read as _, Seek as _};
 use std::process::Stdio;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use tokio::process::Command;
 
+use super::blob::Descriptor;
 use super::limits::{ERROR_LINES, QUERY_TIMEOUT, SAVE_TIMEOUT};
 use crate::failure::{Failure, OrUsage as _};
 
@@ -20,6 +22,14 @@ pub(super) enum Sink<'a> {
     Hidden,
     /// The command's standard output goes to this file.
     File(&'a File),
+}
+
+/// An image of the local Docker.
+pub(super) struct LocalImage {
+    pub(super) id: String,
+    /// A digest of the image's layers and settings. With the containerd image store, the ID changes in every build,
+    /// because it covers an attestation.
+    pub(super) fingerprint: String,
 }
 
 pub(super) fn command(arguments: &[&str]) -> Command {
@@ -39,13 +49,38 @@ pub(super) async fn configuration(image: &str) -> Result<String, Failure> {
     query("docker image inspect", &["image", "inspect", "--format", format, "--", image]).await
 }
 
+pub(super) async fn inspect(image: &str) -> Result<LocalImage, Failure> {
+    let output = query("docker image inspect", &["image", "inspect", "--", image]).await?;
+    let listed: Value = serde_json::from_str(&output)
+        .or_usage(|| "reading the output of `docker image inspect`".to_owned())?;
+    let content =
+        ["Os", "Architecture", "Variant", "Created", "Config", "RootFS"].map(|field| &listed[0][field]);
+    Ok(LocalImage {
+        id: listed[0]["Id"].as_str().unwrap_or_default().to_owned(),
+        fingerprint: Descriptor::of(json!(content).to_string().as_bytes()).digest,
+    })
+}
+
+/// Returns whether the Docker daemon may run on this machine, because it is reached through a Unix socket.
+pub(super) async fn is_local() -> bool {
+    let arguments = ["context", "inspect", "--format", "{{.Endpoints.docker.Host}}"];
+    query("docker context inspect", &arguments).await.is_ok_and(|address| address.starts_with("unix://"))
+}
+
 /// Exports one local image to an unnamed temporary file.
-pub(super) async fn save(image: &str) -> Result<File, Failure> {
-    // Save the image by ID. Given a name without a tag, `docker save` would export every tag of that name.
-    let id = query("docker image inspect", &["image", "inspect", "--format", "{{.Id}}", "--", image]).await?;
+pub(super) async fn save(image: &LocalImage) -> Result<File, Failure> {
     let file = temporary_file()?;
-    run("docker save", command(&["save", &id]), Sink::File(&file), SAVE_TIMEOUT).await?;
+    // Save the image by ID. Given a name without a tag, `docker save` would export every tag of that name.
+    run("docker save", command(&["save", &image.id]), Sink::File(&file), SAVE_TIMEOUT).await?;
     Ok(file)
+}
+
+/// Pushes a tag, and returns what Docker has printed.
+pub(super) async fn push(tag: &str) -> Result<String, Failure> {
+    let mut push = command(&["push", tag]);
+    // Otherwise Docker may ask for a signing key.
+    push.env_remove("DOCKER_CONTENT_TRUST");
+    output("docker push", push, SAVE_TIMEOUT).await
 }
 
 /// Gives an image another tag, if the image exists.
@@ -103,8 +138,12 @@ pub(super) fn temporary_file() -> Result<File, Failure> {
 }
 
 pub(super) async fn query(name: &str, arguments: &[&str]) -> Result<String, Failure> {
+    output(name, command(arguments), QUERY_TIMEOUT).await
+}
+
+async fn output(name: &str, command: Command, timeout: Duration) -> Result<String, Failure> {
     let file = temporary_file()?;
-    run(name, command(arguments), Sink::File(&file), QUERY_TIMEOUT).await?;
+    run(name, command, Sink::File(&file), timeout).await?;
     Ok(content(&file).or_usage(|| format!("reading the output of `{name}`"))?.trim().to_owned())
 }
 

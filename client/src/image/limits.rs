@@ -11,6 +11,10 @@ pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 // Manual section: CLI.
 /// The timeout of `docker build`. Source: the job limit of GitHub Actions.
 pub(super) const BUILD_TIMEOUT: Duration = Duration::from_secs(6 * 60 * 60);
+/// How long Docker may take to connect to the loopback registry. After that, the image is exported with `docker save`.
+pub(super) const LOOPBACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of uploads and manifests that the loopback registry accepts. An image has at most 127 layers.
+pub(super) const LOOPBACK_OBJECTS: usize = 512;
 /// The number of lines of a failed command's output that its error message includes.
 pub(super) const ERROR_LINES: usize = 30;
 
@@ -23,3 +27,5 @@ pub(super) const UPLOAD_ATTEMPTS: u32 = 5;
 pub(super) const PART_BYTES: u64 = 20 << 20;
 /// The maximum number of layers in the digest cache; the oldest are dropped.
 pub(super) const CACHED_LAYERS: usize = 2_000;
+/// The maximum number of built images in the cache; the oldest are dropped.
+pub(super) const CACHED_IMAGES: usize = 50;

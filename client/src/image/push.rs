@@ -12,11 +12,12 @@ use indicatif::HumanBytes;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::archive::{Compression, Image, Layer};
+use super::archive::Compression;
 use super::blob::{Blob, Descriptor};
-use super::cache::{Cache, Entry};
+use super::cache::{Cache, ImageEntry, LayerEntry, StoredLayer};
+use super::export::{Export, LocalLayer, Part};
 use super::limits::PARALLEL_LAYERS;
-use super::repository::Repository;
+use super::repository::{Mode, Repository};
 use super::source::Source;
 use crate::context::Context;
 use crate::failure::{Failure, OrUsage as _};
@@ -26,14 +27,6 @@ use crate::report::Activity;
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
-
-/// Whether a push writes to the registry or is a dry run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
-    Push,
-    /// Only computes the image's digest.
-    DryRun,
-}
 
 /// The result of a push.
 #[derive(Debug, Serialize)]
@@ -57,11 +50,18 @@ struct PushedLayer {
     uploaded: bool,
 }
 
+/// A layer that the repository has now, or would have without a dry run.
+#[derive(Clone)]
+struct SentLayer {
+    stored: StoredLayer,
+    was_uploaded: bool,
+}
+
 /// The state of one push, whose layers are uploaded concurrently on one thread.
 struct Transfer<'a> {
     repository: &'a Repository,
     mode: Mode,
-    cache: RefCell<Cache>,
+    cache: RefCell<Cache<LayerEntry>>,
     progress: Activity,
     /// The progress line of each active layer, by the layer's short ID. `None` if there is no terminal, in which case
     /// only results are reported.
@@ -76,27 +76,40 @@ pub async fn push(
     tag: Option<&str>,
     mode: Mode,
 ) -> Result<PushedImage, Failure> {
-    if mode == Mode::Push && !repository.exists() {
-        repository.create().await?;
-        context.reporter.note(&format!("Created repository {}.", repository.name));
-    }
+    repository.create_if_missing(&context.reporter, mode).await?;
+    let exports = Vec::from_iter(sources.iter().map(Export::from));
+    push_exports(context, &repository, &exports, tag, mode).await
+}
+
+/// Like [`push`], to a repository that exists unless this is a dry run.
+pub(super) async fn push_exports(
+    context: &Context,
+    repository: &Repository,
+    exports: &[Export],
+    tag: Option<&str>,
+    mode: Mode,
+) -> Result<PushedImage, Failure> {
     let verb = if mode == Mode::Push { "pushing to" } else { "comparing with" };
     let transfer = Transfer {
-        repository: &repository,
+        repository,
         mode,
         cache: RefCell::new(Cache::load(&context.home)),
         progress: Activity::start(&context.reporter, &format!("{verb} {}", repository.name)),
         active: context.reporter.0.is_live().then(RefCell::default),
     };
     let (mut manifests, mut layers) = (Vec::new(), Vec::new());
-    for source in sources {
-        let sent = transfer.image(source).await?;
-        manifests.push(manifest(&source.image, &sent));
-        layers.extend(sent);
+    for export in exports {
+        let sent = transfer.image(export).await?;
+        manifests.push(manifest(export, &sent));
+        if mode == Mode::Push {
+            remember(context, repository, export, &sent);
+        }
+        let pushed = |layer: SentLayer| PushedLayer { blob: layer.stored.blob, uploaded: layer.was_uploaded };
+        layers.extend(sent.into_iter().map(pushed));
     }
     let (top, media_type, children) = match manifests.as_slice() {
         [only] => (only.clone(), MANIFEST, &[][..]),
-        several => (index(sources, several), INDEX, several),
+        several => (index(exports, several), INDEX, several),
     };
     let digest = Descriptor::of(top.as_bytes()).digest;
     let is_new = !repository.has_image(&digest).await?;
@@ -121,70 +134,104 @@ pub async fn push(
 
 impl Transfer<'_> {
     /// Sends the blobs of an image, and returns its layers in order.
-    async fn image(&self, source: &Source) -> Result<Vec<PushedLayer>, Failure> {
-        let layers = &source.image.layers;
-        let mut distinct: Vec<&Layer> = Vec::new();
-        for layer in layers {
-            if !distinct.contains(&layer) {
-                distinct.push(layer);
+    async fn image(&self, export: &Export) -> Result<Vec<SentLayer>, Failure> {
+        let mut distinct: Vec<&Part> = Vec::new();
+        for part in &export.layers {
+            if distinct.iter().all(|known| known.identity() != part.identity()) {
+                distinct.push(part);
             }
         }
-        let sending = distinct
-            .into_iter()
-            .map(|layer| async move { self.layer(source, layer).await.map(|sent| (layer, sent)) });
-        let sent: Vec<(&Layer, PushedLayer)> =
+        let sending =
+            distinct.into_iter().map(|part| async move { self.layer(part).await.map(|sent| (part, sent)) });
+        let sent: Vec<(&Part, SentLayer)> =
             stream::iter(sending).buffer_unordered(PARALLEL_LAYERS).try_collect().await?;
-        let config =
-            Blob::of_bytes(&source.image.config).or_usage(|| "writing a temporary file".to_owned())?;
+
+        let config = Blob::of_bytes(&export.config).or_usage(|| "writing a temporary file".to_owned())?;
         if self.mode == Mode::Push && !self.repository.has_blob(&config.descriptor).await? {
             self.repository.upload(&config, &|_| {}).await?;
         }
-        let result = |layer| sent.iter().find(|(known, _)| *known == layer).map(|(_, result)| result.clone());
-        Ok(layers.iter().filter_map(result).collect())
+        let result = |part: &Part| {
+            let (_, layer) = sent.iter().find(|(known, _)| known.identity() == part.identity())?;
+            Some(layer.clone())
+        };
+        Ok(export.layers.iter().filter_map(result).collect())
     }
 
-    async fn layer(&self, source: &Source, layer: &Layer) -> Result<PushedLayer, Failure> {
+    async fn layer(&self, part: &Part) -> Result<SentLayer, Failure> {
+        let sent = match part {
+            Part::Stored(stored) => SentLayer { stored: stored.clone(), was_uploaded: false },
+            Part::Local(local) => self.send(local).await?,
+        };
+        if self.mode == Mode::Push {
+            let StoredLayer { diff_id, local_digest, blob, .. } = &sent.stored;
+            let outcome = if sent.was_uploaded { "uploaded" } else { "already exists" };
+            self.progress.note(&format!(
+                "  layer {}: {outcome} ({})",
+                short_digest(diff_id),
+                HumanBytes(blob.size)
+            ));
+            self.cache_layer(local_digest, blob);
+            if sent.stored.is_compressed_for_push {
+                self.cache_layer(diff_id, blob);
+            }
+        }
+        Ok(sent)
+    }
+
+    async fn send(&self, local: &LocalLayer) -> Result<SentLayer, Failure> {
+        let layer = &local.layer;
         let id = short_digest(&layer.diff_id);
+        let is_plain = layer.compression == Compression::None;
+        let is_zstd = layer.compression == Compression::Zstd;
+        let sent = |local_digest, blob, was_uploaded| SentLayer {
+            stored: StoredLayer {
+                diff_id: layer.diff_id.clone(),
+                local_digest,
+                blob,
+                is_zstd,
+                is_compressed_for_push: local.is_compressed_for_push,
+            },
+            was_uploaded,
+        };
+        if is_plain && let Some(blob) = self.find_cached(&layer.diff_id).await? {
+            return Ok(sent(layer.diff_id.clone(), blob, false));
+        }
+
+        self.show(id, Some(if is_plain { "compressing" } else { "hashing" }.to_owned()));
+        let blob = read(local).await?;
+        self.show(id, None);
         // A layer that is already compressed is pushed unchanged. Its diff ID (the digest of the uncompressed layer) is
         // not verified, so that ID must not be used as the cache key.
-        let is_plain = layer.compression == Compression::None;
-        let key = |blob: &Descriptor| if is_plain { layer.diff_id.clone() } else { blob.digest.clone() };
-        let cached = self.cache.borrow().get(&layer.diff_id);
-        let (blob, uploaded) = match cached.filter(|_| is_plain) {
-            Some(entry) if self.reuse(&entry.blob, Some(&entry)).await? => (entry.blob, false),
-            _ => {
-                self.show(id, Some(if is_plain { "compressing" } else { "hashing" }.to_owned()));
-                let blob = read(source, layer).await?;
-                let last = self.cache.borrow().get(&key(&blob.descriptor));
-                let is_missing = !self.reuse(&blob.descriptor, last.as_ref()).await?;
-                let total = HumanBytes(blob.descriptor.size);
-                if is_missing && self.mode == Mode::Push {
-                    let report = |sent| self.show(id, Some(format!("{} of {total}", HumanBytes(sent))));
-                    self.repository.upload(&blob, &report).await?;
-                }
-                (blob.descriptor, is_missing)
-            }
-        };
-        self.show(id, None);
-        if self.mode == Mode::Push {
-            let outcome = if uploaded { "uploaded" } else { "already exists" };
-            self.progress.note(&format!("  layer {id}: {outcome} ({})", HumanBytes(blob.size)));
-            let repository = self.repository.name.clone();
-            self.cache.borrow_mut().put(Entry { local_digest: key(&blob), blob: blob.clone(), repository });
+        let local_digest = if is_plain { layer.diff_id.clone() } else { blob.descriptor.digest.clone() };
+        // Docker's gzip differs from ours. The image keeps its digest only with the blob that the registry got first.
+        if local.is_compressed_for_push
+            && let Some(blob) = self.find_cached(&layer.diff_id).await?
+        {
+            return Ok(sent(local_digest, blob, false));
         }
-        Ok(PushedLayer { blob, uploaded })
+
+        let last = self.cache.borrow().get(&local_digest).map(|entry| entry.repository);
+        let is_missing = !self.repository.reuse(&blob.descriptor, last.as_deref(), self.mode).await?;
+        if is_missing && self.mode == Mode::Push {
+            let total = HumanBytes(blob.descriptor.size);
+            let report = |sent| self.show(id, Some(format!("{} of {total}", HumanBytes(sent))));
+            self.repository.upload(&blob, &report).await?;
+            self.show(id, None);
+        }
+        Ok(sent(local_digest, blob.descriptor, is_missing))
     }
 
-    /// Returns true if the blob needs no upload: either the repository already has it, or it can be mounted from the
-    /// repository of its last push.
-    async fn reuse(&self, blob: &Descriptor, last: Option<&Entry>) -> Result<bool, Failure> {
-        if self.repository.has_blob(blob).await? {
-            return Ok(true);
-        }
-        Ok(match last.filter(|last| self.mode == Mode::Push && last.repository != self.repository.name) {
-            Some(last) => self.repository.mount(blob, &last.repository).await,
-            None => false,
-        })
+    /// Returns the blob that an earlier push made of a layer, if that needs no upload.
+    async fn find_cached(&self, local_digest: &str) -> Result<Option<Descriptor>, Failure> {
+        let Some(entry) = self.cache.borrow().get(local_digest) else { return Ok(None) };
+        let is_there = self.repository.reuse(&entry.blob, Some(&entry.repository), self.mode).await?;
+        Ok(is_there.then_some(entry.blob))
+    }
+
+    fn cache_layer(&self, local_digest: &str, blob: &Descriptor) {
+        let repository = self.repository.name.clone();
+        let entry = LayerEntry { local_digest: local_digest.to_owned(), blob: blob.clone(), repository };
+        self.cache.borrow_mut().put(entry);
     }
 
     fn show(&self, id: &str, state: Option<String>) {
@@ -197,9 +244,22 @@ impl Transfer<'_> {
     }
 }
 
-async fn read(source: &Source, layer: &Layer) -> Result<Blob, Failure> {
-    let (archive, own) = (Arc::clone(&source.archive), layer.clone());
-    let doing = || format!("preparing layer {} in {}", layer.diff_id, std::env::temp_dir().display());
+/// Adds a built image to the cache.
+fn remember(context: &Context, repository: &Repository, export: &Export, sent: &[SentLayer]) {
+    let Some(fingerprint) = export.fingerprint.clone() else { return };
+    let Ok(config) = String::from_utf8(export.config.clone()) else { return };
+    let layers = sent.iter().map(|layer| layer.stored.clone()).collect();
+    Cache::load(&context.home).put(ImageEntry {
+        fingerprint,
+        config,
+        layers,
+        repository: repository.name.clone(),
+    });
+}
+
+async fn read(local: &LocalLayer) -> Result<Blob, Failure> {
+    let (archive, own) = (Arc::clone(&local.file), local.layer.clone());
+    let doing = || format!("preparing layer {} in {}", local.layer.diff_id, std::env::temp_dir().display());
     tokio::task::spawn_blocking(move || Blob::of_layer(archive, &own)).await.or_usage(doing)?.or_usage(doing)
 }
 
@@ -207,21 +267,19 @@ fn descriptor(media_type: &str, blob: &Descriptor) -> Value {
     json!({"digest": blob.digest, "mediaType": media_type, "size": blob.size})
 }
 
-fn manifest(image: &Image, sent: &[PushedLayer]) -> String {
-    let layer = |(layer, sent): (&Layer, &PushedLayer)| match layer.compression {
-        Compression::None | Compression::Gzip => {
-            descriptor("application/vnd.oci.image.layer.v1.tar+gzip", &sent.blob)
-        }
-        Compression::Zstd => descriptor("application/vnd.oci.image.layer.v1.tar+zstd", &sent.blob),
+fn manifest(export: &Export, sent: &[SentLayer]) -> String {
+    let layer = |layer: &SentLayer| {
+        let compression = if layer.stored.is_zstd { "zstd" } else { "gzip" };
+        descriptor(&format!("application/vnd.oci.image.layer.v1.tar+{compression}"), &layer.stored.blob)
     };
-    let layers: Vec<Value> = image.layers.iter().zip(sent).map(layer).collect();
-    let config = descriptor(CONFIG, &Descriptor::of(&image.config));
+    let layers: Vec<Value> = sent.iter().map(layer).collect();
+    let config = descriptor(CONFIG, &Descriptor::of(&export.config));
     json!({"config": config, "layers": layers, "mediaType": MANIFEST, "schemaVersion": 2}).to_string()
 }
 
-fn index(sources: &[Source], manifests: &[String]) -> String {
-    let entry = |(source, manifest): (&Source, &String)| {
-        let platform = &source.image.platform;
+fn index(exports: &[Export], manifests: &[String]) -> String {
+    let entry = |(export, manifest): (&Export, &String)| {
+        let platform = export.platform();
         let mut entry = descriptor(MANIFEST, &Descriptor::of(manifest.as_bytes()));
         entry["platform"] = json!({"architecture": platform.architecture, "os": platform.os});
         if let Some(variant) = &platform.variant {
@@ -229,7 +287,7 @@ fn index(sources: &[Source], manifests: &[String]) -> String {
         }
         entry
     };
-    let manifests: Vec<Value> = sources.iter().zip(manifests).map(entry).collect();
+    let manifests: Vec<Value> = exports.iter().zip(manifests).map(entry).collect();
     json!({"manifests": manifests, "mediaType": INDEX, "schemaVersion": 2}).to_string()
 }
 

@@ -12,6 +12,7 @@ use super::limits::{PART_BYTES, UPLOAD_ATTEMPTS};
 use crate::client::Client;
 use crate::context::Session;
 use crate::failure::{Exit, Failure, OrUsage as _};
+use crate::report::Reporter;
 
 /// The ECR exceptions after which an upload must restart. Either the upload was lost when a controller failed, or a
 /// part arrived twice.
@@ -21,7 +22,16 @@ const INTERRUPTED: [&str; 3] = ["UploadNotFoundException", "InvalidLayerPartExce
 const FULL_RETRIES: u32 = 5;
 const FULL_PAUSE: Duration = Duration::from_secs(20);
 
+/// Whether a push writes to the registry or is a dry run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    Push,
+    /// Only computes the image's digest.
+    DryRun,
+}
+
 /// A repository that may not exist yet.
+#[derive(Clone)]
 pub struct Repository {
     pub name: String,
     /// Whether it is for the builds of a service, of which the controllers remove the unused ones.
@@ -65,6 +75,14 @@ impl Repository {
         self.found.as_ref().map_or(&self.name, ecr::Repository::berth_uri)
     }
 
+    pub(super) async fn create_if_missing(&mut self, reporter: &Reporter, mode: Mode) -> Result<(), Failure> {
+        if mode == Mode::Push && !self.exists() {
+            self.create().await?;
+            reporter.note(&format!("Created repository {}.", self.name));
+        }
+        Ok(())
+    }
+
     pub async fn create(&mut self) -> Result<(), Failure> {
         let request =
             ecr::CreateRepositoryRequest { repository_name: self.name_field(), ..Default::default() };
@@ -88,6 +106,32 @@ impl Repository {
 
     pub(super) async fn has_blob(&self, blob: &Descriptor) -> Result<bool, Failure> {
         Ok(self.exists() && has_blob(&self.client, &self.name, blob).await?)
+    }
+
+    /// Returns the size of the blob with this digest, if the repository has it.
+    pub(super) async fn blob_size(&self, digest: &str) -> Result<Option<u64>, Failure> {
+        if !self.exists() {
+            return Ok(None);
+        }
+        blob_size(&self.client, &self.name, digest).await
+    }
+
+    /// Returns true if the blob needs no upload: either the repository already has it, or it can be mounted from the
+    /// repository `last`, to which it was last pushed. A dry run mounts nothing.
+    pub(super) async fn reuse(
+        &self,
+        blob: &Descriptor,
+        last: Option<&str>,
+        mode: Mode,
+    ) -> Result<bool, Failure> {
+        if self.has_blob(blob).await? {
+            return Ok(true);
+        }
+        let Some(last) = last.filter(|last| *last != self.name) else { return Ok(false) };
+        Ok(match mode {
+            Mode::Push => self.mount(blob, last).await,
+            Mode::DryRun => has_blob(&self.client, last, blob).await.unwrap_or(false),
+        })
     }
 
     pub(super) async fn has_image(&self, digest: &str) -> Result<bool, Failure> {
@@ -217,15 +261,18 @@ async fn describe(client: &Client, name: &str) -> Result<Option<ecr::Repository>
 }
 
 async fn has_blob(client: &Client, repository: &str, blob: &Descriptor) -> Result<bool, Failure> {
+    Ok(blob_size(client, repository, &blob.digest).await? == Some(blob.size))
+}
+
+async fn blob_size(client: &Client, repository: &str, digest: &str) -> Result<Option<u64>, Failure> {
     let request = ecr::BatchCheckLayerAvailabilityRequest {
         repository_name: Some(repository.to_owned()),
-        layer_digests: vec![blob.digest.clone()],
+        layer_digests: vec![digest.to_owned()],
         ..Default::default()
     };
-    let is_it = |layer: &ecr::Layer| {
-        layer.layer_availability() == "AVAILABLE" && u64::try_from(layer.layer_size()) == Ok(blob.size)
-    };
-    Ok(client.call(request).await?.layers.iter().any(is_it))
+    let layers = client.call(request).await?.layers;
+    let available = layers.iter().find(|layer| layer.layer_availability() == "AVAILABLE");
+    Ok(available.and_then(|layer| u64::try_from(layer.layer_size()).ok()))
 }
 
 fn backoff() -> Backoff {

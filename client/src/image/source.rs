@@ -23,6 +23,10 @@ impl Source {
     /// Exports an image from the local Docker, and returns one `Source` for each of the image's platforms.
     pub async fn of_docker(reporter: &Reporter, image: &str) -> Result<Vec<Self>, Failure> {
         let _progress = Activity::start(reporter, "exporting the image from Docker");
+        Self::of_saved(&docker::inspect(image).await?).await
+    }
+
+    pub(super) async fn of_saved(image: &docker::LocalImage) -> Result<Vec<Self>, Failure> {
         Self::all(docker::save(image).await?).or_usage(|| "reading the archive of `docker save`".to_owned())
     }
 

@@ -147,6 +147,20 @@ impl Site {
         self.install(&self.hosts.join(" "))
     }
 
+    /// Gives root on a host the operator's profile, so that it can build and deploy with that host's Docker.
+    pub fn share_profile(&self, host: &str) -> Result<()> {
+        let unpack = format!("ssh -F {SSH_CONFIG} {host} sudo tar -C / -x --no-same-owner");
+        self.run(CLIENT, &format!("tar -c ~/.config/berth | {unpack}"))?;
+        self.run(host, "mkdir -p ~/.config; ln -s /var/admin/.config/berth ~/.config/berth").map(drop)
+    }
+
+    /// Copies a file into a machine's `/var/tmp`, and makes it executable.
+    pub fn upload(&self, machine: &str, file: &Path) -> Result<()> {
+        let name = file.file_name().context("a file has a name")?.display();
+        let line = format!("cd /var/tmp; cat >{name}; chmod +x {name}");
+        output(self.command(machine, &line).stdin(std::fs::File::open(file)?)).map(drop)
+    }
+
     /// Copies images from the local Docker daemon to every host.
     pub fn load_images(&self, images: &[&str]) -> Result<()> {
         output(self.script("load").arg(images.join(",")).args(&self.hosts)).map(drop)
