@@ -9,7 +9,6 @@ use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use berth_tests::harness::command::output;
 use berth_tests::harness::requirement::require_docker_compose;
 use berth_tests::harness::site::{CLIENT, Site, System, require_system};
 use berth_tests::harness::software::{POSTGRES, SHOP, require_software};
@@ -54,8 +53,8 @@ struct Probe {
 
 impl Contender {
     async fn prepare(&self, site: &Site) -> Result<()> {
-        upload(site, self.operator, &Path::new(FILES).join("compose.yaml"))?;
-        upload(site, self.host, &Path::new(FILES).join("registry.py"))?;
+        site.upload(self.operator, &Path::new(FILES).join("compose.yaml"))?;
+        site.upload(self.host, &Path::new(FILES).join("registry.py"))?;
         let seconds = PULL.as_secs();
         site.run(self.host, &format!("systemd-run python3 /var/tmp/registry.py {POSTGRES} {seconds}"))?;
         try_until(REGISTRY_STARTS_WITHIN, async || site.run(self.host, "curl --fail 127.0.0.1:5000/v2/"))
@@ -111,7 +110,7 @@ async fn compare(gauge: &mut Gauge, disk: &Path, compose: &Path) -> Result<()> {
     let site = Site::boot(disk, 2).await?;
     site.load_images(&[POSTGRES, SHOP])?;
     site.install(BERTH.host)?;
-    upload(&site, COMPOSE.operator, compose)?;
+    site.upload(COMPOSE.operator, compose)?;
     let contenders = [BERTH, COMPOSE];
     for contender in &contenders {
         contender.prepare(&site).await?;
@@ -122,11 +121,4 @@ async fn compare(gauge: &mut Gauge, disk: &Path, compose: &Path) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Copies a file into a machine's `/var/tmp`, and makes it executable.
-fn upload(site: &Site, machine: &str, file: &Path) -> Result<()> {
-    let name = file.file_name().context("a file has a name")?.display();
-    let line = format!("cd /var/tmp; cat >{name}; chmod +x {name}");
-    output(site.command(machine, &line).stdin(File::open(file)?)).map(drop)
 }

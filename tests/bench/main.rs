@@ -31,6 +31,7 @@ mod registry;
 mod release;
 mod scale;
 mod stacks;
+mod updates;
 mod wake;
 mod writes;
 
@@ -143,6 +144,12 @@ async fn main() -> Result<()> {
     }
     if is_wanted("image-change") {
         image_change::measure(gauge).await;
+    }
+    if is_wanted("changed-line") {
+        updates::measure_changed_line(gauge).await;
+    }
+    if is_wanted("single-writer") {
+        updates::measure_single_writer(gauge).await;
     }
     if is_wanted("monitoring") {
         Box::pin(monitoring::measure()).await;
