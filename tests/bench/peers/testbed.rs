@@ -1,4 +1,4 @@
-//! The three hosts that one orchestrator runs on, each with a Docker daemon and the test images.
+//! The three hosts that one orchestrator runs on, each with a current Docker and the test images.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use berth_tests::harness::cgroups;
 use berth_tests::harness::hosts::{HostOptions, Hosts};
+use berth_tests::harness::site::System;
 use berth_tests::harness::slot::Slot;
 
 pub(super) const HOSTS: usize = 3;
@@ -23,7 +24,8 @@ pub(super) struct Testbed {
 impl Testbed {
     pub(super) async fn start() -> Result<Self> {
         let slot = Slot::take_for(LIMIT)?;
-        let hosts = Hosts::start(&slot, &[true; HOSTS], HostOptions::default()).await?;
+        let options = HostOptions { system: Some(System::Debian13), ..HostOptions::default() };
+        let hosts = Hosts::start(&slot, &[true; HOSTS], options).await?;
         Ok(Self { hosts, slot })
     }
 

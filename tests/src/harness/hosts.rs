@@ -20,6 +20,7 @@ use super::command::{child_of, signal};
 use super::daemon::Namespaces;
 use super::engine::Engine;
 use super::requirement::require_runsc;
+use super::site::{System, require_system};
 use super::slot::Slot;
 use super::wait::try_until;
 use network::Network;
@@ -47,6 +48,8 @@ pub struct HostOptions {
     pub quotas: Option<Quotas>,
     /// Whether the hosts' Docker daemons have the `berth-sandbox` runtime.
     pub sandboxes: bool,
+    /// The system whose programs and Docker settings the hosts have, or `None` for those of this machine.
+    pub system: Option<System>,
 }
 
 /// A file system on which Docker can limit the disk usage of each container.
@@ -237,6 +240,12 @@ impl Host {
         self.unshare = Some(command.spawn().with_context(|| format!("start {command:?}"))?);
         // The host's namespaces are fully set up once its init process has finished mounting.
         try_until(Duration::from_secs(10), async || self.is_mounted()).await?;
+        if let Some(root) = self.system_root()? {
+            let mut mount = Namespaces::Host { init: self.init()? }.command();
+            super::command::output(
+                mount.args(["mount", "--bind", "-o", "ro"]).arg(root.join("usr")).arg("/usr"),
+            )?;
+        }
         if !self.engine_wanted {
             return Ok(());
         }
@@ -248,6 +257,13 @@ impl Host {
             self.mount_quota_disk(quotas)?;
         }
         self.start_engine()
+    }
+
+    fn system_root(&self) -> Result<Option<PathBuf>> {
+        self.kind
+            .system
+            .map(|system| require_system(system).context("the system cannot be built"))
+            .transpose()
     }
 
     /// Mounts a file system with quotas as Docker's data directory. The mount is in the host's namespace, so it
@@ -289,6 +305,8 @@ impl Host {
         }
         if self.kind.sandboxes {
             command.arg("--config-file").arg(self.write_runtimes()?);
+        } else if let Some(root) = self.system_root()? {
+            command.arg("--config-file").arg(root.join("etc/docker/daemon.json"));
         }
         command.arg("--cgroup-parent").arg(cgroups::slot_parent(self.slot));
         command.arg("--host").arg(format!("unix://{}", self.socket().display()));
