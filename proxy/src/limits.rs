@@ -120,6 +120,11 @@ pub(crate) const INITIAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const HELD_REQUESTS: usize = 1_000;
 
 // Manual section: Load balancers.
+/// The pause between two held requests when they are sent to the new task. A burst would overflow the accept queue of
+/// a small server.
+pub(crate) const RELEASE_INTERVAL: Duration = Duration::from_millis(5);
+
+// Manual section: Load balancers.
 /// How long a TCP connection waits for a starting task before it is closed. An HTTP request waits for the idle timeout.
 pub(crate) const TCP_HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 

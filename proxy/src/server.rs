@@ -1,5 +1,6 @@
 //! Serves clients: listeners, their HTTP, TCP, UDP and tunnel connections, and forwarding to targets.
 
+mod abandoned;
 mod access_log;
 mod active_request;
 pub(crate) mod connection;

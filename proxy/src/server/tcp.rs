@@ -26,6 +26,7 @@ use crate::balancing::routes::Listener;
 use crate::balancing::rule::Action;
 use crate::balancing::target::{InFlight, Target};
 use crate::limits;
+use crate::server::abandoned::is_abandoned_write;
 use crate::server::access_log::connection::TlsRecord;
 use crate::server::tap::Tap;
 use crate::tls::server::HTTP2;
@@ -77,6 +78,9 @@ pub(crate) async fn serve(
                 return Err(io::Error::other("the listener has no usable certificate"));
             }
             let Connected { target, busy, was_held } = connect(traffic, (at, peer), Protocol::Tcp).await?;
+            if was_held && is_abandoned_write(&client) {
+                return Err(io::Error::other("the client gave up while it was held"));
+            }
             let idle = IdleTimer::new(idle_timeout, activity);
             let tap = Tap::new(busy.target(), was_held);
             return match target {

@@ -5,7 +5,7 @@ use futures::poll;
 
 use super::*;
 use crate::http::fault::ProxyError;
-use crate::limits::HELD_REQUESTS;
+use crate::limits::{HELD_REQUESTS, RELEASE_INTERVAL};
 
 /// Builds a table in which only a held request can find a target ready: other proxies check it, and have no verdict.
 fn holding(port: u16, targets: &[&Server]) -> wire::Table {
@@ -130,4 +130,40 @@ async fn only_responses_to_requests_that_were_not_held_count_for_the_version() {
         let target = &traffic.routes().groups[GROUP].targets()[0];
         assert_eq!(target.counters.take(target.address).unwrap().responses, 2, "{stream_idle_timeout_s}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tcp_port_drops_only_the_held_writes_of_clients_that_have_closed() {
+    for (sent, is_relayed) in [(POST, false), (GET, true), ("SET other protocol\r\n\r\n", true)] {
+        let server = Server::start(ok);
+        let table = |port: u16, targets: &[&Server]| {
+            let mut table = holding(port, targets);
+            table.listeners[0].stream_idle_timeout_s = 60;
+            table
+        };
+        let (traffic, port, _shutdown) = start_with(|port| table(port, &[])).await;
+        let mut client = connect(port);
+        client.write_all(sent.as_bytes()).unwrap();
+        client.shutdown(std::net::Shutdown::Write).unwrap();
+        until(|| traffic.waking() == [GROUP]).await;
+
+        traffic.serve(&table(port, &[&server]));
+        let _ = tokio::task::spawn_blocking(move || client.read_to_end(&mut Vec::new())).await.unwrap();
+        assert_eq!(server.count(), usize::from(is_relayed), "{sent}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn held_requests_are_released_one_by_one() {
+    let (traffic, port, _shutdown) = start_with(|port| holding(port, &[])).await;
+    let (routes, deadline) = (traffic.routes(), Instant::now() + TEST_TIMEOUT);
+    let mut held: Vec<_> = (0..20).map(|_| Box::pin(traffic.hold(&routes.groups[GROUP], deadline))).collect();
+    for request in &mut held {
+        assert!(poll!(request).is_pending());
+    }
+
+    let released_at = Instant::now();
+    traffic.serve(&table(port, &[]));
+    assert!(join_all(held).await.iter().all(Result::is_ok));
+    assert!(released_at.elapsed() >= RELEASE_INTERVAL * 19);
 }

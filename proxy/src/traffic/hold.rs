@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Traffic;
 use crate::balancing::group::Group;
 use crate::health::check;
 use crate::http::fault::ProxyError;
-use crate::limits::{HELD_REQUESTS, INITIAL_CHECK_INTERVAL};
+use crate::limits::{HELD_REQUESTS, INITIAL_CHECK_INTERVAL, RELEASE_INTERVAL};
 
 /// The shortest pause between checks. It grows with the wait, to which it adds at most 2 percent.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
@@ -53,7 +53,7 @@ impl Traffic {
         let config = group.config();
         let place = self.enqueue(group, &config.arn).ok_or(ProxyError::TooManyHeld)?;
         let waiting = timeout_at(deadline, async {
-            let _front = place.front.acquire().await;
+            let _front = place.until_first().await;
             self.until_ready(place.arn).await;
         });
         let waited = self.scope().token().run_until_cancelled(waiting).await;
@@ -125,6 +125,18 @@ async fn pause(began: Instant) {
 }
 
 // === impl Place ===
+
+impl Place<'_> {
+    /// Waits for the front of the queue, and then keeps its distance from the request that was there before.
+    async fn until_first(&self) -> Option<SemaphorePermit<'_>> {
+        if let Ok(permit) = self.front.try_acquire() {
+            return Some(permit);
+        }
+        let permit = self.front.acquire().await.ok();
+        sleep(RELEASE_INTERVAL).await;
+        permit
+    }
+}
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
