@@ -17,6 +17,7 @@ pub mod ports;
 mod push;
 mod repository;
 mod source;
+mod temporary_tag;
 pub mod volumes;
 
 pub(crate) use build::build_shared;

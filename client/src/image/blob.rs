@@ -3,10 +3,11 @@
 //! Compression is deterministic, so the same layer always gets the same digest.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
+use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
@@ -58,13 +59,23 @@ impl Blob {
     /// compressed into a temporary file.
     pub(super) fn of_layer(archive: Arc<File>, layer: &Layer) -> io::Result<Self> {
         if layer.compression != Compression::None {
-            let (descriptor, _) = copy(&archive, layer.extent, io::sink())?;
+            let (descriptor, _) = copy(Section(&archive, layer.extent), io::sink())?;
             return Ok(Self { descriptor, file: archive, offset: layer.extent.offset });
         }
+        Self::compress(Section(&archive, layer.extent), &layer.diff_id)
+    }
+
+    /// Returns the blob of a layer that Docker has compressed for a push. Docker's gzip differs from ours, so the layer
+    /// is compressed again. The image then has the same digest as after `docker save`.
+    pub(super) fn of_pushed_layer(file: &File, layer: &Layer) -> io::Result<Self> {
+        Self::compress(MultiGzDecoder::new(Section(file, layer.extent)), &layer.diff_id)
+    }
+
+    fn compress(layer: impl Read, diff_id: &str) -> io::Result<Self> {
         let target = HashingWriter::new(BufWriter::new(tempfile::tempfile()?));
         let encoder = GzEncoder::new(target, flate2::Compression::new(GZIP_LEVEL));
-        let (plain, encoder) = copy(&archive, layer.extent, encoder)?;
-        if plain.digest != layer.diff_id {
+        let (plain, encoder) = copy(layer, encoder)?;
+        if plain.digest != diff_id {
             let problem = format!("it is damaged: its digest is {}", plain.digest);
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         }
@@ -119,11 +130,28 @@ impl<W: Write> Write for HashingWriter<W> {
     }
 }
 
-fn copy<W: Write>(file: &File, extent: Extent, target: W) -> io::Result<(Descriptor, W)> {
+// === impl Section ===
+
+/// Reads the rest of an extent of a file.
+struct Section<'a>(&'a File, Extent);
+
+impl Read for Section<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Self(file, rest) = self;
+        let length = buffer.len().min(usize::try_from(rest.size).unwrap_or(usize::MAX));
+        file.read_exact_at(&mut buffer[..length], rest.offset)?;
+        rest.offset += length as u64;
+        rest.size -= length as u64;
+        Ok(length)
+    }
+}
+
+fn copy<W: Write>(mut source: impl Read, target: W) -> io::Result<(Descriptor, W)> {
     let mut hashed = HashingWriter::new(target);
-    while hashed.size < extent.size {
-        let chunk = read(file, extent.offset + hashed.size, CHUNK_BYTES.min(extent.size - hashed.size))?;
+    let mut chunk = Vec::new();
+    while source.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
         hashed.write_all(&chunk)?;
+        chunk.clear();
     }
     Ok(hashed.finish())
 }
@@ -137,8 +165,6 @@ pub(super) fn read(file: &File, offset: u64, size: u64) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read as _;
-
     use super::*;
 
     fn blob(padding: usize, content: &[u8], diff_id: &str, compression: Compression) -> io::Result<Blob> {
@@ -163,6 +189,20 @@ mod tests {
 
         let unchanged = blob(512, &bytes, &diff_id, Compression::Gzip).unwrap();
         assert_eq!((unchanged.part(0, u64::MAX).unwrap(), unchanged.descriptor), (bytes, first.descriptor));
+    }
+
+    #[test]
+    fn a_layer_that_docker_has_compressed_for_a_push_gives_the_same_blob() {
+        let content: Vec<u8> = (0..200_000_u32).flat_map(|number| (number / 7).to_le_bytes()).collect();
+        let diff_id = Descriptor::of(&content).digest;
+        let saved = blob(0, &content, &diff_id, Compression::None).unwrap();
+
+        let mut encoder = GzEncoder::new(tempfile::tempfile().unwrap(), flate2::Compression::fast());
+        encoder.write_all(&content).unwrap();
+        let file = encoder.finish().unwrap();
+        let extent = Extent { offset: 0, size: file.metadata().unwrap().len() };
+        let pushed = Blob::of_pushed_layer(&file, &Layer { diff_id, extent, compression: Compression::Gzip });
+        assert_eq!(pushed.unwrap().descriptor, saved.descriptor);
     }
 
     #[test]

@@ -4,7 +4,6 @@ use std::io::{Seek as _, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use berth_process::entropy::Entropy;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
@@ -12,11 +11,11 @@ use super::cache::{Cache, ImageEntry};
 use super::docker::{self, LocalImage, Sink};
 use super::export::Export;
 use super::limits::{BUILD_TIMEOUT, PARALLEL_LAYERS};
-use super::loopback;
 use super::platform::Architecture;
 use super::push::{PushedImage, push_exports};
 use super::repository::{Mode, Repository};
 use super::source::Source;
+use super::{loopback, temporary_tag};
 use crate::context::{Context, Session};
 use crate::failure::{Failure, OrUsage as _};
 use crate::report::{Activity, Reporter};
@@ -107,7 +106,8 @@ pub(crate) async fn build_shared(
         let tag = tag.map_err(|failure| with_emulation_hint(failure, architecture, local))?;
         let exported = async {
             let image = docker::inspect(&tag).await?;
-            exports.push(export(context, &image, architecture, first, mode).await?);
+            let known = Cache::<ImageEntry>::load(&context.home).get(&image.fingerprint);
+            exports.push(export(context, &image, known, architecture, first, mode).await?);
             Ok::<_, Failure>(image)
         };
         let image = exported.await;
@@ -117,11 +117,13 @@ pub(crate) async fn build_shared(
 
     let mut built = vec![push(context, first, &exports, mode).await?];
     for repository in others {
-        // The cache now knows the image, so this only mounts its layers. A dry run needs nothing in the repository.
+        // This only mounts the layers of the first repository. A dry run needs nothing in the repository.
         if mode == Mode::Push {
             exports.clear();
             for (image, architecture) in &images {
-                exports.push(export(context, image, *architecture, repository, mode).await?);
+                let mut pushed = built[0].pushed.entries.iter();
+                let known = pushed.find(|entry| entry.fingerprint == image.fingerprint).cloned();
+                exports.push(export(context, image, known, *architecture, repository, mode).await?);
             }
         }
         built.push(push(context, repository, &exports, mode).await?);
@@ -140,16 +142,20 @@ fn with_emulation_hint(failure: Failure, wanted: Architecture, local: Architectu
 }
 
 /// Takes from Docker as little of an image as the repository needs, and creates the repository if it is missing.
+/// `known` describes an earlier push of the image.
 async fn export(
     context: &Context,
     image: &LocalImage,
+    known: Option<ImageEntry>,
     architecture: Architecture,
     repository: &mut Repository,
     mode: Mode,
 ) -> Result<Export, Failure> {
     repository.create_if_missing(&context.reporter, mode).await?;
-    let exports = if let Some(known) = already_pushed(context, image, repository, mode).await? {
-        vec![known]
+    let exports = if let Some(known) = known
+        && can_reuse(&known, repository, mode).await?
+    {
+        vec![known.into()]
     } else {
         let _progress = Activity::start(&context.reporter, "exporting the image from Docker");
         match Box::pin(loopback::export(&context.home, image, repository, mode)).await {
@@ -169,22 +175,13 @@ async fn export(
     Ok(Export { fingerprint: Some(image.fingerprint.clone()), ..export })
 }
 
-/// Returns an image from the cache, if the repository has all its layers or can mount them.
-async fn already_pushed(
-    context: &Context,
-    image: &LocalImage,
-    repository: &Repository,
-    mode: Mode,
-) -> Result<Option<Export>, Failure> {
-    let Some(entry) = Cache::<ImageEntry>::load(&context.home).get(&image.fingerprint) else {
-        return Ok(None);
-    };
+/// Returns whether the repository has all layers of an image, or can mount them.
+async fn can_reuse(entry: &ImageEntry, repository: &Repository, mode: Mode) -> Result<bool, Failure> {
     let reusing =
         entry.layers.iter().map(|layer| repository.reuse(&layer.blob, Some(&entry.repository), mode));
     let reused: Vec<bool> =
         stream::iter(Vec::from_iter(reusing)).buffer_unordered(PARALLEL_LAYERS).try_collect().await?;
-    let is_complete = !reused.contains(&false);
-    Ok(is_complete.then(|| entry.into()))
+    Ok(!reused.contains(&false))
 }
 
 async fn push(
@@ -238,8 +235,9 @@ impl Build {
         let architecture = architecture.oci_name();
         // Give the image two tags. The fixed tag keeps Docker from discarding the image and its build cache. The unique
         // tag is used to export the image, because a concurrent build may move the fixed tag.
-        let lasting = format!("berth-build/{name}:{architecture}");
-        let unique = format!("{lasting}-{:032x}", Entropy::system().u128());
+        let repository = format!("berth-build/{name}");
+        let lasting = format!("{repository}:{architecture}");
+        let unique = temporary_tag::new(&repository);
         let platform = format!("--platform=linux/{architecture}");
         let build = async || {
             let mut command = docker::command(&["build", &platform, "--tag", &lasting, "--tag", &unique]);
@@ -265,7 +263,8 @@ impl Build {
         let previous = format!("{lasting}-previous");
         docker::tag(&lasting, &previous).await;
         let began = Instant::now();
-        let mut built = build().await;
+        let exports = loopback::repository_at("*");
+        let (mut built, abandoned) = tokio::join!(build(), temporary_tag::abandoned([&repository, &exports]));
         // Docker's legacy builder fails if an image is deleted while it searches its cache. An agent on this machine
         // deletes unused images.
         if built.is_err() && docker::has_deleted_an_image(began.elapsed().min(CLEANUP_TIME)).await {
@@ -273,7 +272,9 @@ impl Build {
             tokio::time::sleep(CLEANUP_TIME).await;
             built = build().await;
         }
-        docker::untag(&previous).await;
+        for tag in abandoned.iter().chain([&previous]) {
+            docker::untag(tag).await;
+        }
         built.map(|()| unique)
     }
 }

@@ -30,8 +30,8 @@ pub(super) enum Part {
 pub(super) struct LocalLayer {
     pub(super) file: Arc<File>,
     pub(super) layer: Layer,
-    /// See [`StoredLayer::is_compressed_for_push`].
-    pub(super) is_compressed_for_push: bool,
+    /// The digest of these bytes, if Docker stores the layer uncompressed and has compressed it only for a push.
+    pub(super) pushed_digest: Option<String>,
 }
 
 // === impl Export ===
@@ -55,7 +55,7 @@ impl From<&Source> for Export {
     fn from(source: &Source) -> Self {
         let part = |layer: &Layer| {
             let file = Arc::clone(&source.archive);
-            Part::Local(LocalLayer { file, layer: layer.clone(), is_compressed_for_push: false })
+            Part::Local(LocalLayer { file, layer: layer.clone(), pushed_digest: None })
         };
         let layers = source.image.layers.iter().map(part).collect();
         Self { config: source.image.config.clone(), layers, fingerprint: None }

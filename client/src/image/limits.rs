@@ -11,6 +11,8 @@ pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 // Manual section: CLI.
 /// The timeout of `docker build`. Source: the job limit of GitHub Actions.
 pub(super) const BUILD_TIMEOUT: Duration = Duration::from_secs(6 * 60 * 60);
+/// The age at which a temporary tag is removed by another build. It exceeds the timeouts of a build and its export.
+pub(super) const TEMPORARY_TAG_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 /// How long Docker may take to connect to the loopback registry. After that, the image is exported with `docker save`.
 pub(super) const LOOPBACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of uploads and manifests that the loopback registry accepts. An image has at most 127 layers.

@@ -7,7 +7,6 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 
-use berth_process::entropy::Entropy;
 use tokio::net::TcpListener;
 
 use super::cache::{self, Cache};
@@ -15,6 +14,7 @@ use super::docker::{self, LocalImage};
 use super::export::Export;
 use super::limits::LOOPBACK_TIMEOUT;
 use super::repository::{Mode, Repository};
+use super::temporary_tag;
 
 mod received;
 mod server;
@@ -40,7 +40,7 @@ pub(super) async fn export(
     let address = listener.local_addr().ok()?;
     let server = Arc::new(Server::new(repository.clone(), Cache::load(home), mode));
 
-    let tag = format!("{address}/{}:{:032x}", server::REPOSITORY, Entropy::system().u128());
+    let tag = temporary_tag::new(&repository_at(&address.port().to_string()));
     docker::tag(&image.id, &tag).await;
     let is_unreached = async {
         tokio::time::sleep(LOOPBACK_TIMEOUT).await;
@@ -55,6 +55,11 @@ pub(super) async fn export(
     docker::untag(&tag).await;
 
     server.take_received().images(&printed?, &image.id)
+}
+
+/// Returns Docker's name for the repository of the loopback registry on a port.
+pub(super) fn repository_at(port: &str) -> String {
+    format!("{}:{port}/{}", Ipv4Addr::LOCALHOST, server::REPOSITORY)
 }
 
 /// Listens on the port of the last export if that is free. Docker's classic image store asks for a layer below 10 MB

@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::HumanBytes;
@@ -41,6 +40,9 @@ pub struct PushedImage {
     /// Whether the image was missing from the repository before the push.
     pub is_new: bool,
     layers: Vec<PushedLayer>,
+    /// What another repository needs to mount the image of each platform. Empty unless the image was built.
+    #[serde(skip)]
+    pub(super) entries: Vec<ImageEntry>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -98,11 +100,15 @@ pub(super) async fn push_exports(
         active: context.reporter.0.is_live().then(RefCell::default),
     };
     let (mut manifests, mut layers) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
     for export in exports {
         let sent = transfer.image(export).await?;
         manifests.push(manifest(export, &sent));
-        if mode == Mode::Push {
-            remember(context, repository, export, &sent);
+        if mode == Mode::Push
+            && let Some(entry) = cache_entry(repository, export, &sent)
+        {
+            Cache::load(&context.home).put(entry.clone());
+            entries.push(entry);
         }
         let pushed = |layer: SentLayer| PushedLayer { blob: layer.stored.blob, uploaded: layer.was_uploaded };
         layers.extend(sent.into_iter().map(pushed));
@@ -127,6 +133,7 @@ pub(super) async fn push_exports(
         image_digest: digest,
         is_new,
         layers,
+        entries,
     })
 }
 
@@ -181,34 +188,33 @@ impl Transfer<'_> {
     async fn send(&self, local: &LocalLayer) -> Result<SentLayer, Failure> {
         let layer = &local.layer;
         let id = short_digest(&layer.diff_id);
-        let is_plain = layer.compression == Compression::None;
-        let is_zstd = layer.compression == Compression::Zstd;
+        // The digest under which Docker exports a layer that gets our compression.
+        let plain_digest = match layer.compression {
+            Compression::None => Some(&layer.diff_id),
+            Compression::Gzip | Compression::Zstd => local.pushed_digest.as_ref(),
+        };
         let sent = |local_digest, blob, was_uploaded| SentLayer {
             stored: StoredLayer {
                 diff_id: layer.diff_id.clone(),
                 local_digest,
                 blob,
-                is_zstd,
-                is_compressed_for_push: local.is_compressed_for_push,
+                is_zstd: layer.compression == Compression::Zstd,
+                is_compressed_for_push: local.pushed_digest.is_some(),
             },
             was_uploaded,
         };
-        if is_plain && let Some(blob) = self.find_cached(&layer.diff_id).await? {
-            return Ok(sent(layer.diff_id.clone(), blob, false));
-        }
-
-        self.show(id, Some(if is_plain { "compressing" } else { "hashing" }.to_owned()));
-        let blob = read(local).await?;
-        self.show(id, None);
-        // A layer that is already compressed is pushed unchanged. Its diff ID (the digest of the uncompressed layer) is
-        // not verified, so that ID must not be used as the cache key.
-        let local_digest = if is_plain { layer.diff_id.clone() } else { blob.descriptor.digest.clone() };
-        // Docker's gzip differs from ours. The image keeps its digest only with the blob that the registry got first.
-        if local.is_compressed_for_push
+        if let Some(local_digest) = plain_digest
             && let Some(blob) = self.find_cached(&layer.diff_id).await?
         {
-            return Ok(sent(local_digest, blob, false));
+            return Ok(sent(local_digest.clone(), blob, false));
         }
+
+        self.show(id, Some(if plain_digest.is_some() { "compressing" } else { "hashing" }.to_owned()));
+        let blob = read(local).await?;
+        self.show(id, None);
+        // A layer that Docker stores compressed is pushed unchanged. Its diff ID (the digest of the uncompressed layer)
+        // is not verified, so that ID must not be used as the cache key.
+        let local_digest = plain_digest.unwrap_or(&blob.descriptor.digest).clone();
 
         let last = self.cache.borrow().get(&local_digest).map(|entry| entry.repository);
         let is_missing = !self.repository.reuse(&blob.descriptor, last.as_deref(), self.mode).await?;
@@ -244,23 +250,24 @@ impl Transfer<'_> {
     }
 }
 
-/// Adds a built image to the cache.
-fn remember(context: &Context, repository: &Repository, export: &Export, sent: &[SentLayer]) {
-    let Some(fingerprint) = export.fingerprint.clone() else { return };
-    let Ok(config) = String::from_utf8(export.config.clone()) else { return };
-    let layers = sent.iter().map(|layer| layer.stored.clone()).collect();
-    Cache::load(&context.home).put(ImageEntry {
-        fingerprint,
-        config,
-        layers,
+/// Returns the cache entry of an image that was built.
+fn cache_entry(repository: &Repository, export: &Export, sent: &[SentLayer]) -> Option<ImageEntry> {
+    Some(ImageEntry {
+        fingerprint: export.fingerprint.clone()?,
+        config: String::from_utf8(export.config.clone()).ok()?,
+        layers: sent.iter().map(|layer| layer.stored.clone()).collect(),
         repository: repository.name.clone(),
-    });
+    })
 }
 
 async fn read(local: &LocalLayer) -> Result<Blob, Failure> {
-    let (archive, own) = (Arc::clone(&local.file), local.layer.clone());
+    let LocalLayer { file, layer, pushed_digest } = local.clone();
+    let prepare = move || match pushed_digest {
+        Some(_) => Blob::of_pushed_layer(&file, &layer),
+        None => Blob::of_layer(file, &layer),
+    };
     let doing = || format!("preparing layer {} in {}", local.layer.diff_id, std::env::temp_dir().display());
-    tokio::task::spawn_blocking(move || Blob::of_layer(archive, &own)).await.or_usage(doing)?.or_usage(doing)
+    tokio::task::spawn_blocking(prepare).await.or_usage(doing)?.or_usage(doing)
 }
 
 fn descriptor(media_type: &str, blob: &Descriptor) -> Value {

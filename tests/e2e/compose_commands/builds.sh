@@ -57,9 +57,15 @@ deploy 'build push save' --wait
 serves third
 prints 1 grep -c ': uploaded' ../said
 before=$(releases)
-rm ../refuse ~/.config/berth/cache/images.json
+
+# The image has the same digest whichever way it is exported, and is shared without a cache that can be written.
+rm -r ../refuse ~/.config/berth/cache
+touch ~/.config/berth/cache
+# An interrupted run has left these long ago.
+ok docker tag base:1 127.0.0.1:1/berth-export:temporary-1-0
+ok docker tag base:1 "$(docker image ls --format '{{.Repository}}' | grep -m 1 berth-build):temporary-1-0"
 deploy 'build push' --wait
 prints "$before" releases
 
-docker image ls --digests | grep berth-export && fail 'a tag of the loopback registry is left'
+docker image ls --digests | grep -e berth-export -e temporary- && fail 'a temporary tag is left'
 [ ! -e ~/.docker/config.json ] || fail "Docker's configuration was written"

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::image::archive::{self, DOCUMENT_BYTES, Extent, Layer, is_digest, items, text};
+use crate::image::archive::{self, Compression, DOCUMENT_BYTES, Extent, Layer, is_digest, items, text};
 use crate::image::blob::{self, Descriptor};
 use crate::image::cache::StoredLayer;
 use crate::image::export::{Export, LocalLayer, Part};
@@ -76,7 +76,7 @@ impl Received {
         Some(Part::Local(LocalLayer {
             file: Arc::clone(file),
             layer,
-            is_compressed_for_push: is_classic_store,
+            pushed_digest: (is_classic_store && compression == Compression::Gzip).then(|| digest.to_owned()),
         }))
     }
 }
@@ -88,7 +88,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::image::archive::Compression;
 
     fn add_blob(received: &mut Received, bytes: &[u8]) -> String {
         let mut file = tempfile::tempfile().unwrap();
@@ -130,7 +129,7 @@ mod tests {
         let [image] = images.as_slice() else { panic!("{} images", images.len()) };
         let [Part::Stored(base), Part::Local(top)] = image.layers.as_slice() else { panic!("other layers") };
         assert_eq!(base.blob, Descriptor::of(b"base in the registry"));
-        assert_eq!((top.layer.compression, top.is_compressed_for_push), (Compression::Gzip, false));
+        assert_eq!((top.layer.compression, &top.pushed_digest), (Compression::Gzip, &None));
     }
 
     #[test]
@@ -141,7 +140,7 @@ mod tests {
 
         let images = received.images(&printed(&manifest), &config).unwrap();
         assert_eq!(Vec::from_iter(images.iter().map(|image| image.platform().os)), ["linux"]);
-        assert!(matches!(&images[0].layers[1], Part::Local(top) if top.is_compressed_for_push));
+        assert!(matches!(&images[0].layers[1], Part::Local(top) if top.pushed_digest.is_some()));
         assert!(received.images(&printed(&config), &config).is_none());
         received.skipped.clear();
         assert!(received.images(&printed(&manifest), &config).is_none());
