@@ -14,10 +14,7 @@ KEY=$({ rustc -vV; cat Cargo.lock Cargo.toml ./*/Cargo.toml {model,controller,cr
 KEPT=$BERTH_CACHE/dependencies/$KEY
 
 # Names below the target folder of what was made from the registry's packages.
-files() {
-    find .fingerprint build -mindepth 1 -maxdepth 1 ! -name 'berth*'
-    find deps -type f ! -name '*berth*' \( -name 'lib*.rlib' -o -name 'lib*.rmeta' -o -name 'lib*.so' -o -name '*.d' \)
-}
+files() { find build -mindepth 1 -maxdepth 1 ! -name 'berth*'; }
 
 case ${1:-} in
 restore)

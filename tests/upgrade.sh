@@ -43,6 +43,8 @@ unpack() {
     rm -rf "$SOURCE"
     mkdir -p "$SOURCE"
     git archive "$COMMIT" | tar -C "$SOURCE" --touch -x
+    # The first commits name no Rust, and would get this clone's. They are known to compile with that of the later ones.
+    [ -f "$SOURCE/rust-toolchain.toml" ] || git show b6abf8f7:rust-toolchain.toml >"$SOURCE/rust-toolchain.toml"
 }
 
 package() {

@@ -281,3 +281,8 @@ pub const NEW_DETECTIONS_PERIOD: Duration = Duration::from_secs(1);
 pub const REPEATED_DETECTIONS_PERIOD: Duration = Duration::from_secs(10);
 /// How long lost events are reported as a gap in coverage.
 pub const LOST_EVENTS_RETENTION: Duration = Duration::from_secs(15 * 60);
+
+/// How often a table of the kernel is read before its constant changes count as a failure.
+pub(crate) const NETLINK_DUMP_ATTEMPTS: u32 = 20;
+/// The pause before an interrupted read of such a table is repeated.
+pub(crate) const NETLINK_DUMP_PAUSE: Duration = Duration::from_millis(10);

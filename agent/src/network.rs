@@ -39,6 +39,7 @@ mod aliases;
 mod attach;
 mod dial;
 mod docker_resolver;
+mod dump;
 mod filter;
 mod firewall;
 mod firewalld;

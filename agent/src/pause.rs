@@ -104,7 +104,7 @@ impl PauseContainers {
             let pause = Pause {
                 runtime_id: Some(container.runtime_id.clone()),
                 address: container.labels.get(label::ADDRESS).and_then(|address| address.parse().ok()),
-                holder: Some(holder).filter(|_| container.status == Status::Running),
+                holder: (container.status == Status::Running).then_some(holder),
                 has_ended: container.status == Status::Exited,
                 ..Pause::default()
             };

@@ -158,7 +158,7 @@ impl Table {
     pub(crate) fn render(&self, render_options: RenderOptions) -> String {
         let shown = self.visible_columns(render_options);
         let mut grid = Grid::new();
-        grid.load_preset(presets::NOTHING);
+        grid.load_style(presets::NOTHING);
         if render_options.color {
             grid.enforce_styling();
         } else {

@@ -1,5 +1,4 @@
 //! The client libraries, and what they get from watches and compound calls.
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::process::Command;
 use std::time::Duration;

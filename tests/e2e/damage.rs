@@ -2,7 +2,6 @@
 //! wrong data. `BERTH_DAMAGE=raft/` limits a run to the files whose paths start like that.
 
 #![expect(clippy::print_stderr, reason = "a failed test shows the case that it had reached")]
-#![expect(clippy::unwrap_used, reason = "the steps of these tests fail them like the tests themselves")]
 
 use std::net::SocketAddr;
 use std::time::Duration;

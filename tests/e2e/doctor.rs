@@ -2,7 +2,6 @@
 //!
 //! The machines share a clock and a disk with the tests. So libfaketime shifts the clock of `berth` alone, and a
 //! stand-in for `timedatectl` corrects it. The full disk is a small file system that also holds apt's cache.
-#![expect(clippy::unwrap_used, reason = "these functions are the steps of one test")]
 
 use std::fs::File;
 use std::time::Duration;

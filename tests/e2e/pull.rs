@@ -1,5 +1,4 @@
 //! Tests that hosts pull images from the built-in registry without any configuration.
-#![expect(clippy::unwrap_used, reason = "these functions are the steps of one test")]
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

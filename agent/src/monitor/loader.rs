@@ -70,7 +70,6 @@ enum Error {
 }
 
 /// Runs the loader, whose standard input is a socket to the agent.
-#[must_use]
 pub fn run() -> ExitCode {
     let Err(error) = attach().and_then(|object| hand_over(&object)) else { return ExitCode::SUCCESS };
     let _ = writeln!(io::stderr(), "{}", chain(&error));

@@ -85,7 +85,7 @@ impl Sensor {
             numbers: open(numbers)?,
         };
         let namespace = std::fs::metadata("/proc/self/ns/pid")?.ino();
-        maps.numbers.set(AGENT_PID_NAMESPACE, namespace, 0).map_err(Box::new)?;
+        maps.numbers.set(AGENT_PID_NAMESPACE, &namespace, 0).map_err(Box::new)?;
         #[expect(deprecated, reason = "the replacement is unsafe, and the ring owns its descriptor for life")]
         let ring = AsyncFd::with_interest(open(events)?, Interest::READABLE)?;
         Ok((Self { _links: links, ring }, maps))
@@ -111,7 +111,7 @@ impl Maps {
     pub(super) fn add(&self, key: u64, started_at_ns: u64, check_bytes: usize) -> Result<(), Error> {
         let mut entry = ContainerEntry::default();
         entry[..3].copy_from_slice(&[since_boot_ns(), started_at_ns, check_bytes as u64]);
-        Ok(self.containers.lock().insert(key, entry, 0).map_err(Box::new)?)
+        Ok(self.containers.lock().insert(&key, &entry, 0).map_err(Box::new)?)
     }
 
     pub(super) fn remove(&self, key: u64) {
@@ -121,7 +121,7 @@ impl Maps {
 
     /// Stops the events about a file that equals the image's. A failure costs only further events.
     pub(super) fn mark_unchanged(&self, key: u64, file: Version) {
-        let _ = self.unchanged.lock().insert([key, file.inode, file.changed_at_ns], 0, 0);
+        let _ = self.unchanged.lock().insert(&[key, file.inode, file.changed_at_ns], &0, 0);
     }
 
     /// Returns how many events the programs have dropped since they were attached.

@@ -16,9 +16,12 @@ use rtnetlink::packet_route::neighbour::{
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
-use rtnetlink::{Handle, LinkUnspec, LinkVeth, LinkVxlan, LinkWireguard, RouteMessageBuilder};
+use rtnetlink::{
+    Handle, LinkUnspec, LinkVeth, LinkVxlan, LinkWireguard, NeighbourMessageBuilder, RouteMessageBuilder,
+};
 use rustix::io::Errno;
 
+use super::dump::read_all;
 use super::firewall::Firewall;
 use super::link::{HOST_MAC, OVERLAY, TUNNEL, TaskLink, is_ours};
 use super::mtu;
@@ -75,7 +78,7 @@ impl Kernel {
             return tunnel::check_program().await;
         }
         let index = self.index(TUNNEL).await.map_err(|error| error.to_string())?;
-        self.handle.link().del(index).execute().await.map_err(|error| error.to_string())
+        self.handle.link().del_ifindex(index).execute().await.map_err(|error| error.to_string())
     }
 
     /// Reads Berth's links, routes, neighbours and tunnels from the kernel, along with the host's own networks.
@@ -85,8 +88,8 @@ impl Kernel {
         let mut mtus = BTreeMap::new();
         let names = self.links(&mut observed, &mut mtus).await.map_err(read("links"))?;
         let name = |index: u32| names.iter().find(|(known, _)| *known == index).map(|(_, name)| name.clone());
-        let mut addresses = self.handle.address().get().execute();
-        while let Some(message) = addresses.try_next().await.map_err(read("addresses"))? {
+        let addresses = read_all(|| self.handle.address().dump().execute()).await;
+        for message in addresses.map_err(read("addresses"))? {
             let own = message.attributes.iter().find_map(|attribute| match attribute {
                 AddressAttribute::Local(IpAddr::V4(own)) => Some(*own),
                 _ => None,
@@ -100,16 +103,16 @@ impl Kernel {
                 }
             }
         }
-        let all = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let mut routes = self.handle.route().get(all).execute();
-        while let Some(message) = routes.try_next().await.map_err(read("routes"))? {
+        let routes =
+            read_all(|| self.handle.route().dump().match_family(AddressFamily::Inet).execute()).await;
+        for message in routes.map_err(read("routes"))? {
             observed.routes.extend(route(&message, &name));
             observed.foreign.extend(foreign_route(&message));
             observed.paths.extend(path(&message, &mtus));
         }
         for family in [AddressFamily::Inet, AddressFamily::Bridge] {
-            let mut neighbours = self.handle.neighbours().get().set_address_family(family).execute();
-            while let Some(message) = neighbours.try_next().await.map_err(read("neighbours"))? {
+            let neighbours = read_all(|| self.handle.neighbour().dump().match_family(family).execute()).await;
+            for message in neighbours.map_err(read("neighbours"))? {
                 note_neighbour(&mut observed, &message, &name);
             }
         }
@@ -127,8 +130,7 @@ impl Kernel {
         mtus: &mut BTreeMap<u32, u32>,
     ) -> Result<Vec<(u32, String)>, rtnetlink::Error> {
         let mut names = Vec::new();
-        let mut links = self.handle.link().get().execute();
-        while let Some(message) = links.try_next().await? {
+        for message in read_all(|| self.handle.link().dump().execute()).await? {
             let name = message.attributes.iter().find_map(|attribute| match attribute {
                 LinkAttribute::IfName(name) => Some(name.clone()),
                 _ => None,
@@ -155,7 +157,7 @@ impl Kernel {
         let done = match step {
             Step::AddTaskLink(link, mtu) => return self.add_task_link(link, *mtu).await,
             Step::RemoveLink(name) => match observed.links.get(name) {
-                Some(link) => self.handle.link().del(link.index).execute().await,
+                Some(link) => self.handle.link().del_ifindex(link.index).execute().await,
                 None => Ok(()),
             },
             Step::AddTunnel(own) => return self.add_tunnel(*own).await,
@@ -172,7 +174,7 @@ impl Kernel {
                 Err(error) => Err(error),
             },
             Step::PutRoute(route) => match self.route(route).await {
-                Ok(message) => self.handle.route().add(message).replace().execute().await,
+                Ok(message) => self.handle.route().replace(message).execute().await,
                 Err(error) => Err(error),
             },
             Step::PutNeighbour(neighbour) => self.put_neighbour(neighbour).await,
@@ -194,7 +196,7 @@ impl Kernel {
             .setns_by_pid(link.pid)
             .build();
         let outside = LinkVeth::new(&link.name, TASK_INTERFACE)
-            .set_info_data(InfoData::Veth(InfoVeth::Peer(inside)))
+            .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(inside)]))
             .address(HOST_MAC.to_vec())
             .mtu(mtu)
             .up()
@@ -212,7 +214,7 @@ impl Kernel {
             && let Ok(index) = self.index(&link.name).await
         {
             // Delete the half-configured link, which the next reconciliation would mistake for a complete one.
-            let _ = self.handle.link().del(index).execute().await;
+            let _ = self.handle.link().del_ifindex(index).execute().await;
         }
         configured
     }
@@ -235,62 +237,57 @@ impl Kernel {
             made => made.map_err(reported)?,
         }
         let index = self.index(TUNNEL).await.map_err(reported)?;
-        let link = LinkUnspec::new_with_index(index).up().build();
+        let link = LinkUnspec::new_with_ifindex(index).up().build();
         self.handle.link().change(link).execute().await.map_err(reported)?;
         self.address(TUNNEL, own).await.map_err(reported)
     }
 
     async fn address(&self, link: &str, own: Ipv4Addr) -> Result<(), rtnetlink::Error> {
         let index = self.index(link).await?;
-        self.handle.address().add(index, IpAddr::V4(own), 32).replace().execute().await
+        self.handle.address().replace_ip(index, IpAddr::V4(own), 32).execute().await
     }
 
     async fn set_mtu(&self, name: &str, mtu: u32) -> Result<(), rtnetlink::Error> {
         let index = self.index(name).await?;
-        self.handle.link().change(LinkUnspec::new_with_index(index).mtu(mtu).build()).execute().await
+        self.handle.link().change(LinkUnspec::new_with_ifindex(index).mtu(mtu).build()).execute().await
     }
 
     async fn set_link_up(&self, name: &str) -> Result<(), rtnetlink::Error> {
         let index = self.index(name).await?;
-        self.handle.link().change(LinkUnspec::new_with_index(index).up().build()).execute().await
+        self.handle.link().change(LinkUnspec::new_with_ifindex(index).up().build()).execute().await
     }
 
     async fn put_neighbour(&self, neighbour: &Neighbour) -> Result<(), rtnetlink::Error> {
         let index = self.index(&neighbour.link).await?;
-        let request = self.handle.neighbours().add(index, IpAddr::V4(neighbour.address));
-        request.link_layer_address(&neighbour.mac).replace().execute().await
+        put_neighbour(&self.handle, index, neighbour.address.into(), neighbour.mac).await
     }
 
     async fn remove_neighbour(&self, neighbour: &Neighbour) -> Result<(), rtnetlink::Error> {
-        let mut message = NeighbourMessage::default();
-        message.header.family = AddressFamily::Inet;
-        message.header.ifindex = self.index(&neighbour.link).await?;
-        let address = NeighbourAddress::Inet(neighbour.address);
-        message.attributes.push(NeighbourAttribute::Destination(address));
-        self.handle.neighbours().del(message).execute().await
+        let index = self.index(&neighbour.link).await?;
+        self.handle.neighbour().del_neigh(index, neighbour.address.into()).execute().await
     }
 
     async fn put_forwarding(&self, forwarding: &Forwarding) -> Result<(), rtnetlink::Error> {
-        let index = self.index(OVERLAY).await?;
-        let request = self.handle.neighbours().add_bridge(index, &forwarding.mac);
-        let request = request.destination(IpAddr::V4(forwarding.host)).flags(NeighbourFlags::Own);
-        request.replace().execute().await
+        self.handle.neighbour().replace(self.forwarding(forwarding).await?).execute().await
     }
 
     async fn remove_forwarding(&self, forwarding: &Forwarding) -> Result<(), rtnetlink::Error> {
-        let mut message = NeighbourMessage::default();
-        message.header.family = AddressFamily::Bridge;
-        message.header.ifindex = self.index(OVERLAY).await?;
-        message.header.flags = NeighbourFlags::Own;
-        message.attributes.push(NeighbourAttribute::LinkLayerAddress(forwarding.mac.to_vec()));
-        let host = NeighbourAddress::Inet(forwarding.host);
-        message.attributes.push(NeighbourAttribute::Destination(host));
-        self.handle.neighbours().del(message).execute().await
+        self.handle.neighbour().del(self.forwarding(forwarding).await?).execute().await
+    }
+
+    async fn forwarding(&self, forwarding: &Forwarding) -> Result<NeighbourMessage, rtnetlink::Error> {
+        let message = NeighbourMessageBuilder::new()
+            .family(AddressFamily::Bridge)
+            .ifindex(self.index(OVERLAY).await?)
+            .flags(NeighbourFlags::Own)
+            .link_layer_address(&forwarding.mac)
+            .destination(forwarding.host.into());
+        Ok(message.build())
     }
 
     async fn route(&self, route: &Route) -> Result<RouteMessage, rtnetlink::Error> {
         let index = self.index(&route.link).await?;
-        let builder = RouteMessageBuilder::<Ipv4Addr>::new()
+        let builder = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(route.to.first(), route.to.prefix())
             .output_interface(index)
             .protocol(PROTOCOL);
@@ -309,8 +306,19 @@ impl Kernel {
 
 /// Returns the index of the link with this name.
 pub(super) async fn index(handle: &Handle, name: &str) -> Result<u32, rtnetlink::Error> {
-    let mut found = handle.link().get().match_name(name).execute();
+    let mut found = handle.link().dump().match_name(name).execute();
     found.try_next().await?.map(|message| message.header.index).ok_or(rtnetlink::Error::RequestFailed)
+}
+
+/// Adds a permanent neighbour to a link, or corrects it.
+pub(super) async fn put_neighbour(
+    handle: &Handle,
+    link: u32,
+    address: IpAddr,
+    mac: [u8; 6],
+) -> Result<(), rtnetlink::Error> {
+    let message = NeighbourMessageBuilder::new().ifindex(link).destination(address).link_layer_address(&mac);
+    handle.neighbour().replace(message.build()).execute().await
 }
 
 fn route(message: &RouteMessage, name: &impl Fn(u32) -> Option<String>) -> Option<Route> {
@@ -380,11 +388,6 @@ fn note_neighbour(
     for attribute in &message.attributes {
         match attribute {
             NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => address = Some(*found),
-            // Netlink neighbour entries of the `AF_BRIDGE` family do not state their IP version, so the address arrives
-            // as raw bytes.
-            NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
-                address = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(Ipv4Addr::from);
-            }
             NeighbourAttribute::LinkLayerAddress(bytes) => mac = <[u8; 6]>::try_from(bytes.as_slice()).ok(),
             _ => {}
         }
@@ -410,9 +413,9 @@ pub(super) fn is_not_found(error: &rtnetlink::Error) -> bool {
 }
 
 /// Returns whether the kernel responded with one of these error codes.
-fn is_any(error: &rtnetlink::Error, codes: &[Errno]) -> bool {
+pub(super) fn is_any(error: &rtnetlink::Error, codes: &[Errno]) -> bool {
     let rtnetlink::Error::NetlinkError(message) = error else { return false };
-    codes.iter().any(|code| message.raw_code() == -code.raw_os_error())
+    codes.iter().any(|code| message.code == -code.raw_os_error())
 }
 
 #[cfg(test)]
@@ -422,7 +425,7 @@ mod tests {
     #[test]
     fn a_path_has_the_lower_mtu_of_its_route_and_its_link() {
         let mtus = BTreeMap::from([(2, 1_460)]);
-        let mut route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(2).build();
+        let mut route = RouteMessageBuilder::<Ipv4Addr>::new_static().output_interface(2).build();
         let to = Block::containing(Ipv4Addr::UNSPECIFIED, 0);
         assert_eq!(path(&route, &mtus), Some(mtu::Path { to, mtu: 1_460 }));
         route.attributes.push(RouteAttribute::Metrics(vec![RouteMetric::Mtu(1_400)]));

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use rtnetlink::packet_route::route::RouteScope;
 use rtnetlink::{Handle, LinkUnspec, RouteMessageBuilder};
 
-use super::kernel::{TASK_INTERFACE, index};
+use super::kernel::{TASK_INTERFACE, index, put_neighbour};
 use super::link::{HOST_MAC, TaskLink};
 use super::namespace::Namespace;
 use super::{GATEWAY, ipv6};
@@ -22,7 +22,7 @@ pub(super) async fn configure(link: &TaskLink) -> Result<(), String> {
             rtnetlink::new_connection().map_err(|error| format!("open a netlink connection: {error}"))?;
         // Cancel-safe: the connection is not needed once all requests have completed.
         tokio::select! {
-            () = connection => Err("the netlink connection closed".to_owned()),
+            _ = connection => Err("the netlink connection closed".to_owned()),
             done = set_up(&handle, address, ipv6) => {
                 done.map_err(|error| format!("set up {TASK_INTERFACE} of process {pid}: {error}"))
             }
@@ -33,21 +33,20 @@ pub(super) async fn configure(link: &TaskLink) -> Result<(), String> {
 
 async fn set_up(handle: &Handle, address: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> Result<(), rtnetlink::Error> {
     for name in ["lo", TASK_INTERFACE] {
-        let up = LinkUnspec::new_with_index(index(handle, name).await?).up().build();
+        let up = LinkUnspec::new_with_ifindex(index(handle, name).await?).up().build();
         handle.link().change(up).execute().await?;
     }
     let eth0 = index(handle, TASK_INTERFACE).await?;
-    handle.address().add(eth0, IpAddr::V4(address), 32).replace().execute().await?;
+    handle.address().replace_ip(eth0, IpAddr::V4(address), 32).execute().await?;
     if let Some(address) = ipv6 {
         ipv6::routes::set_up_task(handle, eth0, address).await?;
     }
-    let gateway = handle.neighbours().add(eth0, IpAddr::V4(GATEWAY)).link_layer_address(&HOST_MAC);
-    gateway.replace().execute().await?;
-    let to_gateway = RouteMessageBuilder::<Ipv4Addr>::new()
+    put_neighbour(handle, eth0, GATEWAY.into(), HOST_MAC).await?;
+    let to_gateway = RouteMessageBuilder::<Ipv4Addr>::new_static()
         .destination_prefix(GATEWAY, 32)
         .output_interface(eth0)
         .scope(RouteScope::Link);
-    handle.route().add(to_gateway.build()).replace().execute().await?;
-    let to_all = RouteMessageBuilder::<Ipv4Addr>::new().gateway(GATEWAY).output_interface(eth0);
-    handle.route().add(to_all.build()).replace().execute().await
+    handle.route().replace(to_gateway.build()).execute().await?;
+    let to_all = RouteMessageBuilder::<Ipv4Addr>::new_static().gateway(GATEWAY).output_interface(eth0);
+    handle.route().replace(to_all.build()).execute().await
 }

@@ -7,7 +7,6 @@ use berth_process::clock::Clock;
 use berth_process::net::{self, Connector, Listen as _};
 use berth_process::shutdown::OnError;
 use berth_proto::agent::v1::image_pulls_server::{ImagePulls, ImagePullsServer};
-use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::service::Routes;

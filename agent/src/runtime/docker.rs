@@ -336,7 +336,7 @@ impl Runtime for Docker {
         self.announce_start(runtime_id).await;
         let client = self.client_with_timeout(limits::START_TIMEOUT).await?;
         let start = self.starts.begin(runtime_id);
-        let started = client.start_container(runtime_id, None).await.map_err(to_runtime_error);
+        let started = client.start_container(runtime_id, None).await.map(drop).map_err(to_runtime_error);
         drop(start);
         // Release the reservation of the host ports, because Docker has now tried to bind them.
         self.ranges.release(runtime_id);
@@ -361,7 +361,7 @@ impl Runtime for Docker {
         let client = self.client_with_timeout(patience).await?;
         let seconds = timeout.map(|timeout| i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX));
         let options = StopContainerOptions { t: seconds, ..Default::default() };
-        client.stop_container(runtime_id, Some(options)).await.map_err(to_runtime_error)
+        client.stop_container(runtime_id, Some(options)).await.map(drop).map_err(to_runtime_error)
     }
 
     async fn kill(&self, runtime_id: &str) -> Result<(), Error> {

@@ -62,7 +62,7 @@ pub fn signature(value: &str, date: &str, body: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt as _, SeedableRng};
 
     use super::*;
 

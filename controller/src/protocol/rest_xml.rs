@@ -99,20 +99,20 @@ fn parse(body: &[u8]) -> Result<Element, Box<dyn std::error::Error>> {
             Event::Start(_) if parents.len() >= DEPTH => return Err("it is nested too deeply".into()),
             Event::Start(start) => {
                 size.add_structure()?;
-                let name = String::from_utf8_lossy(start.local_name().as_ref()).into_owned();
+                let name = start.local_name().as_ref().to_owned();
                 parents.push(std::mem::replace(&mut current, Element { name, ..Element::default() }));
             }
             Event::End(_) => {
                 let child = std::mem::replace(&mut current, parents.pop().ok_or("an end tag has no start")?);
                 current.children.push(child);
             }
-            Event::Text(text) => current.text.push_str(&text.xml10_content()?),
-            Event::CData(text) => current.text.push_str(&text.xml10_content()?),
+            Event::Text(text) => current.text.push_str(&text.xml10_content()),
+            Event::CData(text) => current.text.push_str(&text.xml10_content()),
             Event::GeneralRef(reference) => match reference.resolve_char_ref()? {
                 Some(sign) => current.text.push(sign),
-                None => current
-                    .text
-                    .push_str(resolve_xml_entity(&reference.decode()?).ok_or("an entity is not known")?),
+                None => {
+                    current.text.push_str(resolve_xml_entity(&reference).ok_or("an entity is not known")?)
+                }
             },
             Event::DocType(_) => return Err("document type declarations are not allowed".into()),
             Event::Eof if !parents.is_empty() => return Err("an element is not closed".into()),
@@ -193,7 +193,7 @@ mod tests {
     use berth_proto::route53::v1 as pb;
     use prost::Message as _;
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -8,8 +8,8 @@
 //! temporary credentials is derived from their session token, which s3s does not pass on. Authorisation and audit work
 //! as for every other API call.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
 
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -19,7 +19,7 @@ use berth_proto::rpc::Portable;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use s3s::auth::SimpleAuth;
-use s3s::config::{S3Config, S3ConfigProvider, StaticConfigProvider};
+use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3Error, S3Result, TrailingHeaders};
 
@@ -50,12 +50,6 @@ mod object;
 mod operations;
 mod setting;
 mod upload;
-
-static CONFIG: LazyLock<Arc<dyn S3ConfigProvider>> = LazyLock::new(|| {
-    let mut config = S3Config::default();
-    config.xml_max_body_size = XML_BYTES;
-    Arc::new(StaticConfigProvider::new(Arc::new(config)))
-});
 
 /// The controller's S3 handlers and advertised domain, shared by all S3 requests.
 pub(super) struct S3Context {
@@ -203,9 +197,20 @@ impl S3Context {
 impl RequestContext {
     fn service(self: &Arc<Self>) -> S3ServiceBuilder {
         let mut service = S3ServiceBuilder::new(Service(Arc::clone(self)));
-        service.set_config(Arc::clone(&CONFIG));
+        service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(self.config()))));
         service.set_host(self.endpoint.s3.domain.clone());
         service
+    }
+
+    fn config(&self) -> S3Config {
+        let mut config = S3Config::default();
+        config.xml_max_body_size = XML_BYTES;
+        // Version 1 of the AWS CLI and boto3 presign URLs with it.
+        config.enable_sig_v2 = true;
+        // `Claim::prepare` has rejected unsigned headers, and has added those that are signed as part of a URL.
+        let names = self.headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with("x-amz-"));
+        config.unsigned_amz_header_allowlist = names.map(str::to_owned).collect();
+        config
     }
 
     /// Calls a method of `berth.s3.v1`, such as `Objects/HeadObject`.

@@ -53,7 +53,7 @@ impl Patience {
 impl S3Client<'_> {
     pub(super) fn build(self) -> object_store::Result<Arc<dyn ObjectStore>> {
         // reqwest uses the process's default TLS crypto provider. Installing it fails only if one is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = berth_process::crypto::provider().install_default();
         let is_plain = self.endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
         let options = ClientOptions::new()
             .with_allow_http(is_plain)

@@ -11,7 +11,7 @@ use std::thread;
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 
 /// The environment variable that passes the seed to a child process.
 const CHILD_SEED: &str = "BERTH_SIMULATION_CHILD";

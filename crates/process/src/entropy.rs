@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt as _, SeedableRng};
 
 /// A source of random numbers. Clones of a seeded source draw from the same sequence.
 #[derive(Clone)]
@@ -58,7 +58,7 @@ impl Entropy {
         self.with(|rng| rng.random_range(0..bound))
     }
 
-    fn with<T>(&self, draw: impl FnOnce(&mut dyn RngCore) -> T) -> T {
+    fn with<T>(&self, draw: impl FnOnce(&mut dyn Rng) -> T) -> T {
         match &self.0 {
             Source::System => draw(&mut rand::rng()),
             Source::Seeded(rng) => draw(&mut *rng.lock()),

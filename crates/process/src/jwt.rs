@@ -184,7 +184,7 @@ mod tests {
 
     /// Returns a key pair, and a key set that contains its public key among unusable keys.
     fn provider() -> (rcgen::KeyPair, KeySet) {
-        let pair = rcgen::KeyPair::generate().unwrap();
+        let pair = crate::crypto::generate_key().unwrap();
         let key = EncodingKey::from_ec_der(&pair.serialize_der());
         let mut own = json!(Jwk::from_encoding_key(&key, Algorithm::ES256).unwrap());
         (own["kid"], own["x5c"]) = (json!("a"), json!(7));
@@ -203,7 +203,7 @@ mod tests {
         let signed =
             [header, &json!({ "sub": "me" })].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let (key, algorithm) = match header["alg"].as_str() {
-            Some("HS256") => (EncodingKey::from_secret(pair.public_key_raw()), Algorithm::HS256),
+            Some("HS256") => (EncodingKey::from_secret(pair.public_key_raw()).unwrap(), Algorithm::HS256),
             _ => (EncodingKey::from_ec_der(&pair.serialize_der()), Algorithm::ES256),
         };
         format!("{signed}.{}", jsonwebtoken::crypto::sign(signed.as_bytes(), &key, algorithm).unwrap())

@@ -24,6 +24,7 @@ pub mod clock;
 pub mod compute;
 pub mod config;
 pub mod credential;
+pub mod crypto;
 pub mod entropy;
 pub mod files;
 pub mod footprint;

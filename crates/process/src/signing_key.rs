@@ -5,7 +5,6 @@ use std::sync::Arc;
 use p521::SecretKey;
 use p521::ecdsa::signature::Signer as _;
 use p521::pkcs8::{DecodePrivateKey as _, EncodePublicKey as _};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
 use rustls::sign::{CertifiedKey, Signer, SigningKey};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
@@ -18,7 +17,7 @@ pub fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: &PrivateKeyDer<'_>,
 ) -> Result<CertifiedKey, Error> {
-    let key = default_provider().key_provider.load_private_key(key.clone_key()).or_else(|error| {
+    let key = crate::crypto::provider().key_provider.load_private_key(key.clone_key()).or_else(|error| {
         let der = key.secret_der();
         let secret = SecretKey::from_pkcs8_der(der).or_else(|_| SecretKey::from_sec1_der(der));
         secret.map(|secret| Arc::new(P521(secret)) as Arc<dyn SigningKey>).map_err(|_| error)
@@ -46,8 +45,8 @@ impl SigningKey for P521 {
 
 impl Signer for P521 {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        let signature =
-            p521::ecdsa::SigningKey::from_bytes(&self.0.to_bytes()).and_then(|key| key.try_sign(message));
+        let signature: Result<p521::ecdsa::Signature, _> =
+            p521::ecdsa::SigningKey::from(&self.0).try_sign(message);
         Ok(signature.map_err(|error| Error::General(error.to_string()))?.to_der().as_bytes().to_vec())
     }
 

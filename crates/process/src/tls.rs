@@ -14,11 +14,12 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, pem};
 use rustls::{ClientConfig, RootCertStore};
 use serde::{Deserialize, Serialize};
+
+use crate::crypto::provider;
 
 mod pin;
 mod server;
@@ -115,7 +116,7 @@ impl CertificateAuthority {
 
     fn create(common_name: &str, predecessor: Option<&Self>) -> Result<Self, Error> {
         let failed = |source| Error::Generate { common_name: common_name.to_owned(), source };
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = crate::crypto::generate_key().map_err(failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, common_name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -163,7 +164,7 @@ impl CertificateAuthority {
         uses: Vec<ExtendedKeyUsagePurpose>,
     ) -> Result<Certificate, rcgen::Error> {
         let issuer = self.issuer()?;
-        let key = KeyPair::generate()?;
+        let key = crate::crypto::generate_key()?;
         let own = names.first().cloned().unwrap_or_default();
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name.push(DnType::CommonName, own);
@@ -198,7 +199,7 @@ pub fn client_config(ca_pem: &str) -> Result<ClientConfig, Error> {
     for certificate in parse(AUTHORITY, ca_pem)? {
         roots.add(certificate).map_err(rejected)?;
     }
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let mut config = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
         .map_err(rejected)?
         .with_root_certificates(roots)
@@ -218,7 +219,8 @@ pub(crate) fn web_config(extra_pem: Option<&str>) -> Result<ClientConfig, Error>
     for certificate in extra_pem.map(|pem| parse(EXTRA, pem)).transpose()?.unwrap_or_default() {
         roots.add(certificate).map_err(rejected)?;
     }
-    let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let builder =
+        ClientConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
     Ok(builder.map_err(rejected)?.with_root_certificates(roots).with_no_client_auth())
 }
 
@@ -231,12 +233,6 @@ fn parse(what: &'static str, text: &str) -> Result<Vec<CertificateDer<'static>>,
         }
         parsed => parsed.map_err(|source| Error::Pem { what, source }),
     }
-}
-
-/// Returns the crypto provider. It is passed explicitly rather than installed as the process default, so that a library
-/// that installs another default cannot affect Berth.
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 #[cfg(test)]

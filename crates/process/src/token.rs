@@ -85,9 +85,11 @@ pub enum Error {
 /// Returns a token for `access_key_id`, signed with `secret` and valid for `ttl` from `now_unix_ms`.
 pub fn sign(access_key_id: &str, secret: &str, now_unix_ms: i64, ttl: Duration) -> String {
     let claims = claims(access_key_id, now_unix_ms, ttl);
-    let key = EncodingKey::from_secret(secret.as_bytes());
-    jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key)
-        .expect("an HMAC accepts any key and message")
+    // The library refuses an empty key. An HMAC pads its key with zeros, so this is the same one, which no server accepts.
+    let secret = if secret.is_empty() { "\0" } else { secret };
+    EncodingKey::from_secret(secret.as_bytes())
+        .and_then(|key| jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key))
+        .expect("an HMAC accepts any message, and any key that is not empty")
 }
 
 /// Returns the access key id in `token` without verifying the token, so that the caller can look up the secret.
@@ -98,7 +100,7 @@ pub fn access_key_id(token: &str) -> Result<String, Error> {
 
 /// Verifies the token's signature in constant time, then its validity period, and returns its claims.
 pub fn verify(token: &str, secret: &str, now_unix_ms: i64) -> Result<Claims, Error> {
-    let key = DecodingKey::from_secret(secret.as_bytes());
+    let key = DecodingKey::from_secret(secret.as_bytes()).map_err(|_| Error::Signature)?;
     let decoded = jsonwebtoken::decode::<Claims>(token, &key, &signature_only());
     check_times(decoded.map_err(|error| from_jwt_error(&error))?.claims, now_unix_ms)
 }
@@ -197,8 +199,16 @@ mod tests {
         assert_eq!(after(360), Err(Error::Expired { expired_s: 60 }));
     }
 
+    #[test]
+    fn a_token_with_an_empty_secret_is_never_valid() {
+        let token = sign("key", "", 0, Duration::from_secs(60));
+        assert!(matches!(verify(&token, "secret", 0), Err(Error::Signature)));
+        assert!(matches!(verify(&token, "", 0), Err(Error::Signature)));
+    }
+
     fn signed(claims: &serde_json::Value) -> String {
-        jsonwebtoken::encode(&Header::default(), claims, &EncodingKey::from_secret(b"secret")).unwrap()
+        jsonwebtoken::encode(&Header::default(), claims, &EncodingKey::from_secret(b"secret").unwrap())
+            .unwrap()
     }
 
     #[test]

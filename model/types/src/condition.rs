@@ -178,6 +178,7 @@ pub fn kind_of(id: &str) -> &str {
 // === impl Command ===
 
 impl Command {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command has details")]
     pub fn level(&self) -> u32 {
         match self {
             Self::Record(round)

@@ -163,7 +163,7 @@ impl Tables {
         let job = match origin {
             Origin::Schedule { group, name } => JobKey::Schedule(group.clone(), name.clone()),
             Origin::Rule { rule, .. } => JobKey::Rule(rule.name.clone()),
-            _ => return None,
+            Origin::Subscription(_) | Origin::Alarm { .. } => return None,
         };
         Arc::make_mut(self.histories.get_mut(&job)?).record_attempt(token, attempt, now).then_some(job)
     }

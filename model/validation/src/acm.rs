@@ -285,7 +285,7 @@ fn render(certificate: &Certificate, view: &State, now: Timestamp) -> pb::Certif
     };
     let is_requested = certificate.request.is_some();
     let requested_algorithm = certificate.request.as_ref().and_then(|request| request.key_algorithm.clone());
-    let changed_at = Some(certificate.imported_at.to_message()).filter(|_| certificate.is_issued());
+    let changed_at = certificate.is_issued().then(|| certificate.imported_at.to_message());
     pb::CertificateDetail {
         in_use_by: view.certificate_users(&arn).map(|balancer| balancer.arn(view.scope())).collect(),
         certificate_arn: Some(arn),

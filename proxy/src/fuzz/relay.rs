@@ -78,14 +78,21 @@ async fn compare(request: &[u8], parsed: head::Request, script: Script<'_>) {
     let case = (Bytes::copy_from_slice(request), Bytes::copy_from_slice(script.0), script.1);
     let own = Box::pin(download(Sender::Relay, &parsed.head, script)).await;
     assert_eq!(own, Box::pin(download(Sender::Hyper, &parsed.head, script)).await, "{case:?}");
+    let is_last = parsed.is_last;
     let (sent, received, after) = Box::pin(through_relay(parsed, script)).await;
     let (expected_sent, expected_received, expected_after) = Box::pin(through_hyper(request, script)).await;
     assert_eq!(message(&sent), message(&expected_sent), "{case:?}");
     // Do not compare the responses where hyper is known to differ from the relay: hyper may discard the start of a
-    // truncated response, it joins Trailer headers, and it fails on a HEAD response with two Content-Length headers.
+    // truncated response, it joins Trailer headers, it fails on a HEAD response with two Content-Length headers, and it
+    // leaves `Connection: close` out of a response with status 101.
     let is_repeated = |own: &FullResponse, name| own.headers.get_all(name).iter().count() > 1;
     let is_head = request.trim_ascii_start().starts_with(b"HEAD ");
-    if own.is_some_and(|own| !(is_repeated(&own, TRAILER) || is_head && is_repeated(&own, CONTENT_LENGTH))) {
+    let differs = |own: &FullResponse| {
+        is_repeated(own, TRAILER)
+            || is_head && is_repeated(own, CONTENT_LENGTH)
+            || is_last && own.status == http::StatusCode::SWITCHING_PROTOCOLS
+    };
+    if own.is_some_and(|own| !differs(&own)) {
         assert_eq!((message(&received), after), (message(&expected_received), expected_after), "{case:?}");
     }
 }

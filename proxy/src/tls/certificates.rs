@@ -107,12 +107,12 @@ impl Certificate {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+    use rcgen::{CertificateParams, date_time_ymd};
 
     use super::*;
 
     fn made((arn, name, from, until): (&str, &str, i32, i32)) -> wire::Certificate {
-        let (key, names) = (KeyPair::generate().unwrap(), vec![name.to_owned()]);
+        let (key, names) = (berth_process::crypto::generate_key().unwrap(), vec![name.to_owned()]);
         let mut params = CertificateParams::new(names.clone()).unwrap();
         (params.not_before, params.not_after) = (date_time_ymd(from, 1, 1), date_time_ymd(until, 1, 1));
         let chain_pem = params.self_signed(&key).unwrap().pem();

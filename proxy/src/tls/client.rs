@@ -11,7 +11,6 @@ use berth_proto::traffic::v1 as wire;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
@@ -68,7 +67,7 @@ impl ClientAuth {
         Self {
             settings: settings.clone(),
             store,
-            algorithms: default_provider().signature_verification_algorithms,
+            algorithms: berth_process::crypto::provider().signature_verification_algorithms,
         }
     }
 
@@ -189,8 +188,10 @@ impl TrustStore {
                 roots.add(der).ok()?;
             }
         }
-        let builder =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(default_provider()));
+        let builder = WebPkiClientVerifier::builder_with_provider(
+            Arc::new(roots),
+            Arc::new(berth_process::crypto::provider()),
+        );
         Some(Self { verifier: builder.build().ok()?, revoked })
     }
 }

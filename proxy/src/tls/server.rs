@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use berth_proto::traffic::v1 as wire;
-use rustls::crypto::ring::{Ticketer, default_provider};
+use rustls::crypto::ring::Ticketer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{Acceptor, NoServerSessionStorage, ResolvesServerCert};
 use rustls::version::{TLS12, TLS13};
@@ -81,7 +81,7 @@ impl ListenerTls {
         let versions: [(&'static SupportedProtocolVersion, bool); 2] =
             [(&TLS13, told.has_tls13), (&TLS12, told.has_tls12)];
         let versions: Vec<_> = versions.into_iter().filter(|(_, has)| *has).map(|(one, _)| one).collect();
-        let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ServerConfig::builder_with_provider(Arc::new(berth_process::crypto::provider()));
         let builder = builder.with_protocol_versions(&versions);
         let builder = builder
             .inspect_err(|error| warn!(%error, "the listener's policy enables no supported TLS version"))
@@ -121,13 +121,13 @@ impl ListenerTls {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use rcgen::{CertificateParams, KeyPair};
+    use rcgen::CertificateParams;
 
     use super::*;
 
     /// Creates a self-signed certificate for these host names.
     pub(crate) fn made(arn: &str, names: &[&str]) -> wire::Certificate {
-        let key = KeyPair::generate().expect("the key is generated");
+        let key = berth_process::crypto::generate_key().expect("the key is generated");
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let certificate = CertificateParams::new(names.clone()).and_then(|params| params.self_signed(&key));
         wire::Certificate {

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use berth_proto::traffic::v1 as wire;
 use parking_lot::RwLock;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
@@ -118,7 +117,7 @@ impl Keys {
         let key = || PrivateKeyDer::from_pem_slice(told.private_key_pem.as_bytes());
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authority);
-        let (provider, roots) = (Arc::new(default_provider()), Arc::new(roots));
+        let (provider, roots) = (Arc::new(berth_process::crypto::provider()), Arc::new(roots));
         let client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(Arc::clone(&roots))

@@ -6,7 +6,6 @@ use std::sync::{Arc, LazyLock};
 
 use berth_proto::traffic::v1::Protocol;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -38,7 +37,7 @@ struct AcceptAnyCertificate(Vec<SignatureScheme>);
 static CONFIGS: LazyLock<[Arc<ClientConfig>; 2]> = LazyLock::new(|| [config(&[HTTP2]), config(&[])]);
 
 fn config(spoken: &[&[u8]]) -> Arc<ClientConfig> {
-    let provider = default_provider();
+    let provider = berth_process::crypto::provider();
     let mut anybody = AcceptAnyCertificate(provider.signature_verification_algorithms.supported_schemes());
     anybody.0.push(SignatureScheme::ECDSA_NISTP521_SHA512);
     let builder =

@@ -8,12 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::sys::socket::{LinkAddr, SockaddrStorage};
-use rtnetlink::packet_route::address::{AddressAttribute, CacheInfo};
 use rtnetlink::{AddressMessageBuilder, Handle};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -127,14 +126,14 @@ pub(crate) async fn maintain(traffic: Traffic, token: CancellationToken) -> io::
         // Not cancel-safe, which is harmless: the addresses are set again below.
         () = host.run() => {}
         // Netlink requests complete only while this connection is polled.
-        () = &mut connection => return Err(io::Error::other("the netlink connection closed")),
+        _ = &mut connection => return Err(io::Error::other("the netlink connection closed")),
     }
     let all = if is_back_soon { host.wanted.borrow().addresses.clone() } else { BTreeSet::new() };
     tokio::select! {
         // Not cancel-safe, which is harmless: the process is exiting.
         () = host.set_addresses(&all, RESTART) => Ok(()),
         // Not cancel-safe, which is harmless: the process is exiting.
-        () = connection => Ok(()),
+        _ = connection => Ok(()),
     }
 }
 
@@ -303,17 +302,17 @@ impl Host {
     }
 
     async fn add(&self, link: &Link, address: Ipv4Addr, lifetime: Duration) -> Result<(), rtnetlink::Error> {
-        let mut request = self.kernel.address().add(link.index(), IpAddr::V4(address), 32).replace();
-        let mut times = CacheInfo::default();
-        times.ifa_valid = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX);
-        times.ifa_preferred = times.ifa_valid;
-        let own = [AddressAttribute::Label(LABEL.to_owned()), AddressAttribute::CacheInfo(times)];
-        request.message_mut().attributes.extend(own);
-        request.execute().await
+        let seconds = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX);
+        let message = AddressMessageBuilder::<Ipv4Addr>::new()
+            .ifindex(link.index())
+            .address(address, 32)
+            .label(LABEL)
+            .lifetimes(seconds, seconds);
+        self.kernel.address().replace(message.build()).execute().await
     }
 
     async fn remove(&self, link: u32, address: Ipv4Addr) -> Result<(), rtnetlink::Error> {
-        let message = AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(address, 32);
+        let message = AddressMessageBuilder::<Ipv4Addr>::new().ifindex(link).address(address, 32);
         match self.kernel.address().del(message.build()).execute().await {
             // The address's lifetime has expired, so the kernel has already removed it.
             Err(rtnetlink::Error::NetlinkError(error))

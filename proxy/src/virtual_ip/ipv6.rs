@@ -11,7 +11,7 @@ use std::time::Duration;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::sockopt::Ipv6MulticastHops;
 use nix::sys::socket::{SockaddrStorage, setsockopt};
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, CacheInfo};
+use rtnetlink::packet_route::address::AddressFlags;
 use rtnetlink::{AddressMessageBuilder, Handle};
 use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, ipproto, sendto, socket_with};
 use tracing::{debug, info};
@@ -43,7 +43,7 @@ impl Ipv6Addresses {
     ) -> Result<(), String> {
         let released: Vec<_> = self.0.extract_if(.., |address, _| !wanted.contains_key(address)).collect();
         for (address, index) in released {
-            let message = AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, 128);
+            let message = AddressMessageBuilder::<Ipv6Addr>::new().ifindex(index).address(address, 128);
             if let Err(error) = kernel.address().del(message.build()).execute().await {
                 debug!(%address, %error, "cannot remove a virtual IP; it expires by itself");
             }
@@ -66,14 +66,14 @@ impl Ipv6Addresses {
         lifetime: Duration,
     ) -> io::Result<()> {
         let (index, mac) = link(address)?;
-        let mut request = kernel.address().add(index, address.into(), 128).replace();
-        // The preferred lifetime stays 0, so that the host does not use the address for its own connections.
-        let mut times = CacheInfo::default();
-        times.ifa_valid = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX);
-        // Duplicate address detection would delay a failover, and fail while the last holder's address expires.
-        let flags = AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute);
-        request.message_mut().attributes.extend([flags, AddressAttribute::CacheInfo(times)]);
-        request.execute().await.map_err(io::Error::other)?;
+        let message = AddressMessageBuilder::<Ipv6Addr>::new()
+            .ifindex(index)
+            .address(address, 128)
+            // The preferred lifetime is 0, so that the host does not use the address for its own connections.
+            .lifetimes(0, u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX))
+            // Duplicate address detection would delay a failover, and fail while the last holder's address expires.
+            .flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute);
+        kernel.address().replace(message.build()).execute().await.map_err(io::Error::other)?;
         let is_new = self.0.insert(address, index).is_none();
         if is_new {
             info!(%address, "acquired a virtual IP");

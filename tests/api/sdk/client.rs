@@ -21,7 +21,7 @@ pub(super) fn client(fleet: &Fleet) -> Client {
     let credentials =
         Credentials::new(key.access_key_id.as_str(), key.secret_access_key.as_str(), None, None, "test");
     let config = Config::builder()
-        .behavior_version(BehaviorVersion::v2026_01_12())
+        .behavior_version(BehaviorVersion::v2026_12_14())
         .region(Region::new("us-east-1"))
         .endpoint_url(format!("http://{}", fleet.aws_address()))
         .credentials_provider(credentials)

@@ -57,6 +57,6 @@ pub(super) fn items(array: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn builder() -> ClientBuilder {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = berth_process::crypto::provider().install_default();
     Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT)
 }

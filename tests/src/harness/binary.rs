@@ -39,11 +39,11 @@ fn binary_dir() -> Result<PathBuf> {
     Ok(folder.to_owned())
 }
 
-/// Returns the directory that Cargo puts binaries into, given the running executable. A test is one level deeper, in
-/// `deps`, while a binary such as `berth-bench` is directly in it.
+/// Returns the directory that Cargo puts binaries into, given the running executable. A test is below it, in
+/// `build/PACKAGE/HASH/out`, while a binary such as `berth-bench` is directly in it.
 fn profile_dir(own: &Path) -> Option<&Path> {
     let dir = own.parent()?;
-    if dir.file_name()? == "deps" { dir.parent() } else { Some(dir) }
+    if dir.file_name()? == "out" { dir.ancestors().nth(4) } else { Some(dir) }
 }
 
 #[cfg(test)]
@@ -53,8 +53,8 @@ mod tests {
     #[test]
     fn the_binary_directory_is_found_from_tests_and_binaries() {
         let rows = [
-            ("/a/target/debug/deps/e2e-0123456789abcdef", "/a/target/debug"),
-            ("/a/target/release/deps/api-0123456789abcdef", "/a/target/release"),
+            ("/a/target/debug/build/berth-tests/01/out/e2e-01", "/a/target/debug"),
+            ("/a/target/release/build/berth-tests/01/out/api-01", "/a/target/release"),
             ("/a/target/debug/berth-soak", "/a/target/debug"),
             ("/a/target/release/berth-bench", "/a/target/release"),
         ];

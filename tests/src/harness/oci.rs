@@ -42,7 +42,7 @@ pub struct Layer {
 /// If the client cannot be built.
 #[must_use]
 pub fn http_client() -> reqwest::Client {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = berth_process::crypto::provider().install_default();
     reqwest::Client::builder()
         .no_proxy()
         .tls_certs_only([])

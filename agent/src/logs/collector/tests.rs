@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tonic::Response;
 use tonic::service::Routes;
-use tonic_types::{ErrorDetails, StatusExt as _};
+use tonic_types::ErrorDetails;
 
 use super::*;
 use crate::limits::LOG_BATCH_BYTES;

@@ -7,7 +7,6 @@ use std::net::{IpAddr, Ipv6Addr};
 use berth_types::ec2::ipv6::{HOSTS, RANGE, address};
 use berth_types::ec2::network::{Block, mac_address_for};
 use berth_types::ec2::security_group::Ipv6Block;
-use futures::TryStreamExt as _;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags};
 use rtnetlink::packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourState};
@@ -16,7 +15,8 @@ use rtnetlink::{Error, Handle, RouteMessageBuilder};
 
 use super::{PROXY, failure, sysctl};
 use crate::network::Failure;
-use crate::network::kernel::{PROTOCOL, index, is_not_found};
+use crate::network::dump::read_all;
+use crate::network::kernel::{PROTOCOL, index, is_not_found, put_neighbour};
 use crate::network::link::{HOST_MAC, OVERLAY};
 use crate::network::plan::Desired;
 
@@ -51,15 +51,9 @@ struct Found {
 /// Configures the task's end of its link. `handle` belongs to the task's namespace.
 pub(crate) async fn set_up_task(handle: &Handle, link: u32, own: Ipv6Addr) -> Result<(), Error> {
     add_address(handle, link, own).await?;
-    handle
-        .neighbours()
-        .add(link, IpAddr::V6(GATEWAY))
-        .link_layer_address(&HOST_MAC)
-        .replace()
-        .execute()
-        .await?;
-    let to_all = RouteMessageBuilder::<Ipv6Addr>::new().gateway(GATEWAY).output_interface(link);
-    handle.route().add(to_all.build()).replace().execute().await
+    put_neighbour(handle, link, GATEWAY.into(), HOST_MAC).await?;
+    let to_all = RouteMessageBuilder::<Ipv6Addr>::new_static().gateway(GATEWAY).output_interface(link);
+    handle.route().replace(to_all.build()).execute().await
 }
 
 /// Gives the host the address `own`, and routes to tasks and peers. Returns the failures of single links.
@@ -115,26 +109,20 @@ async fn add_missing(
     let link = index(handle, name).await?;
     for (neighbour, mac) in &wanted.neighbours {
         if !found.neighbours.contains(&(link, *neighbour)) {
-            handle
-                .neighbours()
-                .add(link, IpAddr::V6(*neighbour))
-                .link_layer_address(mac)
-                .replace()
-                .execute()
-                .await?;
+            put_neighbour(handle, link, IpAddr::V6(*neighbour), *mac).await?;
         }
     }
     for (to, via) in &wanted.routes {
         let path = Path { link, via: *via, source: (*to != RANGE).then_some(own) };
         if found.routes.get(to) != Some(&path) {
-            handle.route().add(message(*to, path)).replace().execute().await?;
+            handle.route().replace(message(*to, path)).execute().await?;
         }
     }
     Ok(())
 }
 
 fn message(to: Ipv6Block, path: Path) -> RouteMessage {
-    let mut route = RouteMessageBuilder::<Ipv6Addr>::new()
+    let mut route = RouteMessageBuilder::<Ipv6Addr>::new_static()
         .destination_prefix(to.first(), to.prefix())
         .output_interface(path.link)
         .protocol(PROTOCOL);
@@ -170,7 +158,7 @@ async fn prune(
 async fn set_host_addresses(handle: &Handle, own: Option<Ipv6Addr>) -> Result<(), Error> {
     let link = index(handle, LOOPBACK).await?;
     let mut missing: BTreeSet<Ipv6Addr> = own.into_iter().flat_map(|own| [own, PROXY]).collect();
-    let all: Vec<_> = handle.address().get().set_link_index_filter(link).execute().try_collect().await?;
+    let all = read_all(|| handle.address().dump().match_ifindex(link).execute()).await?;
     for entry in all {
         let found = entry.attributes.iter().find_map(|attribute| match attribute {
             AddressAttribute::Address(IpAddr::V6(found)) if HOSTS.contains(*found) => Some(*found),
@@ -187,9 +175,9 @@ async fn set_host_addresses(handle: &Handle, own: Option<Ipv6Addr>) -> Result<()
 }
 
 async fn add_address(handle: &Handle, link: u32, own: Ipv6Addr) -> Result<(), Error> {
-    let mut request = handle.address().add(link, IpAddr::V6(own), 128).replace();
+    let mut request = handle.address().replace_ip(link, IpAddr::V6(own), 128);
     // The address is unique, and could not be used during duplicate address detection.
-    request.message_mut().header.flags = AddressHeaderFlags::Nodad;
+    request.message_mut().header.flags = AddressHeaderFlags::NoDad;
     request.execute().await
 }
 
@@ -197,8 +185,7 @@ async fn prune_routes(
     handle: &Handle,
     wanted: &BTreeSet<Ipv6Block>,
 ) -> Result<BTreeMap<Ipv6Block, Path>, Error> {
-    let all: Vec<RouteMessage> =
-        handle.route().get(RouteMessageBuilder::<Ipv6Addr>::new().build()).execute().try_collect().await?;
+    let all = read_all(|| handle.route().dump().match_family(AddressFamily::Inet6).execute()).await?;
     let mut kept = BTreeMap::new();
     for entry in all {
         let Some((to, path)) = own_route(&entry) else { continue };
@@ -229,8 +216,7 @@ async fn prune_neighbours(
     handle: &Handle,
     wanted: &BTreeSet<Ipv6Addr>,
 ) -> Result<BTreeSet<(u32, Ipv6Addr)>, Error> {
-    let all: Vec<_> =
-        handle.neighbours().get().set_address_family(AddressFamily::Inet6).execute().try_collect().await?;
+    let all = read_all(|| handle.neighbour().dump().match_family(AddressFamily::Inet6).execute()).await?;
     let mut kept = BTreeSet::new();
     for entry in all {
         let found = entry.attributes.iter().find_map(|attribute| match attribute {
@@ -241,7 +227,7 @@ async fn prune_neighbours(
         if wanted.contains(&found) {
             kept.insert((entry.header.ifindex, found));
         } else if NEXT_HOPS.contains(found) {
-            handle.neighbours().del(entry).execute().await.or_else(ignore_missing)?;
+            handle.neighbour().del(entry).execute().await.or_else(ignore_missing)?;
         }
     }
     Ok(kept)

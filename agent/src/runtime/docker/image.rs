@@ -7,7 +7,10 @@ use berth_proto::agent::v1::RegistryCredentials;
 use bollard::Docker as Client;
 use bollard::auth::DockerCredentials;
 use bollard::models::{CreateImageInfo, ImageInspect, ImageSummary};
-use bollard::query_parameters::{CreateImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions};
+use bollard::query_parameters::{
+    CreateImageOptions, ExportImageOptions, InspectImageOptions, ListImagesOptions, RemoveImageOptions,
+    TagImageOptions,
+};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 
 use super::error::{is_status, to_runtime_error};
@@ -62,7 +65,7 @@ pub(super) async fn inspect(
     client: &Client,
     reference: &str,
 ) -> Result<ImageInspect, bollard::errors::Error> {
-    let error = match client.inspect_image(reference).await {
+    let error = match client.inspect_image(reference, None::<InspectImageOptions>).await {
         Err(error @ bollard::errors::Error::JsonDataError { .. }) => error,
         other => return other,
     };
@@ -228,7 +231,7 @@ pub(super) async fn import(
 
 /// Reads an image in the format of `docker save`.
 pub(super) fn export(client: &Client, id: &str) -> Archive {
-    client.export_image(id).map_err(std::io::Error::other).boxed()
+    client.export_image(id, None::<ExportImageOptions>).map_err(std::io::Error::other).boxed()
 }
 
 /// Removes an image, or returns false if a container uses it. An image given by id is left in place if it still has

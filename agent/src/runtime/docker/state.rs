@@ -51,6 +51,7 @@ pub(super) fn listed(found: ContainerSummary) -> Option<ListedContainer> {
         | ContainerSummaryStateEnum::STOPPING => Status::Running,
         ContainerSummaryStateEnum::EMPTY
         | ContainerSummaryStateEnum::EXITED
+        | ContainerSummaryStateEnum::STOPPED
         | ContainerSummaryStateEnum::REMOVING
         | ContainerSummaryStateEnum::DEAD => Status::Exited,
     };

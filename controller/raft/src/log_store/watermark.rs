@@ -112,8 +112,8 @@ fn encode(reach: &Watermark) -> [u8; BYTES] {
         u64::from(committed),
     ];
     let mut bytes = [0; BYTES];
-    for (place, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-        place.copy_from_slice(&number.to_be_bytes());
+    for (place, number) in bytes.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *place = number.to_be_bytes();
     }
     let checksum = digest(&SHA256, &bytes[..NUMBERS]);
     bytes[NUMBERS..].copy_from_slice(&checksum.as_ref()[..BYTES - NUMBERS]);
@@ -121,8 +121,7 @@ fn encode(reach: &Watermark) -> [u8; BYTES] {
 }
 
 fn decode(bytes: &[u8; BYTES]) -> Option<Watermark> {
-    let mut numbers =
-        bytes.chunks_exact(8).filter_map(|number| Some(u64::from_be_bytes(number.try_into().ok()?)));
+    let mut numbers = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes);
     let (last, term, voted_for, committed) =
         (numbers.next()?, numbers.next()?, numbers.next()?, numbers.next()?);
     let leader_id = LeaderId::new(term, ControllerId::from(voted_for));

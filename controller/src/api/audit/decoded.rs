@@ -156,7 +156,7 @@ mod tests {
     use prost_reflect::{DynamicMessage, Value as Expected};
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::api::descriptors::POOL;

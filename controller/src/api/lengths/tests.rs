@@ -7,7 +7,7 @@ use prost::Message as _;
 use prost_types::value::Kind as Json;
 use prost_types::{ListValue, Value};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use super::table::rows;
 use super::*;

@@ -63,7 +63,7 @@ pub(super) async fn create_bucket(
         object_ownership: request_context.text("x-amz-object-ownership"),
     };
     request_context.call_void::<_, ()>("Buckets/CreateBucket", &request).await?;
-    Ok(dto::CreateBucketOutput { location: Some(format!("/{}", request.bucket_name)) })
+    Ok(dto::CreateBucketOutput { location: Some(format!("/{}", request.bucket_name)), bucket_arn: None })
 }
 
 pub(super) async fn delete_bucket(
@@ -96,6 +96,7 @@ pub(super) async fn list_buckets(
     });
     let limit = input.max_buckets.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(0).max(1));
     let buckets = wanted.by_ref().take(limit).map(|bucket| dto::Bucket {
+        bucket_arn: None,
         name: Some(bucket.name),
         bucket_region: Some(bucket.region),
         creation_date: convert::time(bucket.creation_date),

@@ -38,6 +38,7 @@ pub(super) async fn get_bucket_encryption(
     let rule = dto::ServerSideEncryptionRule {
         apply_server_side_encryption_by_default: Some(default),
         bucket_key_enabled: Some(stored.bucket_key_enabled),
+        blocked_encryption_types: None,
     };
     let configuration = dto::ServerSideEncryptionConfiguration { rules: vec![rule] };
     Ok(dto::GetBucketEncryptionOutput { server_side_encryption_configuration: Some(configuration) })

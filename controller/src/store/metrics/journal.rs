@@ -85,7 +85,9 @@ fn decode(bytes: &[u8]) -> Option<Record> {
     let (head, record) = bytes.split_at_checked(HEADER_BYTES)?;
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_le_bytes);
     let is_whole = number(&head[..4]) == u32::try_from(record.len()).ok();
-    let record = Some(record).filter(|_| is_whole && Some(crc32fast::hash(record)) == number(&head[4..]))?;
+    if !is_whole || Some(crc32fast::hash(record)) != number(&head[4..]) {
+        return None;
+    }
     let (minute, rest) = record.split_at_checked(4)?;
     let (figures, key) = rest.split_at_checked(32)?;
     let figure = |at: usize| figures[at * 8..at * 8 + 8].try_into().ok().map(f64::from_le_bytes);

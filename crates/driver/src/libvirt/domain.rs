@@ -138,7 +138,7 @@ impl Domain {
             _ => State::Stopped,
         };
         let Record { token, tags, .. } = self.record?;
-        let reason = Some(self.state).filter(|_| state == State::Stopped);
+        let reason = (state == State::Stopped).then_some(self.state);
         Some(Machine { reason, tags, ..Machine::new(token.clone(), token, state) })
     }
 }

@@ -35,7 +35,7 @@ impl ServerCertificate {
     }
 
     pub(crate) fn config(self, protocol: Protocol) -> Result<ServerConfig, Error> {
-        let mut config = ServerConfig::builder_with_provider(provider())
+        let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()
             .map_err(|source| Error::Rejected { what: CERTIFICATE, source })?
             .with_no_client_auth()

@@ -21,7 +21,7 @@ impl Trust {
 
     /// Trusts the CA whose certificate matches `pin`. The server must include that certificate in its chain.
     pub fn pinned(pin: Pin) -> Result<Self, Error> {
-        let mut config = ClientConfig::builder_with_provider(provider())
+        let mut config = ClientConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()
             .map_err(|source| Error::Rejected { what: "the CA pin", source })?
             .dangerous()

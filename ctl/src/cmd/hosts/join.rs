@@ -151,7 +151,7 @@ impl Join {
             has_proxy.then_some((Component::Proxy, proxy)),
         ];
         for (component, mut environment) in components.into_iter().flatten() {
-            environment.set("--region", Some(host.region.as_str()).filter(|_| !joined.is_home_region))?;
+            environment.set("--region", (!joined.is_home_region).then_some(host.region.as_str()))?;
             let identity = HostIdentity {
                 cluster_id: joined.cluster_id.clone(),
                 ca_pem: joined.ca_pem.clone(),

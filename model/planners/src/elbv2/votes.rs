@@ -104,7 +104,12 @@ impl Votes {
                 // A full report can list an address twice: first the new target, then the replaced one that is still
                 // draining. Keep the first.
                 _ if is_whole && ballot.contains_key(&id) => {}
-                health => drop(ballot.insert(Arc::clone(&id), (health, target.detail.clone()))),
+                health @ (TargetHealth::Initial
+                | TargetHealth::Healthy
+                | TargetHealth::Unhealthy
+                | TargetHealth::Draining) => {
+                    ballot.insert(Arc::clone(&id), (health, target.detail.clone()));
+                }
             }
             self.changed.insert(arn.clone());
         }

@@ -10,6 +10,7 @@ use crate::apply::{APPLIED, Context, gone};
 use crate::command::Reply;
 use crate::state::Installation;
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "`change` names every other action")]
 pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) -> Reply {
     let tables = &mut context.state.s3;
     tables.check(command)?;

@@ -99,13 +99,15 @@ pub enum Source {
 // === impl Command ===
 
 impl Command {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other edit has details")]
     pub fn level(&self) -> u32 {
         let has_details = self.edits.iter().any(|edit| match edit {
             Edit::AddChangeSet(set) => {
                 set.awaits_exports
                     || set.changes.iter().any(|it| it.values.is_some() || !it.causes.is_empty())
             }
-            other => matches!(other, Edit::DropTemplate(_)),
+            Edit::DropTemplate(_) => true,
+            _ => false,
         });
         if has_details { super::DETAILS_LEVEL } else { super::LEVEL }
     }

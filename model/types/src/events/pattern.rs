@@ -129,7 +129,7 @@ impl Object {
             budget.spend(1)?;
             match field.matches(event.and_then(|event| event.get(name)), budget)? {
                 Match::No => return Some(Match::No),
-                found => all = all.max(found),
+                found @ (Match::ByAbsence | Match::ByValue) => all = all.max(found),
             }
         }
         let mut best = if self.any_of.is_empty() { all } else { Match::No };
@@ -190,7 +190,7 @@ impl Field {
                 for element in &node.objects {
                     match object.matches(Some(element), budget)? {
                         Match::ByValue => return Some(Match::ByValue),
-                        found => worst = worst.min(found),
+                        found @ (Match::No | Match::ByAbsence) => worst = worst.min(found),
                     }
                 }
                 Some(worst)

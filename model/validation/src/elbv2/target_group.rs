@@ -217,7 +217,7 @@ fn health_check(
             THRESHOLD,
         )?,
         health_check_protocol: Some(requested.to_owned()),
-        health_check_path: Some(path).filter(|_| is_asked),
+        health_check_path: is_asked.then_some(path),
         matcher: if is_asked { Some(matcher(given, before)?) } else { None },
         ..before.clone()
     })

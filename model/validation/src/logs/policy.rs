@@ -116,10 +116,8 @@ fn check_document(text: &str) -> Result<(), ApiError> {
     }
     let document: Value = serde_json::from_str(text)
         .map_err(|error| ApiError::invalid(format!("policyDocument is not valid JSON: {error}.")))?;
-    let statements = match &document["Statement"] {
-        Value::Array(statements) => statements.as_slice(),
-        other => std::slice::from_ref(other),
-    };
+    let statement = &document["Statement"];
+    let statements = statement.as_array().map_or_else(|| std::slice::from_ref(statement), Vec::as_slice);
     match statements
         .iter()
         .map(|statement| statement["Effect"].as_str())

@@ -237,7 +237,7 @@ pub fn by_path(request: &pb::GetParametersByPathRequest, view: &State) -> ListRe
         let rest = match parameter.name.starts_with('/') {
             true => parameter.name.strip_prefix(&prefix),
             // A name without a leading slash belongs to the root path.
-            false => Some(&*parameter.name).filter(|_| prefix == "/"),
+            false => (prefix == "/").then_some(&*parameter.name),
         };
         rest.is_some_and(|rest| request.recursive() || !rest.contains('/'))
             && filter::matches_all(&request.parameter_filters, parameter)

@@ -158,12 +158,12 @@ fn signature_algorithm(certificate: &X509Certificate<'_>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, KeyPair};
+    use rcgen::CertificateParams;
 
     use super::*;
 
     fn made() -> (String, String) {
-        let key = KeyPair::generate().expect("a key pair can be generated");
+        let key = berth_process::crypto::generate_key().expect("a key pair can be generated");
         let names = vec!["shop.example".to_owned(), "*.shop.example".to_owned()];
         let certificate = CertificateParams::new(names).and_then(|params| params.self_signed(&key));
         (certificate.expect("the certificate can be self-signed").pem(), key.serialize_pem())

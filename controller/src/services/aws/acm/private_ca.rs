@@ -126,7 +126,8 @@ async fn issue(job: &Job, region: &State, certificate: &Certificate) -> Result<(
 
 /// Generates the certificate and the private key of a new CA, as PEM.
 fn create(deployment: &str, now: Timestamp) -> Result<(String, String), rcgen::Error> {
-    let (key, mut params) = (KeyPair::generate()?, certificate_params(Vec::new(), now, CA_LIFETIME)?);
+    let (key, mut params) =
+        (berth_process::crypto::generate_key()?, certificate_params(Vec::new(), now, CA_LIFETIME)?);
     params.distinguished_name.push(DnType::CommonName, format!("Berth private CA {deployment:.8}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -172,9 +173,13 @@ mod tests {
     fn a_certificate_is_due_again_when_a_third_of_its_life_is_left() {
         let now = Timestamp::from_unix_ms(1_700_000_000_000);
         let (ca, ca_key) = create("0123456789", now).unwrap();
-        let (body, key) =
-            sign(vec!["*.shop.example".to_owned()], &KeyPair::generate().unwrap(), (&ca, &ca_key), now)
-                .unwrap();
+        let (body, key) = sign(
+            vec!["*.shop.example".to_owned()],
+            &berth_process::crypto::generate_key().unwrap(),
+            (&ca, &ca_key),
+            now,
+        )
+        .unwrap();
         let read = parse_pem(body, ca, key).unwrap();
         assert_eq!(
             (read.spec.domain_name(), read.spec.issuer()),

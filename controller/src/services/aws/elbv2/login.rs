@@ -11,7 +11,6 @@ use berth_types::core::time::Timestamp;
 use berth_types::elbv2;
 use berth_types::elbv2::login::{KEY_SUBJECT, SECRET_SUBJECT};
 use berth_validation::elbv2 as validate;
-use rcgen::KeyPair;
 
 use crate::api::error::Error;
 use crate::api::handlers::Handlers;
@@ -51,7 +50,7 @@ impl Worker for KeyCreator {
         if !is_due(&state) {
             return Outcome::quiescent("no key is needed");
         }
-        let sealed = match KeyPair::generate() {
+        let sealed = match berth_process::crypto::generate_key() {
             Ok(pair) => shared.authenticator.seal(KEY_SUBJECT, &pair.serialize_pem(), &shared.parts.entropy),
             Err(error) => return Outcome::failed(chain(&error)),
         };

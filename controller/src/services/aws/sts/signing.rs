@@ -8,14 +8,13 @@ use berth_process::compute;
 use berth_types::core::error::{ApiError, Exception};
 use berth_types::iam::federation::{Algorithm, SEAL_CONTEXT, SigningKey};
 use berth_validation::iam::federation::UnsignedToken;
+use rand::rngs::SysRng;
 use ring::digest::{SHA256, digest};
 use ring::rand::SystemRandom;
 use ring::signature::{
     ECDSA_P384_SHA384_FIXED_SIGNING as P384, EcdsaKeyPair, KeyPair as _, RSA_PKCS1_SHA256, RsaKeyPair,
 };
-use rsa::RsaPrivateKey;
 use rsa::pkcs8::EncodePrivateKey as _;
-use rsa::rand_core::OsRng;
 use rsa::traits::PublicKeyParts as _;
 use serde_json::json;
 
@@ -55,8 +54,11 @@ pub(super) async fn sign(shared: &Shared, token: &UnsignedToken<'_>) -> Result<S
 fn key_pair(algorithm: Algorithm) -> Option<(String, BTreeMap<String, String>)> {
     let (private, members) = match algorithm {
         Algorithm::Rs256 => {
-            let key = RsaPrivateKey::new(&mut OsRng, RSA_BITS).ok()?;
-            let (n, e) = (encode(key.n().to_bytes_be()), encode(key.e().to_bytes_be()));
+            let key = rsa::PrivateKey::new(&mut SysRng, RSA_BITS).ok()?;
+            let (n, e) = (
+                encode(key.n().to_be_bytes_trimmed_vartime()),
+                encode(key.e().to_be_bytes_trimmed_vartime()),
+            );
             let private = key.to_pkcs8_der().ok()?;
             (encode(private.as_bytes()), vec![("kty", "RSA".to_owned()), ("n", n), ("e", e)])
         }

@@ -97,7 +97,7 @@ pub fn resolve_rule_cidr(view: &State, vpc_id: &str, block: Block) -> Vec<Block>
     if !subnets.any(|(_, subnet)| subnet.cidr.is_some_and(|cidr| block.contains_block(cidr))) {
         return vec![block];
     }
-    let literal = Some(block).filter(|_| !is_ambiguous(view, vpc_id, block));
+    let literal = (!is_ambiguous(view, vpc_id, block)).then_some(block);
     let member = |task: &Task| {
         let interface = task.scheduling.interface.as_ref().filter(|it| it.vpc_id == vpc_id)?;
         let address = task

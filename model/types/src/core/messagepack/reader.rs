@@ -3,6 +3,8 @@
 //! Each generic method is compiled once for every stored type. So it leaves the work to a plain function, and calls only
 //! the one method of the visitor that the type asks for.
 
+#![expect(clippy::wildcard_enum_match_arm, reason = "every unexpected marker or token is an error")]
+
 use std::fmt::Display;
 
 use rmp::Marker;
