@@ -99,7 +99,7 @@ fmt: ## format the source and the prose
 doc: build-tools #: build the API documentation, with broken links as errors
 	RUSTDOCFLAGS='-D warnings -A rustdoc::private-intra-doc-links' cargo doc --locked --keep-going --workspace --no-deps --document-private-items
 
-manual: ## build docs/ as a site with search in target/manual, with broken links as errors; needs Python 3.11 with venv
+manual: ## build docs/ as a site with search in target/manual, with broken links as errors; needs Python 3.15 with venv
 	@venv=$$(tools/venv.sh manual-tools tools/manual/requirements.txt) && "$$venv/bin/python" tools/manual/build.py $(or $(CARGO_TARGET_DIR),target)
 
 reference: ## regenerate docs/reference from the binaries that `make build` built

@@ -40,7 +40,7 @@ mypy() {
 # shellcheck disable=SC2317,SC2329 # Called through `check`.
 tsc() {
     local output
-    output=$("$MODULES/.bin/tsc" --allowJs --checkJs --noEmit --strict false --target es2023 --module preserve --pretty false "$@") && return
+    output=$("$MODULES/.bin/tsc" --allowJs --checkJs --noEmit --strict false --target esnext --module preserve --pretty false "$@") && return
     grep -q 'error TS' <<<"$output" || { echo "$output"; return 1; }
     ! grep 'error TS' <<<"$output" | grep -vFf <(sed 's/$/(/' tests/lint/exempt.txt)
 }
@@ -80,6 +80,6 @@ if install_node_linters; then
     NODE_PATH=$MODULES check '\.[cm]?js$' "$MODULES/.bin/eslint" --config tests/lint/eslint.config.cjs --max-warnings 0
     check '^controller/console/.*\.js$' tsc
 else
-    unavailable "ESLint and tsc could not be installed; they need npm and Node.js 18.18 or later"
+    unavailable "ESLint and tsc could not be installed; they need npm and Node.js 26"
 fi
 exit "$status"

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../agent/src/monitor/bpf"
 compile() {
     local architecture
     for architecture in x86_64 aarch64; do
-        clang-14 -target bpfel -mcpu=v2 -O2 -g -Wall -Werror -nostdinc -fdebug-compilation-dir=. \
+        clang-14 -std=gnu2x -target bpfel -mcpu=v2 -O2 -g -Wall -Werror -nostdinc -fdebug-compilation-dir=. \
             "-DTARGET_$architecture" -c sensor.c -o "$1/$architecture.o"
         llvm-strip-14 --strip-debug "$1/$architecture.o"
     done

@@ -3,6 +3,9 @@
 set -euo pipefail
 export CARGO_HOME=/opt/cargo RUSTUP_HOME=/opt/rustup PATH=/opt/cargo/bin:/usr/local/go/bin:$PATH:$CONDA/condabin
 export CI=true PROPTEST_RNG_SEED=1
+# Debian's Python is older than the client library needs.
+conda create --yes --quiet --prefix /opt/python --override-channels --channel conda-forge python=3.15
+PATH=/opt/python/bin:$PATH
 git config --global --add safe.directory "$PWD"
 if [[ $ARGUMENTS == *TIER=release* ]]; then
     apt-get update

@@ -42,4 +42,4 @@ jobs:
           docker run --rm --init --privileged --env ARGUMENTS --workdir /source --volume "$PWD:/source"
           --volume /var/lib/docker --volume /tmp --volume /lib/modules:/lib/modules:ro
           --volume "$HOME/.cargo:/opt/cargo" --volume "$HOME/.rustup:/opt/rustup" --volume "$CONDA:$CONDA" --env CONDA
-          --volume "$(go env GOROOT):/usr/local/go:ro" node:20-bookworm .github/workflows/make.sh
+          --volume "$(go env GOROOT):/usr/local/go:ro" node:26-bookworm .github/workflows/make.sh

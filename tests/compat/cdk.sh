@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Takes cdk/app.js through bootstrap, deploy, diff, an update, failed updates and destroy with the unmodified CDK, on
-# `berth dev`. The leader is killed in each operation. Needs root, Docker, berth-app:1 and Node.js 20 or later.
+# `berth dev`. The leader is killed in each operation. Needs root, Docker, berth-app:1 and Node.js 26.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 BIN=$(realpath "${BERTH_BIN_DIR:-${CARGO_TARGET_DIR:-target}/debug}")

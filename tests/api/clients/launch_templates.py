@@ -14,7 +14,7 @@ PUBLIC = "/aws/service/ecs/optimized-ami/amazon-linux-2023/recommended"
 SCRIPT = "#!/bin/bash\nPASSWORD=hunter2\ncat <<EOF >> /etc/ecs/ecs.config\nECS_CLUSTER=shop\nECS_INSTANCE_ATTRIBUTES={\"disk\": \"ssd\"}\nEOF\n"
 USER_DATA = base64.b64encode(gzip.compress(SCRIPT.encode())).decode()
 WEB, GROUP = {"LaunchTemplateName": "web"}, {"AutoScalingGroupName": "web"}
-UNSUPPORTED = {"ElasticGpuSpecifications", "ElasticInferenceAccelerators", "Operator", "SecondaryInterfaces"}
+UNSUPPORTED = {"ElasticGpuSpecifications", "ElasticInferenceAccelerators", "Operator", "SecondaryInterfaces", "MultiAvailabilityZoneConfiguration"}
 
 
 def filled(shape):

@@ -1,7 +1,7 @@
 // The conformance suite of the OCI Distribution Specification, as the tests build it.
 module berth/tests/oci-conformance
 
-go 1.26.8
+go 1.27.0
 
 require (
 	github.com/goccy/go-yaml v1.18.0 // indirect

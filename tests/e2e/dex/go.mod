@@ -1,7 +1,7 @@
 // Dex 2.45.1, an OpenID Connect provider, as the tests build it.
 module berth/tests/dex
 
-go 1.26.8
+go 1.27.0
 
 require (
 	ariga.io/atlas v0.32.1-0.20250325101103-175b25e1c1b9 // indirect

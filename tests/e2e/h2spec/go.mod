@@ -1,7 +1,7 @@
 // h2spec, which asks whether a server keeps to HTTP/2, as the tests build it.
 module berth/tests/h2spec
 
-go 1.26.8
+go 1.27.0
 
 require (
 	github.com/fatih/color v1.19.0 // indirect

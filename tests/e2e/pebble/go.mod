@@ -1,7 +1,7 @@
 // Pebble, an ACME server for tests, as the tests build it.
 module berth/tests/pebble
 
-go 1.26.8
+go 1.27.0
 
 require (
 	github.com/go-jose/go-jose/v4 v4.1.8 // indirect

@@ -2,7 +2,7 @@
 // that it carries a copy of.
 module berth/tests/plugin
 
-go 1.26.0
+go 1.27.0
 
 require github.com/aws/session-manager-plugin v0.0.0-20260401221635-b79d06c1d3a2
 

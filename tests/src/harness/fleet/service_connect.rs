@@ -157,7 +157,8 @@ impl Fleet {
     pub fn build_client(&self, source: &str) -> Result<PathBuf> {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(source);
         let client = self.scratch("ask");
-        let flags = ["-static", "-O2", "-Wall", "-Wextra", "-Werror", "-o"];
+        // `musl-gcc` runs Debian's GCC 12, which knows C23 only by this name.
+        let flags = ["-std=gnu2x", "-static", "-O2", "-Wall", "-Wextra", "-Werror", "-o"];
         output(std::process::Command::new("musl-gcc").args(flags).arg(&client).arg(source))?;
         Ok(client)
     }
