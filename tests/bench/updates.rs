@@ -19,6 +19,9 @@ const BERTH: Contender = Contender { name: "Berth", host: "m1", program: "berth 
 const COMPOSE: Contender =
     Contender { name: "Docker Compose", host: "m2", program: "/var/tmp/docker-compose" };
 
+/// These figures are summed over the rounds of a start, because a median would hide a rare failure.
+const TOTALS: [&str; 2] = ["failed requests", "lost or doubled rows"];
+
 struct Contender {
     name: &'static str,
     host: &'static str,
@@ -69,6 +72,7 @@ impl Benchmark {
         site.upload(COMPOSE.host, compose)?;
 
         let contenders = [BERTH, COMPOSE];
+        let mut totals = BTreeMap::new();
         // Round 0 is the first deployment.
         for round in 0..=rounds {
             for contender in in_turn(&contenders, round) {
@@ -79,9 +83,17 @@ impl Benchmark {
                 let figures: BTreeMap<String, f64> = serde_json::from_str(&site.run(host, &line)?)?;
                 for (figure, value) in figures {
                     eprintln!("{name}, {figure}: {value:.2}");
-                    gauge.record(&format!("{}: {figure}", self.title), name, value);
+                    if TOTALS.contains(&figure.as_str()) {
+                        *totals.entry((figure, *name)).or_insert(0.0) += value;
+                    } else {
+                        gauge.record(&format!("{}: {figure}", self.title), name, value);
+                    }
                 }
             }
+        }
+
+        for ((figure, name), total) in totals {
+            gauge.record(&format!("{}: {figure} in {rounds} updates", self.title), name, total);
         }
         Ok(())
     }
