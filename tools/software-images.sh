@@ -51,9 +51,11 @@ add_shell() {
 
 add_libraries() {
     local library
+    # The distribution's libraries come before those of another compiler, which the image's loader would not find.
+    local folders=$PACKAGES/usr/$LIB:$PACKAGES/$LIB:/$LIB
     # ldd fails on scripts and static programs.
     find "$ROOT/usr" -type f \( -perm -u+x -o -name '*.so' \) \
-        -exec env LD_LIBRARY_PATH="$PACKAGES/usr/$LIB:$PACKAGES/$LIB" ldd {} + >"$SCRATCH/libraries" 2>/dev/null || true
+        -exec env LD_LIBRARY_PATH="$folders" ldd {} + >"$SCRATCH/libraries" 2>/dev/null || true
     if grep 'not found' "$SCRATCH/libraries" >&2; then return 1; fi
     awk '/\(0x/ && $(NF - 1) ~ /^\// {print $(NF - 1)}' "$SCRATCH/libraries" | sort -u | while read -r library; do
         install -D "$library" "$ROOT${library#"$PACKAGES"}"
