@@ -38,7 +38,7 @@ await() {
 # The commands in a part of the manual, without those for hosts that join a cluster. MANUAL is another one.
 manual() {
     awk -v heading="## $1" '
-        /^```/ { if (is_block && block !~ /--join/) printf "%s", block; is_block = part && !is_block; block = ""; next }
+        /^```/ { if (is_block && block !~ /--join/) printf "%s", block; is_block = part && $0 == "```sh"; block = ""; next }
         is_block { block = block $0 "\n"; next }
         /^## / { part = $0 == heading }' "$SOURCE/${MANUAL:-docs/reference/manual-installation.md}" | grep . || die "the manual has nothing in '$1'"
 }
@@ -226,7 +226,7 @@ traces() { find /etc/berth* /etc/systemd/system /lib/systemd/system /var/lib/ber
 remove() {
     local before commands
     before=$(containers)
-    readarray -t commands < <(manual Remove)
+    readarray -t commands < <(MANUAL=docs/reference/installation.md manual Remove)
     bash -euxc "${commands[0]}"
     ! systemctl --quiet is-active "${UNITS[@]}" || die "programs run that are not there any more"
     [ "$(containers)" = "$before" ] || die "containers went with the package"
