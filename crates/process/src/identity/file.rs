@@ -80,7 +80,7 @@ pub(crate) fn write<T: Serialize>(kind: &'static str, path: &Path, identity: &T)
     replace(path, &encode(kind, identity))
 }
 
-/// Like [`write`], with a checksum. It is for files that people do not edit.
+/// Like [`write()`], with a checksum. It is for files that people do not edit.
 pub(crate) fn write_checked<T: Serialize>(
     kind: &'static str,
     path: &Path,
