@@ -113,6 +113,8 @@ pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The initial interval between health checks of a new target that is not healthy yet.
 pub(crate) const INITIAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while the target's port is closed. Such a check costs two packets, and adds no line to the application's log.
+pub(crate) const CLOSED_PORT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 // Manual section: Load balancers.
 /// The maximum number of requests that a proxy holds for one target group while its task starts. Further requests get

@@ -1,6 +1,7 @@
 //! Active health checks. Each check opens a new connection to the target.
 
 use std::fmt::Display;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::balancing::target::Target;
 use crate::http::upstream::{http1_builder, http2_builder};
-use crate::limits::INITIAL_CHECK_INTERVAL;
+use crate::limits::{CLOSED_PORT_CHECK_INTERVAL, INITIAL_CHECK_INTERVAL};
 use crate::millis;
 use crate::tls::upstream;
 use crate::transport::protocol::is_http2;
@@ -50,6 +51,14 @@ pub(crate) struct Start {
     pub(crate) phase: Duration,
     /// Whether other proxies have already found the target healthy, so that the first check is not urgent.
     pub(crate) is_established: bool,
+}
+
+/// Why a check has failed.
+#[derive(Debug)]
+struct Failure {
+    detail: String,
+    /// Whether nothing listens yet, so that the application has not seen the check.
+    is_port_closed: bool,
 }
 
 /// Checks a target until the future is dropped. A simulated proxy opens no connection, and every check passes.
@@ -87,7 +96,7 @@ async fn watch_port(target: &Target, start: Start) {
 /// Runs the health checks of a target. A new target is checked more often than the group's interval, and its first
 /// success makes it healthy. Failures of these extra checks do not count, so the target has the unhealthy threshold
 /// times the interval to start up. After that, the group's interval and thresholds apply.
-async fn schedule<F: Future<Output = Result<(), String>>>(
+async fn schedule<F: Future<Output = Result<(), Failure>>>(
     target: &Target,
     start: Start,
     probe: impl Fn() -> F,
@@ -106,21 +115,23 @@ async fn schedule<F: Future<Output = Result<(), String>>>(
         let may_fail =
             is_new && registered.elapsed() < if reports_early { EARLY_REPORT } else { start_period };
         let requested = timeout(millis(check.timeout_ms), probe()).await;
-        let seen = requested.unwrap_or_else(|_| Err(CHECK_TIMED_OUT.to_owned()));
+        let seen = requested.unwrap_or_else(|_| Err(CHECK_TIMED_OUT.to_owned().into()));
+        let is_port_closed = seen.as_ref().is_err_and(|failure| failure.is_port_closed);
         (good, bad) = if seen.is_ok() { (good.saturating_add(1), 0) } else { (0, bad.saturating_add(1)) };
         match seen {
             Ok(()) if is_starting || good >= check.healthy_threshold => {
                 is_starting = false;
                 target.set_health(TargetHealth::Healthy, String::new());
             }
-            Err(detail) if !may_fail && bad >= check.unhealthy_threshold => {
+            Err(failure) if !may_fail && bad >= check.unhealthy_threshold => {
                 is_starting = is_new;
-                target.set_health(TargetHealth::Unhealthy, detail);
+                target.set_health(TargetHealth::Unhealthy, failure.detail);
             }
             Ok(()) | Err(_) => {}
         }
-        // Backs off, so that a target that never starts is not checked every second for ever.
-        let eager = INITIAL_CHECK_INTERVAL.max(registered.elapsed() / 20);
+        let shortest = if is_port_closed { CLOSED_PORT_CHECK_INTERVAL } else { INITIAL_CHECK_INTERVAL };
+        // Backs off, so that a target that never starts is not checked that often for ever.
+        let eager = shortest.max(registered.elapsed() / 20);
         // Shorten the first regular health check interval by up to half, to stagger the checks of different targets.
         let mut regular = || interval.saturating_sub(std::mem::take(&mut phase) / 2);
         let pause = if is_starting && is_new { interval.min(eager) } else { regular() };
@@ -128,8 +139,14 @@ async fn schedule<F: Future<Output = Result<(), String>>>(
     }
 }
 
-fn failed(error: impl Display) -> String {
-    format!("Health checks failed: {error}")
+impl From<String> for Failure {
+    fn from(detail: String) -> Self {
+        Self { detail, is_port_closed: false }
+    }
+}
+
+fn failed(error: impl Display) -> Failure {
+    format!("Health checks failed: {error}").into()
 }
 
 /// Runs one health check outside the schedule, and returns whether it passed.
@@ -145,20 +162,23 @@ fn checked_address(target: &Target) -> SocketAddr {
     port.map_or(target.address, |port| SocketAddr::new(target.address.ip(), port))
 }
 
-async fn connect(target: &Target, connect_timeout: Option<Duration>) -> Result<TcpStream, String> {
+async fn connect(target: &Target, connect_timeout: Option<Duration>) -> Result<TcpStream, Failure> {
     let address = checked_address(target);
     let connected = match connect_timeout {
         Some(limit) => timeout(limit, connect_tcp(address)).await.map_err(failed)?,
         None => connect_tcp(address).await,
     };
-    let mut stream = connected.map_err(failed)?;
+    let mut stream = connected.map_err(|error| Failure {
+        is_port_closed: error.kind() == ErrorKind::ConnectionRefused,
+        ..failed(error)
+    })?;
     if target.expects_proxy_header.load(Ordering::Relaxed) {
         stream.write_all(proxy_protocol::LOCAL).await.map_err(failed)?;
     }
     Ok(stream)
 }
 
-async fn check_once(target: &Target, connect_timeout: Option<Duration>) -> Result<(), String> {
+async fn check_once(target: &Target, connect_timeout: Option<Duration>) -> Result<(), Failure> {
     let (check, scope, address) = (&target.check, &target.scope, checked_address(target));
     let stream = connect(target, connect_timeout).await?;
     if check.path.is_empty() {
@@ -177,7 +197,7 @@ async fn query(
     address: SocketAddr,
     check: &HealthCheck,
     scope: &Shutdown,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
     let stream = TokioIo::new(stream);
     if is_http2(check.protocol()) {
         let (mut sender, connection) = http2_builder(scope).handshake(stream).await.map_err(failed)?;
@@ -206,7 +226,7 @@ async fn drive_connection<T>(connection: impl Future, asking: impl Future<Output
     }
 }
 
-fn request(address: SocketAddr, check: &HealthCheck) -> Result<Request<Full<Bytes>>, String> {
+fn request(address: SocketAddr, check: &HealthCheck) -> Result<Request<Full<Bytes>>, Failure> {
     let scheme = if check.is_secure { "https" } else { "http" };
     let builder = match check.protocol() {
         Protocol::Grpc => Request::post(format!("{scheme}://{address}{}", check.path))
@@ -221,7 +241,7 @@ fn request(address: SocketAddr, check: &HealthCheck) -> Result<Request<Full<Byte
     builder.header(header::USER_AGENT, USER_AGENT).body(Full::from(body)).map_err(failed)
 }
 
-async fn check_status(response: Response<Incoming>, check: &HealthCheck) -> Result<(), String> {
+async fn check_status(response: Response<Incoming>, check: &HealthCheck) -> Result<(), Failure> {
     let code = match check.protocol() {
         Protocol::Grpc => grpc_status(response).await?,
         Protocol::Http1 | Protocol::Http2 | Protocol::Tcp | Protocol::Unspecified => {
@@ -229,12 +249,12 @@ async fn check_status(response: Response<Incoming>, check: &HealthCheck) -> Resu
         }
     };
     let is_expected = check.expected.iter().any(|codes| (codes.first..=codes.last).contains(&code));
-    if is_expected { Ok(()) } else { Err(unexpected_status::text(code)) }
+    if is_expected { Ok(()) } else { Err(unexpected_status::text(code).into()) }
 }
 
 /// Returns the gRPC status of a response. It is in the headers if the response has no message, and otherwise in the
 /// trailers.
-async fn grpc_status(response: Response<Incoming>) -> Result<u32, String> {
+async fn grpc_status(response: Response<Incoming>) -> Result<u32, Failure> {
     let status = |headers: &HeaderMap| headers.get("grpc-status")?.to_str().ok()?.parse().ok();
     if let Some(status) = status(response.headers()) {
         return Ok(status);
@@ -245,6 +265,7 @@ async fn grpc_status(response: Response<Incoming>) -> Result<u32, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
     use std::future::ready;
     use std::ops::Range;
     use std::sync::Arc;
@@ -254,9 +275,8 @@ mod tests {
     use super::*;
     use crate::tls::upstream::TargetTransport;
 
-    /// Returns the health of a target after `seconds`. The target has the default check settings, and passes its checks
-    /// during the seconds in `up`.
-    async fn health_after(seconds: u64, up: Range<u64>) -> TargetHealth {
+    /// Returns a target with the default check settings.
+    fn target_at(address: SocketAddr) -> Target {
         let check = HealthCheck {
             interval_ms: 30_000,
             timeout_ms: 5_000,
@@ -264,20 +284,63 @@ mod tests {
             unhealthy_threshold: 2,
             ..HealthCheck::default()
         };
-        let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let target = Target::new(
+        Target::new(
             "g",
             address,
             (check, TargetTransport::Plain),
             String::new(),
             Shutdown::new(),
             Arc::default(),
-        );
+        )
+    }
+
+    /// Returns the health of a new target after `seconds`. It passes its checks during the seconds in `up`.
+    async fn health_after(seconds: u64, up: Range<u64>) -> TargetHealth {
+        let target = target_at(SocketAddr::from(([127, 0, 0, 1], 1)));
         let began = Instant::now();
         let probe =
-            || ready(if up.contains(&began.elapsed().as_secs()) { Ok(()) } else { Err(String::new()) });
+            || ready(if up.contains(&began.elapsed().as_secs()) { Ok(()) } else { Err(failed("down")) });
         timeout(Duration::from_secs(seconds), schedule(&target, Start::default(), probe)).await.unwrap_err();
         target.report().health()
+    }
+
+    /// Returns the times at which a new target is checked in its first ten minutes, if it never passes.
+    async fn check_times(is_port_closed: bool) -> Vec<Duration> {
+        let target = target_at(SocketAddr::from(([127, 0, 0, 1], 1)));
+        let began = Instant::now();
+        let times = RefCell::new(Vec::new());
+        let probe = || {
+            times.borrow_mut().push(began.elapsed());
+            ready(Err(Failure { is_port_closed, ..failed("down") }))
+        };
+        timeout(Duration::from_secs(600), schedule(&target, Start::default(), probe)).await.unwrap_err();
+        times.into_inner()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_port_that_opens_is_noticed_within_a_twentieth_of_the_wait() {
+        let times = check_times(true).await;
+        for [earlier, later] in times.array_windows() {
+            let limit = (*earlier / 20).max(Duration::from_millis(50)) + Duration::from_millis(1);
+            assert!(*later - *earlier <= limit, "no check between {earlier:?} and {later:?}");
+        }
+        assert!((100..200).contains(&times.len()), "{} checks", times.len());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_application_that_listens_gets_at_most_one_check_a_second() {
+        let times = check_times(false).await;
+        assert_eq!(times[1], Duration::from_secs(1));
+        assert!(times.array_windows().all(|[earlier, later]| *later - *earlier >= Duration::from_secs(1)));
+    }
+
+    #[tokio::test]
+    async fn a_refused_connection_counts_as_a_closed_port() {
+        // A socket that is bound and does not listen refuses connections, and keeps the port from other tests.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let target = target_at(socket.local_addr().unwrap());
+        assert!(check_once(&target, None).await.unwrap_err().is_port_closed);
     }
 
     #[tokio::test(start_paused = true)]
